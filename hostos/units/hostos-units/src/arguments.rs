@@ -1,4 +1,5 @@
-//! Arguments of the applets: options anywhere, `--key=value` or `--key value`, short ones bundled.
+//! Parses the arguments of the applets. Options may appear anywhere, as `--key=value` or `--key value`, and short
+//! options may be bundled.
 
 use std::ffi::OsString;
 

@@ -13,7 +13,7 @@ use units_core::host::Task;
 use crate::mount::{POLL_INTERVAL, mount, unmount};
 use crate::swap::{swap_off, swap_on};
 
-/// Forks a process for the task and returns its id.
+/// Forks a process for the task and returns its PID.
 pub(crate) fn spawn(output: &OwnedFd, task: Task) -> Result<i32, String> {
     // SAFETY: the child runs only `perform`, which ends in _exit.
     match unsafe { libc::fork() } {
@@ -41,7 +41,7 @@ fn run(task: Task) -> Result<(), String> {
     }
 }
 
-/// The child: does the work, reports a failure in one line, and ends.
+/// Runs in the child: does the work, reports a failure in one line, and exits.
 fn perform(output: &OwnedFd, work: impl FnOnce() -> Result<(), String>) -> ! {
     // SAFETY: plain system calls on this new process. Nothing of the supervisor's stays open, so that no socket or
     // pipe lives on here.

@@ -1,5 +1,5 @@
-//! Output of processes on its way to the journal: one pipe for each command, so that every line
-//! has the right process id, also when the command is long gone.
+//! Copies the output of processes to the journal. Each command has its own pipe, so that every line has the right PID,
+//! even after the command has exited.
 
 use std::collections::HashMap;
 use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd, RawFd};
@@ -34,12 +34,12 @@ struct Capture {
 
 /// Longer lines are cut into pieces.
 const LONGEST_LINE: usize = 48 * 1024;
-/// So much is read from one process before others get their turn.
+/// The number of bytes to read from one process before serving the other processes.
 const TURN: usize = 64 * 1024;
 
 impl Captures {
-    /// A pipe for output; returns the end for the process. It is read from the next [`Captures::adopt`] on.
-    /// Without `exec` the process is the supervisor's own, which writes only errors.
+    /// Creates an output pipe and returns its write end. Reading starts with the next [`Captures::adopt`]. If `exec` is
+    /// `None`, the pipe is for a helper process of the supervisor, which writes only errors.
     pub(crate) fn open(
         &mut self,
         unit: &UnitName,
@@ -146,7 +146,7 @@ impl Capture {
     }
 }
 
-/// `<3>text` says its own level.
+/// Splits a line such as `<3>text` into its log level and its text.
 fn level_prefix(text: &str) -> Option<(u8, &str)> {
     let (number, rest) = text.strip_prefix('<')?.split_once('>')?;
     let number: u8 = number.parse().ok()?;

@@ -15,7 +15,7 @@ pub(crate) struct Cgroups {
     root: Option<PathBuf>,
     pub(crate) events: Inotify,
     watches: HashMap<WatchDescriptor, UnitId>,
-    /// Directories and the controllers their children have.
+    /// The cgroup directories, each with a controller that is enabled for its children.
     enabled: HashSet<(PathBuf, &'static str)>,
     default_tasks: String,
 }
@@ -40,7 +40,8 @@ impl Cgroups {
         })
     }
 
-    /// Moves this process out of the way of the rule that a cgroup has either processes or limits.
+    /// Moves this process into its own cgroup, because a cgroup with processes cannot enable controllers for its
+    /// children.
     pub(crate) fn enter_own_scope(&self) {
         if let Some(root) = &self.root {
             let scope = root.join("init.scope");
@@ -49,7 +50,7 @@ impl Cgroups {
         }
     }
 
-    /// Makes the cgroup of a unit, with its limits. Settings that the kernel refuses are returned.
+    /// Creates the cgroup of a unit and sets its limits. Returns the settings that the kernel rejected.
     pub(crate) fn create(
         &mut self,
         unit: UnitId,
@@ -122,7 +123,7 @@ impl Cgroups {
         self.enabled.extend(wanted.iter().map(|controller| (parent.clone(), *controller)));
     }
 
-    /// Units whose cgroup lost its last process, got its first, or lost one for lack of memory.
+    /// Returns the units whose cgroup became empty, became populated, or had an OOM kill.
     pub(crate) fn changed(&self) -> Vec<UnitId> {
         let mut units = Vec::new();
         while let Ok(events) = self.events.read_events() {
@@ -156,7 +157,8 @@ fn write_settings(path: &Path, settings: &[(&'static str, String)]) -> Vec<Strin
     settings.iter().filter_map(failed).collect()
 }
 
-/// A missing file is no fault: the kernel lacks a controller that the unit did not ask for.
+/// Writes a default value to a cgroup file. A missing file is not an error: the kernel only lacks a controller that the
+/// unit did not request.
 fn write_default(path: &Path, value: &str) {
     if let Err(error) = fs::write(path, value)
         && path.exists()
@@ -174,20 +176,20 @@ fn remove_tree(path: &Path) -> bool {
     fs::remove_dir(path).is_ok() || !path.exists()
 }
 
-/// Is a process in it or below?
+/// Returns whether the cgroup or any of its descendants contains a process.
 pub(crate) fn is_populated(path: &Path) -> bool {
     let events = fs::read_to_string(path.join("cgroup.events")).unwrap_or_default();
     events.lines().any(|line| line == "populated 1")
 }
 
-/// Has the kernel killed a process in it for lack of memory?
+/// Returns the number of OOM kills in the cgroup.
 pub(crate) fn oom_kills(path: &Path) -> u64 {
     let events = fs::read_to_string(path.join("memory.events")).unwrap_or_default();
     let count = events.lines().find_map(|line| line.strip_prefix("oom_kill "));
     count.and_then(|count| count.trim().parse().ok()).unwrap_or(0)
 }
 
-/// All processes in it and below.
+/// Returns the PIDs in the cgroup and its descendants.
 pub(crate) fn processes(path: &Path) -> Vec<i32> {
     let own = fs::read_to_string(path.join("cgroup.procs")).unwrap_or_default();
     let mut found: Vec<i32> = own.lines().filter_map(|line| line.parse().ok()).collect();
@@ -199,12 +201,12 @@ pub(crate) fn processes(path: &Path) -> Vec<i32> {
     found
 }
 
-/// SIGKILL to all of it at once, also to what is being forked. Kernels before 5.14 lack it.
+/// Sends SIGKILL to all processes of the cgroup at once, including any that are being forked. Requires Linux 5.14.
 pub(crate) fn kill_all(path: &Path) {
     let _ = fs::write(path.join("cgroup.kill"), "1");
 }
 
-/// Lets a user manage what is below a cgroup.
+/// Allows a user to manage the subtree of a cgroup.
 pub(crate) fn delegate(path: &Path, user: &str) {
     let Some(user) = crate::host::find_user(&fs::read_to_string("/etc/passwd").unwrap_or_default(), user)
     else {

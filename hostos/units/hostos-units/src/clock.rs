@@ -9,7 +9,7 @@ pub(crate) fn now() -> Moment {
     Moment(read(ClockId::CLOCK_MONOTONIC))
 }
 
-/// Microseconds since 1970.
+/// Returns the current time in microseconds since 1970.
 pub(crate) fn wall_clock() -> u64 {
     read(ClockId::CLOCK_REALTIME)
 }

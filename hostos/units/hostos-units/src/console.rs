@@ -14,7 +14,7 @@ const WAITING_LINES: usize = 256;
 pub(crate) struct Consoles {
     /// The directory that has `dev` and `sys`.
     root: PathBuf,
-    /// The thread starts with the first line, and ends when this is dropped.
+    /// The queue to the writer thread. The thread starts with the first line, and exits when the queue is dropped.
     queue: Option<SyncSender<String>>,
 }
 
@@ -43,7 +43,7 @@ impl Consoles {
     }
 }
 
-/// Opens each terminal again, since a logout hangs it up.
+/// Writes a line to every console. Reopens the terminals each time, because a logout hangs them up.
 fn write_to_all(root: &Path, line: &str) {
     let active = std::fs::read_to_string(root.join("sys/class/tty/console/active"));
     for name in active.as_deref().unwrap_or("console").split_whitespace() {

@@ -1,9 +1,9 @@
-//! Containers outlive the engine and belong to no unit. At the end of a machine they are signalled to stop as well.
+//! Finds the containers to signal at shutdown. Containers outlive the engine and belong to no unit.
 
 use std::fs;
 
-/// The first processes of other PID namespaces which handle SIGTERM. The kernel drops the signal for one that does
-/// not, so there is nothing to wait for.
+/// Returns the init processes of other PID namespaces that handle SIGTERM. The kernel drops the signal for an init
+/// process without a handler, so waiting for that process is useless.
 pub(crate) fn that_can_stop() -> Vec<i32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
@@ -14,7 +14,7 @@ pub(crate) fn that_can_stop() -> Vec<i32> {
     .collect()
 }
 
-/// Is it process 1 of a namespace that is not ours?
+/// Returns whether `status` describes PID 1 of another PID namespace.
 fn is_first(status: &str) -> bool {
     let ids = status.lines().find_map(|line| line.strip_prefix("NSpid:"));
     ids.is_some_and(|ids| ids.split_ascii_whitespace().skip(1).last() == Some("1"))

@@ -1,4 +1,4 @@
-//! The directory with a unit's credentials, which is there while the unit runs.
+//! Manages the directory of a unit's credentials, which exists while the unit runs.
 
 use std::fs;
 use std::io;
@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 
 use units_core::config::credentials::Credentials;
 
-/// Where the credentials of a unit are.
+/// Returns the directory of a unit's credentials.
 pub(crate) fn directory(runtime: &Path, unit: &str) -> PathBuf {
     runtime.join("credentials").join(unit)
 }
 
-/// Makes the directory anew. Only its owner may read it, and it is read-only.
+/// Recreates the credentials directory. The directory is read-only, and only its owner may read it.
 pub(crate) fn write(credentials: &Credentials, into: &Path, owner: Option<(u32, u32)>) -> io::Result<()> {
     remove(into);
     fs::DirBuilder::new().recursive(true).mode(0o700).create(into)?;

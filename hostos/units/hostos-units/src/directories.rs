@@ -1,4 +1,5 @@
-//! `StateDirectory=` and its like: creates them, and gives them with their contents to the unit's user.
+//! Creates the directories of `StateDirectory=` and similar settings, and makes the unit's user their owner,
+//! recursively.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -8,17 +9,18 @@ use rustix::fs::{AtFlags, Dir, Gid, Mode, OFlags, ResolveFlags, Uid};
 use rustix::io::Errno;
 
 const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::CLOEXEC);
-/// Each level holds two descriptors.
+/// The maximum directory depth. Each level keeps two descriptors open.
 const MAX_DEPTH: usize = 256;
 
-/// Who is to own a directory. What the unit does not name stays as it is.
+/// The desired owner of a directory. A user or group that the unit does not set is left unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Owner {
     pub(crate) uid: Option<u32>,
     pub(crate) gid: Option<u32>,
 }
 
-/// Creates `base/name`. Returns it if it has another owner, for [`hand_over`], which may take too long for the supervisor.
+/// Creates `base/name`. If the directory has the wrong owner, returns it for [`hand_over`], which may be too slow to
+/// run in the supervisor.
 pub(crate) fn create(base: &Path, name: &str, mode: u32, owner: Owner) -> io::Result<Option<OwnedFd>> {
     use std::os::unix::fs::DirBuilderExt as _;
     std::fs::DirBuilder::new().recursive(true).mode(0o755).create(base)?;

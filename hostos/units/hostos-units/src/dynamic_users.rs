@@ -1,7 +1,8 @@
-//! The numbers of dynamic users. A name's number follows from its checksum, unless another name holds that number.
+//! Allocates the UIDs of dynamic users. A UID is derived from the checksum of the user's name, unless another user has
+//! that UID.
 //!
-//! A name holds its number while one of its units runs. A name with lasting files holds it for good, as a link from the
-//! number to the name, so that no other unit comes to own those files.
+//! A UID is reserved while one of the user's units runs. If the user has persistent files, a symlink from the UID to
+//! the name reserves the UID permanently, so that no other unit can become their owner.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,7 +23,7 @@ impl DynamicUsers {
         Self { links: state_dir.join("hostos/dynamic-users"), running: BTreeMap::new() }
     }
 
-    /// The number that a name holds or would get. `None` if all are taken.
+    /// Returns the UID that the user has or would get, or `None` if all UIDs are taken.
     pub(crate) fn find(&self, name: &str) -> Option<u32> {
         let stored = fs::read_dir(&self.links).into_iter().flatten().flatten().filter_map(|entry| {
             let holder = fs::read_link(entry.path()).ok()?.to_str()?.to_owned();
@@ -34,14 +35,14 @@ impl DynamicUsers {
         own.or_else(|| (first..IDS.end).chain(IDS.start..first).find(|id| !held.contains_key(id)))
     }
 
-    /// Holds the name's number until the unit is released.
+    /// Reserves the user's UID until the unit is released.
     pub(crate) fn acquire(&mut self, unit: &UnitName, name: &str) -> Option<u32> {
         let id = self.find(name)?;
         self.running.insert(unit.clone(), (id, name.to_owned()));
         Some(id)
     }
 
-    /// Holds the unit's number for good, if it has one.
+    /// Permanently reserves the unit's dynamic UID, if the unit has one.
     pub(crate) fn keep(&self, unit: &UnitName) -> io::Result<()> {
         let Some((id, name)) = self.running.get(unit) else { return Ok(()) };
         let link = self.links.join(id.to_string());

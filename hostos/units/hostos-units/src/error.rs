@@ -1,14 +1,14 @@
-//! Why a supervisor cannot run.
+//! The errors that stop a supervisor.
 
-/// Something went wrong in the supervisor itself; a unit's failure is not one of these.
+/// An error in the supervisor itself, as opposed to the failure of a unit.
 #[derive(Debug, thiserror::Error)]
 pub enum SupervisorError {
-    /// A socket or directory it needs could not be made.
+    /// A required socket or directory could not be created.
     #[error("could not set up {what}")]
     Setup {
-        /// What it is for, with its path.
+        /// The purpose and path of the socket or directory.
         what: String,
-        /// Cause.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },

@@ -1,5 +1,5 @@
-//! `/etc/fstab` as mount and swap units, as systemd-fstab-generator makes them. A unit file of the same name below
-//! /etc counts more.
+//! Converts `/etc/fstab` to mount and swap units, as systemd-fstab-generator does. A unit file of the same name in /etc
+//! takes precedence.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -10,17 +10,17 @@ use std::path::Path;
 use unit_file::escape_path;
 use units_core::config::mounts::is_remote_kind;
 
-/// A unit that a line stands for.
+/// A unit generated from a line of fstab.
 #[derive(Debug, PartialEq, Eq)]
 struct Generated {
     name: String,
     text: String,
-    /// `local-fs.target.requires`; none for what is mounted by hand.
+    /// The directories that link to the unit, such as `local-fs.target.requires`. Empty for a manual mount.
     link_in: Vec<String>,
 }
 
-/// Writes the units of a file into a directory of their own, and removes those of before. Returns lines without effect;
-/// without the file nothing is done.
+/// Replaces the units in `into` with units generated from `fstab`. Returns warnings about lines that have no effect.
+/// Does nothing if `fstab` is missing.
 pub(crate) fn generate(fstab: &Path, into: &Path) -> io::Result<Vec<String>> {
     if into.exists() {
         fs::remove_dir_all(into)?;
@@ -63,7 +63,7 @@ fn write(unit: &Generated, into: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The unit of a line, and its options that have no effect.
+/// Converts a line of fstab to a unit. Also returns the options that have no effect.
 fn unit_of(line: &str, fstab: &Path) -> Result<(Generated, Vec<String>), String> {
     let fields: Vec<_> = line.split_ascii_whitespace().map(unescape).collect();
     let [what, place, kind, ..] = fields.as_slice() else {
@@ -153,7 +153,8 @@ impl<'a> Options<'a> {
     }
 }
 
-/// `LABEL=my data` as the link that udev would make: it also names the unit of a swap space.
+/// Converts a device such as `LABEL=my data` to the symlink that udev would create. A swap unit is named after this
+/// path.
 fn device_path(what: &str) -> String {
     let Some((key, value)) = what.split_once('=') else { return what.to_owned() };
     let by = match key {
@@ -171,7 +172,7 @@ fn device_path(what: &str) -> String {
     link
 }
 
-/// `\040` and its like.
+/// Decodes octal escapes such as `\040`.
 pub(crate) fn unescape(field: &str) -> String {
     crate::mounts::unescape_octal(field)
 }
@@ -180,7 +181,7 @@ pub(crate) fn unescape(field: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Names and links as systemd-fstab-generator 252 makes them of the same lines.
+    /// The expected names and links are the output of systemd-fstab-generator 252 for the same lines.
     #[test]
     fn lines_become_units() {
         let dir = tempfile::tempdir().expect("temp dir");

@@ -1,10 +1,10 @@
-//! Shell patterns that stand for paths which exist.
+//! Matches shell patterns against the filesystem.
 
 use std::path::{Path, PathBuf};
 
 use unit_file::glob::{is_pattern, matches};
 
-/// Does any path match the absolute pattern?
+/// Returns whether any existing path matches the absolute pattern.
 pub(crate) fn any_exists(pattern: &str) -> bool {
     fn below(dir: &Path, parts: &[&str]) -> bool {
         let Some((first, rest)) = parts.split_first() else { return true };

@@ -7,7 +7,7 @@ use passwd_file::User;
 use unit_file::Specifiers;
 use units_core::Options;
 
-/// What specifiers stand for on this host.
+/// Returns the values of the `%` specifiers on this host.
 pub(crate) fn specifiers(options: &Options) -> Specifiers {
     let text = |path: &Path| path.display().to_string();
     Specifiers {
@@ -38,7 +38,7 @@ fn first_line(path: &str) -> String {
     fs::read_to_string(path).unwrap_or_default().lines().next().unwrap_or_default().trim().to_owned()
 }
 
-/// 32 hexadecimal digits.
+/// Returns the boot ID as 32 hexadecimal digits.
 pub(crate) fn boot_id() -> String {
     first_line("/proc/sys/kernel/random/boot_id").replace('-', "")
 }
@@ -47,7 +47,7 @@ pub(crate) fn host_name() -> String {
     first_line("/proc/sys/kernel/hostname")
 }
 
-/// 32 fresh hexadecimal digits.
+/// Returns a random ID of 32 hexadecimal digits.
 pub(crate) fn random_id() -> String {
     first_line("/proc/sys/kernel/random/uuid").replace('-', "")
 }
@@ -57,31 +57,31 @@ fn os_release() -> Vec<(String, String)> {
     unit_file::parse_environment_file(&text.unwrap_or_default())
 }
 
-/// Bytes of memory of this host.
+/// Returns the host's total memory in bytes.
 pub(crate) fn memory_total() -> Option<u64> {
     let text = fs::read_to_string("/proc/meminfo").ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
     line.trim().trim_end_matches("kB").trim().parse::<u64>().ok().map(|kib| kib * 1024)
 }
 
-/// Most processes and threads this host can have.
+/// Returns the host's maximum number of processes and threads.
 pub(crate) fn tasks_total() -> Option<u64> {
     let read = |path| first_line(path).parse::<u64>().ok();
     Some(read("/proc/sys/kernel/pid_max")?.min(read("/proc/sys/kernel/threads-max")?))
 }
 
-/// Most files that the kernel lets one process open.
+/// Returns the kernel's limit on open files per process.
 pub(crate) fn open_files_maximum() -> u64 {
     first_line("/proc/sys/fs/nr_open").parse().unwrap_or(1 << 20)
 }
 
-/// False for programs that only deny a login.
+/// Returns whether the user has a real shell, rather than a program that denies the login.
 pub(crate) fn has_shell(user: &User) -> bool {
     let name = user.shell.rsplit('/').next().unwrap_or_default();
     !matches!(name, "" | "nologin" | "false" | "true" | "null")
 }
 
-/// A user by name or number, from the text of a passwd file.
+/// Finds a user by name or UID in the text of a passwd file.
 pub(crate) fn find_user(passwd: &str, wanted: &str) -> Option<User> {
     passwd_file::user(passwd, wanted).or_else(|| {
         let uid = wanted.parse().ok()?;

@@ -16,7 +16,8 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// `None` if the service runs as the supervisor does. An error has the exit code and the message.
+    /// Resolves the user and groups of a service. Returns `None` if the service keeps the supervisor's identity. An
+    /// error contains the exit code and the message.
     pub(crate) fn of(
         unit: &UnitName,
         exec: &ExecConfig,

@@ -1,4 +1,4 @@
-//! `[Install]`: making and removing links, masks, and the words for their state; presets.
+//! Implements `[Install]`: enables, disables and masks units, reports the states of unit files, and applies presets.
 
 use std::cell::OnceCell;
 use std::fs;
@@ -23,7 +23,7 @@ fn dir(options: &Options, runtime: bool) -> &Path {
     if runtime { &options.transient_dir } else { &options.persistent_dir }
 }
 
-/// The `[Install]` section of a unit (or of its template), and the path of its file.
+/// Returns the `[Install]` section of a unit or its template, and the path of the unit file.
 fn install_of(options: &Options, name: &UnitName) -> Result<(InstallConfig, PathBuf), WireError> {
     let path = match lookup::fragment(options, name) {
         Fragment::File(path) => path,
@@ -50,7 +50,7 @@ fn install_of(options: &Options, name: &UnitName) -> Result<(InstallConfig, Path
     Ok((config, path))
 }
 
-/// The links that enabling makes: where, and to what.
+/// Returns the path and target of each symlink that enabling the unit creates.
 fn links(base: &Path, name: &UnitName, config: &InstallConfig, path: &Path) -> Vec<(PathBuf, PathBuf)> {
     let name = match (&config.default_instance, name.is_template()) {
         (Some(instance), true) => name.instantiate(instance),
@@ -103,7 +103,7 @@ pub(crate) fn enable_files(
     Ok((names, enabled?))
 }
 
-/// Makes the links, or none if a unit cannot be enabled.
+/// Creates the symlinks that enable the units. Creates no link if any unit cannot be enabled.
 pub(crate) fn enable(options: &Options, names: &[UnitName], runtime: bool) -> Result<Vec<String>, WireError> {
     let (mut changes, mut wanted) = (Vec::new(), Vec::new());
     let mut queue: Vec<UnitName> = names.to_vec();
@@ -233,7 +233,7 @@ pub(crate) fn unmask(options: &Options, names: &[UnitName], runtime: bool) -> Re
     Ok(changes)
 }
 
-/// `enabled`, `static` and so on.
+/// Returns the state of a unit file, such as `enabled` or `static`.
 pub(crate) fn state(
     options: &Options,
     directories: &LinkDirectories,
@@ -256,8 +256,8 @@ pub(crate) fn state(
     "disabled".into()
 }
 
-/// The `.wants` and `.requires` directories. Finding them lists every unit file, so it is done once for many units, and
-/// only when one needs them.
+/// A lazy cache of the `.wants` and `.requires` directories. Finding these directories lists every unit file, so many
+/// units share the result.
 #[derive(Debug, Default)]
 pub(crate) struct LinkDirectories {
     paths: OnceCell<Vec<PathBuf>>,
@@ -276,7 +276,7 @@ impl LinkDirectories {
     }
 }
 
-/// All unit files on disk.
+/// Lists all unit files on disk.
 pub(crate) fn list(options: &Options) -> Vec<UnitFileState> {
     list_with(options, &preset_rules(options))
 }
@@ -314,7 +314,7 @@ fn list_with(options: &Options, rules: &[PresetRule]) -> Vec<UnitFileState> {
 struct PresetRule {
     enable: bool,
     pattern: String,
-    /// Instances of the template that the pattern names; none: the rule is for all that match.
+    /// The instances of the template that the pattern names. If empty, the rule applies to all matching units.
     instances: Vec<String>,
 }
 
@@ -351,7 +351,7 @@ impl PresetRule {
     }
 }
 
-/// The rules of all preset files, first one first.
+/// Reads the rules of all preset files, in order.
 fn preset_rules(options: &Options) -> Vec<PresetRule> {
     let mut files: std::collections::BTreeMap<String, PathBuf> = std::collections::BTreeMap::new();
     for base in &options.preset_dirs {
@@ -381,13 +381,13 @@ fn preset_rules(options: &Options) -> Vec<PresetRule> {
     rules
 }
 
-/// What the preset files say of a unit; nothing if they say nothing.
+/// Returns whether the presets enable the unit, or `None` if no rule matches.
 fn preset(rules: &[PresetRule], name: &UnitName) -> Option<bool> {
     rules.iter().find(|rule| rule.is_for(name)).map(|rule| rule.enable)
 }
 
-/// Enables what the presets enable, as on the first boot of a machine. Returns what was changed;
-/// units that cannot be enabled are left out.
+/// Enables units according to the presets, as on a machine's first boot, and returns the changes. Skips units that
+/// cannot be enabled.
 pub fn apply_presets(options: &Options) -> Vec<String> {
     let rules = preset_rules(options);
     let files =
@@ -450,7 +450,7 @@ mod tests {
         assert_eq!(state_of("m.service"), None);
     }
 
-    /// As `systemctl preset-all` of systemd 252 does it, and as Ignition writes such lines.
+    /// The lines are like Ignition's, and the expected result is that of `systemctl preset-all` in systemd 252.
     #[test]
     fn presets_name_instances() {
         let temp = tempfile::tempdir().expect("temp dir");

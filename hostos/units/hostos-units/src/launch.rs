@@ -1,4 +1,4 @@
-//! From a command of a unit to a running process: environment, arguments, output, user, directories.
+//! Launches a unit's command: prepares its environment, arguments, output, user and directories.
 
 use std::collections::BTreeMap;
 use std::ffi::CString;
@@ -105,7 +105,7 @@ impl System {
         Ok(plan)
     }
 
-    /// Logs why a command cannot run, and has its process end with the code.
+    /// Logs why a command cannot run, and makes its process exit with `code`.
     fn fail(&mut self, unit: &UnitName, plan: &mut Plan, code: i32, message: &str) {
         self.log.write(3, unit.as_str(), message);
         plan.fails = plan.fails.or(Some(code));
@@ -321,7 +321,7 @@ impl System {
         }
     }
 
-    /// Removes what a service that has ended leaves behind.
+    /// Removes the files that a stopped service leaves behind.
     pub(crate) fn remove_service_files(&mut self, unit: &UnitName, config: &ServiceConfig, restarts: bool) {
         if !config.exec.keep_runtime && !restarts {
             for name in &config.exec.runtime.names {
@@ -391,7 +391,8 @@ fn open_null() -> Option<OwnedFd> {
     OpenOptions::new().read(true).write(true).open("/dev/null").ok().map(OwnedFd::from)
 }
 
-/// For `/proc/PID/fd/N`, that very descriptor: a socket cannot be opened again, and a file would lose its position.
+/// Duplicates the descriptor that a path `/proc/PID/fd/N` names. Reopening the path would fail for a socket, and would
+/// lose the position in a file.
 fn descriptor_of_process(path: &Path) -> Option<OwnedFd> {
     use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
     let (pid, number) = path.to_str()?.strip_prefix("/proc/")?.split_once("/fd/")?;

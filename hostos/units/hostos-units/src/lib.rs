@@ -1,8 +1,8 @@
 //! The unit supervisor: runs and watches the processes that `units-core` decides on,
 //! keeps the journal, answers `systemctl` and other clients on a socket.
 //!
-//! One thread and one loop (epoll, signalfd); no runtime. As PID 1 of a machine it is driven by
-//! `hostos-init`; with [`Options::below`] it is an ordinary process that keeps to one directory.
+//! The supervisor has one thread and one event loop (epoll, signalfd), and no async runtime. As PID 1 it is driven by
+//! `hostos-init`. With [`Options::below`] it is an ordinary process that uses only one directory.
 //!
 //! ```no_run
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -16,7 +16,7 @@
 //! # }
 //! ```
 //!
-//! It does not mount, load modules or set up networks: that is for who runs it. It never reads NSS.
+//! The program that embeds the supervisor must set up mounts, modules and networks. The supervisor never uses NSS.
 //!
 //! Without a runtime, PID 1 needs half a megabyte of private memory. The loop reaps every child, so nothing else in
 //! the process may wait for children, and all signals are blocked before the first thread starts.

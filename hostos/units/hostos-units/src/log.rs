@@ -1,4 +1,4 @@
-//! Where messages go: to the journal, and warnings to the console too.
+//! Writes messages to the journal, and copies warnings to the console.
 
 use std::path::PathBuf;
 
@@ -14,10 +14,10 @@ pub(crate) struct Log {
     console: Option<PathBuf>,
     /// Where `journal+console` goes on a machine, unless `console` is set.
     kernel_consoles: Option<Consoles>,
-    /// When what was written is to be synced.
+    /// The time of the next sync of the journal.
     sync_at: Option<Moment>,
     rate_limit: RateLimit,
-    /// What was last reported about `journald.conf`.
+    /// The warnings last reported about `journald.conf`.
     warnings: Vec<String>,
 }
 
@@ -55,7 +55,7 @@ impl Log {
         };
     }
 
-    /// Ends the intervals of the rate limit that are over, and records what was lost in them.
+    /// Ends the expired rate-limit intervals, and logs how many messages were dropped in them.
     pub(crate) fn report_dropped(&mut self, now: Moment) {
         for (unit, count) in self.rate_limit.expire(now) {
             self.write(
@@ -66,12 +66,12 @@ impl Log {
         }
     }
 
-    /// When there is something to sync or to report.
+    /// Returns the time of the next sync or report of dropped messages.
     pub(crate) fn next_deadline(&self) -> Option<Moment> {
         self.sync_at.into_iter().chain(self.rate_limit.next_report()).min()
     }
 
-    /// A message of the supervisor, about a unit unless that is empty.
+    /// Logs a message from the supervisor. `unit` is empty if the message is not about a unit.
     pub(crate) fn write(&mut self, priority: u8, unit: &str, message: &str) {
         let message =
             if message.starts_with(unit) { message.to_owned() } else { format!("{unit}: {message}") };
@@ -82,7 +82,7 @@ impl Log {
         self.append(Transport::Supervisor, std::process::id(), unit, "units", priority, &message);
     }
 
-    /// An entry with the present time.
+    /// Appends an entry with the current time.
     pub(crate) fn append(
         &mut self,
         transport: Transport,
@@ -105,7 +105,7 @@ impl Log {
         });
     }
 
-    /// A datagram of journald's native protocol.
+    /// Appends an entry from a datagram of journald's native protocol.
     pub(crate) fn append_native(&mut self, pid: u32, unit: String, datagram: &[u8]) {
         let mut fields = crate::journal::native::parse(datagram);
         let mut take = |name: &str| Some(fields.remove(fields.iter().position(|field| field.0 == name)?).1);
@@ -144,7 +144,7 @@ impl Log {
         }
     }
 
-    /// A line of a unit with `journal+console`.
+    /// Prints a line on the console for a unit with `journal+console`.
     pub(crate) fn show_output(&mut self, identifier: &str, message: &str) {
         match &mut self.kernel_consoles {
             Some(consoles) => consoles.write(format!("{identifier}: {message}\r\n")),

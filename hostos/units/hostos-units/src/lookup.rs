@@ -8,7 +8,7 @@ use unit_file::UnitName;
 use units_core::Options;
 use units_core::host::Fragment;
 
-/// The fragment of a unit.
+/// Finds the fragment (the main file) of a unit.
 pub(crate) fn fragment(options: &Options, name: &UnitName) -> Fragment {
     let template = name.template();
     for candidate in [Some(name), template.as_ref()].into_iter().flatten() {
@@ -50,7 +50,7 @@ fn inspect(path: &Path, candidate: &UnitName, wanted: &UnitName) -> Fragment {
     }
 }
 
-/// Drop-ins in the order in which to apply them.
+/// Lists a unit's drop-ins in the order in which they apply.
 pub(crate) fn drop_ins(options: &Options, name: &UnitName) -> Vec<PathBuf> {
     let mut by_file_name: BTreeMap<String, PathBuf> = BTreeMap::new();
     for directory in drop_in_directories(name) {
@@ -68,7 +68,7 @@ pub(crate) fn drop_ins(options: &Options, name: &UnitName) -> Vec<PathBuf> {
     by_file_name.into_values().filter(|path| !masked(path)).collect()
 }
 
-/// Most particular first: `a-b@c.service`, `a-b@.service`, `a-.service`, `service`.
+/// Lists a unit's drop-in directories, most specific first: `a-b@c.service`, `a-b@.service`, `a-.service`, `service`.
 fn drop_in_directories(name: &UnitName) -> Vec<String> {
     let kind = name.kind().suffix();
     let mut directories = vec![name.as_str().to_owned()];
@@ -85,7 +85,7 @@ fn drop_in_directories(name: &UnitName) -> Vec<String> {
     directories
 }
 
-/// Names in `NAME.wants/` (or another such directory) of all unit directories.
+/// Lists the units linked in a directory such as `NAME.wants/`, across all unit directories.
 pub(crate) fn links(options: &Options, name: &UnitName, suffix: &str) -> Vec<UnitName> {
     let mut found = Vec::new();
     for owner in [Some(name.clone()), name.template()].into_iter().flatten() {

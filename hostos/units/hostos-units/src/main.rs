@@ -35,7 +35,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// What the first process of a machine does last.
+/// Performs the last step of a shutdown as PID 1.
 fn end_machine(next: hostos_units::ShutdownAction) -> Result<(), Box<dyn std::error::Error>> {
     use nix::sys::reboot::{RebootMode, reboot};
     let mode = match next {

@@ -9,13 +9,13 @@ use std::time::Duration;
 use nix::mount::{MntFlags, umount2};
 use units_core::config::mounts::MountConfig;
 
-/// So often it is looked whether a device is there now.
+/// The interval between checks for a missing device.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Between attempts to reach a file server.
+/// The interval between attempts to reach a file server.
 const SERVER_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Waits until a device is there; the process is ended when that takes too long.
+/// Waits until a device exists. The supervisor ends this process if the wait takes too long.
 pub(crate) fn wait_for_device(name: &str) -> PathBuf {
     loop {
         if let Some(device) = block_devices::find(name) {

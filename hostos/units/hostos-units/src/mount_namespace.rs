@@ -1,6 +1,7 @@
 //! Performs a [`MountPlan`] in a child: builds the tree at a staging directory, restricts it, and makes it the root.
 //!
-//! Paths are opened without following links. The plan has resolved them, so a link can only be one that appeared since.
+//! Paths are opened without following symlinks. The plan contains resolved paths, so any symlink must have appeared
+//! after planning.
 #![allow(unsafe_code, reason = "mount_setattr has no safe form")]
 
 use std::collections::BTreeMap;
@@ -92,7 +93,8 @@ impl Staging {
         }
     }
 
-    /// Every part is copied before any is covered, so an exempt part has the host's flags and none has to be cleared.
+    /// Applies the plan's restrictions. All subtrees are cloned before any is mounted over, so an exempt subtree keeps
+    /// the host's flags and no flag has to be cleared.
     fn restrict(&self, plan: &MountPlan) -> Result<(), String> {
         let mut parts = Vec::new();
         for (path, restriction) in &plan.restrictions {
@@ -146,7 +148,7 @@ fn create(path: &Path, node: &Node) -> io::Result<()> {
     }
 }
 
-/// A bind mount that is not attached anywhere yet.
+/// Creates a detached bind mount of `path`.
 fn copy_mounts(path: &Path, recursive: bool) -> io::Result<OwnedFd> {
     let mut flags =
         OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
@@ -179,7 +181,7 @@ fn mount_new(filesystem: &str, path: &Path, options: &str) -> io::Result<()> {
     Ok(mount(Some(filesystem), target.as_str(), Some(filesystem), flags, Some(data.join(",").as_str()))?)
 }
 
-/// Sets flags on a mount and on all below it.
+/// Sets flags on a mount and all its submounts.
 fn add_flags(mounts: &OwnedFd, flags: MountAttrFlags) -> io::Result<()> {
     // What to set, what to clear, propagation, user namespace.
     let attributes: [u64; 4] = [flags.bits().into(), 0, 0, 0];

@@ -1,13 +1,13 @@
 //! What is mounted where, as the kernel reports it.
 
-/// Is something mounted exactly there?
+/// Returns whether `path` is a mount point.
 pub(crate) fn is_mount_point(path: &str) -> bool {
     let table = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let path = if path.len() > 1 { path.trim_end_matches('/') } else { path };
     table.lines().any(|line| line.split(' ').nth(4).map(unescape_octal).as_deref() == Some(path))
 }
 
-/// `\040` and its like in tables of the kernel.
+/// Decodes octal escapes such as `\040` in the kernel's tables.
 pub(crate) fn unescape_octal(text: &str) -> String {
     let mut out = Vec::new();
     let bytes = text.as_bytes();

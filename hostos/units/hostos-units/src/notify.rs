@@ -9,7 +9,7 @@ use nix::sys::socket::{
     setsockopt, socket, sockopt::PassCred,
 };
 
-/// A longer message is cut.
+/// The size at which a message is truncated.
 const MAX_MESSAGE_BYTES: usize = 128 * 1024;
 
 #[derive(Debug)]
@@ -32,13 +32,13 @@ impl NotifySocket {
         Ok(Self { fd })
     }
 
-    /// The next message and who sent it. Descriptors that come with it are closed.
+    /// Receives the next message with the sender's PID. Closes any descriptors that were sent with the message.
     pub(crate) fn receive(&self) -> Option<(i32, String)> {
         let (pid, bytes) = self.receive_bytes()?;
         Some((pid, String::from_utf8_lossy(&bytes).into_owned()))
     }
 
-    /// The same for a message that need not be text.
+    /// Receives the next message as raw bytes, with the sender's PID.
     pub(crate) fn receive_bytes(&self) -> Option<(i32, Vec<u8>)> {
         let peek = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_PEEK | MsgFlags::MSG_TRUNC;
         let mut buffer = vec![0; recv(self.fd.as_raw_fd(), &mut [], peek).ok()?.min(MAX_MESSAGE_BYTES)];

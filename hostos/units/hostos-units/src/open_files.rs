@@ -13,7 +13,7 @@ pub(crate) struct OpenFiles {
 }
 
 impl OpenFiles {
-    /// Also raises the limit of PID 1, which holds a pipe for every running command.
+    /// Records the current limits. Also raises the limit of PID 1, which holds a pipe for every running command.
     pub(crate) fn take_over(pid1: bool) -> Self {
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
         if pid1 {
@@ -25,7 +25,8 @@ impl OpenFiles {
         Self { soft: current.unwrap_or(u64::MAX), hard: maximum.unwrap_or(u64::MAX) }
     }
 
-    /// Completes the limits of a unit. The kernel refuses more files than `fs.nr_open`, and so refuses "infinity".
+    /// Adds the open-files limit to a unit's limits, capped at `fs.nr_open`. The kernel rejects higher values,
+    /// including "infinity".
     pub(crate) fn apply(self, limits: &mut Vec<(u32, u64, u64)>, kernel_maximum: u64) {
         let own =
             limits.iter().position(|limit| limit.0 == libc::RLIMIT_NOFILE).map(|index| limits.remove(index));

@@ -1,4 +1,4 @@
-//! inotify on what path units watch.
+//! Watches the paths of path units with inotify.
 
 use std::collections::HashMap;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -23,7 +23,7 @@ impl Watches {
         })
     }
 
-    /// Watches each path, and the nearest directory above it that exists, to see it come.
+    /// Watches each path. Also watches its nearest existing ancestor, to notice when the path is created.
     pub(crate) fn watch(&mut self, id: UnitId, config: &PathConfig) {
         use AddWatchFlags as F;
         let structure = F::IN_CREATE
@@ -71,7 +71,7 @@ impl Watches {
         }
     }
 
-    /// The units with changes, each with whether the change alone triggers it.
+    /// Returns the units whose paths changed, each with whether the change alone triggers the unit.
     pub(crate) fn changed(&self) -> Vec<(UnitId, bool)> {
         let mut touched: Vec<(UnitId, bool)> = Vec::new();
         while let Ok(events) = self.inotify.read_events() {

@@ -1,4 +1,4 @@
-//! What the loop waits for: file descriptors through epoll.
+//! Waits for the event loop's file descriptors with epoll.
 
 use std::collections::HashMap;
 use std::io;
@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, RawFd};
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use units_core::UnitId;
 
-/// Whose descriptor is ready.
+/// The owner of a descriptor that is ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
     Signals,
@@ -16,9 +16,9 @@ pub(crate) enum Source {
     Syslog,
     Journal,
     Control,
-    /// A client, by its descriptor.
+    /// A client connection, identified by its descriptor.
     Connection,
-    /// Output of a process, by its descriptor.
+    /// The output pipe of a process, identified by its descriptor.
     Capture,
     CgroupEvents,
     PathEvents,
@@ -41,7 +41,7 @@ impl Poller {
         Ok(Self { epoll: Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?, sources: HashMap::new() })
     }
 
-    /// Wait also for this one. The caller keeps it open until it is removed.
+    /// Registers a descriptor. The caller must keep the descriptor open until it is removed.
     pub(crate) fn add(&mut self, fd: impl AsFd, source: Source) -> io::Result<()> {
         let raw = fd.as_fd().as_raw_fd();
         let data = u64::try_from(raw).unwrap_or(u64::MAX);
@@ -50,7 +50,7 @@ impl Poller {
         Ok(())
     }
 
-    /// Wait for room to write as well, or no longer.
+    /// Sets whether to also wait until the descriptor is writable.
     pub(crate) fn want_write(&self, fd: BorrowedFd<'_>, wanted: bool) {
         let flags = if wanted { EpollFlags::EPOLLIN | EpollFlags::EPOLLOUT } else { EpollFlags::EPOLLIN };
         let data = u64::try_from(fd.as_raw_fd()).unwrap_or(u64::MAX);
@@ -62,7 +62,7 @@ impl Poller {
         let _ = self.epoll.delete(fd);
     }
 
-    /// The descriptors that are ready, after at most so many milliseconds.
+    /// Waits for at most `timeout_ms`, and returns the descriptors that are ready.
     pub(crate) fn wait(&self, timeout_ms: i32) -> io::Result<Vec<(RawFd, Source)>> {
         let mut events = [EpollEvent::empty(); 64];
         let timeout = EpollTimeout::try_from(timeout_ms.max(0)).unwrap_or(EpollTimeout::ZERO);

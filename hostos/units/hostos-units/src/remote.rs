@@ -1,4 +1,4 @@
-//! Orders from other threads of the supervisor's process.
+//! Commands from other threads of the supervisor's process.
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::{Arc, Mutex};
@@ -28,12 +28,12 @@ impl Remote {
         Ok(Self { wake: Arc::new(wake), orders: Arc::default() })
     }
 
-    /// Starts a unit and what it needs.
+    /// Starts a unit and its dependencies.
     pub fn start(&self, unit: &str) {
         self.send(Command::Start(unit.to_owned()));
     }
 
-    /// Stops a unit and what requires it.
+    /// Stops a unit and the units that require it.
     pub fn stop(&self, unit: &str) {
         self.send(Command::Stop(unit.to_owned()));
     }

@@ -1,5 +1,4 @@
-//! What a child does to itself to see and be able to do less: namespaces and capabilities. Mounts are in
-//! [`crate::mount_namespace`].
+//! Restricts a child process with namespaces and capabilities. Mounts are in [`crate::mount_namespace`].
 #![allow(unsafe_code, reason = "capabilities have no safe form")]
 
 use std::path::PathBuf;
@@ -13,7 +12,7 @@ use units_core::exit;
 #[derive(Debug)]
 pub(crate) struct Namespace {
     kind: CloneFlags,
-    /// The namespace to join; without one, a new one is created.
+    /// The namespace to join. `None` creates a new namespace.
     path: Option<PathBuf>,
 }
 
@@ -29,7 +28,7 @@ impl Namespace {
         wanted.map(|(kind, _, path)| Self { kind, path }).collect()
     }
 
-    /// An error has the exit code and the message.
+    /// Joins or creates the namespace. An error contains the exit code and the message.
     pub(crate) fn enter(&self) -> Result<(), (i32, String)> {
         let is_network = self.kind == CloneFlags::CLONE_NEWNET;
         let code = if is_network { exit::NETWORK } else { exit::NAMESPACE };
@@ -53,7 +52,7 @@ impl Namespace {
     }
 }
 
-/// A network of its own has a loopback interface that is down.
+/// Brings up the loopback interface, which is down in a new network namespace.
 fn bring_loopback_up() {
     // SAFETY: plain system calls; the request is zeroed before it is filled.
     unsafe {
@@ -70,7 +69,7 @@ fn bring_loopback_up() {
     }
 }
 
-/// Drops all capabilities that are not in the set from the bounding set.
+/// Limits the capability bounding set to `set`.
 pub(crate) fn limit_capabilities(set: u64) -> Result<(), i32> {
     for capability in 0..64 {
         if set & (1 << capability) == 0 {
@@ -84,7 +83,7 @@ pub(crate) fn limit_capabilities(set: u64) -> Result<(), i32> {
     Ok(())
 }
 
-/// Capabilities survive the change of the user.
+/// Makes the process keep its capabilities when it changes its user.
 pub(crate) fn keep_capabilities() {
     // SAFETY: plain system call on this process.
     unsafe { libc::prctl(libc::PR_SET_KEEPCAPS, 1, 0, 0, 0) };

@@ -1,7 +1,6 @@
-//! Filters of the kernel for system calls, made from a unit's [`Confinement`] and installed by the child right
-//! before it becomes the program.
+//! Builds seccomp filters from a unit's [`Confinement`]. The child installs them just before `execve`.
 //!
-//! The kernel runs every filter and does what the strictest one says, so each idea has a filter of its own.
+//! The kernel runs every filter and applies the strictest result, so each kind of restriction has its own filter.
 //!
 //! The filters come from seccompiler. A unit with a filter runs native programs only.
 #![allow(unsafe_code, reason = "installing a filter has no safe form")]
@@ -17,7 +16,7 @@ use seccompiler::{
 use units_core::config::confinement::{Choice, Confinement, NAMESPACES, Stop};
 use units_core::config::syscalls::{Named, resolve};
 
-/// The filters for a unit's processes, in the order in which to install them.
+/// Compiles the filters for a unit's processes, in the order in which to install them.
 ///
 /// # Errors
 /// The compiler refused a rule.
@@ -63,7 +62,7 @@ pub(crate) fn install(filters: &[BpfProgram]) -> io::Result<()> {
     Ok(())
 }
 
-/// Rules by the number of their call; a call without rules matches always.
+/// Seccomp rules by system call number. An empty list of rules always matches.
 #[derive(Default)]
 struct Rules {
     by_syscall: BTreeMap<i64, Vec<SeccompRule>>,
@@ -76,7 +75,7 @@ impl Rules {
         }
     }
 
-    /// Where all conditions hold: an argument's place, how it is compared, and to what.
+    /// Adds a rule that matches if all conditions hold. A condition is an argument index, a comparison and a value.
     fn when(&mut self, name: &str, conditions: &[(u8, SeccompCmpOp, i32)]) -> Result<(), BackendError> {
         // Not every architecture has every call.
         let Some(Named::Numbers(numbers)) = resolve(name) else { return Ok(()) };
@@ -96,7 +95,7 @@ impl Rules {
         Ok(())
     }
 
-    /// Where all of these bits are set.
+    /// Adds a rule that matches if all of `bits` are set in the argument at index `place`.
     fn with_bits(&mut self, name: &str, place: u8, bits: i32) -> Result<(), BackendError> {
         self.when(name, &[(place, masked(bits), bits)])
     }
@@ -106,7 +105,7 @@ fn masked(bits: i32) -> SeccompCmpOp {
     SeccompCmpOp::MaskedEq(u64::from(bits.cast_unsigned()))
 }
 
-/// What ends with EPERM.
+/// Returns the rules for system calls that must fail with EPERM.
 fn forbidden(confinement: &Confinement) -> Result<Rules, BackendError> {
     let mut rules = Rules::default();
     let wholly = [
@@ -168,7 +167,8 @@ fn forbidden(confinement: &Confinement) -> Result<Rules, BackendError> {
 const CLONE_NEWTIME: i32 = 0x80;
 const SCHED_DEADLINE: i32 = 6;
 
-/// Calls whose arguments are in memory, where a filter does not see them. Programs go on with the older ones.
+/// Returns the rules for system calls that take their arguments in memory, where a filter cannot inspect them. Programs
+/// fall back to the older calls.
 fn unsupported(confinement: &Confinement) -> Rules {
     let mut rules = Rules::default();
     if confinement.forbidden_namespaces != 0 {
@@ -181,7 +181,7 @@ fn unsupported(confinement: &Confinement) -> Rules {
     rules
 }
 
-/// Newer than the tables of names; the number is the same everywhere.
+/// The number of `fchmodat2` on every architecture. The call is too new for the name tables.
 const FCHMODAT2: i64 = 452;
 
 fn sockets(families: Option<&Choice<i32>>) -> Result<Rules, BackendError> {
@@ -202,7 +202,7 @@ fn sockets(families: Option<&Choice<i32>>) -> Result<Rules, BackendError> {
     Ok(rules)
 }
 
-/// The filters of `SystemCallFilter=`. The one that stops the installation of filters comes last.
+/// Builds the filters for `SystemCallFilter=`. The filter that blocks the installation of further filters comes last.
 fn listed(calls: &Choice<(i64, Option<Stop>)>, stop: Stop) -> Result<Vec<BpfProgram>, BackendError> {
     let all = |numbers: &mut dyn Iterator<Item = i64>| numbers.map(|number| (number, Vec::new())).collect();
     let mut by_answer: BTreeMap<Stop, Vec<i64>> = BTreeMap::new();
@@ -242,8 +242,8 @@ fn program(
     SeccompFilter::new(rules, otherwise, matching, native)?.try_into()
 }
 
-/// Calls with 32-bit pointers have the architecture of the others and numbers of their own, which would pass every
-/// list of forbidden ones.
+/// Builds a filter that rejects x32 system calls. They report the same architecture as 64-bit calls but have different
+/// numbers, so they would bypass every deny list.
 fn refuse_x32() -> Option<BpfProgram> {
     const LOAD_WORD: u16 = 0x20;
     const JUMP_IF_GREATER_OR_EQUAL: u16 = 0x35;

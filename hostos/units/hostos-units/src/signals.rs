@@ -1,7 +1,8 @@
-//! Signals: most come through the loop as data; the end of a child wakes it through a descriptor.
+//! Signal handling. The event loop reads most signals as data, and a separate descriptor wakes the loop when a child
+//! exits.
 //!
-//! SIGCHLD has a handler instead of a place in the blocked set, because the program around the
-//! supervisor may have other threads, and one that does not block the signal would swallow it.
+//! SIGCHLD has a handler instead of being blocked. The embedding program may have other threads, and a thread that does
+//! not block the signal would swallow it.
 #![allow(unsafe_code, reason = "handlers and sets with real-time signals have no safe form")]
 
 use std::io;
@@ -11,7 +12,7 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use nix::sys::signal::SigSet;
 
-/// Blocks the signals of interest for this thread (and those it makes) and returns their set.
+/// Blocks the supervisor's signals in this thread and its future threads, and returns the blocked set.
 pub(crate) fn block() -> io::Result<SigSet> {
     let usual = [libc::SIGHUP, libc::SIGINT, libc::SIGTERM, libc::SIGPWR];
     let real_time = (3..=5).map(|offset| libc::SIGRTMIN() + offset);
@@ -44,7 +45,7 @@ extern "C" fn child_ended(_: libc::c_int) {
     }
 }
 
-/// A descriptor that can be read after a child has ended. One for each process.
+/// Returns a descriptor that becomes readable when a child exits. A process can have only one such descriptor.
 pub(crate) fn watch_children() -> io::Result<OwnedFd> {
     let event = EventFd::from_value_and_flags(0, EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?;
     let fd: OwnedFd = event.into();
@@ -66,7 +67,7 @@ pub(crate) fn watch_children() -> io::Result<OwnedFd> {
     Ok(fd)
 }
 
-/// Makes the descriptor quiet again.
+/// Drains the descriptor so that it is no longer readable.
 pub(crate) fn quiet(fd: &OwnedFd) {
     let mut count = [0; 8];
     let _ = nix::unistd::read(fd, &mut count);

@@ -47,7 +47,7 @@ impl Sockets {
         self.listeners.remove(&id);
     }
 
-    /// At most one new connection from each socket of a unit.
+    /// Accepts at most one connection from each socket of a unit.
     pub(crate) fn accept(&self, id: UnitId) -> Vec<OwnedFd> {
         let accept = |fd: &OwnedFd| {
             let accepted = nix::sys::socket::accept4(fd.as_raw_fd(), SockFlag::SOCK_CLOEXEC).ok()?;
@@ -57,7 +57,7 @@ impl Sockets {
         self.of(id).iter().filter_map(accept).collect()
     }
 
-    /// The descriptors that a main process gets, by name: its connection, then its sockets.
+    /// Returns the names and descriptors to pass to a main process: its connection, then its sockets.
     pub(crate) fn passed_to<'a>(&self, launch: &'a Launch<'_>) -> (Vec<&'a str>, Vec<OwnedFd>) {
         let connection = self.connections.get(launch.name).map(|fd| ("connection", fd));
         let listeners = launch

@@ -105,7 +105,8 @@ impl Supervisor {
         }
     }
 
-    /// An instance that never starts, because of a condition or a dependency, has no clean-up that would do so.
+    /// Closes the connections of instances that never started because of a condition or a dependency. No clean-up runs
+    /// for such instances.
     pub(crate) fn close_unserved_connections(&mut self) {
         let mut connections = std::mem::take(&mut self.units.host.sockets.connections);
         connections.retain(|instance, _| self.units.needs_connection(instance));

@@ -1,8 +1,7 @@
-//! Starting processes of services: what is decided in the supervisor ([`Plan`]), and what the child
-//! does with it before it becomes the program.
+//! Starts the processes of services. The supervisor prepares a [`Plan`], and the child applies it before `execve`.
 //!
-//! The supervisor has one thread, so the child may do ordinary things between fork and exec; it
-//! still keeps to system calls on what was prepared.
+//! The supervisor has one thread, so the child may run ordinary code between fork and exec. Even so, the child only
+//! makes system calls with prepared data.
 #![allow(unsafe_code, reason = "fork, exec and the calls between them have no safe form")]
 
 use std::ffi::CString;
@@ -20,13 +19,13 @@ use units_core::mount_plan::Request;
 use crate::directories::Owner;
 use crate::sandbox::Namespace;
 
-/// All that a child needs to know.
+/// The settings that a child applies before it executes the program.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
     pub(crate) program: Option<CString>,
     pub(crate) argv: Vec<CString>,
     pub(crate) environment: Vec<CString>,
-    /// Preparing failed; the child ends with this code.
+    /// The code with which the child must exit, if preparation failed.
     pub(crate) fails: Option<i32>,
     /// `cgroup.procs` to join.
     pub(crate) cgroup: Option<PathBuf>,
@@ -35,14 +34,14 @@ pub(crate) struct Plan {
     pub(crate) stderr: Option<OwnedFd>,
     /// Make standard input the controlling terminal.
     pub(crate) controlling_tty: bool,
-    /// Passed on from descriptor 3.
+    /// The descriptors to pass to the program, numbered from 3.
     pub(crate) passed: Vec<OwnedFd>,
-    /// Passed sockets do not block.
+    /// Whether the passed sockets are non-blocking.
     pub(crate) non_blocking: bool,
     pub(crate) cpus: Vec<usize>,
-    /// Policy with its flag, and priority.
+    /// The CPU scheduling policy, including the reset-on-fork flag, and the priority.
     pub(crate) scheduler: Option<(i32, i32)>,
-    /// Closed by exec; a byte in it means that exec failed.
+    /// A pipe that a successful exec closes. The child writes a byte to the pipe if exec fails.
     pub(crate) report: Option<OwnedFd>,
     pub(crate) identity: Option<(u32, u32, Vec<u32>)>,
     pub(crate) working_directory: Option<(PathBuf, bool)>,
@@ -51,7 +50,7 @@ pub(crate) struct Plan {
     pub(crate) mounts: Option<(Request, PathBuf)>,
     /// Directories of the unit that still have another owner.
     pub(crate) hand_over: Vec<(PathBuf, OwnedFd, Owner)>,
-    /// Leads to the journal, wherever the program's output goes. Closed by exec.
+    /// A pipe to the journal for setup errors, regardless of where the program's output goes. Closed by exec.
     pub(crate) setup_log: Option<OwnedFd>,
     pub(crate) umask: u32,
     pub(crate) nice: Option<i32>,
@@ -66,7 +65,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Takes over what applies to every command of a unit. `privileged`: without sandbox.
+    /// Copies the settings that apply to every command of a unit. A `privileged` command gets no sandbox.
     pub(crate) fn apply(&mut self, exec: &ExecConfig, privileged: bool) {
         self.umask = exec.umask;
         self.nice = exec.nice;
@@ -96,10 +95,10 @@ impl Plan {
         self.mounts.is_some() || !self.namespaces.is_empty() || !self.hand_over.is_empty()
     }
 
-    /// Forks, and in the child becomes the program.
+    /// Forks, and executes the program in the child.
     ///
     /// # Errors
-    /// The process could not be made.
+    /// The process could not be created.
     pub(crate) fn spawn(&mut self) -> io::Result<i32> {
         // SAFETY: the child calls only `become_program`, which ends in exec or _exit, and the
         // supervisor holds no lock another thread could own.
@@ -119,7 +118,7 @@ impl Plan {
         }
     }
 
-    /// Returns only on failure, with the exit code that identifies the step.
+    /// Sets up the process and executes the program. Returns only on failure, with the exit code of the failed step.
     fn become_program(&mut self) -> i32 {
         match self.prepare_child() {
             Err(code) => code,
@@ -170,7 +169,7 @@ impl Plan {
         }
     }
 
-    /// Owners, namespaces and mounts. An error has the exit code and the message.
+    /// Sets up directory owners, namespaces and mounts. An error contains the exit code and the message.
     fn isolate(&self) -> Result<(), (i32, String)> {
         for (path, directory, owner) in &self.hand_over {
             crate::directories::hand_over(directory, *owner).map_err(|error| {
@@ -186,7 +185,7 @@ impl Plan {
             .map_err(|error| (exit::NAMESPACE, format!("Failed to set up mount namespacing: {error}")))
     }
 
-    /// Standard descriptors, then those that are passed on from 3, and nothing else.
+    /// Sets up the standard descriptors and the passed descriptors (from 3 on). The program inherits no others.
     fn set_descriptors(&self) -> Result<(), i32> {
         let standard =
             [(&self.stdin, 0, exit::STDIN), (&self.stdout, 1, exit::STDOUT), (&self.stderr, 2, exit::STDOUT)];
@@ -342,7 +341,7 @@ pub(crate) fn reset_signals(ignore_sigpipe: bool) {
     }
 }
 
-/// More than is allowed comes down to what is allowed, as systemd does it.
+/// Sets a resource limit. As in systemd, a value that is too high is lowered to the permitted maximum.
 fn set_limit(resource: u32, soft: u64, hard: u64) -> Result<(), i32> {
     let limit = libc::rlimit { rlim_cur: soft, rlim_max: hard };
     // SAFETY: plain system calls on structures of this function.
@@ -357,14 +356,14 @@ fn set_limit(resource: u32, soft: u64, hard: u64) -> Result<(), i32> {
     }
 }
 
-/// Sends a signal; a negative number means a process group. True if there was someone to get it.
+/// Sends a signal, and returns whether any process received it. A negative `pid` names a process group.
 pub(crate) fn kill(pid: i32, signal: i32) -> bool {
     // SAFETY: plain system call. 0 and 1, which would reach the caller's group or init, and -1,
     // which would reach everyone, are never sent to.
     !matches!(pid, -1..=1) && unsafe { libc::kill(pid, signal) } == 0
 }
 
-/// Signal to every process but this one: the end of a machine.
+/// Sends a signal to every other process, for shutdown.
 pub(crate) fn kill_all_processes(signal: i32) {
     if std::process::id() == 1 {
         // SAFETY: plain system call; only the first process of a machine (or container) does it.
@@ -380,7 +379,7 @@ pub(crate) fn status(pid: i32) -> Option<ProcessStatus> {
     Some(ProcessStatus { alive, parent, is_child: parent == std::process::id().cast_signed() })
 }
 
-/// A pipe; both ends are closed by exec. The first end does not block.
+/// Creates a close-on-exec pipe with a non-blocking read end.
 pub(crate) fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
     let mut ends = [0; 2];
     // SAFETY: the array has room for the two descriptors, which are new and have no other owner.
@@ -393,7 +392,7 @@ pub(crate) fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
     }
 }
 
-/// The program a name stands for: absolute as it is, plain names along the path.
+/// Resolves a program name. An absolute path is used unchanged, and a bare name is searched for in `path`.
 pub(crate) fn find_program(name: &str, path: &str) -> Option<PathBuf> {
     if name.starts_with('/') {
         return Some(name.into());
@@ -406,13 +405,13 @@ fn is_executable(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|meta| meta.is_file() && meta.permissions().mode() & 0o111 != 0)
 }
 
-/// Become the one who inherits orphans, as PID 1 is anyway.
+/// Makes this process a subreaper, which inherits orphans as PID 1 does.
 pub(crate) fn become_reaper() {
     // SAFETY: plain system call on this process.
     unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) };
 }
 
-/// The next child that has ended, if one has.
+/// Reaps one child that has exited, if any.
 pub(crate) fn reap() -> Option<(i32, units_core::exit::Exit)> {
     let mut status = 0;
     // SAFETY: the status is a variable of this function.

@@ -1,4 +1,4 @@
-//! The supervisor: what it holds, how it is made, and its loop. What the loop does is in [`crate::sources`].
+//! The supervisor's state, construction and event loop. The event handlers are in [`crate::sources`].
 
 use std::collections::HashMap;
 use std::io;
@@ -17,10 +17,10 @@ use crate::poll::{Poller, Source};
 use crate::remote::Remote;
 use crate::system::System;
 
-/// Supervises units. One thread, one loop: [`Supervisor::run`].
+/// Supervises units in a single-threaded event loop, [`Supervisor::run`].
 pub struct Supervisor {
     pub(crate) units: Units<System>,
-    /// Set once the shutdown is complete and the clients know.
+    /// The final action, set once the shutdown is complete and the clients have been notified.
     finished: Option<ShutdownAction>,
     pub(crate) signals: SignalFd,
     pub(crate) children: OwnedFd,
@@ -50,7 +50,7 @@ impl Supervisor {
     /// through the loop only, and inherits orphans of its children.
     ///
     /// # Errors
-    /// A socket or directory could not be made.
+    /// A socket or directory could not be created.
     pub fn new(options: Options) -> Result<Self, SupervisorError> {
         crate::spawn::become_reaper();
         let signals = watch_signals().map_err(setup("signals"))?;
@@ -119,12 +119,12 @@ impl Supervisor {
         Ok(supervisor)
     }
 
-    /// Called for every event, from inside the loop.
+    /// Registers a listener that the loop calls for every event.
     pub fn on_event(&mut self, listener: impl FnMut(&Event) + 'static) {
         self.units.host.listener = Some(Box::new(listener));
     }
 
-    /// A handle that other threads may use.
+    /// Returns a handle through which other threads can control the supervisor.
     #[must_use]
     pub fn remote(&self) -> Remote {
         self.remote.clone()
@@ -133,7 +133,7 @@ impl Supervisor {
     /// Calls `ready` from inside the loop whenever the descriptor can be read.
     ///
     /// # Errors
-    /// The kernel cannot wait for it.
+    /// The kernel cannot poll the descriptor.
     pub fn watch(&mut self, fd: OwnedFd, ready: impl FnMut(&mut Self, &OwnedFd) + 'static) -> io::Result<()> {
         use std::os::fd::AsRawFd as _;
         self.units.host.poller.add(&fd, Source::Extra)?;
@@ -141,7 +141,7 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Queues the start of a unit and of all it needs.
+    /// Queues the start of a unit and its dependencies.
     ///
     /// # Errors
     /// The unit, or one it requires, cannot be started.
@@ -149,7 +149,7 @@ impl Supervisor {
         self.queue(unit, JobKind::Start)
     }
 
-    /// Queues the stop of a unit and of all that requires it.
+    /// Queues the stop of a unit and of the units that require it.
     ///
     /// # Errors
     /// The name is not valid.
@@ -163,7 +163,7 @@ impl Supervisor {
         self.units.enqueue(id, kind, JobMode::Replace).map(drop)
     }
 
-    /// State of a unit, loading it if need be.
+    /// Returns the state of a unit, loading the unit if necessary.
     #[must_use]
     pub fn state(&mut self, unit: &str) -> Option<UnitState> {
         let name = parse_name(unit).ok()?;
@@ -186,12 +186,12 @@ impl Supervisor {
         self.units.host.link_directories = None;
     }
 
-    /// Writes a line to the journal, as the supervisor's own.
+    /// Writes a message from the supervisor to the journal.
     pub fn log(&mut self, priority: u8, message: &str) {
         self.units.host.log.write(priority, "", message);
     }
 
-    /// Runs until a shutdown is complete; returns what is to come after it.
+    /// Runs until a shutdown is complete, and returns the final action, such as a reboot.
     ///
     /// # Errors
     /// Waiting for events failed.
@@ -205,7 +205,7 @@ impl Supervisor {
         }
     }
 
-    /// One turn of the loop: waits for at most `longest`, handles what came.
+    /// Runs one iteration of the loop: waits for at most `longest`, then handles the events.
     ///
     /// # Errors
     /// Waiting for events failed.
@@ -227,7 +227,7 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Runs what follows from the last events, and ends the supervisor's work if that completes a shutdown.
+    /// Processes the consequences of the latest events. Finishes the supervisor's work if a shutdown is then complete.
     pub(crate) fn dispatch(&mut self) {
         self.units.dispatch();
         self.remove_transient_units();

@@ -41,7 +41,7 @@ fn finish(program: &str, outcome: Result<Vec<String>, String>) -> ExitCode {
     ExitCode::from(u8::from(!problems.is_empty()))
 }
 
-/// Goes on after an area that fails, and returns the problems of all.
+/// Turns swap areas on or off. Continues after an area fails, and returns all errors.
 fn run(args: &[OsString], is_on: bool) -> Result<Vec<String>, String> {
     let (mut names, mut flags, mut given) = (Vec::new(), Vec::new(), Area::default());
     for argument in split(args.get(1..).unwrap_or_default(), &["-p", "--priority"])? {
@@ -114,7 +114,7 @@ fn priority(text: &str) -> Option<u16> {
     text.parse().ok().filter(|priority| *priority < 0x8000)
 }
 
-/// The swap areas of an fstab, without those marked `noauto`.
+/// Returns the swap areas of an fstab that are not marked `noauto`.
 fn listed(fstab: &str) -> Vec<Area> {
     let area = |line: &str| {
         let fields: Vec<_> = line.split_whitespace().collect();
@@ -131,7 +131,7 @@ fn listed(fstab: &str) -> Vec<Area> {
     fstab.lines().filter_map(area).collect()
 }
 
-/// `/proc/swaps`, which counts KiB, as `--show` prints it.
+/// Formats the text of `/proc/swaps`, whose sizes are in KiB, for `--show`.
 fn table(swaps: &str, has_heading: bool, in_bytes: bool) -> String {
     let size = |kib: &str| {
         let bytes = kib.parse::<u64>().unwrap_or(0) * 1024;

@@ -1,6 +1,6 @@
 //! Messages of syslog(3): `<13>Nov 21 23:18:30 logger[7]: text`.
 
-/// Level, program and text of a message; what cannot be parsed is text.
+/// Splits a message into level, program name and text. Anything that cannot be parsed stays in the text.
 pub(crate) fn parse(message: &str) -> (u8, String, String) {
     let message = message.trim_end_matches(['\n', '\0']);
     let (level, rest) = message
@@ -19,7 +19,7 @@ pub(crate) fn parse(message: &str) -> (u8, String, String) {
     }
 }
 
-/// A time of the old form has exactly 15 characters and a blank.
+/// Removes a traditional syslog timestamp, which is exactly 15 characters and a space.
 fn without_time(text: &str) -> &str {
     let bytes = text.as_bytes();
     let is_time = bytes.len() > 16

@@ -33,10 +33,10 @@ use crate::{clock, host, lookup, spawn};
 
 pub(crate) struct System {
     pub(crate) options: Options,
-    /// What every process gets.
+    /// The environment variables that every process receives.
     pub(crate) environment: BTreeMap<String, String>,
     pub(crate) open_files: OpenFiles,
-    /// Set while all units are read again.
+    /// The cached link directories, present only while all units are being reloaded.
     pub(crate) link_directories: Option<LinkDirectories>,
     pub(crate) poller: Poller,
     pub(crate) cgroups: Cgroups,
@@ -90,7 +90,7 @@ impl System {
         self.warn("", &warnings);
     }
 
-    /// The last step of a shutdown.
+    /// Performs the last step of a shutdown.
     pub(crate) fn close(&mut self) {
         self.log.report_dropped(Moment(u64::MAX));
         if self.options.pid1 {

@@ -1,8 +1,8 @@
-//! What this machine runs on, in the words of `ConditionVirtualization=`.
+//! Detects the hypervisor or container manager, using the names of `ConditionVirtualization=`.
 //!
-//! Some hypervisors use KVM and have a name of their own, which only the firmware's tables show; for the others the
-//! processor's own word counts more than those tables, which are freely configurable. An Arm processor has no such
-//! word, and an Arm machine without UEFI has a device tree in place of the tables.
+//! Some hypervisors are based on KVM and show their own name only in the firmware tables. For all others, the CPU's
+//! signature takes precedence, because the tables are freely configurable. An Arm CPU has no signature, and an Arm
+//! machine without UEFI has a device tree instead of the tables.
 
 use std::ffi::OsString;
 use std::fs;
@@ -10,7 +10,7 @@ use std::process::ExitCode;
 
 use crate::arguments::{Argument, split};
 
-/// Signatures that a hypervisor puts into the processor's identification.
+/// The CPUID signatures of hypervisors.
 const SIGNATURES: [(&str, &str); 9] = [
     ("KVMKVMKVM", "kvm"),
     ("Linux KVM Hv", "kvm"),
@@ -23,7 +23,7 @@ const SIGNATURES: [(&str, &str); 9] = [
     ("ACRNACRNACRN", "acrn"),
 ];
 
-/// How the firmware's tables name the maker of the machine.
+/// The vendor names of hypervisors in the firmware tables.
 const VENDORS: [(&str, &str); 15] = [
     ("KVM", "kvm"),
     ("OpenStack", "kvm"),
@@ -42,12 +42,12 @@ const VENDORS: [(&str, &str); 15] = [
     ("Google Compute Engine", "google"),
 ];
 
-/// Those that count more than what the processor says.
+/// The hypervisors whose name in the firmware tables takes precedence over the CPU's signature.
 const OWN_NAMES: [&str; 5] = ["oracle", "xen", "amazon", "parallels", "google"];
 
 const TABLES: [&str; 4] = ["product_name", "sys_vendor", "board_vendor", "bios_vendor"];
 
-/// Does the value of a `ConditionVirtualization=` hold here?
+/// Evaluates a value of `ConditionVirtualization=` on this machine.
 pub(crate) fn is(parameter: &str) -> bool {
     let (hypervisor, container) = detect();
     holds(parameter, hypervisor, container.as_deref())
@@ -79,7 +79,7 @@ pub fn detect_virt(args: &[OsString]) -> ExitCode {
     ExitCode::from(u8::from(name.is_none()))
 }
 
-/// The hypervisor and the container manager.
+/// Detects the hypervisor and the container manager.
 fn detect() -> (Option<&'static str>, Option<String>) {
     let tables =
         TABLES.map(|name| fs::read_to_string(format!("/sys/class/dmi/id/{name}")).unwrap_or_default());
@@ -88,7 +88,7 @@ fn detect() -> (Option<&'static str>, Option<String>) {
     (hypervisor, container)
 }
 
-/// QEMU's machine type `virt`, with KVM or without.
+/// Detects QEMU's machine type `virt` in the device tree, with or without KVM.
 fn of_device_tree() -> Option<&'static str> {
     fs::read("/sys/firmware/devicetree/base/compatible")
         .ok()?
@@ -106,7 +106,7 @@ fn holds(parameter: &str, hypervisor: Option<&str>, container: Option<&str>) -> 
     }
 }
 
-/// The name of the hypervisor, or `vm-other`; nothing on bare metal.
+/// Returns the name of the hypervisor, `vm-other` if it is unknown, or `None` on bare metal.
 fn classify(signature: Option<&str>, tables: &[String]) -> Option<&'static str> {
     let vendor = tables.iter().find_map(|text| {
         VENDORS.iter().find(|(start, _)| text.trim().starts_with(start)).map(|(_, name)| *name)
@@ -125,7 +125,7 @@ fn classify(signature: Option<&str>, tables: &[String]) -> Option<&'static str> 
     }
 }
 
-/// What the hypervisor calls itself, if there is one.
+/// Returns the hypervisor's CPUID signature, if any.
 #[cfg(target_arch = "x86_64")]
 fn signature() -> Option<String> {
     #![allow(

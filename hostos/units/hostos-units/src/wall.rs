@@ -1,4 +1,4 @@
-//! Hearing of jumps of the time of day, after which calendars are looked at again.
+//! Detects jumps of the wall clock, after which calendar timers must be recalculated.
 
 use std::os::fd::OwnedFd;
 
@@ -6,7 +6,7 @@ use nix::sys::time::TimeSpec;
 use nix::sys::timer::TimerSetTimeFlags;
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags};
 
-/// A descriptor that is ready once the clock was set.
+/// Returns a descriptor that becomes readable when the clock is set.
 pub(crate) fn watch_changes() -> Option<OwnedFd> {
     let timer =
         TimerFd::new(ClockId::CLOCK_REALTIME, TimerFlags::TFD_CLOEXEC | TimerFlags::TFD_NONBLOCK).ok()?;

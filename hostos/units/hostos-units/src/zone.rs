@@ -24,7 +24,7 @@ pub(crate) fn timestamp(micros: u64) -> String {
 }
 
 impl Supervisor {
-    /// Has timers find their next time again whenever the zone changes.
+    /// Recalculates the timers whenever the time zone changes.
     pub(crate) fn follow_zone(&mut self) -> std::io::Result<()> {
         let etc = self.units.host.options.config_dir.clone();
         std::fs::create_dir_all(&etc)?;

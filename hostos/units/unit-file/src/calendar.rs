@@ -9,10 +9,10 @@ use std::fmt;
 
 use crate::Zone;
 
-/// A set of moments.
+/// A calendar expression, which describes a set of points in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Calendar {
-    /// Bit 0 is Monday; none set means any day.
+    /// The weekdays as a bit mask, with Monday in bit 0. Zero matches every day.
     weekdays: u8,
     years: Field,
     months: Field,
@@ -21,7 +21,7 @@ pub struct Calendar {
     from_end: bool,
     hours: Field,
     minutes: Field,
-    /// In microseconds.
+    /// The seconds field, in microseconds.
     seconds: Field,
     /// The zone that the expression names.
     zone: Option<(String, Zone)>,
@@ -35,7 +35,7 @@ pub struct CalendarError {
     reason: &'static str,
 }
 
-/// Alternatives; none means any.
+/// The alternatives for one field of an expression. An empty list matches any value.
 type Field = Vec<Part>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,7 +46,7 @@ struct Part {
 }
 
 impl Part {
-    /// One value, never repeated.
+    /// Creates a part that matches a single value.
     const fn once(start: i64) -> Self {
         Self { start, stop: None, repeat: 0 }
     }

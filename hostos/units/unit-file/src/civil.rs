@@ -1,6 +1,6 @@
-//! The proleptic Gregorian calendar: days since 1970-01-01 and back.
+//! Converts between dates of the proleptic Gregorian calendar and days since 1970-01-01.
 
-/// Days from 1970-01-01 to a date (years count from March, so leap days come last).
+/// Returns the days from 1970-01-01 to a date. The calculation starts years in March, so that leap days come last.
 pub(crate) fn days_from_date(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let era = year.div_euclid(400);
@@ -9,7 +9,7 @@ pub(crate) fn days_from_date(year: i64, month: i64, day: i64) -> i64 {
     era * 146_097 + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year - 719_468
 }
 
-/// The date so many days after 1970-01-01: year, month, day.
+/// Converts days since 1970-01-01 to year, month and day.
 pub(crate) fn date_from_days(days: i64) -> (i64, i64, i64) {
     let shifted = days + 719_468;
     let era = shifted.div_euclid(146_097);
@@ -22,13 +22,13 @@ pub(crate) fn date_from_days(days: i64) -> (i64, i64, i64) {
     (year_of_era + era * 400 + i64::from(month <= 2), month, day)
 }
 
-/// Days of a month.
+/// Returns the number of days in a month.
 pub(crate) fn days_in_month(year: i64, month: i64) -> i64 {
     let (next_year, next_month) = if month == 12 { (year + 1, 1) } else { (year, month + 1) };
     days_from_date(next_year, next_month, 1) - days_from_date(year, month, 1)
 }
 
-/// 0 for Monday to 6 for Sunday.
+/// Returns the weekday of a date, from 0 (Monday) to 6 (Sunday).
 pub(crate) fn weekday(year: i64, month: i64, day: i64) -> usize {
     usize::try_from((days_from_date(year, month, day) + 3).rem_euclid(7)).expect("0 to 6")
 }

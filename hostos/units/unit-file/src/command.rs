@@ -27,11 +27,11 @@ pub struct ExecCommand {
 pub struct CommandError {
     line: String,
     reason: Reason,
-    /// Whether the unit cannot be started for it. Where a failure of the command is ignored, so is this.
+    /// Whether this error prevents the unit from starting. False if the command's failure would be ignored.
     pub is_fatal: bool,
 }
 
-/// In systemd's words.
+/// The reason why a command line is invalid, worded as in systemd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 enum Reason {
     #[error("Unbalanced quoting")]
@@ -48,7 +48,7 @@ enum Reason {
     NoArgvZero,
 }
 
-/// The commands of one `Exec*=` value. `expand` replaces specifiers in each word.
+/// Parses the commands of one `Exec*=` value. `expand` replaces specifiers in each word.
 ///
 /// # Errors
 /// The line is not valid.
@@ -73,7 +73,7 @@ pub fn parse_exec(value: &str, expand: &dyn Fn(&str) -> String) -> Result<Vec<Ex
     Ok(commands)
 }
 
-/// What follows `word`, if that stands at the start of `text` and by itself.
+/// Returns the rest of `text` if it starts with `word` as a separate word.
 fn lone<'a>(text: &'a str, word: &str) -> Option<&'a str> {
     text.strip_prefix(word).filter(|rest| rest.is_empty() || rest.starts_with(is_blank))
 }
@@ -125,7 +125,7 @@ fn check_program(path: &str) -> Result<(), Reason> {
     if path.ends_with('/') { Err(Reason::Directory) } else { Ok(()) }
 }
 
-/// Without double slashes and `.` components.
+/// Removes repeated slashes and `.` components from a path.
 fn simplified(path: &str) -> String {
     let Some(absolute) = path.strip_prefix('/') else { return path.to_owned() };
     let components = absolute.split('/').filter(|component| !matches!(*component, "" | "."));
@@ -133,8 +133,8 @@ fn simplified(path: &str) -> String {
 }
 
 impl ExecCommand {
-    /// Notes the prefixes of the first word, each once; returns the rest of it and whether `@` was among
-    /// them.
+    /// Records the prefixes of the first word, accepting each prefix once. Returns the rest of the word, and whether it
+    /// had the prefix `@`.
     fn take_prefixes<'a>(&mut self, word: &'a str) -> (&'a str, bool) {
         let mut separate_argv0 = false;
         let mut exclamations = 0;
@@ -156,8 +156,8 @@ impl ExecCommand {
     }
 }
 
-/// The arguments with variables replaced: `${X}` anywhere by exactly its value, `$X` as a word of
-/// its own by its value split at blanks, `$$` by `$`. What is not set becomes empty.
+/// Expands the variables in a command's arguments. `${X}` becomes the exact value, a separate word `$X` becomes the
+/// value split at whitespace, and `$$` becomes `$`. Unset variables are empty.
 #[must_use]
 pub fn expand_arguments(command: &ExecCommand, lookup: &dyn Fn(&str) -> Option<String>) -> Vec<String> {
     if command.no_expansion {
@@ -173,13 +173,14 @@ pub fn expand_arguments(command: &ExecCommand, lookup: &dyn Fn(&str) -> Option<S
     expanded
 }
 
-/// The name, if the argument is `$NAME` and nothing else.
+/// Returns the variable's name if the whole argument is `$NAME`.
 fn whole_word_variable(argument: &str) -> Option<&str> {
     let name = argument.strip_prefix('$')?;
     (!name.starts_with(['{', '$']) && !name.is_empty()).then_some(name)
 }
 
-/// Words of a variable: quotes group, a backslash keeps the next character, and a quote may stay open.
+/// Splits a variable's value into words. Quotes group, a backslash escapes the next character, and an unclosed quote is
+/// allowed.
 fn split_value(value: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;

@@ -3,7 +3,7 @@
 use crate::command::expand_braced;
 use crate::words::split_words;
 
-/// May a variable have this name?
+/// Returns whether `name` is a valid variable name.
 #[must_use]
 pub fn valid_variable_name(name: &str) -> bool {
     !name.is_empty()
@@ -11,7 +11,7 @@ pub fn valid_variable_name(name: &str) -> bool {
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
-/// The assignments of one `Environment=` value; words that are none are left out.
+/// Parses one `Environment=` value, skipping words that are not assignments.
 #[must_use]
 pub fn parse_environment(value: &str) -> Vec<(String, String)> {
     split_words(value).unwrap_or_default().iter().filter_map(|word| assignment(word)).collect()
@@ -28,11 +28,11 @@ pub fn expand_value(text: &str, lookup: &dyn Fn(&str) -> Option<String>) -> Stri
     expand_braced(text, lookup)
 }
 
-/// The assignments of an environment file, in order. Lines that are none are left out; a later
-/// assignment of a name is for the caller to prefer.
+/// Returns the assignments of an environment file in order, skipping all other lines. If a name occurs twice, the
+/// caller should use the later value.
 ///
-/// Quotes group only at the start of a value and right behind a closed group. Anywhere else they are
-/// characters like any other, so JSON and `it's` need no quoting.
+/// A quote is special only at the start of a value or directly after a closing quote. Elsewhere it is an ordinary
+/// character, so JSON and `it's` need no quoting.
 #[must_use]
 pub fn parse_environment_file(text: &str) -> Vec<(String, String)> {
     let mut reader = Reader::default();
@@ -42,7 +42,7 @@ pub fn parse_environment_file(text: &str) -> Vec<(String, String)> {
     reader.finish()
 }
 
-/// Where in the file the next character stands.
+/// The parser's state before the next character.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {
     #[default]
@@ -50,7 +50,7 @@ enum State {
     Comment,
     CommentEscape,
     Key,
-    /// Behind `=` or a closed group: a quote opens the next one.
+    /// After `=` or a closing quote, where a quote starts a quoted section.
     ValueStart,
     Value,
     ValueEscape,
@@ -64,7 +64,7 @@ struct Reader {
     state: State,
     key: String,
     value: String,
-    /// Length of the value without the blanks at its end, which do not belong to it.
+    /// The length of the value without trailing whitespace.
     trimmed: usize,
     found: Vec<(String, String)>,
 }
@@ -130,7 +130,7 @@ impl Reader {
         };
     }
 
-    /// A character that stays, also if it is a blank at the end.
+    /// Appends a character that is never trimmed, even if it is trailing whitespace.
     fn push(&mut self, c: char) {
         self.value.push(c);
         self.trimmed = self.value.len();
@@ -145,7 +145,7 @@ impl Reader {
         }
     }
 
-    /// A quote that is open at the end of the file ends there.
+    /// Returns the assignments. The end of the file closes any open quote.
     fn finish(mut self) -> Vec<(String, String)> {
         if !matches!(self.state, State::LineStart | State::Comment | State::CommentEscape | State::Key) {
             self.end_assignment();

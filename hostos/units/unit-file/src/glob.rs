@@ -1,6 +1,6 @@
 //! Shell patterns: `*`, `?`, `[a-z]`.
 
-/// Does the whole text match?
+/// Returns whether the pattern matches the whole text.
 #[must_use]
 pub fn matches(pattern: &str, text: &str) -> bool {
     let (pattern, text): (Vec<char>, Vec<char>) = (pattern.chars().collect(), text.chars().collect());
@@ -23,7 +23,7 @@ pub fn matches(pattern: &str, text: &str) -> bool {
     pattern[p..].iter().all(|c| *c == '*')
 }
 
-/// How many characters of the pattern match this one, if any.
+/// Returns the length of the pattern's first element if that element matches `c`.
 fn one(pattern: &[char], c: char) -> Option<usize> {
     match *pattern.first()? {
         '?' => Some(1),
@@ -51,7 +51,7 @@ fn one(pattern: &[char], c: char) -> Option<usize> {
     }
 }
 
-/// Is this a pattern and not a plain name?
+/// Returns whether `text` is a pattern rather than a plain name.
 #[must_use]
 pub fn is_pattern(text: &str) -> bool {
     text.contains(['*', '?', '['])

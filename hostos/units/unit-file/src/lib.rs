@@ -1,9 +1,9 @@
-//! systemd unit syntax, as values: files with their order kept, unit names, specifiers, command
-//! lines, environments, time spans, calendar expressions, signals and sizes.
+//! Parses systemd's unit syntax: unit files, unit names, specifiers, command lines, environments, time spans, calendar
+//! expressions, signals and sizes. The order of a file's assignments is preserved.
 //!
-//! Pure: nothing here reads a clock, a host's name, or a file other than the time zone database. What an option
-//! *means* is for `hostos-units`; here is only how it is written. Rules are systemd's (252), also where they are
-//! odd, and each odd one has a test.
+//! This crate is pure: it reads no clock, no host name, and no file except the time zone database. It handles only the
+//! syntax of options; `hostos-units` implements their meaning. It follows systemd 252, including its quirks, and each
+//! quirk has a test.
 
 mod calendar;
 mod civil;

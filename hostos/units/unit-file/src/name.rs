@@ -64,7 +64,7 @@ impl UnitKind {
         }
     }
 
-    /// The section of its own options, where it has one.
+    /// Returns the section for this kind's own options, such as `Service`, if there is one.
     #[must_use]
     pub const fn section(self) -> Option<&'static str> {
         match self {
@@ -89,16 +89,16 @@ impl UnitKind {
 /// Why a text is not a unit name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
-    /// Empty or over 255 characters.
+    /// The name is empty or longer than 255 characters.
     #[error("unit name `{0}` must have 1 to 255 characters")]
     Length(String),
-    /// A character that names may not have.
+    /// The name contains an invalid character.
     #[error("unit name `{0}` has a character outside of letters, digits and `:-_.\\@`")]
     Character(String),
-    /// No suffix, or an unknown one.
+    /// The suffix is missing or unknown.
     #[error("unit name `{0}` has no known suffix such as .service")]
     Suffix(String),
-    /// Nothing before the suffix or the `@`.
+    /// The name has nothing before the suffix or the `@`.
     #[error("unit name `{0}` has nothing before its suffix or `@`")]
     Prefix(String),
 }
@@ -111,7 +111,7 @@ pub struct UnitName {
 }
 
 impl UnitName {
-    /// Its kind.
+    /// Returns the kind of the unit.
     #[must_use]
     pub const fn kind(&self) -> UnitKind {
         self.kind
@@ -129,25 +129,25 @@ impl UnitName {
         &self.full[..self.full.len() - self.kind.suffix().len() - 1]
     }
 
-    /// What stands before the first `@`, or the stem.
+    /// Returns the part before the first `@`, or the stem if there is no `@`.
     #[must_use]
     pub fn prefix(&self) -> &str {
         self.stem().split_once('@').map_or(self.stem(), |(prefix, _)| prefix)
     }
 
-    /// What stands behind the first `@`: empty for a template, nothing for a plain name.
+    /// Returns the part after the first `@`. It is empty for a template, and `None` for a plain name.
     #[must_use]
     pub fn instance(&self) -> Option<&str> {
         self.stem().split_once('@').map(|(_, instance)| instance)
     }
 
-    /// `name@.kind`, which can only be started as an instance.
+    /// Returns whether this is a template (`name@.kind`), which can only be started as an instance.
     #[must_use]
     pub fn is_template(&self) -> bool {
         self.instance() == Some("")
     }
 
-    /// `name@.kind` of an instance.
+    /// Returns the template (`name@.kind`) of an instance.
     #[must_use]
     pub fn template(&self) -> Option<Self> {
         self.instance().filter(|instance| !instance.is_empty())?;
@@ -155,7 +155,7 @@ impl UnitName {
         Some(Self { full, kind: self.kind })
     }
 
-    /// An instance of this template (the same name if this is none).
+    /// Returns an instance of this template. A name that is not a template is returned unchanged.
     #[must_use]
     pub fn instantiate(&self, instance: &str) -> Self {
         if !self.is_template() {
@@ -165,14 +165,14 @@ impl UnitName {
         Self { full, kind: self.kind }
     }
 
-    /// The same name with another suffix: `a.timer` for `a.service`.
+    /// Returns this name with another suffix, such as `a.timer` for `a.service`.
     #[must_use]
     pub fn with_kind(&self, kind: UnitKind) -> Self {
         Self { full: format!("{}.{}", self.stem(), kind.suffix()), kind }
     }
 
-    /// As operators type it: a path is its mount or device, what names may not have is escaped, and a
-    /// missing suffix becomes `.service`.
+    /// Parses a name as an operator types it. A path becomes its mount or device unit, invalid characters are escaped,
+    /// and the suffix defaults to `.service`.
     ///
     /// # Errors
     /// The name is empty or too long.
@@ -233,7 +233,7 @@ impl fmt::Debug for UnitName {
     }
 }
 
-/// Escapes a text for a place in a unit name: `/` becomes `-`, odd bytes `\xNN`.
+/// Escapes text for use in a unit name: `/` becomes `-`, and special bytes become `\xNN`.
 #[must_use]
 pub fn escape(text: &str) -> String {
     let mut escaped = String::new();
@@ -248,7 +248,7 @@ pub fn escape(text: &str) -> String {
     escaped
 }
 
-/// Undoes [`escape`]; odd escapes stay as they are.
+/// Reverses [`escape`]. Invalid escapes are left unchanged.
 #[must_use]
 pub fn unescape(text: &str) -> String {
     let mut bytes = Vec::new();
@@ -267,7 +267,7 @@ pub fn unescape(text: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// The unit-name form of an absolute path without `..`: `/` is `-`, `/a/b` is `a-b`.
+/// Escapes an absolute path without `..` for use in a unit name: `/` becomes `-`, and `/a/b` becomes `a-b`.
 #[must_use]
 pub fn escape_path(path: &str) -> String {
     let parts: Vec<_> = path.split('/').filter(|part| !part.is_empty() && *part != ".").collect();

@@ -1,4 +1,4 @@
-//! A unit file as a list of assignments in their order, each with its line; and what was wrong.
+//! Parses a unit file into an ordered list of assignments with line numbers, and a list of problems.
 //!
 //! Reading is as lenient as systemd's: an assignment outside a section or a line without `=` is a
 //! [`Problem`] and skipped; only a broken section header makes the file unusable. A caller that
@@ -6,25 +6,25 @@
 
 use std::fmt;
 
-/// One `Key=Value`, as written, whitespace around both cut off.
+/// One `Key=Value` line, with whitespace trimmed from the key and the value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
     /// Section without its brackets.
     pub section: String,
-    /// Key.
+    /// The name of the setting.
     pub key: String,
-    /// Value, continuation lines joined by one blank.
+    /// The value, with continuation lines joined by a space.
     pub value: String,
-    /// Line of the key, from 1.
+    /// The line number of the key, starting at 1.
     pub line: usize,
 }
 
 /// A line that was skipped, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// Line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What is wrong with it.
+    /// The reason why the line was skipped.
     pub message: String,
 }
 
@@ -38,9 +38,9 @@ impl fmt::Display for Problem {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {message}")]
 pub struct ParseError {
-    /// Line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What is wrong with it.
+    /// The reason why the line is invalid.
     pub message: String,
 }
 
@@ -83,7 +83,7 @@ impl UnitFile {
     /// Reads a text and refuses it at the first line that [`UnitFile::parse`] would skip.
     ///
     /// # Errors
-    /// As [`UnitFile::parse`], and for every problem.
+    /// Fails where [`UnitFile::parse`] fails, and on any line that it would skip.
     pub fn parse_strict(text: &str) -> Result<Self, ParseError> {
         let file = Self::parse(text)?;
         match file.problems.first() {
@@ -109,20 +109,20 @@ impl UnitFile {
         }
     }
 
-    /// Adds the assignments of a drop-in, which come after (and so override) those here.
+    /// Appends the assignments of a drop-in, so that they override the existing assignments.
     pub fn merge(&mut self, drop_in: Self) {
         self.assignments.extend(drop_in.assignments);
         self.sections.extend(drop_in.sections);
         self.problems.extend(drop_in.problems);
     }
 
-    /// Is there such a section (also an empty one)?
+    /// Returns whether the section exists, even if it is empty.
     #[must_use]
     pub fn has_section(&self, section: &str) -> bool {
         self.sections.iter().any(|name| name == section)
     }
 
-    /// All values of a key in their order, resets not applied.
+    /// Returns all values of a key in order, without applying resets.
     pub fn values<'a>(
         &'a self,
         section: &'a str,
@@ -134,13 +134,13 @@ impl UnitFile {
             .map(|a| a.value.as_str())
     }
 
-    /// The last value of a key; an empty one counts, as it resets to the default.
+    /// Returns the last value of a key. The value may be empty, which resets the key to its default.
     #[must_use]
     pub fn last<'a>(&'a self, section: &'a str, key: &'a str) -> Option<&'a str> {
         self.values(section, key).next_back()
     }
 
-    /// The values of a list key: an empty assignment forgets what came before it.
+    /// Returns the values of a list key. An empty assignment resets the list.
     #[must_use]
     pub fn list<'a>(&'a self, section: &'a str, key: &'a str) -> Vec<&'a str> {
         let mut found = Vec::new();
@@ -154,7 +154,7 @@ impl UnitFile {
         found
     }
 
-    /// All blank-separated words of a list key, with resets.
+    /// Returns the whitespace-separated words of a list key. An empty assignment resets the list.
     #[must_use]
     pub fn words(&self, section: &str, key: &str) -> Vec<String> {
         self.list(section, key)
@@ -163,7 +163,7 @@ impl UnitFile {
             .collect()
     }
 
-    /// All unit names of a list key, with resets.
+    /// Returns the unit names of a list key. An empty assignment resets the list.
     #[must_use]
     pub fn names(&self, section: &str, key: &str) -> Vec<String> {
         self.list(section, key)
@@ -172,8 +172,8 @@ impl UnitFile {
             .collect()
     }
 
-    /// The text of the assignments: comments and odd spacing lost, order kept, sections opened
-    /// again where the order needs it. Reading it gives the same assignments.
+    /// Formats the assignments as a unit file that parses to the same assignments. Comments and spacing are lost.
+    /// Section headers are repeated where necessary to keep the order.
     #[must_use]
     pub fn serialize(&self) -> String {
         let mut text = String::new();
@@ -192,7 +192,7 @@ impl UnitFile {
     }
 }
 
-/// Lines without comments and blank ones, continuation lines joined; with the line they begin on.
+/// Joins continuation lines and drops comments and blank lines. Returns each line with its first line number.
 fn logical_lines(text: &str) -> Result<Vec<(usize, String)>, ParseError> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut lines = Vec::new();

@@ -1,20 +1,20 @@
 //! Which settings systemd 252 knows, and which one a misspelt name probably means.
 //!
-//! Whether a setting has an effect on a machine is for the supervisor to say (`hostos-units`); its tables are
-//! tested against the same list.
+//! The supervisor (`hostos-units`) decides whether a setting has an effect. Its tables are tested against the same
+//! list.
 
 /// A line for each section: its name, `: `, and its settings, separated by blanks. Lines that begin with `#` are
 /// comments.
 pub const SYSTEMD_KEYS: &str = include_str!("systemd-keys.txt");
 
-/// What is known of a setting's name.
+/// The result of looking up a setting's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spelling {
-    /// systemd knows it, or leaves it to other programs (`X-...`).
+    /// systemd knows the setting, or leaves it to other programs (`X-...`).
     Known,
-    /// There is no such section; perhaps this one was meant.
+    /// The section is unknown. Contains a suggested correction, if any.
     UnknownSection(Option<&'static str>),
-    /// The section has no such setting; perhaps this one was meant.
+    /// The section has no such setting. Contains a suggested correction, if any.
     UnknownKey(Option<&'static str>),
 }
 

@@ -10,7 +10,7 @@ const NAMES: [&str; 31] = [
 const RTMIN: i32 = 34;
 const RTMAX: i32 = 64;
 
-/// The number of `SIGTERM`, `TERM`, `15`, `RTMIN+3`.
+/// Parses a signal such as `SIGTERM`, `TERM`, `15` or `RTMIN+3`.
 #[must_use]
 pub fn signal_from_name(text: &str) -> Option<i32> {
     if let Ok(number) = text.parse::<i32>() {
@@ -35,7 +35,7 @@ pub fn signal_from_name(text: &str) -> Option<i32> {
     }
 }
 
-/// `TERM` for 15; real-time signals as `RTMIN+n`.
+/// Returns the name of a signal, such as `TERM` for 15, or `RTMIN+n` for a real-time signal.
 #[must_use]
 pub fn signal_name(number: i32) -> String {
     let index = usize::try_from(number - 1).unwrap_or(usize::MAX);

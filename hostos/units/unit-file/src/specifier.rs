@@ -1,15 +1,15 @@
-//! `%` specifiers. What a host knows (machine id, host name, …) comes in through [`Specifiers`].
+//! Expands `%` specifiers. [`Specifiers`] supplies the host's values, such as the machine ID and host name.
 
 use crate::name::{UnitName, unescape, unescape_path};
 
-/// What specifiers of a host and of a unit's user stand for.
+/// The values of the specifiers that depend on the host or the user.
 #[derive(Clone, Debug, Default)]
 pub struct Specifiers {
-    /// `%m`, 32 hexadecimal digits.
+    /// The machine ID (`%m`), as 32 hexadecimal digits.
     pub machine_id: String,
-    /// `%b`, 32 hexadecimal digits.
+    /// The boot ID (`%b`), as 32 hexadecimal digits.
     pub boot_id: String,
-    /// `%H`; `%l` and `%q` follow from it.
+    /// The host name (`%H`), from which `%l` and `%q` are derived.
     pub host_name: String,
     /// `%v`, kernel release.
     pub kernel: String,
@@ -20,29 +20,29 @@ pub struct Specifiers {
     pub os_release: Vec<(String, String)>,
     /// `%u`, name of the user that runs the manager.
     pub user: String,
-    /// `%U`.
+    /// The user ID (`%U`).
     pub uid: u32,
-    /// `%g`.
+    /// The group name (`%g`).
     pub group: String,
-    /// `%G`.
+    /// The group ID (`%G`).
     pub gid: u32,
-    /// `%h`.
+    /// The user's home directory (`%h`).
     pub home: String,
-    /// `%s`.
+    /// The user's shell (`%s`).
     pub shell: String,
-    /// `%t`.
+    /// The root of runtime directories (`%t`).
     pub runtime_dir: String,
-    /// `%S`.
+    /// The root of state directories (`%S`).
     pub state_dir: String,
-    /// `%C`.
+    /// The root of cache directories (`%C`).
     pub cache_dir: String,
-    /// `%L`.
+    /// The root of log directories (`%L`).
     pub logs_dir: String,
-    /// `%E`.
+    /// The root of configuration directories (`%E`).
     pub config_dir: String,
-    /// `%T`.
+    /// The directory for temporary files (`%T`).
     pub tmp_dir: String,
-    /// `%V`.
+    /// The directory for persistent temporary files (`%V`).
     pub var_tmp_dir: String,
     /// `%y`, path of the unit's fragment.
     pub fragment: String,

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-/// A span that may have no end.
+/// A time span that may be infinite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TimeSpan {
-    /// So long.
+    /// A span of the given duration.
     Finite(Duration),
-    /// Never ends.
+    /// A span that never ends.
     Infinite,
 }
 
-/// In the order in which they are tried: each starts where the number ends.
+/// The unit suffixes, in the order in which they are matched against the text after a number.
 const UNITS: [(&str, u64); 30] = [
     ("seconds", 1_000_000),
     ("second", 1_000_000),
@@ -47,7 +47,7 @@ const UNITS: [(&str, u64); 30] = [
 
 const SPACES: [char; 4] = [' ', '\t', '\n', '\r'];
 
-/// A span; a number without unit counts in `default_unit`. Empty or odd text is nothing.
+/// Parses a time span. A number without a unit uses `default_unit`. Returns `None` for empty or invalid text.
 #[must_use]
 pub fn parse_span(text: &str, default_unit: Duration) -> Option<TimeSpan> {
     let text = text.trim_matches(SPACES);
@@ -78,12 +78,12 @@ pub fn parse_span(text: &str, default_unit: Duration) -> Option<TimeSpan> {
 
 struct Number<'a> {
     whole: i64,
-    /// Digits.
+    /// The digits after the decimal point.
     fraction: &'a str,
 }
 
 impl<'a> Number<'a> {
-    /// Takes one from the start of `rest`: `5`, `+5`, `5.5`, `.5`.
+    /// Consumes a number such as `5`, `+5`, `5.5` or `.5` from the start of `rest`.
     fn read(rest: &mut &'a str) -> Option<Self> {
         let digits =
             |text: &'a str| text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
@@ -112,7 +112,7 @@ impl<'a> Number<'a> {
     }
 }
 
-/// As systemd prints spans: `1min 30s`, `1.500s`, `0`. Parts below `accuracy` are left out.
+/// Formats a span as systemd does: `1min 30s`, `1.500s`, `0`. Omits parts smaller than `accuracy`.
 #[must_use]
 pub fn format_span(span: Duration, accuracy: Duration) -> String {
     const PARTS: [(&str, u128); 9] = [
@@ -161,8 +161,8 @@ fn decimals(rest: u128, size: u128, accuracy: u128) -> Option<String> {
     (digits > 0).then(|| format!("{shown:0digits$}"))
 }
 
-/// How long ago something was, or how long until it is, as systemd says it: the larger the span, the
-/// rougher. `3 weeks 1 day`, `2 days`, `7h`, `1h 5min`.
+/// Formats a relative time as systemd does, with less precision for longer spans: `3 weeks 1 day`, `2 days`, `7h`, `1h
+/// 5min`.
 #[must_use]
 pub fn format_relative(span: Duration) -> String {
     const DAY: u64 = 86_400;

@@ -1,6 +1,6 @@
 //! Small values: booleans, sizes, percentages.
 
-/// `yes`, `true`, `1`, `on`, `y`, `t` and their opposites, in any case.
+/// Parses `yes`, `true`, `1`, `on`, `y`, `t` and their opposites, ignoring case.
 #[must_use]
 pub fn parse_bool(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
@@ -21,8 +21,8 @@ const SIZES: [(&str, u64); 8] = [
     ("", 1),
 ];
 
-/// Bytes: a number with an optional fraction and one of `K M G T P E` (powers of 1024) or `B`; several of
-/// them, the larger unit first, add up: `1G 500M`.
+/// Parses a size in bytes: a number with an optional fraction and the suffix `B` or one of `K M G T P E` (powers of
+/// 1024). Several terms are added if the larger unit comes first: `1G 500M`.
 #[must_use]
 pub fn parse_size(text: &str) -> Option<u64> {
     let mut rest = text.trim();
@@ -44,7 +44,7 @@ pub fn parse_size(text: &str) -> Option<u64> {
     }
 }
 
-/// The decimals of a number of `factor` bytes.
+/// Converts the digits after a decimal point to bytes, for a unit of `factor` bytes.
 fn fraction_of(decimals: &str, factor: u64) -> Option<u64> {
     if decimals.is_empty() {
         return Some(0);
@@ -60,7 +60,7 @@ fn fraction_of(decimals: &str, factor: u64) -> Option<u64> {
     Some(part)
 }
 
-/// `12.5%` in hundredths of a percent (1250).
+/// Parses a percentage into hundredths of a percent: `12.5%` becomes 1250.
 #[must_use]
 pub fn parse_percent(text: &str) -> Option<u32> {
     let (whole, fraction) = match text.trim().strip_suffix('%')?.split_once('.') {

@@ -1,5 +1,5 @@
-//! Words as systemd splits them: blanks separate, both kinds of quotes group (also in the middle of
-//! a word), C escapes inside and outside of quotes. An unknown escape keeps its backslash.
+//! Splits words as systemd does. Whitespace separates words, single and double quotes group (even within a word), and C
+//! escapes work inside and outside quotes. An unknown escape keeps its backslash.
 
 /// Why a value cannot be split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -9,7 +9,7 @@ pub enum WordsError {
     Unbalanced,
 }
 
-/// All words of a value.
+/// Splits a value into words.
 ///
 /// # Errors
 /// A quote is open at the end.
@@ -23,7 +23,7 @@ pub fn split_words(value: &str) -> Result<Vec<String>, WordsError> {
     Ok(words)
 }
 
-/// All words of a list of unit names: quotes group, but escapes stay, as they belong to the names
+/// Splits a list of unit names. Quotes group, but escapes are kept because they are part of the names
 /// (`dev-disk-by\\x2dlabel-data.device`).
 ///
 /// # Errors
@@ -53,7 +53,7 @@ pub fn split_names(value: &str) -> Result<Vec<String>, WordsError> {
     if quote.is_some() { Err(WordsError::Unbalanced) } else { Ok(names) }
 }
 
-/// The next word and what follows it, or nothing at the end.
+/// Returns the next word and the remaining text, or `None` at the end.
 pub(crate) fn next_word(text: &str) -> Result<Option<(String, &str)>, WordsError> {
     let text = text.trim_start_matches(is_blank);
     if text.is_empty() {
@@ -86,7 +86,7 @@ pub(crate) fn is_blank(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\n' | '\r')
 }
 
-/// What the escape behind a backslash stands for, and how many bytes of `text` it takes.
+/// Decodes the escape that follows a backslash. Also returns the number of bytes consumed.
 fn unescape(text: &str) -> (String, usize) {
     let Some(c) = text.chars().next() else {
         return ("\\".into(), 0);

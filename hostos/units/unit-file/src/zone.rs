@@ -13,13 +13,13 @@ impl Zone {
     /// Coordinated Universal Time.
     pub const UTC: Self = Self { rules: TimeZone::UTC };
 
-    /// The zone in a file such as `/etc/localtime`. As for libc, anything else means UTC.
+    /// Parses a zone file such as `/etc/localtime`. As in libc, invalid data means UTC.
     #[must_use]
     pub fn from_tzif(bytes: &[u8]) -> Self {
         TimeZone::tzif("Local", bytes).map_or(Self::UTC, Self)
     }
 
-    /// The zone of the time zone database with exactly this name, such as `Europe/Berlin`.
+    /// Looks up an exact name, such as `Europe/Berlin`, in the time zone database.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         // The first lookup lists the whole database, so most words should not get that far.
@@ -27,14 +27,14 @@ impl Zone {
         zone.ok().filter(|zone| zone.iana_name() == Some(name)).map(|rules| Self { rules })
     }
 
-    /// The zone that a value of `TZ` means: a name, or a POSIX rule such as `JST-9`.
+    /// Parses a value of `TZ`: a zone name, or a POSIX rule such as `JST-9`.
     #[must_use]
     pub fn from_variable(value: &str) -> Option<Self> {
         let value = value.trim_start_matches(':');
         Self::named(value).or_else(|| TimeZone::posix(value).ok().map(|rules| Self { rules }))
     }
 
-    /// A time in the format of strftime(3); empty if it is out of range.
+    /// Formats a time as strftime(3) does. Returns an empty string if the time is out of range.
     #[must_use]
     pub fn format(&self, format: &str, time: u64) -> String {
         let time = i64::try_from(time).ok().and_then(|time| Timestamp::from_microsecond(time).ok());
@@ -43,12 +43,13 @@ impl Zone {
         text.unwrap_or_default()
     }
 
-    /// What clocks in this zone show at `time`, counted as if it were UTC.
+    /// Converts `time` to local time by adding the zone's offset.
     pub(crate) fn clock_at(&self, time: i64) -> Option<i64> {
         Some(time + micros(self.rules.to_offset(Timestamp::from_microsecond(time).ok()?)))
     }
 
-    /// When clocks show `clock`, in order: never if daylight saving skips it, twice if it is repeated.
+    /// Converts the local time `clock` to UTC. Returns no time if daylight saving skips it, and two times, in order, if
+    /// it occurs twice.
     pub(crate) fn times_of(&self, clock: i64) -> Vec<i64> {
         let Ok(shown) = Timestamp::from_microsecond(clock) else { return Vec::new() };
         match self.rules.to_ambiguous_timestamp(Offset::UTC.to_datetime(shown)).offset() {

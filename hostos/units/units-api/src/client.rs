@@ -1,4 +1,4 @@
-//! A blocking client: one connection, one request at a time, events in between kept for later.
+//! A blocking client with one connection and one request at a time. Events that arrive during a request are queued.
 
 use std::collections::VecDeque;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -19,25 +19,25 @@ pub struct Client {
     events: VecDeque<UnitState>,
 }
 
-/// Why a request had no answer.
+/// The reason why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// No supervisor listens.
     #[error("could not reach the unit supervisor at `{path}`")]
     Connect {
-        /// The socket.
+        /// The path of the socket.
         path: String,
-        /// Cause.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
     /// The connection broke, or the deadline passed.
     #[error("lost the connection to the unit supervisor")]
     Connection(#[from] std::io::Error),
-    /// A line that is not an answer.
+    /// The supervisor sent a line that is not a valid answer.
     #[error("the unit supervisor sent a line that is not an answer")]
     Answer(#[source] serde_json::Error),
-    /// The supervisor refused.
+    /// The supervisor rejected the request.
     #[error(transparent)]
     Refused(#[from] WireError),
 }
@@ -46,7 +46,7 @@ impl Client {
     /// Connects; every later read waits for at most `deadline`.
     ///
     /// # Errors
-    /// No supervisor listens there.
+    /// No supervisor listens at `path`.
     pub fn connect(path: &Path, deadline: Option<Duration>) -> Result<Self, ClientError> {
         let lost = |source| ClientError::Connect { path: path.display().to_string(), source };
         let stream = UnixStream::connect(path).map_err(lost)?;
@@ -55,7 +55,7 @@ impl Client {
         Ok(Self { reader: BufReader::new(stream), last_id: 0, events: VecDeque::new() })
     }
 
-    /// One request and its answer.
+    /// Sends a request and waits for its answer.
     ///
     /// # Errors
     /// The connection broke, or the supervisor refused.
@@ -91,7 +91,7 @@ impl Client {
     /// Writes a unit's text below /run and loads it.
     ///
     /// # Errors
-    /// As [`Client::call`].
+    /// Fails if the connection breaks or the supervisor rejects the request.
     pub fn submit(&mut self, unit: &str, text: &str) -> Result<(), ClientError> {
         self.call(Method::Submit { unit: unit.to_owned(), text: text.to_owned() }).map(drop)
     }
@@ -99,48 +99,48 @@ impl Client {
     /// Undoes [`Client::submit`].
     ///
     /// # Errors
-    /// As [`Client::call`].
+    /// Fails if the connection breaks or the supervisor rejects the request.
     pub fn remove(&mut self, unit: &str) -> Result<(), ClientError> {
         self.call(Method::Remove { unit: unit.to_owned() }).map(drop)
     }
 
-    /// Queues a start; with `wait`, returns when it has ended, with its result.
+    /// Queues a start job. With `wait`, blocks until the job has ended and returns its result.
     ///
     /// # Errors
-    /// As [`Client::call`].
+    /// Fails if the connection breaks or the supervisor rejects the request.
     pub fn start(&mut self, unit: &str, wait: bool) -> Result<Vec<JobState>, ClientError> {
         self.call(Method::Start(job(unit, wait))).map(|answer| answer.jobs.unwrap_or_default())
     }
 
-    /// Queues a stop; see [`Client::start`].
+    /// Queues a stop job. With `wait`, blocks until the job has ended and returns its result.
     ///
     /// # Errors
-    /// As [`Client::call`].
+    /// Fails if the connection breaks or the supervisor rejects the request.
     pub fn stop(&mut self, unit: &str, wait: bool) -> Result<Vec<JobState>, ClientError> {
         self.call(Method::Stop(job(unit, wait))).map(|answer| answer.jobs.unwrap_or_default())
     }
 
-    /// States of the named units.
+    /// Returns the states of the named units.
     ///
     /// # Errors
-    /// As [`Client::call`].
+    /// Fails if the connection breaks or the supervisor rejects the request.
     pub fn status(&mut self, units: &[&str]) -> Result<Vec<UnitState>, ClientError> {
         let units = units.iter().map(|&unit| unit.to_owned()).collect();
         self.call(Method::Status { units }).map(|answer| answer.units.unwrap_or_default())
     }
 
-    /// States of all loaded units.
+    /// Returns the states of all loaded units.
     ///
     /// # Errors
-    /// As [`Client::call`].
+    /// Fails if the connection breaks or the supervisor rejects the request.
     pub fn list(&mut self) -> Result<Vec<UnitState>, ClientError> {
         self.call(Method::List).map(|answer| answer.units.unwrap_or_default())
     }
 
-    /// Makes the links of a unit's `[Install]` section, below /run with `runtime`.
+    /// Creates the symlinks of a unit's `[Install]` section. With `runtime`, they are created under /run.
     ///
     /// # Errors
-    /// As [`Client::call`].
+    /// Fails if the connection breaks or the supervisor rejects the request.
     pub fn enable(&mut self, unit: &str, runtime: bool) -> Result<Vec<String>, ClientError> {
         let request = InstallRequest { units: vec![unit.to_owned()], runtime };
         self.call(Method::Enable(request)).map(|answer| answer.changes.unwrap_or_default())
@@ -149,12 +149,12 @@ impl Client {
     /// Requests events; read them with [`Client::next_event`].
     ///
     /// # Errors
-    /// As [`Client::call`].
+    /// Fails if the connection breaks or the supervisor rejects the request.
     pub fn subscribe(&mut self) -> Result<(), ClientError> {
         self.call(Method::Subscribe).map(drop)
     }
 
-    /// The next change of a unit; waits for it up to the deadline of the connection.
+    /// Waits for the next state change of a unit, for at most the connection's deadline.
     ///
     /// # Errors
     /// The connection broke or the deadline passed.

@@ -1,5 +1,5 @@
-//! The wire between the unit supervisor and its clients (`systemctl`, `journalctl`, fleetd): JSON
-//! lines on the unix socket [`SOCKET`]. Every user may query; only root and administrators may change things.
+//! The protocol between the unit supervisor and its clients (`systemctl`, `journalctl`, fleetd): JSON lines on the Unix
+//! socket [`SOCKET`]. Every user may query; only root and administrators may make changes.
 //!
 //! A client writes one [`Request`] a line; the supervisor answers each with one [`Answer`] of the
 //! same `id`, in any order. After [`Method::Subscribe`] lines with an [`Answer::Event`] come at any
@@ -43,9 +43,9 @@ pub const INVALID_SETTING_PREFIX: &str = "could not read";
 /// One line from a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// Chosen by the client, comes back in the answer.
+    /// An ID that the client chooses and the answer repeats.
     pub id: u64,
-    /// What to do.
+    /// The requested operation.
     #[serde(flatten)]
     pub method: Method,
 }
@@ -59,9 +59,9 @@ pub enum JobMode {
     Replace,
     /// Fail when a queued job contradicts.
     Fail,
-    /// As replace, and stop every unit that is not needed by this one.
+    /// Like `Replace`, but also stops every unit that the requested unit does not need.
     Isolate,
-    /// Leave dependencies alone, keep their order.
+    /// Queues no jobs for dependencies, but respects their ordering.
     IgnoreDependencies,
 }
 
@@ -69,37 +69,37 @@ pub enum JobMode {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "method", rename_all = "kebab-case")]
 pub enum Method {
-    /// Answers `ok`: the supervisor lives.
+    /// Checks that the supervisor is running; answers `ok`.
     Ping,
-    /// Queue jobs; answers `jobs`. `wait`: only when they have ended.
+    /// Queues start jobs; answers `jobs`. With `wait`, the answer is sent when the jobs have ended.
     Start(JobRequest),
-    /// See [`Method::Start`].
+    /// Queues stop jobs; answers `jobs`. With `wait`, the answer is sent when the jobs have ended.
     Stop(JobRequest),
-    /// Stop, then start; starts what does not run.
+    /// Stops and then starts units. Units that are not running are started.
     Restart(JobRequest),
-    /// Restart only what runs.
+    /// Restarts only the units that are running.
     TryRestart(JobRequest),
     /// Run `ExecReload=`.
     Reload(JobRequest),
-    /// Reload what can be, restart the rest.
+    /// Reloads the units that support reloading, and restarts the others.
     ReloadOrRestart(JobRequest),
     /// Send a signal to the processes of units; answers `ok`.
     Kill {
-        /// Unit names.
+        /// The names of the units to signal.
         units: Vec<String>,
         /// Number of the signal.
         signal: i32,
-        /// `main`, `control` or `all`.
+        /// The processes to signal: `main`, `control` or `all`.
         #[serde(default = "all")]
         whom: String,
     },
-    /// Forget failures and start counters; no names: of all units. Answers `ok`.
+    /// Resets the failed state and the start counters of units; answers `ok`.
     ResetFailed {
-        /// Unit names.
+        /// The names of the units to reset. An empty list means all units.
         #[serde(default)]
         units: Vec<String>,
     },
-    /// Write a unit file below /run (and load it); answers `ok`. What runs is not touched.
+    /// Writes a unit file under /run and loads it; answers `ok`. Running processes are not affected.
     Submit {
         /// Unit name.
         unit: String,
@@ -112,16 +112,16 @@ pub enum Method {
         /// Unit name.
         unit: String,
     },
-    /// State of units, loading those that are not yet; answers `units`.
+    /// Queries the states of units, loading them if necessary; answers `units`.
     Status {
         /// Unit names; globs match loaded units.
         units: Vec<String>,
     },
     /// State of all loaded units; answers `units`.
     List,
-    /// Properties of one unit in systemd's words; answers `properties`.
+    /// Queries the properties of one unit under systemd's names; answers `properties`.
     Show {
-        /// Unit name; empty for the manager's own.
+        /// The unit name, or an empty string for the supervisor's own properties.
         unit: String,
     },
     /// Path and text of a unit's file and drop-ins; answers `files`.
@@ -129,17 +129,17 @@ pub enum Method {
         /// Unit name.
         unit: String,
     },
-    /// Files that could be loaded and whether they are enabled; answers `unit_files`.
+    /// Lists the available unit files and whether they are enabled; answers `unit_files`.
     ListFiles,
-    /// Queued jobs; answers `jobs`.
+    /// Lists the queued jobs; answers `jobs`.
     ListJobs,
-    /// Timers; answers `timers`.
+    /// Lists the timers; answers `timers`.
     ListTimers,
     /// Make the links of `[Install]`; answers `changes`.
     Enable(InstallRequest),
     /// Remove the links of `[Install]`; answers `changes`.
     Disable(InstallRequest),
-    /// Link to /dev/null; answers `changes`.
+    /// Masks units by linking them to /dev/null; answers `changes`.
     Mask(InstallRequest),
     /// Undo [`Method::Mask`]; answers `changes`.
     Unmask(InstallRequest),
@@ -149,7 +149,7 @@ pub enum Method {
     SetEnvironment {
         /// Variables to set.
         set: BTreeMap<String, String>,
-        /// Variables to forget.
+        /// The variables to unset.
         #[serde(default)]
         unset: Vec<String>,
     },
@@ -157,9 +157,9 @@ pub enum Method {
     ShowEnvironment,
     /// From now on send an event for each change; answers `ok`.
     Subscribe,
-    /// Stop everything and leave: `poweroff`, `reboot`, `halt`, `kexec` or `exit`. Answers `ok`.
+    /// Stops all units and then performs `poweroff`, `reboot`, `halt`, `kexec` or `exit`; answers `ok`.
     Shutdown {
-        /// What comes after.
+        /// The action to take after all units have stopped.
         action: ShutdownAction,
         /// The reason, for the log.
         #[serde(default)]
@@ -174,7 +174,7 @@ fn all() -> String {
 /// Units and how to queue jobs for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobRequest {
-    /// Unit names; for all but start, globs match loaded units.
+    /// The unit names. Except in a start request, a glob matches loaded units.
     pub units: Vec<String>,
     /// What to do about contradicting jobs.
     #[serde(default)]
@@ -184,17 +184,17 @@ pub struct JobRequest {
     pub wait: bool,
 }
 
-/// Unit files to enable and the like.
+/// The unit files to enable, disable, mask or unmask.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstallRequest {
     /// Unit names.
     pub units: Vec<String>,
-    /// Only until the next boot.
+    /// Whether the change lasts only until the next boot.
     #[serde(default)]
     pub runtime: bool,
 }
 
-/// What comes after all units have stopped.
+/// The action to take after all units have stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ShutdownAction {
@@ -213,37 +213,37 @@ pub enum ShutdownAction {
 /// One line from the supervisor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
-    /// Of the request; 0 for events.
+    /// The ID of the request, or 0 for an event.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub id: u64,
-    /// The request failed.
+    /// The error, if the request failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<WireError>,
-    /// Done.
+    /// Whether a request that returns no data succeeded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ok: bool,
     /// States of units.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub units: Option<Vec<UnitState>>,
-    /// Jobs.
+    /// The jobs that were queued or listed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jobs: Option<Vec<JobState>>,
-    /// Properties.
+    /// The requested properties or environment variables, by name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub properties: Option<BTreeMap<String, String>>,
-    /// Files.
+    /// The unit's file and its drop-ins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files: Option<Vec<FileText>>,
-    /// Unit files.
+    /// The unit files on disk, with their states.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unit_files: Option<Vec<UnitFileState>>,
-    /// Timers.
+    /// The states of the timers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timers: Option<Vec<TimerState>>,
     /// Lines that say what was changed on disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changes: Option<Vec<String>>,
-    /// A unit changed.
+    /// The new state of a unit that changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event: Option<UnitState>,
 }
@@ -256,9 +256,9 @@ fn is_zero(id: &u64) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct WireError {
-    /// Stable kind.
+    /// The kind of error, which is stable.
     pub kind: ErrorKind,
-    /// One sentence.
+    /// A one-sentence description of the error.
     pub message: String,
 }
 
@@ -278,71 +278,72 @@ pub enum ErrorKind {
     Conflict,
     /// A name is not a unit name, or a template where an instance is needed.
     BadName,
-    /// The unit cannot do that (reload without `ExecReload=`, …).
+    /// The unit does not support the operation, such as a reload without `ExecReload=`.
     NotApplicable,
-    /// The machine goes down.
+    /// The machine is shutting down.
     ShuttingDown,
     /// Reading or writing files failed.
     Io,
-    /// The client may not do that.
+    /// The client lacks permission for the request.
     AccessDenied,
     /// A kind this version does not know.
     #[serde(other)]
     Other,
 }
 
-/// State of one unit, in systemd's words.
+/// The state of one unit, in systemd's terms.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UnitState {
-    /// Full name.
+    /// The full name of the unit.
     pub name: String,
-    /// `Description=`, or the name.
+    /// The value of `Description=`, or else the unit's name.
     pub description: String,
-    /// `loaded`, `not-found`, `bad-setting`, `error`, `masked`.
+    /// The load state: `loaded`, `not-found`, `bad-setting`, `error` or `masked`.
     pub load: String,
-    /// `active`, `reloading`, `inactive`, `failed`, `activating`, `deactivating`.
+    /// The active state: `active`, `reloading`, `inactive`, `failed`, `activating` or `deactivating`.
     pub active: String,
-    /// `running`, `exited`, `dead`, `auto-restart`, …
+    /// The sub-state, such as `running`, `exited`, `dead` or `auto-restart`.
     pub sub: String,
     /// Type of a queued job, or empty.
     pub job: String,
-    /// `success`, `exit-code`, `signal`, `timeout`, `start-limit-hit`, …
+    /// The unit's result, such as `success`, `exit-code`, `signal`, `timeout` or `start-limit-hit`.
     pub result: String,
     /// Process id of the main process, or 0.
     pub main_pid: i32,
     /// Exit status of the last main process: a code, or the number of the signal.
     pub exit_status: i32,
-    /// `exited`, `killed`, `dumped` or empty.
+    /// How the main process ended: `exited`, `killed`, `dumped`, or empty.
     pub exit_code: String,
-    /// How often it was started again by itself.
+    /// The number of automatic restarts.
     pub restarts: u32,
-    /// Path of its file, or empty.
+    /// The path of the unit file, or empty.
     pub fragment: String,
-    /// `enabled`, `disabled`, `static`, `masked`, … or empty.
+    /// The state of the unit file, such as `enabled`, `disabled`, `static` or `masked`. May be empty.
     pub file_state: String,
     /// Microseconds since 1970 at which `active` last changed; 0 if never.
     pub changed: u64,
-    /// 32 hexadecimal digits, new for each start; or empty.
+    /// The invocation ID: 32 hexadecimal digits that change with each start. May be empty.
     pub invocation: String,
-    /// What its files say without effect, each with file and line.
+    /// Warnings about settings that have no effect, each with its file and line.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
 
-/// A job.
+/// The state of a queued or finished job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobState {
-    /// Number.
+    /// The ID of the job.
     pub job: u32,
-    /// Unit it is for.
+    /// The name of the job's unit.
     pub unit: String,
-    /// `start`, `stop`, `restart`, `reload`, …
+    /// The job type, such as `start`, `stop`, `restart` or `reload`.
     pub kind: String,
-    /// `waiting`, `running`, or, when it has ended, empty.
+    /// The job's state: `waiting` or `running`. Empty once the job has ended.
     pub state: String,
-    /// `done`, `canceled`, `timeout`, `failed`, `dependency`, `skipped`, `invalid`, `assert`; empty while queued.
+    /// The job's result: `done`, `canceled`, `timeout`, `failed`, `dependency`, `skipped`, `invalid` or `assert`. Empty
+    /// while the job is queued.
     pub result: String,
 }
 
@@ -351,7 +352,7 @@ pub struct JobState {
 pub struct FileText {
     /// Absolute path.
     pub path: String,
-    /// Text.
+    /// The contents of the file.
     pub text: String,
 }
 
@@ -360,23 +361,24 @@ pub struct FileText {
 pub struct UnitFileState {
     /// Unit name.
     pub name: String,
-    /// `enabled`, `enabled-runtime`, `disabled`, `static`, `indirect`, `masked`, `masked-runtime`, `alias`.
+    /// The file's state: `enabled`, `enabled-runtime`, `disabled`, `static`, `indirect`, `masked`, `masked-runtime` or
+    /// `alias`.
     pub state: String,
-    /// `enabled`, `disabled` or empty.
+    /// The state that the presets specify: `enabled`, `disabled`, or empty.
     pub preset: String,
 }
 
-/// A timer.
+/// The state of a timer unit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TimerState {
     /// Name of the timer.
     pub unit: String,
-    /// What it starts.
+    /// The unit that the timer starts.
     pub activates: String,
-    /// Microseconds since 1970 of the next elapse; 0 if none.
+    /// The time at which the timer next elapses, in microseconds since 1970, or 0 if there is none.
     pub next: u64,
-    /// Microseconds since 1970 of the last; 0 if none.
+    /// The time at which the timer last elapsed, in microseconds since 1970, or 0 if it never did.
     pub last: u64,
 }
 

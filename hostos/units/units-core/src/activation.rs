@@ -1,4 +1,4 @@
-//! What a running job does to its unit: the checks before a start, and the way to each kind of unit.
+//! Applies a running job to its unit: runs the checks before a start, then dispatches on the kind of unit.
 
 use crate::config::conditions::{Condition, first_failed};
 use crate::config::general::Relation;
@@ -110,7 +110,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Counts a start against the unit's limit; false if it is over it.
+    /// Counts a start against the unit's start limit. Returns false if the limit is exceeded.
     pub(crate) fn count_start(&mut self, id: UnitId) -> bool {
         let now = self.host.now();
         let unit = self.unit_mut(id);

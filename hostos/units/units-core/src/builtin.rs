@@ -101,12 +101,12 @@ const TARGETS: &[(&str, &str)] = &[
     ("-.mount", "[Unit]\nDescription=Root Mount\nDefaultDependencies=no\n"),
 ];
 
-/// The text of such a unit.
+/// Returns the text of a built-in unit.
 pub fn text(name: &str) -> Option<&'static str> {
     TARGETS.iter().find(|(known, _)| *known == name).map(|(_, text)| *text)
 }
 
-/// Units that are active from the start and cannot be stopped.
+/// Returns whether the unit is always active and cannot be stopped.
 pub(crate) fn is_perpetual(name: &str) -> bool {
     matches!(name, "-.slice" | "system.slice" | "init.scope" | "-.mount")
 }

@@ -1,4 +1,4 @@
-//! Everything that is to happen at a certain time, in order.
+//! The pending deadlines, ordered by time.
 
 use std::collections::BTreeSet;
 
@@ -8,12 +8,12 @@ use crate::moment::Moment;
 /// What a deadline is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timeout {
-    /// The step a service is in takes too long, or its restart is due.
+    /// A service's current step has timed out, or its restart is due.
     Service(UnitId),
     Watchdog(UnitId),
     Timer(UnitId),
     Job(JobId),
-    /// Mounting and the like takes too long.
+    /// A background task, such as mounting, has timed out.
     Work(UnitId),
     /// Look at a forking service's PID file again.
     PidFile(UnitId),
@@ -26,7 +26,7 @@ impl From<JobId> for Timeout {
     }
 }
 
-/// At most one deadline each.
+/// The pending deadlines, with at most one for each `Timeout`.
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
     queue: BTreeSet<(Moment, Timeout)>,
@@ -52,7 +52,7 @@ impl Deadlines {
         self.queue.first().map(|(at, _)| *at)
     }
 
-    /// The first one that is due, taken out.
+    /// Removes and returns the earliest deadline that is due.
     pub(crate) fn take_due(&mut self, now: Moment) -> Option<Timeout> {
         let (at, timeout) = self.queue.first().copied()?;
         (at <= now).then(|| {

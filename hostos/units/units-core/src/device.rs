@@ -10,7 +10,7 @@ use crate::work::{Work, WorkResult};
 
 #[derive(Debug)]
 pub(crate) struct DeviceUnit {
-    /// What its name stands for: `/dev/vdb`, `/sys/class/net/eth0`.
+    /// The path that the unit's name encodes, such as `/dev/vdb` or `/sys/class/net/eth0`.
     path: String,
     pub(crate) work: Work,
 }

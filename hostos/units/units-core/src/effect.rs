@@ -1,4 +1,4 @@
-//! Actions of the core whose outcome it does not need. A new one is a variant here, not a method of the host.
+//! Actions whose outcome the core does not need. Add such an action as a variant here, not as a method of the host.
 
 use std::path::Path;
 
@@ -21,13 +21,13 @@ pub enum Effect<'a> {
     ReportJob(JobId, &'a JobState),
     /// Kill all processes of a cgroup at once, if the kernel can.
     KillCgroup(&'a Path),
-    /// Remove the files of a service that has ended; one that `restarts` keeps some.
+    /// Remove the files of a stopped service. Some files are kept if the service `restarts`.
     CleanUp { name: &'a UnitName, config: &'a ServiceConfig, restarts: bool },
     /// Detach a mount point that could not be unmounted.
     Detach(&'a str),
     /// Report traffic on the sockets of a unit.
     WatchSockets(UnitId),
-    /// Stop reporting it.
+    /// Stop reporting traffic on the sockets of a unit.
     UnwatchSockets(UnitId),
     /// Close the sockets of a unit and remove these files.
     CloseSockets(UnitId, &'a [&'a Path]),

@@ -2,7 +2,7 @@
 
 use units_api::{ShutdownAction, UnitState};
 
-/// Something happened.
+/// An event that the supervisor reports to the program that runs it.
 #[derive(Clone, Debug)]
 pub enum Event {
     /// LOAD, ACTIVE or SUB of a unit changed.
@@ -11,18 +11,18 @@ pub enum Event {
     JobEnded {
         /// Unit of the job.
         unit: String,
-        /// `start`, `stop`, …
+        /// The job type, such as `start` or `stop`.
         kind: &'static str,
-        /// How it ended.
+        /// The result of the job.
         result: &'static str,
     },
-    /// All jobs that were queued have ended (again).
+    /// The job queue has become empty.
     Idle,
     /// A shutdown begins.
     ShuttingDown {
-        /// What comes after.
+        /// The action to take after all units have stopped.
         action: ShutdownAction,
-        /// The reason.
+        /// The reason for the shutdown.
         reason: String,
     },
 }

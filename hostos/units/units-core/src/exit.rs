@@ -5,16 +5,16 @@ use crate::config::service::ExitStatusSet;
 /// How a process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// With this code.
+    /// The process exited with this code.
     Code(i32),
-    /// By this signal.
+    /// The process was killed by this signal.
     Signal(i32),
-    /// By this signal, leaving a core.
+    /// The process was killed by this signal and dumped core.
     Dumped(i32),
 }
 
 impl Exit {
-    /// Is this success for a command (`daemon`: for a long-running process)?
+    /// Returns whether this exit counts as success. `daemon` selects the rules for a long-running process.
     pub(crate) fn is_clean(self, daemon: bool, also: &ExitStatusSet) -> bool {
         match self {
             Self::Code(code) => code == 0 || also.codes.contains(&code),
@@ -33,7 +33,7 @@ impl Exit {
         }
     }
 
-    /// `exited`, `killed`, `dumped`.
+    /// Returns `exited`, `killed` or `dumped`.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Code(_) => "exited",
@@ -42,14 +42,14 @@ impl Exit {
         }
     }
 
-    /// The number behind the name.
+    /// Returns the exit code or the signal number.
     pub(crate) const fn status(self) -> i32 {
         match self {
             Self::Code(number) | Self::Signal(number) | Self::Dumped(number) => number,
         }
     }
 
-    /// For people: `status=203/EXEC`, `status=9/KILL`.
+    /// Formats the exit for messages, such as `status=203/EXEC` or `status=9/KILL`.
     pub fn describe(self) -> String {
         let label = match self {
             Self::Code(code) => code_name(code).map_or_else(|| "n/a".into(), str::to_owned),
@@ -82,7 +82,7 @@ pub const SECCOMP: i32 = 228;
 pub const RUNTIME_DIRECTORY: i32 = 233;
 pub const CREDENTIALS: i32 = 243;
 
-/// As `systemd-analyze exit-status` lists them.
+/// The names of exit codes, as `systemd-analyze exit-status` lists them.
 const NAMES: [(i32, &str); 67] = [
     (0, "SUCCESS"),
     (1, "FAILURE"),
@@ -157,7 +157,7 @@ fn code_name(code: i32) -> Option<&'static str> {
     NAMES.iter().find(|(known, _)| *known == code).map(|(_, name)| *name)
 }
 
-/// The code of a name such as `TEMPFAIL`.
+/// Returns the exit code for a name such as `TEMPFAIL`.
 pub(crate) fn code_from_name(name: &str) -> Option<i32> {
     NAMES.iter().find(|(_, known)| *known == name).map(|(code, _)| *code)
 }

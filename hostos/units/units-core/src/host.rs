@@ -1,6 +1,7 @@
-//! All that the core needs from outside. A host performs and reports; it never changes the state of a unit.
+//! The core's interface to the operating system. A host performs actions and reports results, but never changes the
+//! state of a unit.
 //!
-//! No call blocks, and none calls back: what follows later arrives through the methods of [`Units`](crate::Units).
+//! No call blocks or calls back into the core. Later events arrive through the methods of [`Units`](crate::Units).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,30 +21,30 @@ use crate::moment::Moment;
 pub use crate::effect::Effect;
 pub use crate::service::launch::Launch;
 
-/// What the kernel knows, and the actions whose outcome decides the next state. Every other action is an [`Effect`].
+/// Kernel queries, and the actions whose outcome decides the next state. Every other action is an [`Effect`].
 pub trait Host: UnitFiles {
-    /// The monotonic clock.
+    /// Reads the monotonic clock.
     fn now(&self) -> Moment;
-    /// Microseconds since 1970.
+    /// Returns the current time in microseconds since 1970.
     fn wall_clock(&self) -> u64;
     /// The machine's time zone. After a change the host calls [`Units::rearm_timers`](crate::Units::rearm_timers).
     fn time_zone(&self) -> Zone {
         Zone::UTC
     }
-    /// 32 fresh hexadecimal digits.
+    /// Returns a random ID of 32 hexadecimal digits.
     fn random_id(&mut self) -> String;
     /// Evaluates one condition. Path, mount and device units query paths this way too.
     fn test(&self, kind: ConditionKind, parameter: &str) -> bool;
-    /// `None` once the process is reaped.
+    /// Returns the status of a process, or `None` once it has been reaped.
     fn process(&self, pid: i32) -> Option<ProcessStatus>;
-    /// The ids of a group of processes.
+    /// Returns the PIDs of the processes in `group`.
     fn processes(&self, group: Group<'_>) -> Vec<i32>;
-    /// A cgroup that does not exist is empty.
+    /// Returns the status of a cgroup. A missing cgroup counts as empty.
     fn cgroup(&self, path: &Path) -> CgroupStatus;
-    /// Returns the new process id, or the reason for the journal. The exit arrives as
+    /// Starts a process and returns its PID, or an error message for the journal. The host reports the exit through
     /// [`Units::process_exited`](crate::Units::process_exited).
     fn spawn(&mut self, program: Program<'_>) -> Result<i32, String>;
-    /// Signals a process, or a process group if negative. False if there is none.
+    /// Signals a process, or a process group if `pid` is negative. Returns false if the target does not exist.
     fn kill(&mut self, pid: i32, signal: i32) -> bool;
     /// Creates a service's cgroup, after setting the limits of the slices above it. `None` without cgroups.
     fn create_cgroup(
@@ -53,58 +54,58 @@ pub trait Host: UnitFiles {
         config: &ServiceConfig,
         slices: &[(String, Vec<Setting>)],
     ) -> Option<PathBuf>;
-    /// False if processes are left in it.
+    /// Removes a cgroup. Returns false if the cgroup still contains processes.
     fn remove_cgroup(&mut self, id: UnitId, cgroup: &Path) -> bool;
-    /// Opens all sockets of a unit, or none and returns the reason for the journal.
+    /// Opens all sockets of a unit. On failure, leaves no socket open and returns a message for the journal.
     fn open_sockets(&mut self, id: UnitId, name: &UnitName, config: &SocketConfig) -> Result<(), String>;
     /// Performs an effect at once, so that it keeps its order among the other calls.
     fn perform(&mut self, effect: Effect<'_>);
 }
 
-/// What is on disk about units, and the facts needed to interpret it. Only reads.
+/// Read-only access to unit files, and to the facts needed to interpret them.
 pub trait UnitFiles {
-    /// The main file of a unit, or else of its template.
+    /// Finds the main file of a unit, or else of its template.
     fn fragment(&self, name: &UnitName) -> Fragment;
-    /// Drop-ins in the order in which to apply them.
+    /// Lists a unit's drop-ins in the order in which they apply.
     fn drop_ins(&self, name: &UnitName) -> Vec<PathBuf>;
     /// The units linked in `NAME.SUFFIX/`, such as `multi-user.target.wants/`.
     fn links(&self, name: &UnitName, suffix: &str) -> Vec<UnitName>;
-    /// `enabled`, `static` and so on.
+    /// Returns the state of a unit file, such as `enabled` or `static`.
     fn file_state(&self, name: &UnitName, path: &Path, install: &InstallConfig) -> String;
-    /// The text of a unit file, a PID file or a file of a cgroup.
+    /// Reads a unit file, a PID file or a cgroup file.
     fn read(&self, path: &Path) -> io::Result<String>;
     /// When a persistent timer last elapsed, on the wall clock.
     fn timer_stamp(&self, name: &UnitName) -> Option<u64>;
-    /// What a percentage in a limit refers to.
+    /// Returns the total of a resource, for limits that are given as percentages.
     fn capacity(of: Capacity) -> Option<u64>;
     /// Whether a `What=` names a block device rather than a file.
     fn is_device_name(name: &str) -> bool;
 }
 
-/// A process at one moment.
+/// A snapshot of a process's state.
 #[derive(Clone, Copy, Debug)]
 pub struct ProcessStatus {
-    /// It has not exited.
+    /// Whether the process is still running.
     pub alive: bool,
-    /// The process id of its parent.
+    /// The PID of the parent process.
     pub parent: i32,
-    /// The parent is the supervisor, which therefore learns of its exit.
+    /// Whether the process is a child of the supervisor, which is then notified of its exit.
     pub is_child: bool,
 }
 
-/// A cgroup and those below it.
+/// The status of a cgroup, including its descendants.
 #[derive(Clone, Copy, Debug)]
 pub struct CgroupStatus {
-    /// It has processes.
+    /// Whether the cgroup contains processes.
     pub populated: bool,
-    /// How many the OOM killer has killed.
+    /// The number of processes that the OOM killer has killed.
     pub oom_kills: u64,
 }
 
 /// Processes that belong together.
 #[derive(Clone, Copy, Debug)]
 pub enum Group<'a> {
-    /// All in this cgroup and below.
+    /// All processes in this cgroup and its descendants.
     Cgroup(&'a Path),
     /// The first process of each container that a shutdown should wait for.
     Containers,
@@ -118,18 +119,18 @@ pub enum Program<'a> {
     Task(&'a UnitName, Task),
 }
 
-/// What there is for a name.
+/// The result of looking up a unit's main file.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Fragment {
-    /// Nothing.
+    /// No file exists for the unit.
     Missing,
     /// A link to /dev/null, or an empty file.
     Masked(PathBuf),
     /// A link to another unit's file: the name is an alias.
     Alias(UnitName),
-    /// A file.
+    /// A regular unit file.
     File(PathBuf),
-    /// One that every machine has, without a file.
+    /// The text of a built-in unit, which has no file.
     Builtin(&'static str),
 }
 
@@ -142,7 +143,7 @@ pub enum Task {
     Unmount(String),
     /// Wait for the device and swap to it.
     SwapOn(SwapConfig),
-    /// Stop swapping to it.
+    /// Disable this swap area.
     SwapOff(SwapConfig),
     /// Wait until this device exists.
     AwaitDevice(String),

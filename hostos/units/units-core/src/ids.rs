@@ -1,4 +1,4 @@
-//! The numbers by which units and jobs are known.
+//! The IDs of units and jobs.
 
 /// Index of a unit in its supervisor. It is reused once the unit is forgotten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

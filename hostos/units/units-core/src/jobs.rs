@@ -1,4 +1,4 @@
-//! Queued jobs: which may run, how they run, what follows from their end.
+//! The job queue: decides which jobs may run, runs them, and handles their results.
 
 use units_api::{ErrorKind, JobMode, JobState, WireError};
 
@@ -19,7 +19,7 @@ pub(crate) struct Job {
 }
 
 impl<H: Host> Units<H> {
-    /// Queues what is needed for a request; returns the job of the unit itself.
+    /// Queues the jobs that a request needs, and returns the job of the requested unit.
     pub fn enqueue(&mut self, id: UnitId, kind: JobKind, mode: JobMode) -> Result<Option<JobId>, WireError> {
         // A timer or socket must not undo the stop of its service.
         if self.unit(id).name.as_str() != "shutdown.target" {
@@ -106,7 +106,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Has everything it is ordered behind been done?
+    /// Returns whether all jobs that are ordered before this job have finished.
     fn is_runnable(&self, job: &Job) -> bool {
         let unit = self.unit(job.unit);
         let kind_of =
@@ -225,7 +225,7 @@ impl<H: Host> Units<H> {
         }));
     }
 
-    /// Jobs of units that cannot do without this one end too.
+    /// Fails the jobs of the units that depend on `unit`.
     fn fail_dependents(&mut self, unit: UnitId, kind: JobKind) {
         let relations: &[Relation] = match kind {
             JobKind::Start | JobKind::VerifyActive => {
@@ -249,7 +249,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Looks again at jobs that may have waited for this unit.
+    /// Rechecks the jobs that may have been waiting for this unit.
     pub(crate) fn wake_neighbours(&mut self, id: UnitId) {
         let unit = self.unit(id);
         let neighbours = unit.related(Relation::After).chain(unit.related(Relation::Before)).chain([id]);
@@ -261,7 +261,7 @@ impl<H: Host> Units<H> {
         self.finish_job(id, JobResult::Timeout, true);
     }
 
-    /// What a change of state means for the unit's job; true if no job requested it.
+    /// Updates a unit's job after a state change. Returns true if no job requested the change.
     pub(crate) fn advance_job(&mut self, id: UnitId, new: ActiveState, reload_failed: bool) -> bool {
         let Some((job_id, job)) = self.unit(id).job.and_then(|job| Some((job, self.jobs.get(&job)?.clone())))
         else {
@@ -317,7 +317,7 @@ impl<H: Host> Units<H> {
         self.jobs.iter().map(state).collect()
     }
 
-    /// Is a stop queued for it?
+    /// Returns whether a stop job is queued for the unit.
     pub(crate) fn stop_is_queued(&self, id: UnitId) -> bool {
         let job = self.unit(id).job.and_then(|job| self.jobs.get(&job));
         job.is_some_and(|job| job.kind == JobKind::Stop)

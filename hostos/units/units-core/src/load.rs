@@ -1,4 +1,4 @@
-//! Bringing units into memory: read, parse, take over. Units named by others are read too.
+//! Loads units: reads their files, parses them and applies the settings. Referenced units are loaded too.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ use crate::unit::{Detail, Unit};
 use crate::units::Units;
 
 impl<H: Host> Units<H> {
-    /// The unit of this name, read from disk if it is new.
+    /// Returns the ID of the named unit, reading the unit from disk if it is new.
     pub fn load(&mut self, name: &UnitName) -> UnitId {
         let id = self.reference(name);
         // What failed to load may be there by now.
@@ -39,7 +39,7 @@ impl<H: Host> Units<H> {
         self.names.get(name).copied().unwrap_or(id)
     }
 
-    /// The unit of this name; if new, it is read later.
+    /// Returns the ID of the named unit. A new unit is queued to be read later.
     pub(crate) fn reference(&mut self, name: &UnitName) -> UnitId {
         if let Some(id) = self.names.get(name) {
             return *id;
@@ -143,7 +143,7 @@ impl<H: Host> Units<H> {
         unit.load_error = message;
     }
 
-    /// Logs what a unit's files say without effect: once, however often they are read.
+    /// Logs the warnings about a unit's files, without repeating them when the files are read again.
     fn set_warnings(&mut self, id: UnitId, warnings: Vec<String>) {
         let known = std::mem::take(&mut self.unit_mut(id).warnings);
         for warning in warnings.iter().filter(|warning| !known.contains(warning)) {
@@ -152,7 +152,7 @@ impl<H: Host> Units<H> {
         self.unit_mut(id).warnings = warnings;
     }
 
-    /// Takes over what a file says. The state of a unit that runs stays.
+    /// Applies a parsed file to a unit. A running unit keeps its state.
     fn adopt(&mut self, id: UnitId, read: Parsed, fragment: Option<PathBuf>, drop_ins: Vec<PathBuf>) {
         let Parsed { file, origins, mut warnings } = read;
         let name = self.unit(id).name.clone();
@@ -232,7 +232,7 @@ impl<H: Host> Units<H> {
         })
     }
 
-    /// Forgets units whose file is gone, once nothing of them is left and no unit names them.
+    /// Unloads the units whose file was removed, once they have ended and no other unit refers to them.
     pub(crate) fn collect_garbage(&mut self) {
         for id in std::mem::take(&mut self.removed) {
             let unit = self.unit(id);
@@ -275,7 +275,7 @@ impl<H: Host> Units<H> {
         self.free.push(id);
     }
 
-    /// Reads one unit again, as its file has changed.
+    /// Reloads one unit whose file has changed.
     pub fn reload_one(&mut self, name: &UnitName) {
         let id = self.reference(name);
         if self.unit(id).load != LoadState::Stub {
@@ -294,7 +294,7 @@ impl<H: Host> Units<H> {
         self.drain_load_queue();
     }
 
-    /// The units that were not found, and whose names are aliases by now.
+    /// Returns the units that were not found earlier and whose names have since become aliases.
     pub(crate) fn new_aliases(&self) -> BTreeSet<UnitId> {
         let has_become_alias = |id: &UnitId| {
             let unit = self.unit(*id);
@@ -305,7 +305,7 @@ impl<H: Host> Units<H> {
         self.names.values().copied().filter(has_become_alias).collect()
     }
 
-    /// Reads every unit again. What runs goes on, by the new rules.
+    /// Reloads every unit. Running units keep running with the new settings.
     pub fn daemon_reload(&mut self) {
         for placeholder in self.new_aliases() {
             self.forget(placeholder);
@@ -327,7 +327,7 @@ impl<H: Host> Units<H> {
 }
 
 impl Unit {
-    /// Takes over a new configuration and keeps what is going on.
+    /// Replaces the configuration and keeps the runtime state.
     fn replace_detail(&mut self, new: Detail) {
         match (&mut self.detail, new) {
             (Detail::Service(old), Detail::Service(new)) => old.config = new.config,
@@ -342,7 +342,7 @@ impl Unit {
     }
 }
 
-/// Slices and devices need no file.
+/// Returns the implicit text of a slice or device unit, which needs no file.
 fn kernel_made(name: &UnitName) -> Option<String> {
     match name.kind() {
         UnitKind::Slice => Some(format!("[Unit]\nDescription=Slice {name}\n")),
@@ -357,7 +357,7 @@ fn kernel_made(name: &UnitName) -> Option<String> {
 /// The text of a unit as assignments.
 struct Parsed {
     file: UnitFile,
-    /// Which of the files the assignments are from.
+    /// The source files, each with the index of its first assignment.
     origins: Vec<(usize, PathBuf)>,
     warnings: Vec<String>,
 }

@@ -7,18 +7,18 @@ use std::time::Duration;
 pub struct Moment(pub u64);
 
 impl Moment {
-    /// So much later, saturating.
+    /// Adds `span` to this time, saturating on overflow.
     pub fn after(self, span: Duration) -> Self {
         Self(self.0.saturating_add(micros(span)))
     }
 
-    /// Time from `earlier` to this; zero if it is later.
+    /// Returns the time since `earlier`, or zero if `earlier` is after `self`.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
 }
 
-/// A span in microseconds, saturating.
+/// Converts a duration to microseconds, saturating on overflow.
 pub fn micros(span: Duration) -> u64 {
     u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }

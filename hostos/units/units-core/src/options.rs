@@ -1,5 +1,5 @@
-//! Where a supervisor finds its units and leaves its traces. [`Options::system`] is a machine's;
-//! [`Options::below`] keeps everything under one directory, for tests and for trying units out.
+//! The paths and defaults of a supervisor. [`Options::system`] is for a machine. [`Options::below`] keeps everything
+//! under one directory, for tests and experiments.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -7,15 +7,15 @@ use std::time::Duration;
 /// Settings of a supervisor.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Directories of unit files, first found wins; drop-ins are looked up in all.
+    /// The directories of unit files, in order of precedence. Drop-ins are read from all of them.
     pub unit_dirs: Vec<PathBuf>,
     /// Directory for links of `enable` (the first of `unit_dirs` on a machine).
     pub persistent_dir: PathBuf,
     /// Directory for submitted units and links of `enable --runtime`.
     pub transient_dir: PathBuf,
-    /// A table of filesystems, and the directory (one of `unit_dirs`) for the units made from it.
+    /// The path of fstab, and the directory (one of `unit_dirs`) for the units generated from it.
     pub fstab: Option<(PathBuf, PathBuf)>,
-    /// Directories of `*.preset` files, first found of a name wins.
+    /// The directories of `*.preset` files. If two files have the same name, the first directory wins.
     pub preset_dirs: Vec<PathBuf>,
     /// `%t`, where `RuntimeDirectory=` goes.
     pub runtime_dir: PathBuf,
@@ -31,16 +31,16 @@ pub struct Options {
     pub control_socket: PathBuf,
     /// Groups whose members may change units, beside root. Every user may query.
     pub admin_groups: Vec<String>,
-    /// Socket of syslog(3), if messages that come there are wanted.
+    /// The path of the syslog(3) socket, if the supervisor should listen on it.
     pub syslog_socket: Option<PathBuf>,
     /// Socket of `sd_notify`.
     pub notify_socket: PathBuf,
     /// cgroup v2 directory to put `system.slice` into; without one, processes are tracked by their
     /// group only and limits are not applied.
     pub cgroup_root: Option<PathBuf>,
-    /// Directory of the journal; without one nothing is kept.
+    /// The directory of the journal. With `None`, no messages are stored.
     pub journal_dir: Option<PathBuf>,
-    /// Most bytes the journal may take, unless `journald.conf` sets a size. On a small disk it takes fewer.
+    /// The maximum size of the journal in bytes, unless `journald.conf` sets a size. A small disk lowers the limit.
     pub journal_max: u64,
     /// Copy kernel messages into the journal.
     pub kernel_log: bool,
@@ -50,18 +50,18 @@ pub struct Options {
     pub pid1: bool,
     /// Environment every process gets.
     pub environment: Vec<(String, String)>,
-    /// `TimeoutStartSec=` where a unit says nothing.
+    /// The default for `TimeoutStartSec=`.
     pub timeout_start: Duration,
-    /// `TimeoutStopSec=` where a unit says nothing.
+    /// The default for `TimeoutStopSec=`.
     pub timeout_stop: Duration,
-    /// Longest time that units which state no `TimeoutStopSec=` may take at shutdown before they are killed.
+    /// The time after which a shutdown kills the units that do not set `TimeoutStopSec=`.
     pub shutdown_deadline: Duration,
 }
 
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 impl Options {
-    /// A machine's own supervisor.
+    /// Returns the options for a machine's system supervisor.
     #[must_use]
     pub fn system() -> Self {
         let dirs = [
@@ -104,7 +104,8 @@ impl Options {
         }
     }
 
-    /// Everything below one directory: `units/`, `run/`, `lib/`, `cache/`, `log/`, `etc/`; no cgroups.
+    /// Returns options that use no cgroups and keep everything under `dir`: `units/`, `run/`, `lib/`, `cache/`, `log/`
+    /// and `etc/`.
     #[must_use]
     pub fn below(dir: &Path) -> Self {
         Self {

@@ -62,7 +62,8 @@ impl<H: Host> Units<H> {
         })
     }
 
-    /// A watched path or a directory above it changed. `triggers`: in a way that `PathChanged=` or `PathModified=` waits for.
+    /// Handles a change of a watched path or one of its ancestors. `triggers` is true if the change satisfies
+    /// `PathChanged=` or `PathModified=`.
     pub fn path_changed(&mut self, id: UnitId, triggers: bool) {
         if self.unit(id).active != ActiveState::Active || self.unit(id).sub != "waiting" {
             return;
@@ -88,7 +89,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// The unit it starts has ended: wait again, or start it again if the path still holds.
+    /// Handles the end of the triggered unit: starts it again if the path condition still holds, and otherwise waits.
     pub(crate) fn path_triggered_changed(&mut self, id: UnitId, triggered: UnitId) {
         if !self.unit(triggered).active.is_down() || self.unit(id).sub != "running" {
             return;

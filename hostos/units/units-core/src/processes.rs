@@ -9,7 +9,7 @@ use crate::unit::Detail;
 use crate::units::Units;
 
 impl<H: Host> Units<H> {
-    /// A child of the supervisor was reaped.
+    /// Handles the exit of a child that the supervisor has reaped.
     pub fn process_exited(&mut self, pid: i32, exit: Exit) {
         let Some(id) = self.pids.remove(&pid) else { return };
         if !self.is_service(id) {
@@ -22,7 +22,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// A unit's cgroup became empty or populated, or lost a process to the OOM killer. Report exits first.
+    /// Handles a cgroup that became empty or populated, or had an OOM kill. The caller must report process exits first.
     pub fn cgroup_changed(&mut self, id: UnitId) {
         if !self.is_service(id) {
             return;
@@ -36,7 +36,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// A process of this unit sent a message by `sd_notify`.
+    /// Handles an `sd_notify` message from a process of this unit.
     pub fn notified(&mut self, id: UnitId, pid: i32, message: &str) {
         if self.is_service(id) {
             self.service_notified(id, pid, message);

@@ -1,4 +1,4 @@
-//! How units relate to each other: by what their files say, by links on disk, by what they need, and by default.
+//! Derives the relations between units from unit files, symlinks, implicit dependencies and defaults.
 
 use std::path::Path;
 
@@ -57,7 +57,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Paths that a unit needs by what it does, without saying so in `RequiresMountsFor=`.
+    /// Returns the paths that a unit needs implicitly, without listing them in `RequiresMountsFor=`.
     fn implied_paths(&self, id: UnitId) -> Vec<String> {
         let options = &self.options;
         match &self.unit(id).detail {
@@ -89,7 +89,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// The mount units that are defined for a path and its parents.
+    /// Makes a unit depend on the mount units of a path and its ancestors.
     fn relate_mounts(&mut self, id: UnitId, path: &str) {
         for parent in Path::new(path).ancestors().filter(|parent| *parent != Path::new("/")) {
             let name = format!("{}.mount", unit_file::escape_path(&parent.display().to_string()));
@@ -175,7 +175,7 @@ impl<H: Host> Units<H> {
         self.unit_mut(other).relations.insert((relation.inverse(), id));
     }
 
-    /// A target comes after what it pulls in, unless one of both says otherwise.
+    /// Orders a target after the units that it pulls in, unless either unit specifies otherwise.
     pub(crate) fn order_targets(&mut self, id: UnitId) {
         const PULLS: [Relation; 4] =
             [Relation::Wants, Relation::Requires, Relation::BindsTo, Relation::Requisite];
@@ -198,7 +198,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Undoes what this unit's own file made; what others say about it stays.
+    /// Removes the relations that this unit's file declared. Relations that other units declared remain.
     pub(crate) fn forget_relations(&mut self, id: UnitId) {
         self.wake_neighbours(id);
         for (relation, other) in std::mem::take(&mut self.unit_mut(id).own_relations) {

@@ -1,4 +1,4 @@
-//! What clients may request of units: jobs, signals, a reset. Errors are those that go on the wire.
+//! Handles client requests for jobs, signals and resets. The errors are those of the protocol.
 
 use unit_file::{UnitName, glob};
 use units_api::{ErrorKind, JobRequest, JobState, WireError};
@@ -50,7 +50,7 @@ impl<H: Host> Units<H> {
         Ok(jobs)
     }
 
-    /// Units by name; globs match loaded ones.
+    /// Resolves names to units. A glob matches loaded units.
     pub fn resolve(&mut self, names: &[String]) -> Result<Vec<UnitId>, WireError> {
         let mut found = Vec::new();
         for name in names {
@@ -107,7 +107,7 @@ impl<H: Host> Units<H> {
         Ok(())
     }
 
-    /// Clears the failed state and the start counter; of all units if none is named.
+    /// Clears the failed state and start counter of the named units, or of all units if `names` is empty.
     pub fn reset_failed(&mut self, names: &[String]) -> Result<(), WireError> {
         let ids = if names.is_empty() { self.matching("*") } else { self.resolve(names)? };
         for id in ids {
@@ -129,7 +129,8 @@ impl<H: Host> Units<H> {
         Ok(())
     }
 
-    /// A unit was enabled. That only adds relations, so nothing else is read again unless its alias was missed before.
+    /// Adds the relations of a newly enabled unit. Other units are reloaded only if an alias of this unit was
+    /// previously not found.
     pub fn enabled(&mut self, name: &UnitName) {
         if !self.new_aliases().is_empty() {
             self.daemon_reload();
@@ -148,7 +149,7 @@ impl<H: Host> Units<H> {
         self.reload_one(name);
     }
 
-    /// A unit's file was removed; the unit is forgotten once nothing needs it.
+    /// Handles the removal of a unit's file. The unit is unloaded once nothing needs it.
     pub fn file_removed(&mut self, name: &UnitName) {
         if !name.is_template()
             && let Some(id) = self.names.get(name).copied()
@@ -158,7 +159,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Queries for units that do not exist must not fill the memory of the first process.
+    /// Unloads units that were not found, so that queries for them cannot exhaust the memory of PID 1.
     pub fn forget_missing_units(&mut self) {
         let unknown = self.names.values().copied().filter(|id| {
             let unit = self.unit(*id);
@@ -169,7 +170,7 @@ impl<H: Host> Units<H> {
     }
 }
 
-/// A name as clients give it; a missing suffix means a service.
+/// Parses a unit name from a client. The suffix defaults to `.service`.
 pub fn parse_name(text: &str) -> Result<UnitName, WireError> {
     UnitName::from_operator(text)
         .map_err(|error| WireError { kind: ErrorKind::BadName, message: error.to_string() })

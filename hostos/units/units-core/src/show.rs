@@ -20,7 +20,7 @@ use crate::unit::Detail;
 use crate::units::Units;
 
 impl<H: Host> Units<H> {
-    /// What `systemctl status` and subscribers get.
+    /// Returns a unit's state for `systemctl status` and for subscribers.
     pub fn describe(&self, id: UnitId) -> UnitState {
         let unit = self.unit(id);
         let (main_pid, exit, restarts) = match &unit.detail {
@@ -48,7 +48,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// What `systemctl show` prints about all units together.
+    /// Returns the system-wide properties for `systemctl show`.
     pub fn system_properties(&self) -> BTreeMap<String, String> {
         let mut properties = BTreeMap::new();
         let failed = self.units.iter().filter(|unit| unit.active == ActiveState::Failed).count();
@@ -73,7 +73,7 @@ impl<H: Host> Units<H> {
         (self.unit(id).fragment.as_ref(), &self.unit(id).drop_ins)
     }
 
-    /// Everything that `systemctl show` prints.
+    /// Returns a unit's properties for `systemctl show`.
     pub fn properties(&self, id: UnitId) -> BTreeMap<String, String> {
         let unit = self.unit(id);
         let state = self.describe(id);
@@ -199,12 +199,12 @@ fn span(span: Duration) -> String {
     unit_file::format_span(span, Duration::from_micros(1))
 }
 
-/// `Sat 2026-11-21 23:18:30 UTC`, or empty for never.
+/// Formats a time as `Sat 2026-11-21 23:18:30 UTC`. Zero means never, and gives an empty string.
 pub fn timestamp(micros: u64) -> String {
     timestamp_in(micros, &Zone::UTC)
 }
 
-/// `Sun 2026-11-22 08:18:30 JST`, or empty for never.
+/// Formats a time in `zone`, as in `Sun 2026-11-22 08:18:30 JST`. Zero means never, and gives an empty string.
 pub fn timestamp_in(micros: u64, zone: &Zone) -> String {
     if micros == 0 { String::new() } else { zone.format("%a %Y-%m-%d %H:%M:%S %Z", micros) }
 }

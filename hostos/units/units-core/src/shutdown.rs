@@ -1,9 +1,9 @@
-//! Going down: stop every unit in reverse order. A unit that states `TimeoutStopSec=` gets that time, also here; the
-//! others have [`Options::shutdown_deadline`](crate::Options) together. What is left is killed.
+//! Shutdown stops every unit in reverse order. A unit that sets `TimeoutStopSec=` gets that time, and all other units
+//! share [`Options::shutdown_deadline`](crate::Options). Remaining processes are killed.
 //!
-//! The engine stops its own containers. Those that are signalled here have outlived an engine that was not running.
+//! The engine stops its own containers. Containers are left to signal here only if the engine was not running.
 //!
-//! A stated timeout is honoured up to 30 minutes. Containers end after the units.
+//! A unit's own timeout is honoured up to 30 minutes. Containers are stopped after the units.
 
 use std::time::Duration;
 
@@ -18,25 +18,25 @@ use crate::states::{JobKind, JobResult};
 use crate::unit::Detail;
 use crate::units::Units;
 
-/// Kept of the deadline for the exits of what had to be killed.
+/// The part of the deadline that is reserved for killed processes to exit.
 const KILL_GRACE: Duration = Duration::from_millis(700);
 
-/// Containers have what is left of the deadline, and at least this.
+/// The minimum time that containers get to stop. They get the rest of the deadline if that is longer.
 const CONTAINERS: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// No unit keeps a machine from going down for longer, whatever it states.
+/// The longest time for which a unit can delay a shutdown, regardless of its own timeout.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Debug)]
 pub(crate) struct Shutdown {
     action: ShutdownAction,
     began: Moment,
-    /// A unit states how long it takes to stop.
+    /// Whether any unit sets its own stop timeout.
     has_explicit_timeout: bool,
-    /// The deadline has passed; what was left got SIGKILL.
+    /// Whether the deadline has passed and the remaining processes were sent SIGKILL.
     forced: bool,
-    /// Containers that are stopping now that all units have stopped, and until when they may.
+    /// The containers being stopped after the last unit, and their deadline.
     containers: Option<(Vec<i32>, Moment)>,
 }
 
@@ -72,7 +72,7 @@ impl<H: Host> Units<H> {
         self.deadlines.set(Timeout::Shutdown, now.after(limit));
     }
 
-    /// A unit that started from now on would have no job to stop it.
+    /// Cancels the queued starts, because a unit that started now would have no job to stop it.
     fn cancel_starts(&mut self) {
         let starts: Vec<_> =
             self.jobs.iter().filter(|(_, job)| job.kind != JobKind::Stop).map(|(id, _)| *id).collect();
@@ -105,7 +105,7 @@ impl<H: Host> Units<H> {
         Some(limit.map_or(short, |limit| limit.min(short)))
     }
 
-    /// A service that began to stop before the shutdown has no more time than the others.
+    /// Applies the shutdown's timeout to a service that was already stopping.
     fn shorten_stop_timeout(&mut self, id: UnitId, now: Moment) {
         let stopping =
             matches!(&self.unit(id).detail, Detail::Service(service) if service.state.is_stopping());
@@ -130,7 +130,7 @@ impl<H: Host> Units<H> {
         .collect()
     }
 
-    /// Units whose end a shutdown waits for: those with processes, and what must be written to disk.
+    /// Returns the units that a shutdown waits for: units with processes, and units with data to write to disk.
     fn awaited_units(&self) -> Vec<UnitId> {
         let awaited = |id: &UnitId| {
             matches!(self.unit(*id).detail, Detail::Service(_) | Detail::Mount(_) | Detail::Swap(_))
@@ -138,7 +138,7 @@ impl<H: Host> Units<H> {
         self.running_units().into_iter().filter(awaited).collect()
     }
 
-    /// Done when no process of a unit is left.
+    /// Completes the shutdown once no unit has processes left.
     pub(crate) fn check_shutdown(&mut self) {
         let Some(shutdown) = &self.shutdown else { return };
         let action = shutdown.action;
@@ -155,7 +155,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// True while containers that were signalled to stop still do.
+    /// Returns whether any signalled container is still stopping.
     fn containers_are_stopping(&mut self) -> bool {
         if !self.options.pid1 {
             return false;
@@ -214,8 +214,9 @@ impl<H: Host> Units<H> {
         self.deadlines.set(Timeout::Shutdown, self.host.now().after(KILL_GRACE));
     }
 
-    /// Until when the units that are left may take, by what one of them states (or stated: what waited for it
-    /// stops only now). Nothing if there is nothing more to wait for.
+    /// Returns the deadline of the remaining units as extended by explicit stop timeouts, or `None` if there is nothing
+    /// left to wait for. A unit that has already stopped counts too, because units that waited for it begin to stop
+    /// only now.
     fn stated_end(&self, left: &[UnitId], now: Moment) -> Option<Moment> {
         let shutdown = self.shutdown.as_ref().filter(|shutdown| shutdown.has_explicit_timeout)?;
         let end = shutdown.began.after(SHUTDOWN_TIMEOUT);

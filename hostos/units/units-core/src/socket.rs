@@ -13,7 +13,8 @@ use crate::states::{ActiveState, JobKind, JobResult, StartError};
 use crate::unit::Detail;
 use crate::units::Units;
 
-/// Of the failed instances of all sockets with `Accept=yes`, so many stay listed. Any client can cause one.
+/// The number of failed instances to keep listed, across all sockets with `Accept=yes`. The number is limited because
+/// any client can cause a failure.
 const FAILED_INSTANCES_KEPT: usize = 32;
 
 #[derive(Debug)]
@@ -70,7 +71,7 @@ impl<H: Host> Units<H> {
         self.socket(id).config.accept
     }
 
-    /// There is traffic on a socket that the service itself reads.
+    /// Handles traffic on a socket that the service reads itself.
     pub fn socket_ready(&mut self, id: UnitId) {
         self.host.perform(Effect::UnwatchSockets(id));
         if self.shutdown.is_some() {
@@ -111,7 +112,7 @@ impl<H: Host> Units<H> {
         unit.is_some_and(|unit| unit.job.is_some() || !unit.active.is_down())
     }
 
-    /// Forgets the instances that have ended and that no other unit names, except the latest that failed.
+    /// Unloads the finished instances that no other unit refers to, except the most recent failures.
     pub(crate) fn forget_connection_instances(&mut self) {
         let mut failed = 0;
         let is_obsolete = |id: &UnitId| {

@@ -1,4 +1,4 @@
-//! The one place where states of units change, and what follows for their neighbours.
+//! Makes every state change of a unit, and propagates the change to related units.
 
 use units_api::{JobMode, ShutdownAction};
 
@@ -9,11 +9,12 @@ use crate::states::{ActiveState, JobKind};
 use crate::unit::Detail;
 use crate::units::Units;
 
-/// A handler that pulls in the unit that failed can fail again without any process, and so without end.
+/// The limit that ends loops of failure handlers. A handler that pulls in the failed unit can otherwise fail forever
+/// without starting a process.
 const MAX_TRIGGERS_PER_DISPATCH: u32 = 16;
 
 impl<H: Host> Units<H> {
-    /// Changes the state of a unit, and does what follows from it.
+    /// Changes the state of a unit and propagates the change.
     pub(crate) fn set_state(&mut self, id: UnitId, active: ActiveState, sub: &'static str) {
         let (now, wall) = (self.host.now(), self.host.wall_clock());
         let unit = self.unit_mut(id);
@@ -74,7 +75,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// A unit that came up by itself gets what it requires.
+    /// Starts the dependencies of a unit that became active without a job.
     fn start_needed(&mut self, id: UnitId) {
         let unit = self.unit(id);
         let mut needed: Vec<_> =
@@ -86,7 +87,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// What is bound to a unit that went down by itself goes down too.
+    /// Stops the units that are bound to a unit that stopped on its own.
     fn stop_bound(&mut self, id: UnitId) {
         let bound: Vec<_> = self
             .unit(id)
@@ -139,7 +140,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Starts what is to be started when this fails or ends well.
+    /// Starts a unit's `OnFailure=` or `OnSuccess=` units.
     pub(crate) fn trigger(&mut self, id: UnitId, relation: Relation) {
         if self.shutdown.is_some() {
             return;

@@ -3,7 +3,7 @@
 /// Whether a unit's file could be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LoadState {
-    /// Named by someone, not read yet.
+    /// The unit is referenced but has not been read yet.
     Stub,
     Loaded,
     NotFound,
@@ -106,7 +106,7 @@ impl ServiceState {
         }
     }
 
-    /// The general state; a service of type idle is active from its start on.
+    /// Returns the corresponding active state. A `Type=idle` service is active as soon as it starts.
     pub(crate) const fn active(self, idle: bool) -> ActiveState {
         match self {
             Self::Dead => ActiveState::Inactive,
@@ -127,7 +127,7 @@ impl ServiceState {
         }
     }
 
-    /// Is it going down for good or for a restart?
+    /// Returns whether the service is stopping, either permanently or for a restart.
     pub(crate) const fn is_stopping(self) -> bool {
         matches!(self.active(false), ActiveState::Deactivating)
     }
@@ -176,9 +176,9 @@ pub enum JobKind {
     Stop,
     Reload,
     Restart,
-    /// Restart what is active; decided when the job is queued.
+    /// Restarts the unit only if it is active when the job is queued.
     TryRestart,
-    /// Reload what is active, start the rest; decided when the job is queued.
+    /// Reloads the unit if it is active when the job is queued, and starts it otherwise.
     ReloadOrStart,
 }
 
@@ -226,10 +226,10 @@ impl JobResult {
 
 /// Why a unit did not start at once.
 pub(crate) enum StartError {
-    /// It already is what the job wants.
+    /// The unit is already in the requested state.
     Already,
-    /// Not now; the job waits.
+    /// The unit cannot start yet, so the job waits.
     Wait,
-    /// The job ends so.
+    /// The job ends with this result.
     Ends(JobResult),
 }

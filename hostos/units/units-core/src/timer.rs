@@ -20,11 +20,12 @@ const SMALL_CORRECTION: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct Timer {
     pub(crate) config: TimerConfig,
-    /// Microseconds since 1970 at which it last elapsed, or from which a persistent one that never has counts.
+    /// The time at which the timer last elapsed, in microseconds since 1970. For a persistent timer that never elapsed,
+    /// the time from which it counts.
     last: u64,
     has_elapsed: bool,
     last_moment: Moment,
-    /// Microseconds since 1970 at which it will elapse, its random delay included.
+    /// The time at which the timer next elapses, including its random delay, in microseconds since 1970.
     next: Option<u64>,
 }
 
@@ -81,7 +82,7 @@ impl<H: Host> Units<H> {
         self.set_state(id, ActiveState::Inactive, "dead");
     }
 
-    /// After the clock, the time zone or the files have changed.
+    /// Recalculates all timers after a change of the clock, the time zone or the unit files.
     pub fn rearm_timers(&mut self) {
         let all = (0..self.units.len()).filter_map(|index| u32::try_from(index).ok()).map(UnitId);
         let is_waiting = |id: &UnitId| match (&self.unit(*id).detail, self.unit(*id).sub) {
@@ -96,8 +97,8 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Finds the next moment and waits for it. `first`: the timer was just started, so a moment
-    /// that has passed already counts once.
+    /// Schedules the timer's next run. `first` means that the timer has just started, so a time in the past triggers
+    /// one run.
     fn arm_timer(&mut self, id: UnitId, first: bool) {
         self.correct_last_run(id);
         let now = self.host.now();
@@ -122,7 +123,8 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// A last run in the future was recorded by a wrong clock, and a persistent timer would rest until then.
+    /// Corrects a last run that a wrong clock recorded in the future. A persistent timer would otherwise stay idle
+    /// until that time.
     fn correct_last_run(&mut self, id: UnitId) {
         let wall = self.host.wall_clock();
         let timer = self.timer_mut(id);
@@ -140,7 +142,8 @@ impl<H: Host> Units<H> {
         Duration::from_micros(seed % micros(span).max(1))
     }
 
-    /// On both clocks. They are never read at the same instant, so 03:00 converted there and back may be 02:59:59.
+    /// Returns the time of the next run on both the monotonic and the wall clock. The clocks are never read at the same
+    /// instant, so converting between them could turn 03:00 into 02:59:59.
     fn next_elapse(&self, id: UnitId, now: Moment, first: bool) -> Option<(Moment, u64)> {
         let wall = self.host.wall_clock();
         let timer = self.timer(id);
@@ -215,7 +218,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// A unit changed; what triggers it may look for its next occasion.
+    /// Notifies the units that trigger this unit of its state change, so that they can rearm.
     pub(crate) fn notify_triggers(&mut self, id: UnitId) {
         let triggers: Vec<_> = self.unit(id).related(Relation::TriggeredBy).collect();
         for trigger in triggers {
@@ -229,14 +232,14 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// A timer is not `elapsed` while what it started for the last time is still activating.
+    /// Returns whether the timer's final run is still activating, in which case the timer is not yet `elapsed`.
     fn is_last_run_starting(&self, timer: UnitId, triggered: UnitId) -> bool {
         self.unit(timer).sub == "running"
             && self.unit(triggered).active == ActiveState::Activating
             && self.next_elapse(timer, self.host.now(), false).is_none()
     }
 
-    /// A unit was not allowed to start, and is down as before: a timer that waits for its end must not wait on.
+    /// Notifies a unit's timers that its start was rejected, so that they stop waiting for the unit to finish.
     pub(crate) fn notify_timers(&mut self, id: UnitId) {
         let triggers: Vec<_> = self.unit(id).related(Relation::TriggeredBy).collect();
         for trigger in triggers {

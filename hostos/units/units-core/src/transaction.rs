@@ -1,6 +1,5 @@
-//! From one request ("start this") to the set of jobs that fulfils it: dependencies are followed,
-//! contradictions and ordering cycles are resolved by dropping what does not matter, what is
-//! already so is left out. Nothing is changed here; see `jobs` for what happens next.
+//! Turns a request into a set of jobs. Planning follows dependencies, drops optional jobs to resolve conflicts and
+//! ordering cycles, and omits redundant jobs. It changes no state; `jobs` queues and runs the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,9 +14,9 @@ use crate::unit::Unit;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Planned {
     pub(crate) kind: JobKind,
-    /// The request fails without it.
+    /// Whether the request fails without this job.
     matters: bool,
-    /// It stops a unit because another one conflicts.
+    /// Whether this job stops a unit because of a conflict with another unit.
     conflict: bool,
 }
 
@@ -27,7 +26,7 @@ pub(crate) struct Transaction<'a> {
     planned: BTreeMap<UnitId, Vec<Planned>>,
     anchor: UnitId,
     mode: JobMode,
-    /// What was ignored on the way, for the log.
+    /// Log messages about problems that planning ignored.
     pub(crate) notes: Vec<String>,
 }
 
@@ -35,7 +34,7 @@ pub(crate) fn refuse(kind: ErrorKind, message: String) -> WireError {
     WireError { kind, message }
 }
 
-/// Why a unit that is not loaded cannot be started.
+/// Returns the error for starting a unit that is not loaded.
 pub(crate) fn load_error(unit: &Unit) -> WireError {
     let (kind, message) = match unit.load {
         LoadState::NotFound => (ErrorKind::NotFound, format!("Unit {} not found.", unit.name)),
@@ -88,7 +87,7 @@ impl<'a> Transaction<'a> {
         &self.units[id.index()]
     }
 
-    /// What a request comes down to in the unit's present state; nothing if it has no effect.
+    /// Resolves a job kind against the unit's current state. Returns `None` if the job would have no effect.
     fn collapse(&self, kind: JobKind, id: UnitId) -> Option<JobKind> {
         let active = self.unit(id).active.is_active_or_activating();
         match kind {
@@ -139,7 +138,7 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// Adds what is welcome but not necessary.
+    /// Adds an optional job.
     fn try_add(&mut self, kind: JobKind, id: UnitId, conflict: bool) {
         if let Err(error) = self.add(kind, id, false, conflict) {
             self.notes.push(format!("cannot add dependency job, ignoring: {}", error.message));
@@ -201,7 +200,7 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// Is the unit already what the job wants, with nothing queued that would change it?
+    /// Returns whether the unit is already in the job's target state, and no queued job would change that.
     fn is_redundant(&self, id: UnitId, job: Planned) -> bool {
         let unit = self.unit(id);
         let fulfilled = match job.kind {
@@ -225,7 +224,7 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// Ordering cycles are broken by dropping a job in them that does not matter.
+    /// Breaks each ordering cycle by dropping an optional job from it.
     fn break_cycles(&mut self) -> Result<(), WireError> {
         while let Some(cycle) = self.find_cycle() {
             let names: Vec<_> = cycle.iter().map(|id| self.unit(*id).name.to_string()).collect();
@@ -266,12 +265,12 @@ impl<'a> Transaction<'a> {
         None
     }
 
-    /// Units with a job that a start of this one waits for.
+    /// Returns the units whose jobs must finish before this unit starts.
     fn before(&self, id: UnitId) -> Vec<UnitId> {
         self.unit(id).related(Relation::After).filter(|other| self.planned.contains_key(other)).collect()
     }
 
-    /// Comes down to one job a unit.
+    /// Merges the jobs so that each unit has only one.
     fn merge(&mut self) -> Result<(), WireError> {
         let ids: Vec<_> = self.planned.keys().copied().collect();
         for id in ids {
@@ -301,8 +300,8 @@ impl<'a> Transaction<'a> {
         Ok(())
     }
 
-    /// Which of two contradicting jobs survives: the one that matters; of two that do not, the stop
-    /// unless it is only there because of a conflict.
+    /// Chooses between two contradicting jobs. A required job wins. If both are optional, the stop job wins unless it
+    /// was added only because of a conflict.
     fn choose(&self, a: Planned, b: Planned) -> Option<Planned> {
         match (a.matters, b.matters) {
             (true, false) => Some(a),
@@ -316,7 +315,7 @@ impl<'a> Transaction<'a> {
     }
 }
 
-/// One job that does what both do, if there is one.
+/// Returns a job kind that covers both `a` and `b`, if there is one.
 pub(crate) fn merge_kinds(a: JobKind, b: JobKind) -> Option<JobKind> {
     use JobKind::{Reload, ReloadOrStart, Restart, Start, TryRestart, VerifyActive};
     match (a, b) {

@@ -17,7 +17,7 @@ use crate::states::{ActiveState, LoadState, ServiceResult};
 use crate::swap::SwapUnit;
 use crate::timer::Timer;
 
-/// What is particular to a kind.
+/// The state that is specific to a kind of unit.
 #[derive(Debug)]
 pub(crate) enum Detail {
     Service(Box<Service>),
@@ -27,20 +27,20 @@ pub(crate) enum Detail {
     Mount(Box<MountUnit>),
     Swap(Box<SwapUnit>),
     Device(Box<DeviceUnit>),
-    /// The limits of a slice, for all that is in it.
+    /// The limits of a slice, which apply to all units in the slice.
     Slice(Vec<crate::config::resources::Setting>),
-    /// Targets, and kinds that are only names here.
+    /// A target, or a kind of unit that has no behaviour in this supervisor.
     Plain,
 }
 
-/// When what changed last.
+/// The times of a unit's latest state changes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Times {
     pub(crate) inactive_exit: Moment,
     pub(crate) active_enter: Moment,
     pub(crate) active_exit: Moment,
     pub(crate) inactive_enter: Moment,
-    /// Microseconds since 1970.
+    /// The time of the last change, in microseconds since 1970.
     pub(crate) changed: u64,
     pub(crate) active_enter_wall: u64,
     pub(crate) inactive_enter_wall: u64,
@@ -53,13 +53,13 @@ pub(crate) struct Unit {
     pub(crate) load_error: String,
     pub(crate) fragment: Option<PathBuf>,
     pub(crate) drop_ins: Vec<PathBuf>,
-    /// What its files say without effect, each with its place.
+    /// Warnings about settings that have no effect, each with its file and line.
     pub(crate) warnings: Vec<String>,
     pub(crate) file: UnitFile,
     pub(crate) config: UnitConfig,
     pub(crate) install: InstallConfig,
     pub(crate) relations: BTreeSet<(Relation, UnitId)>,
-    /// Those of the relations that this unit's own file (or kind) made.
+    /// The relations that come from this unit's own file or kind.
     pub(crate) own_relations: Vec<(Relation, UnitId)>,
     pub(crate) detail: Detail,
     pub(crate) job: Option<JobId>,
@@ -71,7 +71,7 @@ pub(crate) struct Unit {
     pub(crate) invocation: String,
     pub(crate) cgroup: Option<PathBuf>,
     pub(crate) start_limit_hit: bool,
-    /// `enabled`, `static` and so on, as it was when the unit was read.
+    /// The state of the unit file when it was read, such as `enabled` or `static`.
     pub(crate) file_state: String,
 }
 
@@ -103,7 +103,7 @@ impl Unit {
         }
     }
 
-    /// All units it relates to in this way.
+    /// Returns the units to which this unit has the given relation.
     pub(crate) fn related(&self, relation: Relation) -> impl Iterator<Item = UnitId> + '_ {
         let range = (relation, UnitId(0))..=(relation, UnitId(u32::MAX));
         self.relations.range(range).map(|(_, id)| *id)

@@ -29,7 +29,7 @@ pub struct Units<H> {
     pub(crate) removed: Vec<UnitId>,
     /// The services that sockets with `Accept=yes` have started, oldest first.
     pub(crate) connection_instances: Vec<UnitId>,
-    /// Ids of units that were forgotten.
+    /// The IDs of unloaded units, available for reuse.
     pub(crate) free: Vec<UnitId>,
     pub(crate) jobs: BTreeMap<JobId, Job>,
     pub(crate) last_job: u32,
@@ -94,7 +94,7 @@ impl<H: Host> Units<H> {
         self.check_shutdown();
     }
 
-    /// When [`Units::run_timeouts`] has something to do.
+    /// Returns the time at which [`Units::run_timeouts`] must next be called.
     pub fn next_deadline(&self) -> Option<Moment> {
         self.deadlines.first()
     }
@@ -106,7 +106,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// What is to follow, once a shutdown is complete.
+    /// Returns the final action, such as a reboot, once a shutdown is complete.
     pub fn finished(&self) -> Option<ShutdownAction> {
         self.finished
     }
@@ -166,7 +166,7 @@ impl<H: Host> Units<H> {
         self.host.perform(Effect::Log { priority, unit: self.units[id.index()].name.as_str(), message });
     }
 
-    /// Writes a message about no unit to the journal.
+    /// Writes a message to the journal without attributing it to a unit.
     pub(crate) fn log(&mut self, priority: u8, message: &str) {
         self.host.perform(Effect::Log { priority, unit: "", message });
     }

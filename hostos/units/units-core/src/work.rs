@@ -15,7 +15,7 @@ pub(crate) struct Work {
     pub(crate) pid: Option<i32>,
 }
 
-/// How such a process ended.
+/// How the process of a task ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WorkResult {
     Done,
@@ -24,7 +24,7 @@ pub(crate) enum WorkResult {
 }
 
 impl<H: Host> Units<H> {
-    /// Starts the task; `end_work` follows within the limit. False if there is no process.
+    /// Starts the task, and returns false if no process was started. `end_work` is called within `limit`.
     pub(crate) fn start_work(&mut self, id: UnitId, limit: Option<Duration>, task: Task) -> bool {
         let spawned = self.host.spawn(Program::Task(&self.units[id.index()].name, task));
         let Ok(pid) = spawned.inspect_err(|message| self.log_unit(id, 3, message)) else { return false };
@@ -48,7 +48,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Ends the work of a unit before its time; nothing follows from it.
+    /// Cancels a unit's task without reporting a result.
     pub(crate) fn cancel_work(&mut self, id: UnitId) {
         self.deadlines.clear(Timeout::Work(id));
         if let Some(pid) = self.work_mut(id).and_then(|work| work.pid.take()) {

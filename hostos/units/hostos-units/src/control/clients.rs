@@ -12,10 +12,10 @@ use units_core::JobId;
 use super::rights::Rights;
 use crate::poll::{Poller, Source};
 
-/// Most clients at a time.
+/// The maximum number of connected clients.
 const MAX_CLIENTS: usize = 256;
 
-/// Most of them that may only query: they must not keep others out.
+/// The maximum number of read-only clients, so that they cannot lock administrators out.
 const MAX_READERS: usize = 64;
 
 #[derive(Debug)]
@@ -72,7 +72,7 @@ impl Control {
         }
     }
 
-    /// The complete lines that a client has sent, and whether its connection stays open.
+    /// Returns the complete lines that a client has sent, and whether its connection stays open.
     pub(super) fn receive(&mut self, fd: RawFd) -> (Vec<Vec<u8>>, bool) {
         let Some(client) = self.clients.get_mut(&fd) else { return (Vec::new(), false) };
         let mut open = client.flush().is_ok();
@@ -163,7 +163,7 @@ impl Control {
         }
     }
 
-    /// Last answers, before the supervisor ends.
+    /// Sends the pending responses before the supervisor exits.
     pub(crate) fn flush_clients(&mut self, poller: &mut Poller) {
         for waiter in std::mem::take(&mut self.waiters) {
             let jobs = waiter.jobs.into_values().flatten().collect();

@@ -1,4 +1,4 @@
-//! What each request does.
+//! The handlers of the control socket's requests.
 
 use std::os::fd::RawFd;
 
@@ -20,7 +20,7 @@ fn refuse(kind: ErrorKind, message: String) -> WireError {
 }
 
 impl Supervisor {
-    /// Nothing means that the answer comes later.
+    /// Handles one request. `None` means that the response is sent later.
     pub(super) fn call(&mut self, client: RawFd, id: u64, method: Method) -> Outcome {
         match method {
             Method::Ping => ok(),
@@ -163,7 +163,7 @@ impl Supervisor {
         Ok(Some(Answer { files: Some(files), ..Answer::default() }))
     }
 
-    /// Enabling only adds: what is in memory learns of it without reading everything again.
+    /// Enables units. Enabling only adds links, so the loaded units are updated without a full reload.
     fn call_enable(&mut self, request: &InstallRequest) -> Outcome {
         let (names, changes) =
             crate::install::enable_files(&self.units.host.options, &request.units, request.runtime)?;

@@ -1,7 +1,7 @@
-//! Who may do what: every user may query, root and the administrators' groups may change things.
+//! Access control: every user may query, but only root and the administrator groups may make changes.
 //!
-//! The kernel says who is at the other end of a connection, as of the moment when it was made. Groups
-//! are looked up in /etc/group then, as there is no NSS on a machine.
+//! The kernel reports the credentials that the peer had when it connected. Groups are looked up in /etc/group at that
+//! time, because a machine has no NSS.
 
 use std::fs;
 use std::os::unix::net::UnixStream;
@@ -10,17 +10,17 @@ use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 use units_api::Method;
 
-/// What the other end of a connection may do.
+/// The permissions of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rights {
-    /// Everything.
+    /// The client may query and make changes.
     Change,
-    /// Query.
+    /// The client may only query.
     Read,
 }
 
 impl Rights {
-    /// Of the peer of this connection.
+    /// Determines the permissions of the connection's peer.
     pub(super) fn of(stream: &UnixStream, groups: &[String]) -> Self {
         let Ok(peer) = getsockopt(stream, PeerCredentials) else { return Self::Read };
         // A supervisor that an ordinary user runs for trying things out is that user's.
@@ -37,13 +37,14 @@ impl Rights {
     }
 }
 
-/// To start a unit is as good as `sudo`, so `NoNewPrivileges=` forbids both.
+/// Returns whether the process may gain privileges. Starting a unit is as powerful as `sudo`, so `NoNewPrivileges=`
+/// forbids both.
 fn may_gain_privileges(pid: i32) -> bool {
     let status = fs::read(format!("/proc/{pid}/status")).unwrap_or_default();
     status.split(|byte| *byte == b'\n').any(|line| line == b"NoNewPrivs:\t0")
 }
 
-/// Whether a user is in one of the groups, by its own group or by being listed.
+/// Returns whether one of `groups` is the user's primary group or lists the user as a member.
 fn is_member(passwd: &str, group: &str, groups: &[String], uid: u32, gid: u32) -> bool {
     let name = passwd_file::name(passwd, uid);
     passwd_file::groups(group).any(|group| {

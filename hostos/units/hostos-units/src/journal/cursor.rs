@@ -1,7 +1,7 @@
-//! The place of a record, as text that a log shipper stores.
+//! Cursors: the position of a record, as text that a log shipper can store.
 //!
-//! File and offset order the records of one boot, whatever the clock does. Boot and time are for a cursor whose file is
-//! gone: a machine without a disk numbers its files from 1 at every boot.
+//! The file number and offset order the records of one boot, even if the clock jumps. The boot ID and time are the
+//! fallback when the cursor's file is gone: a diskless machine numbers its files from 1 at every boot.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,12 +15,12 @@ pub(crate) struct Cursor {
 }
 
 impl Cursor {
-    /// The place between this record and the next.
+    /// Returns the position between this record and the next.
     pub(crate) fn behind(self) -> Self {
         Self { offset: self.offset.saturating_add(1), ..self }
     }
 
-    /// Whether the record at `other` comes before this place.
+    /// Returns whether the record at `other` comes before this position.
     pub(super) fn has_passed(&self, other: &Self) -> bool {
         if self.boot == other.boot {
             (other.file, other.offset) < (self.file, self.offset)

@@ -7,12 +7,12 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use super::record::{Entry, Transport};
 use crate::clock::wall_clock;
 
-/// The log, from its beginning on.
+/// Opens the kernel log at its beginning.
 pub(crate) fn open() -> Option<File> {
     OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK | libc::O_CLOEXEC).open("/dev/kmsg").ok()
 }
 
-/// The next message, if there is one. Those that were overwritten meanwhile are skipped.
+/// Reads the next message, if any. Skips messages that the kernel has already overwritten.
 pub(crate) fn next_message(log: &mut File) -> Option<Entry> {
     let mut buffer = [0; 8192];
     for _ in 0..16 {
@@ -30,7 +30,7 @@ pub(crate) fn next_message(log: &mut File) -> Option<Entry> {
     None
 }
 
-/// `6,339,5140900,-;message`; what other processes than PID 1 wrote there is left out.
+/// Parses a record such as `6,339,5140900,-;message`. Ignores messages from processes other than PID 1.
 fn parse(text: &str) -> Option<Entry> {
     let (prefix, message) = text.split_once(';')?;
     let mut fields = prefix.split(',');

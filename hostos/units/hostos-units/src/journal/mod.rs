@@ -1,5 +1,5 @@
-//! The journal: what units print, what the kernel says, what the supervisor does. Structured,
-//! bounded, and readable up to the last whole record after a crash.
+//! The journal stores the output of units and the messages of the kernel and the supervisor. It is structured, limited
+//! in size, and readable up to the last complete record after a crash.
 //!
 //! Files `NNNNNNNNNNNNNNNN.journal` (16 hexadecimal digits, ascending) in one directory, one at least
 //! for each boot. A file begins with [`MAGIC`] and the boot id (32 hexadecimal digits); records
@@ -12,8 +12,8 @@
 //!       further fields, if any, as in [`native`]
 //! ```
 //!
-//! A torn or broken record at the end of a file ends it; the writer cuts it off when it goes on in
-//! that file. The oldest files go when all together are over the limit.
+//! A torn or corrupt last record marks the end of a file, and the writer truncates it before appending. The oldest
+//! files are deleted when the total size exceeds the limit.
 
 mod cursor;
 mod kernel;

@@ -1,10 +1,10 @@
-//! journald's native protocol: a datagram of `NAME=value` lines. A value with a line break follows its name as a
-//! newline, its length in eight bytes, and itself.
+//! journald's native protocol: a datagram of `NAME=value` lines. A multi-line field is sent as the name, a newline, the
+//! value's length in eight bytes, and the value.
 
-/// Where clients send to.
+/// The socket to which clients send their datagrams.
 pub(crate) const SOCKET: &str = "/run/systemd/journal/socket";
 
-/// The fields up to the first damaged one, without those that a client may not set.
+/// Parses the fields of a datagram, stopping at the first malformed field. Drops fields that a client may not set.
 pub(crate) fn parse(mut datagram: &[u8]) -> Vec<(String, String)> {
     let mut fields = Vec::new();
     while let Some((name, value, rest)) = next_field(datagram) {
@@ -29,14 +29,14 @@ fn next_field(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     Some((name, value, rest.strip_prefix(b"\n")?))
 }
 
-/// Names with a leading underscore are the journal's own.
+/// Returns whether a client may use this field name. Names with a leading underscore are reserved for the journal.
 pub(crate) fn is_field_name(name: &str) -> bool {
     name.len() <= 64
         && name.starts_with(|c: char| c.is_ascii_uppercase())
         && name.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_')
 }
 
-/// The fields in the same form, for a record.
+/// Encodes fields in the format of the native protocol, for storage in a record.
 pub(super) fn encode(fields: &[(String, String)], buffer: &mut Vec<u8>) {
     for (name, value) in fields {
         buffer.extend_from_slice(name.as_bytes());

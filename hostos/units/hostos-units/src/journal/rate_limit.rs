@@ -15,7 +15,7 @@ pub(crate) struct Rate {
 #[derive(Debug, Default)]
 pub(crate) struct RateLimit {
     pub(crate) default: Rate,
-    /// The interval and burst of running units that set either.
+    /// The interval and burst of each running unit that overrides one of the two.
     pub(crate) overrides: BTreeMap<String, (Option<Duration>, Option<u32>)>,
     windows: BTreeMap<String, Window>,
 }
@@ -50,7 +50,7 @@ impl RateLimit {
         true
     }
 
-    /// When [`RateLimit::expire`] has something to report.
+    /// Returns the next time at which [`RateLimit::expire`] has dropped messages to report.
     pub(crate) fn next_report(&self) -> Option<Moment> {
         self.windows.values().filter(|window| window.dropped > 0).map(|window| window.ends).min()
     }

@@ -1,4 +1,4 @@
-//! Reading, also while someone writes: whole records only, from either end. There is no index.
+//! Reads complete records from either end of the journal, even while it is being written. There is no index.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -9,7 +9,7 @@ use super::record::{Entry, Transport};
 use super::writer::files;
 use super::{Cursor, HEADER, MAGIC};
 
-/// A record and the boot it is of.
+/// A record, with the boot during which it was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Stored {
     pub(crate) boot: String,
@@ -29,27 +29,27 @@ impl Stored {
     }
 }
 
-/// Which records are wanted.
+/// The criteria that select records.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Filter {
-    /// Any of these units (patterns); none: all.
+    /// The patterns of unit names to select. Empty selects all units.
     pub(crate) units: Vec<String>,
-    /// Any of these programs; none: all.
+    /// The program names to select. Empty selects all programs.
     pub(crate) identifiers: Vec<String>,
-    /// Only the kernel's.
+    /// Whether to select only kernel messages.
     pub(crate) kernel: bool,
-    /// This boot only.
+    /// The ID of the boot to select.
     pub(crate) boot: Option<String>,
-    /// Not before, in microseconds since 1970.
+    /// The earliest time to select, in microseconds since 1970.
     pub(crate) since: Option<u64>,
-    /// Not after.
+    /// The latest time to select, in microseconds since 1970.
     pub(crate) until: Option<u64>,
-    /// Not less important than this.
+    /// The range of priorities to select.
     pub(crate) priority: Option<(u8, u8)>,
-    /// The message matches this.
+    /// A regular expression that the message must match.
     pub(crate) pattern: Option<regex::Regex>,
     pub(crate) pid: Option<u32>,
-    /// Each of these fields has one of its values.
+    /// The fields that a record must have, each with its accepted values.
     pub(crate) fields: BTreeMap<String, Vec<String>>,
 }
 
@@ -70,7 +70,7 @@ impl Filter {
     }
 }
 
-/// Where reading has come to.
+/// Reads the journal and remembers its position.
 #[derive(Debug)]
 pub(crate) struct Reader {
     dir: PathBuf,
@@ -84,7 +84,7 @@ impl Reader {
         Self { dir: dir.to_owned(), position: (0, 0), start: None }
     }
 
-    /// Passes over the records before `start`.
+    /// Skips the records before `start`.
     pub(crate) fn seek(&mut self, mut start: Cursor) {
         let all = files(&self.dir);
         let last_of_boot =
@@ -118,8 +118,8 @@ impl Reader {
         }
     }
 
-    /// Calls `visit` for the last `count` records, newest first, and opens no more files than that takes.
-    /// [`Reader::read`] then continues with what is written later.
+    /// Calls `visit` for the last `count` records, newest first, opening only the files needed. [`Reader::read`] then
+    /// continues with records that are written later.
     pub(crate) fn read_backwards(
         &mut self,
         filter: &Filter,
@@ -145,7 +145,7 @@ impl Reader {
         }
     }
 
-    /// The last records, oldest first.
+    /// Returns the last `count` records, oldest first.
     pub(crate) fn tail(&mut self, filter: &Filter, count: usize) -> Vec<Stored> {
         let mut last = Vec::new();
         self.read_backwards(filter, count, |stored| last.push(stored));
@@ -153,7 +153,7 @@ impl Reader {
         last
     }
 
-    /// Passes over all but the newest files, which hold about this many bytes.
+    /// Limits reading to the newest files, which together hold about `bytes` bytes.
     pub(crate) fn within_last(mut self, bytes: u64) -> Self {
         let mut total = 0;
         for (number, path) in files(&self.dir).into_iter().rev() {
@@ -166,7 +166,7 @@ impl Reader {
         self
     }
 
-    /// Ids of all boots, oldest first, each with its first and last moment.
+    /// Returns the ID of each boot with the times of its first and last records, oldest boot first.
     pub(crate) fn boots(&self) -> Vec<(String, u64, u64)> {
         let all: Vec<_> =
             files(&self.dir).into_iter().filter_map(|(_, path)| Some((open(&path)?.1, path))).collect();
@@ -183,7 +183,7 @@ impl Reader {
         all.chunk_by(|a, b| a.0 == b.0).filter_map(boot).collect()
     }
 
-    /// The number, path and first unread offset of each file that may have more, oldest first.
+    /// Returns the number, path and first unread offset of each file that may have unread records, oldest first.
     fn unread(&self) -> Vec<(u64, PathBuf, u64)> {
         let (current, offset) = self.position;
         let remaining = files(&self.dir).into_iter().filter(|(number, _)| *number >= current);
@@ -191,7 +191,7 @@ impl Reader {
     }
 }
 
-/// May the caller read the journal? [`Reader`] passes over what it cannot open.
+/// Checks that the caller may read the journal. [`Reader`] silently skips files that it cannot open.
 ///
 /// # Errors
 /// The directory, or every file in it, cannot be opened.
@@ -207,7 +207,7 @@ pub(crate) fn check_access(dir: &Path) -> std::io::Result<()> {
     refused.map_or(Ok(()), Err)
 }
 
-/// A file, and the boot that wrote it.
+/// Opens a journal file and returns it with the ID of the boot that wrote it.
 fn open(path: &Path) -> Option<(File, String)> {
     let file = File::open(path).ok()?;
     let mut header = [0; HEADER];
@@ -215,7 +215,7 @@ fn open(path: &Path) -> Option<(File, String)> {
     Some((file, String::from_utf8_lossy(header.strip_prefix(MAGIC)?).into_owned()))
 }
 
-/// A file from some offset to its end.
+/// The contents of a journal file from an offset to the end.
 struct Chunk {
     boot: String,
     file: u64,
@@ -224,7 +224,7 @@ struct Chunk {
 }
 
 impl Chunk {
-    /// Empty if the filter wants another boot.
+    /// Loads a file from offset `from`. The chunk is empty if the filter selects another boot.
     fn load(path: &Path, number: u64, from: u64, filter: &Filter) -> Option<Self> {
         let (file, boot) = open(path)?;
         let size = file.metadata().ok()?.len();
@@ -247,7 +247,7 @@ impl Chunk {
         end
     }
 
-    /// Where in the bytes the records of the filter's units begin, and the offset in the file behind the last record.
+    /// Returns the offsets in this chunk of the selected units' records, and the file offset after the last record.
     fn scan(&self, filter: &Filter) -> (Vec<usize>, u64) {
         let mut wanted_units = BTreeMap::new();
         let mut candidates = Vec::new();
@@ -271,7 +271,7 @@ impl Chunk {
     }
 }
 
-/// Whether one of the patterns matches, or there is none.
+/// Returns whether any pattern matches `text`. An empty list matches everything.
 fn any(patterns: &[String], text: &str) -> bool {
     patterns.is_empty() || patterns.iter().any(|pattern| unit_file::glob::matches(pattern, text))
 }

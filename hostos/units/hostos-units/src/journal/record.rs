@@ -1,4 +1,4 @@
-//! One record as bytes.
+//! Encodes and decodes journal records.
 
 /// How a message came in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,26 +23,26 @@ impl Transport {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
-    /// Microseconds since 1970.
+    /// The time of the message, in microseconds since 1970.
     pub(crate) realtime: u64,
-    /// Microseconds since the kernel started.
+    /// The time of the message, in microseconds since boot.
     pub(crate) monotonic: u64,
-    /// 0 emergency to 7 debug.
+    /// The syslog priority, from 0 (emergency) to 7 (debug).
     pub(crate) priority: u8,
     pub(crate) transport: Transport,
     pub(crate) pid: u32,
-    /// Unit it belongs to, or empty.
+    /// The unit that the message belongs to, or an empty string.
     pub(crate) unit: String,
-    /// Program that said it.
+    /// The name of the program that logged the message.
     pub(crate) identifier: String,
     pub(crate) message: String,
-    /// What else a client of the native protocol sent, such as `CONTAINER_NAME`.
+    /// Additional fields from a client of the native protocol, such as `CONTAINER_NAME`.
     pub(crate) fields: Vec<(String, String)>,
 }
 
-/// Bytes before a body.
+/// The size of the length and checksum that precede a record's body.
 pub(crate) const PREFIX: usize = 8;
-/// No body is longer.
+/// The maximum size of a record's body.
 pub(crate) const MAX_RECORD_BYTES: usize = 1 << 20;
 
 impl Entry {
@@ -76,17 +76,17 @@ impl Entry {
         buffer[start + 4..start + 8].copy_from_slice(&sum.to_le_bytes());
     }
 
-    /// The unit and the length of the record at the start of the bytes, without checking or copying it.
+    /// Returns the unit name and length of the first record in `bytes`, without verifying or copying the record.
     pub(crate) fn peek(bytes: &[u8]) -> Option<(&[u8], usize)> {
-        /// Two times, priority, transport and pid.
+        /// The size of the fields before the unit name: two timestamps, priority, transport and PID.
         const BEFORE_UNIT: usize = 8 + 8 + 1 + 1 + 4;
         let length = usize::try_from(u32::from_le_bytes(*bytes.first_chunk()?)).ok()?.checked_add(PREFIX)?;
         let (unit_length, rest) = bytes.get(PREFIX + BEFORE_UNIT..length)?.split_first_chunk()?;
         Some((rest.get(..usize::from(u16::from_le_bytes(*unit_length)))?, length))
     }
 
-    /// The record at the start of the bytes and its length with the prefix; nothing if it is torn
-    /// or broken.
+    /// Decodes the first record in `bytes`, and returns it with its length including the prefix. Returns `None` if the
+    /// record is torn or corrupt.
     pub(crate) fn decode(bytes: &[u8]) -> Option<(Self, usize)> {
         let length = usize::try_from(u32::from_le_bytes(bytes.get(..4)?.try_into().ok()?)).ok()?;
         let sum = u32::from_le_bytes(bytes.get(4..8)?.try_into().ok()?);
@@ -127,7 +127,7 @@ impl Entry {
     }
 }
 
-/// The text, cut at a character boundary.
+/// Truncates `text` to at most `max_bytes`, at a character boundary.
 fn cut(text: &str, max_bytes: usize) -> &str {
     let mut end = text.len().min(max_bytes);
     while !text.is_char_boundary(end) {

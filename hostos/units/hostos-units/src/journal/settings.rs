@@ -9,10 +9,10 @@ use units_core::Options;
 
 use super::rate_limit::Rate;
 
-/// The default size in memory, and what the journal keeps however small or full its disk is.
+/// The default size of an in-memory journal. The journal keeps this much even on a small or full disk.
 const SMALL: u64 = 64 << 20;
 
-/// What the files say.
+/// The settings from `journald.conf` and its drop-ins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Settings {
     max_use: Option<u64>,
@@ -22,11 +22,11 @@ pub(crate) struct Settings {
     burst: Option<u32>,
 }
 
-/// The filesystem of the journal, in bytes.
+/// The space on the journal's filesystem, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Space {
     total: u64,
-    /// What is free, and what the journal takes already.
+    /// The free space plus the space that the journal already uses.
     available: u64,
     in_memory: bool,
 }
@@ -45,7 +45,7 @@ impl Space {
 }
 
 impl Settings {
-    /// Also returns a warning for each line without effect.
+    /// Reads the settings. Also returns a warning for each line that has no effect.
     pub(crate) fn read(options: &Options) -> (Self, Vec<String>) {
         let mut settings = Self::default();
         let mut warnings = Vec::new();
@@ -96,7 +96,8 @@ impl Settings {
         }
     }
 
-    /// The bytes that all files may take. `default_max` caps the size where none is set; a size of 0 is not set.
+    /// Returns the maximum total size of the journal in bytes. `default_max` caps the result if the configured size is
+    /// missing or 0.
     pub(super) fn size(&self, space: Space, default_max: u64) -> u64 {
         let (set, default) = match space.in_memory {
             true => (self.runtime_max_use, SMALL),
@@ -108,7 +109,8 @@ impl Settings {
     }
 }
 
-/// The main file, then the drop-ins by name. One in `/etc` replaces its namesake in `/run`.
+/// Lists the main configuration file, then the drop-ins sorted by name. A drop-in in `/etc` replaces a drop-in of the
+/// same name in `/run`.
 fn files(options: &Options) -> Vec<PathBuf> {
     let mut drop_ins = BTreeMap::new();
     for base in [&options.runtime_dir, &options.config_dir] {
@@ -119,7 +121,7 @@ fn files(options: &Options) -> Vec<PathBuf> {
     std::iter::once(options.config_dir.join("systemd/journald.conf")).chain(drop_ins).collect()
 }
 
-/// An empty value restores the default. Returns whether the value is valid.
+/// Parses `value` into `setting` and returns whether the value is valid. An empty value restores the default.
 fn set<T>(setting: &mut Option<T>, value: &str, parse: impl Fn(&str) -> Option<T>) -> bool {
     match parse(value) {
         _ if value.is_empty() => *setting = None,

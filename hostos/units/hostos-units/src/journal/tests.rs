@@ -1,4 +1,4 @@
-//! The journal against torn tails, broken bytes, its limit, and a writer that comes back.
+//! Tests the journal with torn records, corrupt bytes, its size limit, and a restarted writer.
 
 use super::writer::files;
 use super::*;

@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use super::writer::files;
 
-/// How much to keep.
+/// Limits on the journal files to keep.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Retention {
     pub(crate) bytes: Option<u64>,
@@ -15,7 +15,7 @@ pub(crate) struct Retention {
 }
 
 impl Retention {
-    /// Returns the number of bytes freed.
+    /// Deletes the files that exceed the limits, and returns the number of bytes freed.
     pub(crate) fn apply(&self, dir: &Path) -> io::Result<u64> {
         let all: Vec<_> =
             files(dir).into_iter().filter_map(|(_, path)| Some((path.metadata().ok()?, path))).collect();

@@ -1,5 +1,5 @@
-//! Writing: append, rotate, forget the oldest, sync now and then. Trouble with the disk never stops
-//! the supervisor: what cannot be written is lost, and tried again with the next record.
+//! Appends records, rotates files, deletes the oldest files and syncs periodically. A disk error never stops the
+//! supervisor: the record is lost, and the writer tries again with the next record.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;
@@ -11,7 +11,7 @@ use super::record::Entry;
 use super::settings::{Settings, Space};
 use super::{HEADER, MAGIC};
 
-/// A reader holds one file in memory.
+/// The maximum size of a journal file. A reader holds one whole file in memory.
 const LARGEST_FILE: u64 = 8 << 20;
 
 #[derive(Debug)]
@@ -30,7 +30,7 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Goes on in the newest file of this boot, or begins one with the first record.
+    /// Opens the newest file of this boot for appending. If there is none, the first record creates a file.
     pub(crate) fn open(dir: Option<&Path>, default_max: u64) -> Self {
         let mut writer = Self {
             dir: dir.map(Path::to_owned),
@@ -56,7 +56,7 @@ impl Writer {
         writer
     }
 
-    /// A smaller size deletes old files at once.
+    /// Applies new settings. A smaller size limit deletes old files immediately.
     pub(crate) fn configure(&mut self, settings: Settings) {
         if settings != self.settings {
             self.settings = settings;
@@ -64,7 +64,7 @@ impl Writer {
         }
     }
 
-    /// The newest file, if it is of this boot; what is torn at its end is cut off.
+    /// Reopens the newest file if it belongs to this boot, and truncates a torn last record.
     fn continue_file(&mut self, path: &Path) {
         let Ok(bytes) = fs::read(path) else { return };
         let header = bytes.get(..HEADER);
@@ -146,7 +146,7 @@ impl Writer {
         self.dirty
     }
 
-    /// How long what was written may wait: errors not for long.
+    /// Returns how long written records may stay unsynced. Errors are synced sooner.
     pub(crate) fn sync_after(&self) -> Duration {
         Duration::from_secs(if self.urgent { 1 } else { 10 })
     }
@@ -169,7 +169,7 @@ fn header_bytes() -> Vec<u8> {
     bytes
 }
 
-/// All files with their numbers, oldest first.
+/// Lists all journal files with their numbers, oldest first.
 pub(crate) fn files(dir: &Path) -> Vec<(u64, PathBuf)> {
     let mut found: Vec<_> = fs::read_dir(dir)
         .into_iter()

@@ -14,7 +14,7 @@ pub(super) struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// The record's address, and the `wanted` fields; none means all.
+    /// Collects the fields that locate the record, and the `wanted` fields. An empty `wanted` selects all fields.
     pub(super) fn of(stored: &'a Stored, host: &str, wanted: &[String]) -> Self {
         let entry = &stored.entry;
         // What is said about a unit is not said by it.
@@ -44,7 +44,7 @@ impl<'a> Fields<'a> {
         self.pairs.into_iter().collect()
     }
 
-    /// A value with a control character is written with its length.
+    /// Encodes the fields in the export format. A value with a control character is prefixed with its length.
     pub(super) fn export(self) -> Vec<u8> {
         let mut out = Vec::new();
         for (name, value) in self.pairs {

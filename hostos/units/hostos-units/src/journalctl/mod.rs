@@ -103,7 +103,7 @@ journalctl [OPTION...]
   --list-boots  --disk-usage  -D --directory=DIR
 ";
 
-/// Where the journal is, unless it is said otherwise.
+/// Returns the default directory of the journal.
 pub(crate) fn default_dir() -> PathBuf {
     std::env::var_os("UNITS_JOURNAL").map_or_else(|| "/var/log/journal".into(), PathBuf::from)
 }
@@ -230,7 +230,7 @@ fn parse(args: &[OsString]) -> Result<Option<Call>, String> {
     Ok(Some(call))
 }
 
-/// `-n` without a number means 10, `-b` takes an id or offset only if one follows.
+/// Fills in optional values: `-n` without a number means 10, and `-b` takes an ID or offset only if one follows.
 fn bare_values(args: &[OsString]) -> Vec<OsString> {
     let mut out: Vec<OsString> = Vec::new();
     let mut index = 0;
@@ -260,7 +260,7 @@ fn bare_values(args: &[OsString]) -> Vec<OsString> {
 }
 
 impl Call {
-    /// `FIELD=value`.
+    /// Adds a `FIELD=value` argument to the filter.
     fn take_match(&mut self, word: &str) -> Result<(), String> {
         match word.split_once('=') {
             Some(("_SYSTEMD_UNIT" | "UNIT", value)) => self.filter.units.push(value.to_owned()),
@@ -326,7 +326,7 @@ impl Call {
         self.show(&mut out)
     }
 
-    /// An empty journal and one that is closed to the caller must not look the same.
+    /// Fails if the caller may not read the journal, which would otherwise appear empty.
     fn check_rights(&self) -> std::io::Result<()> {
         match crate::journal::check_access(&self.dir) {
             Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
@@ -344,7 +344,7 @@ impl Call {
         }
     }
 
-    /// A boot by id, by offset (0 this one, -1 the one before), or this one.
+    /// Resolves a boot ID or an offset (0 is the current boot, -1 the previous boot). Defaults to the current boot.
     fn find_boot(&self, text: &str) -> std::io::Result<String> {
         if text.len() == 32 {
             return Ok(text.to_owned());
@@ -388,7 +388,7 @@ impl Call {
     }
 }
 
-/// `Nov 21 23:18:30 host sh[7]: message`.
+/// Formats a record as `Nov 21 23:18:30 host sh[7]: message`.
 pub(crate) fn short(stored: &Stored, host: &str, zone: &Zone) -> String {
     line(&zone.format("%b %d %H:%M:%S", stored.entry.realtime), stored, host)
 }
@@ -400,7 +400,7 @@ fn line(stamp: &str, stored: &Stored, host: &str) -> String {
     format!("{stamp}{gap}{host} {}{pid}: {}\n", entry.identifier, entry.message)
 }
 
-/// One without capitals matches either case.
+/// Compiles a search pattern. A pattern without capital letters is case-insensitive.
 fn pattern(text: &str) -> Result<Regex, String> {
     let built = RegexBuilder::new(text).case_insensitive(!text.contains(char::is_uppercase)).build();
     built.map_err(|error| format!("Bad pattern \"{text}\": {error}"))
@@ -420,8 +420,8 @@ fn priorities(text: &str) -> Result<(u8, u8), String> {
     }
 }
 
-/// `2026-11-21 23:18:30`, `2026-11-21`, `23:18`, `yesterday`, `today`, `now`, `-1h`, `1 hour ago`, `@SECONDS`.
-/// Dates and times are in `zone`, unless `UTC` or the name of another follows.
+/// Parses a time such as `2026-11-21 23:18:30`, `2026-11-21`, `23:18`, `yesterday`, `today`, `now`, `-1h`, `1 hour ago`
+/// or `@SECONDS`. The time is in `zone`, unless `UTC` or a zone name follows.
 fn moment(text: &str, now: u64, zone: &Zone) -> Option<u64> {
     let text = text.trim();
     if let Some((rest, name)) = text.rsplit_once(' ').or_else(|| Some((text.strip_suffix('Z')?, "UTC")))

@@ -55,8 +55,8 @@ impl Call {
         out.flush()
     }
 
-    /// Prints what `read` finds, and returns the last cursor. A signal waits until that is saved, or the next run would
-    /// repeat these records.
+    /// Prints the records that `read` finds, and returns the last cursor. Signals are blocked until the cursor is
+    /// saved, so that the next run does not repeat these records.
     fn print(
         &self,
         out: &mut impl Write,
@@ -91,7 +91,7 @@ impl Call {
     }
 }
 
-/// Where to continue; `None` if the file is missing or empty.
+/// Reads the cursor at which to continue. Returns `None` if the file is missing or empty.
 fn read_cursor(path: &Path) -> io::Result<Option<Cursor>> {
     let cursor = match fs::read_to_string(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -23,7 +23,7 @@ impl Call {
         }
     }
 
-    /// `--wait`: 1 if a unit has failed.
+    /// Waits until the units have stopped, for `--wait`. Returns exit code 1 if a unit failed.
     fn wait_until_down(&self) -> Result<u8, ClientError> {
         loop {
             let states = self.states_of(&self.units)?;
@@ -93,7 +93,7 @@ impl Call {
         1
     }
 
-    /// Enables or disables each unit as the preset files say; one that they do not name is enabled.
+    /// Enables or disables each unit according to the preset files. A unit without a matching rule is enabled.
     pub(super) fn preset(&self) -> Result<u8, ClientError> {
         let files = self.connect()?.call(Method::ListFiles)?.unit_files.unwrap_or_default();
         let is_off = |name: &String| files.iter().any(|file| file.name == *name && file.preset == "disabled");
@@ -184,7 +184,7 @@ fn is_down(state: &UnitState) -> bool {
     matches!(state.active.as_str(), "inactive" | "failed") && state.job.is_empty()
 }
 
-/// A unit file may be named by its path.
+/// Returns the unit name for an argument, which may be the path of a unit file.
 fn file_name(unit: &str) -> String {
     let name = unit.rsplit('/').next().filter(|name| name.parse::<unit_file::UnitName>().is_ok());
     name.unwrap_or(unit).to_owned()

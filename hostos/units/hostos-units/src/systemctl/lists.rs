@@ -1,4 +1,4 @@
-//! Subcommands that list.
+//! The `list-*` subcommands.
 
 use crate::zone::timestamp;
 use unit_file::glob;
@@ -8,7 +8,7 @@ use super::{Call, out};
 use crate::clock::wall_clock;
 
 impl Call {
-    /// Rows under a header, columns as wide as their longest cell.
+    /// Prints a table in which each column is as wide as its longest cell.
     fn table(&self, header: &[&str], rows: &[Vec<String>]) {
         let width = |column: usize| {
             let cells = rows.iter().map(|row| row[column].chars().count());
@@ -30,7 +30,7 @@ impl Call {
         }
     }
 
-    /// No pattern names all units.
+    /// Returns whether the unit matches a pattern on the command line. Without patterns, every unit matches.
     fn is_named(&self, unit: &str) -> bool {
         self.units.is_empty() || self.units.iter().any(|pattern| glob::matches(pattern, unit))
     }

@@ -1,6 +1,7 @@
 //! The `systemctl` applet: systemd's subcommands, outputs and exit codes over the supervisor's socket.
 //!
-//! Exit codes of `is-active` and `status`: 0 active, 3 not, 4 no such unit; of `is-enabled`: 0 or 1.
+//! `is-active` and `status` exit with 0 if the unit is active, 3 if it is not, and 4 if it does not exist. `is-enabled`
+//! exits with 0 or 1.
 
 mod changes;
 mod lists;
@@ -15,7 +16,7 @@ use units_api::{Client, ClientError, Method};
 
 use crate::arguments::{Argument, split};
 
-/// What the command line says.
+/// The parsed command line.
 #[derive(Debug, Default)]
 struct Call {
     subcommand: String,
@@ -81,7 +82,7 @@ systemctl COMMAND [UNIT...]
   -s --signal=SIGNAL  -o --output=json
 ";
 
-/// Runs the applet; `args[0]` is the program's name (`reboot` and its like are subcommands by themselves).
+/// Runs the applet. `args[0]` is the program's name; a name such as `reboot` selects that subcommand.
 #[must_use]
 pub fn systemctl(args: &[OsString]) -> ExitCode {
     let program =
@@ -287,7 +288,7 @@ impl Call {
     }
 }
 
-/// Data, to standard output. A reader that went away is not an error.
+/// Writes text to standard output. A closed pipe is not an error.
 fn out(text: &str) {
     use std::io::Write as _;
     let _ = std::io::stdout().write_all(text.as_bytes());

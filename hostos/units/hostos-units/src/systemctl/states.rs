@@ -211,7 +211,7 @@ impl Call {
     }
 }
 
-/// How long ago a moment was, roughly.
+/// Formats roughly how long ago a time was.
 pub(super) fn ago(micros: u64) -> String {
     let past = std::time::Duration::from_micros(crate::clock::wall_clock().saturating_sub(micros));
     unit_file::format_relative(past)

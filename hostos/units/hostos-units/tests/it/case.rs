@@ -1,4 +1,4 @@
-//! One case: units, and a script of what to do with them and what to look at.
+//! A test case: unit files, and a script of actions and observations.
 //!
 //! ```text
 //! == unit a.service
@@ -20,16 +20,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Also valid in the tests of units-core, which include this file.
+/// The directory of the cases. The path is also valid in the tests of units-core, which include this file.
 const CASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../hostos-units/tests/it/cases");
 
-/// What a script is played on: systemd, our supervisor, or its core on a fake host.
+/// The system that a script runs against: systemd, our supervisor, or its core on a fake host.
 pub(crate) trait Subject {
-    /// Returns the exit code.
+    /// Runs `systemctl` and returns its exit code.
     fn systemctl(&mut self, arguments: &[&str]) -> i32;
     fn property(&mut self, unit: &str, key: &str) -> String;
     fn sleep(&mut self, span: Duration);
-    /// Empty if there is no such file.
+    /// Reads a file. Returns an empty string if the file is missing.
     fn read(&self, path: &Path) -> String;
     fn write(&mut self, path: &Path, text: &str);
     fn remove(&mut self, path: &Path);
@@ -84,7 +84,7 @@ impl Case {
         text.replace("@SAY@", &format!("{dir}/say")).replace("@D@", &dir)
     }
 
-    /// Plays the script; returns the observations, a line each.
+    /// Runs the script and returns one line for each observation.
     pub(crate) fn play(&self, subject: &mut impl Subject) -> Vec<String> {
         let mut seen = Vec::new();
         for line in &self.script {
@@ -93,12 +93,13 @@ impl Case {
         seen
     }
 
-    /// The file with what systemd did.
+    /// Returns the path of the file that records systemd's behaviour.
     pub(crate) fn recording(&self) -> PathBuf {
         Path::new(CASES).join(format!("{}.expected", self.name))
     }
 
-    /// Differences from systemd that `differences.txt` does not list, and listed ones that are gone.
+    /// Returns the differences from systemd that `differences.txt` does not list, and the listed differences that no
+    /// longer occur.
     pub(crate) fn check(&self, seen: &[String]) -> Vec<String> {
         let recorded = fs::read_to_string(self.recording()).expect("the case was recorded");
         let recorded: Vec<_> = recorded.lines().collect();

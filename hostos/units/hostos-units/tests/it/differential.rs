@@ -1,4 +1,4 @@
-//! The same units and commands under systemd 252 and under ours.
+//! Runs the same units and commands under systemd 252 and under our supervisor.
 //!
 //! `cases/NAME.expected` holds what systemd did; it was recorded with
 //! `cargo nextest run -p hostos-units --run-ignored all systemd_is_recorded` on a Debian 12 with the
@@ -30,7 +30,7 @@ fn ours_does_what_systemd_does() {
     assert!(problems.is_empty(), "{problems:#?}");
 }
 
-/// All cases, or those with `UNITS_CASE` in their name.
+/// Returns the cases whose name contains `$UNITS_CASE`, or all cases if the variable is unset.
 fn selected() -> Vec<Case> {
     let only = std::env::var("UNITS_CASE").unwrap_or_default();
     let cases: Vec<_> = Case::all().into_iter().filter(|case| case.name.contains(&only)).collect();
@@ -38,7 +38,7 @@ fn selected() -> Vec<Case> {
     cases
 }
 
-/// Plays the script; returns what was seen, a line each.
+/// Runs the script and returns one line for each observation.
 fn play(case: &Case, world: &World) -> Vec<String> {
     let dir = case.dir();
     let _ = fs::remove_dir_all(&dir);

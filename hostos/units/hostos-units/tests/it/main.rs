@@ -1,5 +1,5 @@
-//! Tests of the supervisor as a process of its own: behaviour compared with systemd's, and what
-//! only shows with real processes. They need root and a writable cgroup v2, and say so otherwise.
+//! Tests the supervisor as a separate process: comparisons with systemd, and behaviour that needs real processes. The
+//! tests need root and a writable cgroup v2, and print a notice if either is missing.
 
 mod case;
 mod differential;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::world::World;
 
-/// What the kernel would keep of a unit. Nothing is ever read from its list of processes.
+/// Creates a fake cgroup directory for a unit. Its process list is never read.
 fn make_cgroup(root: &Path, unit: &str) {
     let dir = root.join("system.slice").join(unit);
     fs::create_dir_all(&dir).expect("a directory");

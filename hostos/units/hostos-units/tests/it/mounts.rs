@@ -36,7 +36,7 @@ impl Drop for Disk {
     }
 }
 
-/// A path as the name of a unit.
+/// Converts a path to a unit name.
 fn unit_name(path: &str) -> String {
     let odd = |c: char| !c.is_ascii_alphanumeric() && !matches!(c, '/' | '.' | '_' | ':');
     let one =
@@ -49,7 +49,7 @@ fn is_mounted(world: &World, place: &str) -> bool {
     mounts.lines().any(|line| line.split(' ').nth(1) == Some(place))
 }
 
-/// As Butane writes mount units: by a link that udev would make, with a check before, and without a type.
+/// The mount unit is written as Butane writes it: with a udev symlink, a prior filesystem check, and no type.
 #[test]
 fn a_filesystem_is_found_by_its_label_and_type() {
     let (Some(world), Some(disk)) = (World::with_own_mounts(), Disk::attach()) else { return };

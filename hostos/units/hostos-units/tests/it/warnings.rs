@@ -1,4 +1,4 @@
-//! What a unit's files say without effect is reported with file and line, in the journal and by `systemctl status`.
+//! Tests that settings without effect are reported with file and line, in the journal and by `systemctl status`.
 
 use std::fs;
 

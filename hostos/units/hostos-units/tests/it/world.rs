@@ -10,9 +10,9 @@ use test_kit::{Wait, can_unshare, equal};
 pub(crate) const WAIT: Wait = Wait::up_to(Duration::from_secs(30)).every_ms(20);
 
 pub(crate) struct World {
-    /// Where unit files go.
+    /// The directory for unit files.
     pub(crate) units: PathBuf,
-    /// The journal, of ours.
+    /// The journal directory of our supervisor.
     pub(crate) journal: PathBuf,
     control: Vec<String>,
     environment: Vec<(String, String)>,
@@ -36,12 +36,12 @@ pub(crate) fn cgroup_root() -> Option<PathBuf> {
 }
 
 impl World {
-    /// Our supervisor with a cgroup of its own; nothing where there can be none.
+    /// Starts our supervisor in its own cgroup. Returns `None` if no cgroup can be created.
     pub(crate) fn ours(tag: &str) -> Option<Self> {
         Self::ours_with(tag, &[])
     }
 
-    /// The same with further arguments.
+    /// Starts our supervisor in its own cgroup, with additional arguments.
     pub(crate) fn ours_with(tag: &str, arguments: &[&str]) -> Option<Self> {
         let Some(root) = cgroup_root() else {
             must_run::skip("needs root and a cgroup v2 that can be written");
@@ -52,12 +52,12 @@ impl World {
         Some(Self::start(Command::new(PROGRAM), &cgroup, arguments))
     }
 
-    /// Our supervisor with a directory in the place of a cgroup, for what the kernel would write there.
+    /// Starts our supervisor with a plain directory as its cgroup, so that the test can write the kernel's files.
     pub(crate) fn with_directory(cgroup: &Path, arguments: &[&str]) -> Self {
         Self::start(Command::new(PROGRAM), cgroup, arguments)
     }
 
-    /// Our supervisor with mounts of its own, which end with it; nothing where there can be none.
+    /// Starts our supervisor in its own mount namespace. Returns `None` if the namespace cannot be created.
     pub(crate) fn with_own_mounts() -> Option<Self> {
         if !can_unshare(&["--mount"]) {
             return None;
@@ -68,7 +68,7 @@ impl World {
         Some(Self::start(command, &cgroup.path().join("none"), &[]))
     }
 
-    /// Our supervisor as the first process of a PID namespace; nothing where there can be none.
+    /// Starts our supervisor as PID 1 of a new PID namespace. Returns `None` if the namespace cannot be created.
     pub(crate) fn as_first_process() -> Option<Self> {
         let arguments = ["--pid", "--fork", "--mount-proc", "--kill-child"];
         if !can_unshare(&arguments) {
@@ -107,7 +107,7 @@ impl World {
         world
     }
 
-    /// systemd as PID 1 of new pid, mount, cgroup, ipc and uts namespaces.
+    /// Starts systemd as PID 1 of new PID, mount, cgroup, IPC and UTS namespaces.
     pub(crate) fn systemd() -> Option<Self> {
         let root = cgroup_root()?;
         let cgroup = root.join(format!("units-systemd-{}", std::process::id()));
@@ -171,7 +171,7 @@ impl World {
         &self.cgroup
     }
 
-    /// Exit code and standard output of systemctl.
+    /// Runs `systemctl` and returns its exit code and standard output.
     pub(crate) fn systemctl(&self, args: &[&str]) -> (i32, String) {
         let mut command = Command::new(&self.control[0]);
         command.args(&self.control[1..]).args(args).envs(self.environment.iter().cloned());
@@ -188,7 +188,7 @@ impl World {
         WAIT.until(&format!("{key} of {unit}"), || equal!(self.property(unit, key), wanted));
     }
 
-    /// What the journal has of a unit.
+    /// Returns a unit's messages from the journal.
     pub(crate) fn log_of(&self, unit: &str) -> String {
         let output = Command::new(PROGRAM)
             .args(["journalctl", "-o", "cat", "-u", unit])
@@ -203,7 +203,7 @@ impl World {
         fs::write(self.units.join(name), text).expect("write");
     }
 
-    /// SIGKILL to the supervisor only, as if it had crashed.
+    /// Simulates a crash by sending SIGKILL to the supervisor only.
     pub(crate) fn crash(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

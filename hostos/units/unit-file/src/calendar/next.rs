@@ -1,17 +1,18 @@
-//! Moments of a calendar expression: the next one after another.
+//! Finds the next time that matches a calendar expression.
 
 use super::{Calendar, Field, LAST_YEAR, Part, SECOND};
 use crate::Zone;
 use crate::civil::{date_from_days, days_from_date, days_in_month, weekday};
 
 impl Calendar {
-    /// As [`Self::next_in`] on a machine that keeps UTC.
+    /// Calls [`Self::next_in`] with UTC as the local time zone.
     #[must_use]
     pub fn next_after(&self, after: i64) -> Option<i64> {
         self.next_in(after, &Zone::UTC)
     }
 
-    /// The first moment later than `after`, both in microseconds since 1970 UTC, on a machine in the zone `local`.
+    /// Returns the first matching time after `after`, on a machine in the zone `local`. Both times are in microseconds
+    /// since 1970 UTC.
     ///
     /// As in systemd, a time that daylight saving skips does not occur, and one that it repeats occurs once.
     #[must_use]
@@ -223,7 +224,7 @@ impl Moment {
     }
 }
 
-/// The least value of the field that is not below `from`.
+/// Returns the smallest value of the field that is at least `from`.
 fn first_match(field: &Field, from: i64) -> Option<i64> {
     if field.is_empty() {
         return Some(from);

@@ -1,5 +1,4 @@
-//! Reading calendar expressions, by systemd's grammar: what it refuses is refused, and what it takes
-//! for the same is the same.
+//! Parses calendar expressions. The parser rejects and normalizes expressions as systemd does.
 
 use std::str::FromStr;
 
@@ -24,7 +23,7 @@ const SHORTHANDS: [(&str, &str); 12] = [
     ("bi-annually", "*-01,07-01 00:00:00"),
 ];
 
-/// What may be said of one field is bounded.
+/// The maximum number of alternatives in one field.
 const MAX_PARTS: usize = 240;
 
 impl FromStr for Calendar {
@@ -107,7 +106,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Takes nothing if what follows is a time.
+    /// Parses the date. Consumes nothing if the input continues with a time instead.
     fn date(&mut self, calendar: &mut Calendar) -> Result<(), Reason> {
         if self.rest.is_empty() {
             return Ok(());
@@ -135,7 +134,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// A `-`, or a `~` that has days count from the end.
+    /// Parses a date separator: `-`, or `~`, which counts days from the end of the month.
     fn dash(&mut self) -> Result<bool, Reason> {
         let from_end = self.rest.starts_with('~');
         self.rest = self.rest.strip_prefix(['-', '~']).ok_or("a date is written with `-`")?;
@@ -164,7 +163,7 @@ impl Reader<'_> {
         Err("only the time zone UTC is known, and nothing else may follow the time")
     }
 
-    /// Parts up to the next separator; for seconds in microseconds.
+    /// Parses one field up to the next separator. Seconds are converted to microseconds.
     fn field(&mut self, seconds: bool) -> Result<Field, Reason> {
         if let Some(rest) = self.rest.strip_prefix('*') {
             self.rest = rest;
@@ -238,7 +237,7 @@ impl Reader<'_> {
     }
 }
 
-/// The weekday at the start of `text`, from 0 for Monday, and the length of its name.
+/// Returns the weekday at the start of `text` (0 is Monday) and the length of its name.
 fn weekday(text: &str) -> Option<(u8, usize)> {
     let starts = |name: &str| text.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name));
     (0u8..).zip(WEEKDAYS).find_map(|(day, name)| {
@@ -248,7 +247,7 @@ fn weekday(text: &str) -> Option<(u8, usize)> {
 }
 
 impl Calendar {
-    /// `@` and seconds since 1970.
+    /// Sets the expression to the single time `@SECONDS`, counted from 1970.
     fn set_moment(&mut self, text: &str) -> Result<(), Reason> {
         if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {
             return Err("`@` stands before seconds since 1970");
@@ -284,7 +283,7 @@ impl Calendar {
         }
     }
 
-    /// Its fields, and what they may hold.
+    /// Returns each field with its minimum and maximum value.
     fn fields(&mut self) -> [(&mut Field, i64, i64); 6] {
         // Short months have no 29th day from their end.
         let last_day = if self.from_end { 28 } else { 31 };
@@ -319,7 +318,7 @@ const fn with_century(year: i64) -> i64 {
 }
 
 impl Part {
-    /// Ends a range at its last repetition, and forgets one that never comes.
+    /// Ends a range at its last repetition, and drops a repetition that never occurs.
     fn shorten(&mut self) {
         let Some(stop) = self.stop else { return };
         let stop = if stop > self.start && self.repeat > 0 {
@@ -333,7 +332,7 @@ impl Part {
         }
     }
 
-    /// At least one repetition has to fit, too.
+    /// Returns whether the part lies within the bounds, including at least one repetition if it repeats.
     fn is_within(&self, low: i64, high: i64, from_end: bool) -> bool {
         let within = |value: i64| (low..=high).contains(&value);
         let once_more = match self.stop {

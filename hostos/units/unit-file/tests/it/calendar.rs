@@ -39,7 +39,7 @@ fn answer(expression: &str) -> String {
     format!("{calendar} => {}", moments.join(", "))
 }
 
-/// `2026-11-21 23:18:30`, counted from the year 1970 on.
+/// Formats microseconds since 1970 as `2026-11-21 23:18:30`.
 fn written(micros: i64) -> String {
     let seconds = micros / 1_000_000;
     let (mut days, mut year) = (seconds / 86_400, 1970);

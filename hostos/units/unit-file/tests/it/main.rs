@@ -1,4 +1,4 @@
-//! Answers of systemd's own tools, kept as text, and ours beside them.
+//! Compares our results with the recorded output of systemd's tools.
 
 mod calendar;
 mod names;

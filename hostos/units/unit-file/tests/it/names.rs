@@ -1,4 +1,4 @@
-//! Unit names: which are valid, what operators' words become, and how paths are escaped.
+//! Tests the validation of unit names, the completion of names that operators type, and the escaping of paths.
 
 use unit_file::{UnitName, escape, escape_path, unescape, unescape_path};
 

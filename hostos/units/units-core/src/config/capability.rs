@@ -1,14 +1,14 @@
-//! Names of capabilities and sets of them as bits.
+//! Parses capability names into bit sets.
 
 use super::Section;
 
-/// Every known capability.
+/// Returns the set of all known capabilities.
 pub fn all() -> u64 {
     (1 << capability_names::COUNT) - 1
 }
 
-/// The set that the lines of a key add up to: words add, words behind `~` take away, an empty line
-/// empties. Nothing if the key does not occur.
+/// Combines the assignments of a key into a set. Names add capabilities, names after `~` remove them, and an empty
+/// value clears the set. Returns `None` if the key is absent.
 pub(crate) fn parse_set(section: &Section<'_>, key: &str) -> Option<u64> {
     let mut set: Option<u64> = None;
     for value in section.file.values(section.name, key) {
@@ -24,7 +24,7 @@ pub(crate) fn parse_set(section: &Section<'_>, key: &str) -> Option<u64> {
     set
 }
 
-/// systemd requires the prefix and ignores case.
+/// Returns the bit of a capability. As in systemd, the `CAP_` prefix is required and case is ignored.
 pub(super) fn bit(name: &str) -> Option<u64> {
     let has_prefix = name.get(..4)?.eq_ignore_ascii_case("CAP_");
     if !has_prefix {

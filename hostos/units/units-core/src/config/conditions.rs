@@ -6,11 +6,11 @@ use super::Section;
 #[derive(Clone, Debug)]
 pub(crate) struct Condition {
     kind: ConditionKind,
-    /// It is an assert: failing it fails the start.
+    /// Whether this is an assertion, whose failure makes the start fail.
     pub(crate) assert: bool,
-    /// `|`: one of all of these is enough.
+    /// Whether the condition has the prefix `|`. Only one condition with this prefix needs to hold.
     trigger: bool,
-    /// `!`.
+    /// Whether the condition is negated with `!`.
     negate: bool,
     parameter: String,
 }
@@ -85,7 +85,7 @@ impl Condition {
         found
     }
 
-    /// As written, for messages.
+    /// Formats the condition as it appears in the unit file, for messages.
     pub(crate) fn describe(&self) -> String {
         let word = if self.assert { "Assert" } else { "Condition" };
         let negate = if self.negate { "!" } else { "" };
@@ -93,7 +93,7 @@ impl Condition {
     }
 }
 
-/// The first condition (or assert) that keeps the unit from starting; nothing if all hold.
+/// Returns the first condition or assertion that prevents the start, or `None` if all hold.
 pub(crate) fn first_failed(
     conditions: &[Condition],
     assert: bool,

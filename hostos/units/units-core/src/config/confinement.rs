@@ -1,5 +1,5 @@
-//! What the system calls of a unit's processes may do: `SystemCallFilter=`, `Restrict…=` and their like. How that
-//! becomes a filter of the kernel is in `seccomp`.
+//! Parses the settings that restrict system calls, such as `SystemCallFilter=` and `Restrict…=`. The `seccomp` module
+//! turns them into kernel filters.
 
 use std::collections::BTreeSet;
 
@@ -50,21 +50,21 @@ const FAMILIES: [(&str, i32); 26] = [
     ("AF_SMC", 43),
 ];
 
-/// A list that either names what is allowed or what is not.
+/// An allow list or a deny list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Choice<T: Ord> {
-    /// The items are allowed and all others denied, or else the reverse.
+    /// True for an allow list, false for a deny list.
     pub allow: bool,
-    /// What the unit lists.
+    /// The listed items.
     pub items: BTreeSet<T>,
 }
 
-/// What a call that the filter stops gets.
+/// The action for a system call that the filter blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stop {
-    /// SIGSYS to the process.
+    /// Kills the process with SIGSYS.
     Kill,
-    /// This error.
+    /// Fails the call with this error number.
     Errno(u16),
 }
 
@@ -74,9 +74,9 @@ directives! {
     pub struct Confinement;
     pub(crate) fn parse(section, key);
 
-    /// Numbers of system calls; those that are stopped may have an answer of their own.
+    /// The listed system call numbers. A blocked call may have its own action.
     "SystemCallFilter" => pub calls: Option<Choice<(i64, Option<Stop>)>> = calls(section);
-    /// What stopped calls get.
+    /// The default action for blocked calls.
     "SystemCallErrorNumber" => pub stop: Option<Stop> = section.parsed(key, stop);
     "SystemCallArchitectures" => pub(crate) native_only: bool = architectures(section);
     "RestrictAddressFamilies" => pub families: Option<Choice<i32>> = families(section);
@@ -100,7 +100,7 @@ impl Confinement {
         *self != Self { stop: self.stop, ..Self::default() }
     }
 
-    /// Capabilities that the processes lose as well.
+    /// Returns the capabilities that these settings also remove.
     pub fn lost_capabilities(&self) -> u64 {
         let rules = [
             (self.no_modules, "CAP_SYS_MODULE"),
@@ -114,7 +114,7 @@ impl Confinement {
     }
 }
 
-/// `kill`, or an error by name or number.
+/// Parses the action for a blocked call: `kill`, or an error name or number.
 fn stop(text: &str) -> Option<Stop> {
     if text == "kill" {
         return Some(Stop::Kill);
@@ -123,7 +123,7 @@ fn stop(text: &str) -> Option<Stop> {
     number.or_else(|| super::syscalls::errno(text)).map(Stop::Errno)
 }
 
-/// The lists add up; the first one says whether calls are allowed or stopped.
+/// Merges the `SystemCallFilter=` lists. The first list decides whether the result allows or denies calls.
 fn calls(section: &Section<'_>) -> Option<Choice<(i64, Option<Stop>)>> {
     const KEY: &str = "SystemCallFilter";
     let mut choice: Option<Choice<(i64, Option<Stop>)>> = None;
@@ -169,7 +169,7 @@ fn calls(section: &Section<'_>) -> Option<Choice<(i64, Option<Stop>)>> {
     choice
 }
 
-/// A list of allowed calls has those that every program needs.
+/// Creates the initial list. An allow list starts with the calls that every program needs.
 fn first_choice(allow: bool) -> Choice<(i64, Option<Stop>)> {
     let always = match resolve("@default") {
         Some(Named::Numbers(numbers)) if allow => numbers,
@@ -178,7 +178,7 @@ fn first_choice(allow: bool) -> Choice<(i64, Option<Stop>)> {
     Choice { allow, items: always.into_iter().map(|number| (number, None)).collect() }
 }
 
-/// Is the machine's own architecture the only one? Others are refused whenever there is a filter.
+/// Returns whether only the native architecture is listed. Any filter rejects other architectures regardless.
 fn architectures(section: &Section<'_>) -> bool {
     const KEY: &str = "SystemCallArchitectures";
     let native = if cfg!(target_arch = "aarch64") { "arm64" } else { "x86-64" };
@@ -218,7 +218,8 @@ fn families(section: &Section<'_>) -> Option<Choice<i32>> {
     choice
 }
 
-/// `yes` forbids all; a list names those that stay allowed, behind `~` those that do not.
+/// Returns the flags of the forbidden namespaces. `yes` forbids all, a list names the allowed namespaces, and a list
+/// after `~` names the forbidden namespaces.
 fn namespaces(section: &Section<'_>) -> i32 {
     const KEY: &str = "RestrictNamespaces";
     let all = NAMESPACES.iter().fold(0, |flags, (_, flag)| flags | flag);

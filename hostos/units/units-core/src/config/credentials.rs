@@ -7,9 +7,9 @@ use super::Section;
 /// The credentials of one service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Credentials {
-    /// Name, and the file or directory to copy.
+    /// The name of each credential to load, with the file or directory to copy.
     pub files: Vec<(String, PathBuf)>,
-    /// Name and text, for those that no file gives.
+    /// The name and text of each literal credential, used if no file provides that name.
     pub texts: Vec<(String, String)>,
 }
 
@@ -45,7 +45,7 @@ impl Credentials {
     }
 }
 
-/// A name is a file name.
+/// Returns whether a credential's name is a valid file name.
 fn valid(name: &str) -> bool {
     !name.is_empty() && !matches!(name, "." | "..") && !name.contains('/') && name.len() <= 255
 }

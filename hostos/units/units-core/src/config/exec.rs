@@ -26,7 +26,7 @@ pub enum Input {
 /// Where standard output or error goes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Output {
-    /// Standard error: as output. Standard output: as input, if that is a terminal or socket.
+    /// Standard error follows standard output. Standard output follows standard input if that is a terminal or socket.
     Inherit,
     Null,
     #[default]
@@ -65,12 +65,12 @@ impl Output {
     }
 }
 
-/// `RuntimeDirectory=` and its like.
+/// The directories of one setting such as `RuntimeDirectory=`.
 #[derive(Clone, Debug, Default)]
 pub struct Directories {
-    /// Relative to the base directory of their kind.
+    /// The directory names, relative to the setting's base directory.
     pub names: Vec<String>,
-    /// Permissions.
+    /// The permission bits of the directories.
     pub mode: u32,
 }
 
@@ -89,7 +89,7 @@ directives! {
         section.parsed(key, working_directory);
     "RootDirectory" => pub root_directory: Option<PathBuf> = section.text(key).map(PathBuf::from);
     "Environment" => pub environment: Vec<(String, String)> = environment(section);
-    /// Path and whether it may be missing.
+    /// The path of each environment file, and whether the file may be missing.
     "EnvironmentFile" => pub environment_files: Vec<(String, bool)> = environment_files(section);
     "PassEnvironment" => pub pass_environment: Vec<String> =
         section.parsed_words(key, |name| unit_file::valid_variable_name(name).then(|| name.to_owned()));
@@ -102,7 +102,7 @@ directives! {
         section.parsed(key, |text| within(text, -1000, 1000));
     "IOSchedulingClass IOSchedulingPriority" => pub io_priority: Option<i32> = io_priority(section);
     "CPUAffinity" => pub cpus: Vec<usize> = cpus(section);
-    /// Policy with its flag, and priority.
+    /// The CPU scheduling policy, including the reset-on-fork flag, and the priority.
     "CPUSchedulingPolicy CPUSchedulingPriority CPUSchedulingResetOnFork"
         => pub scheduler: Option<(i32, i32)> = scheduler(section);
     "LoadCredential SetCredential" => pub credentials: Credentials = Credentials::parse(section);
@@ -115,9 +115,9 @@ directives! {
     "TTYPath" => pub tty: PathBuf = section.text(key).map_or_else(|| "/dev/console".into(), PathBuf::from);
     "SyslogIdentifier" => pub identifier: Option<String> = section.text(key);
     "SyslogLevel" => pub log_level: u8 = section.parsed(key, level).unwrap_or(6);
-    /// Less important messages are dropped.
+    /// The least important log level that is kept.
     "LogLevelMax" => pub log_level_max: u8 = section.parsed(key, level).unwrap_or(7);
-    /// `<3>` at the start of a line is its level.
+    /// Whether a prefix such as `<3>` sets the log level of a line.
     "SyslogLevelPrefix" => pub log_level_prefix: bool = section.flag(key, true);
     "IgnoreSIGPIPE" => pub ignore_sigpipe: bool = section.flag(key, true);
     "NoNewPrivileges" => pub no_new_privileges: bool = section.flag(key, false);
@@ -136,7 +136,7 @@ directives! {
 }
 
 directives! {
-    /// How many messages a service may write to the journal. What is not set is as in `journald.conf`.
+    /// The rate limit for a service's journal messages. Unset values come from `journald.conf`.
     #[derive(Clone, Copy, Debug, Default)]
     #[non_exhaustive]
     pub struct LogRate;
@@ -172,14 +172,15 @@ const LIMITS: [(&str, u32); 16] = [
     ("LimitRTTIME", libc::RLIMIT_RTTIME),
 ];
 
-/// A relative path that stays below its directory, without needless slashes and dots.
+/// Normalizes a relative path. Returns `None` if the path would leave its base directory.
 fn inside(name: &str) -> Option<String> {
     let parts: Vec<_> = name.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     let leaves = name.starts_with('/') || parts.contains(&"..");
     (!leaves && !parts.is_empty()).then(|| parts.join("/"))
 }
 
-/// `-` before a relative path has it ignored; alone it is [`ExecConfig::fatal`].
+/// Parses `WorkingDirectory=`. A relative path is ignored if it has the prefix `-`, and is otherwise reported by
+/// [`ExecConfig::fatal`].
 fn working_directory(text: &str) -> Option<(String, bool)> {
     let (path, missing) = optional(text);
     let known = path.starts_with('/') || path == "~";
@@ -215,7 +216,7 @@ impl ExecConfig {
         ]
     }
 
-    /// What a unit is not started for, rather than without it.
+    /// Returns the error for an invalid setting that must prevent the start instead of being ignored.
     pub(crate) fn fatal(&self) -> Option<String> {
         let names = [&self.user, &self.group].into_iter().flatten();
         if let Some(name) = names.into_iter().find(|name| !could_be_a_name(name)) {
@@ -230,18 +231,19 @@ impl ExecConfig {
     }
 }
 
-/// Of a user or a group, by systemd's relaxed rules.
+/// Returns whether `name` is a valid user or group name under systemd's relaxed rules.
 fn could_be_a_name(name: &str) -> bool {
     let odd = |c: char| c.is_control() || matches!(c, ':' | '/');
     !matches!(name, "." | "..") && !name.contains(odd) && name.trim() == name
 }
 
-/// The text without a leading `-`, and whether it had one.
+/// Strips a leading `-`, and returns whether it was present.
 pub(super) fn optional(text: &str) -> (String, bool) {
     text.strip_prefix('-').map_or((text.to_owned(), false), |rest| (rest.to_owned(), true))
 }
 
-/// Specifiers are replaced in each assignment, so a value cannot break out of its quotes.
+/// Parses `Environment=`. Specifiers are expanded in each assignment separately, so a value cannot break out of its
+/// quotes.
 fn environment(section: &Section<'_>) -> Vec<(String, String)> {
     let mut found: Vec<(String, String)> = Vec::new();
     for value in section.file.list(section.name, "Environment") {
@@ -275,7 +277,7 @@ fn input(section: &Section<'_>) -> Input {
     section.parsed("StandardInput", read).or_else(|| read(default)).unwrap_or_default()
 }
 
-/// A terminal or a socket can be written too, so output goes where input comes from.
+/// Returns the default output. If the input is a terminal or a socket, the output goes there too.
 fn default_output(section: &Section<'_>) -> Output {
     match section.text("StandardInput").as_deref() {
         Some("socket" | "tty" | "tty-force" | "tty-fail") => Output::Inherit,
@@ -303,7 +305,7 @@ fn io_priority(section: &Section<'_>) -> Option<i32> {
     (class.is_some() || level.is_some()).then(|| (class.unwrap_or(2) << 13) | level.unwrap_or(4))
 }
 
-/// Numbers and ranges, also after each other.
+/// Parses a list of CPU numbers and ranges.
 fn cpus(section: &Section<'_>) -> Vec<usize> {
     let range = |word: &str| {
         let (from, to) = word.split_once('-').unwrap_or((word, word));
@@ -342,7 +344,7 @@ fn scheduler(section: &Section<'_>) -> Option<(i32, i32)> {
     Some((policy | if reset { libc::SCHED_RESET_ON_FORK } else { 0 }, priority))
 }
 
-/// One side of a limit, in the unit of its resource: seconds, microseconds, bytes or just a number.
+/// Parses a soft or hard limit in the resource's unit: seconds, microseconds, bytes or a count.
 fn limit(resource: u32, text: &str) -> Option<u64> {
     let micros = |unit| match parse_span(text, unit)? {
         TimeSpan::Finite(span) => u64::try_from(span.as_micros()).ok(),
@@ -395,7 +397,7 @@ fn search_path(text: &str) -> Option<Vec<String>> {
     text.starts_with('/').then(|| text.split(':').map(str::to_owned).collect())
 }
 
-/// A file mode.
+/// Parses an octal file mode.
 pub(super) fn octal(text: &str) -> Option<u32> {
     u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o7777)
 }

@@ -1,4 +1,4 @@
-//! `[Unit]` and `[Install]`.
+//! Parses the `[Unit]` and `[Install]` sections.
 
 use std::time::Duration;
 
@@ -11,33 +11,33 @@ use super::table::directives;
 /// How one unit relates to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Relation {
-    /// Start it too, and fail with it.
+    /// This unit also starts the other unit, and fails if the other unit fails.
     Requires,
-    /// It must already be active.
+    /// The other unit must already be active.
     Requisite,
-    /// Start it too.
+    /// This unit also starts the other unit.
     Wants,
-    /// As requires, and stop when it stops by itself.
+    /// Like `Requires`, but this unit also stops when the other unit stops on its own.
     BindsTo,
-    /// Stop and restart with it.
+    /// This unit stops and restarts with the other unit.
     PartOf,
-    /// Keep it running while this runs.
+    /// The other unit is kept running while this unit runs.
     Upholds,
-    /// Never active together.
+    /// The two units are never active together.
     Conflicts,
-    /// This is started first and stopped last.
+    /// This unit starts before the other unit, and stops after it.
     Before,
-    /// Reverse of before.
+    /// This unit starts after the other unit, and stops before it.
     After,
-    /// Started when this fails.
+    /// The other unit starts when this unit fails.
     OnFailure,
-    /// Started when this ends well.
+    /// The other unit starts when this unit ends successfully.
     OnSuccess,
-    /// Reloaded with this.
+    /// Reloading this unit also reloads the other unit.
     PropagatesReloadTo,
-    /// Stopped with this.
+    /// Stopping this unit also stops the other unit.
     PropagatesStopTo,
-    /// This timer, path or socket starts it.
+    /// This timer, path or socket unit starts the other unit.
     Triggers,
     RequiredBy,
     RequisiteOf,
@@ -54,7 +54,7 @@ pub(crate) enum Relation {
 }
 
 impl Relation {
-    /// The same edge seen from its other end.
+    /// Returns the relation as seen from the other unit.
     pub(crate) const fn inverse(self) -> Self {
         match self {
             Self::Requires => Self::RequiredBy,
@@ -86,7 +86,7 @@ impl Relation {
         }
     }
 
-    /// Its name in `systemctl show`.
+    /// Returns the relation's name in `systemctl show`.
     pub(crate) fn name(self) -> String {
         format!("{self:?}")
     }
@@ -121,7 +121,7 @@ impl Relation {
     ];
 }
 
-/// Options of `[Unit]` that say which relation; older spellings too.
+/// The `[Unit]` keys that declare relations, including older spellings.
 const RELATIONS: [(&str, Relation); 20] = [
     ("Requires", Relation::Requires),
     ("RequiresOverridable", Relation::Requires),
@@ -146,7 +146,7 @@ const RELATIONS: [(&str, Relation); 20] = [
 ];
 
 directives! {
-    /// What `[Unit]` says.
+    /// The settings of the `[Unit]` section.
     #[derive(Clone, Debug, Default)]
     pub(crate) struct UnitConfig;
     pub(crate) fn parse(section, key);
@@ -167,7 +167,7 @@ directives! {
     "RefuseManualStop" => pub(crate) refuse_manual_stop: bool = section.flag(key, false);
     "JobTimeoutSec" => pub(crate) job_timeout: Option<Duration> = section.limit(key, None);
     "JobRunningTimeoutSec" => pub(crate) job_running_timeout: Option<Duration> = section.limit(key, None);
-    /// What is started on a failure (or success) stops everything else.
+    /// Whether a unit that is started on failure (or success) stops all other units.
     "OnFailureJobMode OnFailureIsolate" => pub(crate) isolate_on_failure: bool =
         section.parsed("OnFailureJobMode", job_mode).unwrap_or_else(|| section.flag("OnFailureIsolate", false));
     "OnSuccessJobMode" => pub(crate) isolate_on_success: bool =
@@ -206,7 +206,8 @@ impl Action {
     }
 }
 
-/// Does the mode stop other units? The others differ only in what becomes of queued jobs.
+/// Parses a job mode and returns whether it stops other units. The remaining modes differ only in how they treat queued
+/// jobs.
 fn job_mode(text: &str) -> Option<bool> {
     match text {
         "isolate" => Some(true),
@@ -238,7 +239,7 @@ fn relations(section: &Section<'_>) -> Vec<(Relation, UnitName)> {
 }
 
 directives! {
-    /// What `[Install]` says.
+    /// The settings of the `[Install]` section.
     #[derive(Clone, Debug, Default)]
     pub struct InstallConfig;
     /// Reads the section.

@@ -1,5 +1,5 @@
-//! Keys of isolation beside those of [`Sandbox`](super::sandbox::Sandbox), whose fields are fixed, and the keys that
-//! a unit is refused for.
+//! Parses the isolation keys that are not in [`Sandbox`](super::sandbox::Sandbox), whose fields cannot change. Also
+//! rejects units that use unsupported isolation keys.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ use super::sandbox::paths;
 use super::table::directives;
 
 directives! {
-    /// Namespaces to join, and what the plan of mounts needs beside the lists of paths.
+    /// The namespaces to join, and the inputs of the mount plan other than the path lists.
     #[derive(Clone, Debug, Default)]
     #[non_exhaustive]
     pub struct Isolation;
@@ -24,11 +24,12 @@ directives! {
     "" => pub(crate) exempt: Vec<&'static str> = exempt(section);
     /// The destinations of binds with the option `norbind`.
     "" => pub(crate) shallow_binds: Vec<String> = shallow_binds(section);
-    /// The unit says `MountAPIVFS=no`.
+    /// Whether the unit sets `MountAPIVFS=no`.
     "" => pub(crate) declines_api: bool = last_flag(section, "MountAPIVFS") == Some(false);
 }
 
-/// Without these keys a unit would run other files, or reach or serve networks that it must not.
+/// The unsupported keys that prevent a start. If they were ignored, the unit would run the wrong files or have network
+/// access that it must not have.
 pub(super) const REFUSED: &str = "BPFProgram ExtensionDirectories ExtensionImages IPAddressDeny IPEgressFilterPath \
                                   IPIngressFilterPath MountImages RestrictFileSystems RestrictNetworkInterfaces \
                                   RootImage SocketBindDeny";
@@ -64,7 +65,7 @@ pub(crate) fn check(section: &Section<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// A flag that another table reads too, and warns about.
+/// Reads a boolean key without warnings, because another table reads the same key and warns.
 fn last_flag(section: &Section<'_>, key: &str) -> Option<bool> {
     parse_bool(&section.text(key)?)
 }

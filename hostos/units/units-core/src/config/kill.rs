@@ -2,13 +2,13 @@
 
 use super::table::directives;
 
-/// Whom the stop signal reaches.
+/// The processes that receive the stop signal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum KillMode {
     /// All processes of the unit.
     #[default]
     ControlGroup,
-    /// The main process first, later SIGKILL to all.
+    /// The main process gets the stop signal, and all processes later get SIGKILL.
     Mixed,
     /// Only the main process.
     Process,

@@ -1,5 +1,5 @@
-//! Options of unit files as typed values. What cannot be read keeps its default and leaves a
-//! warning, as systemd does; what makes the unit unusable is an error of its `parse`.
+//! Parses the options of unit files into typed values. As in systemd, an invalid value causes a warning and leaves the
+//! default. `parse` fails only if the unit is unusable.
 
 pub mod capability;
 pub mod conditions;
@@ -29,7 +29,7 @@ use unit_file::{Specifiers, TimeSpan, UnitFile, UnitName, parse_bool, parse_span
 /// The files that a unit was read from: each with the index of its first assignment, in their order.
 pub(crate) type Origins = [(usize, PathBuf)];
 
-/// `FILE:LINE` of an assignment; a built-in unit has no file.
+/// Formats the location of an assignment as `FILE:LINE`. A built-in unit has no file.
 pub(crate) fn place(file: &UnitFile, origins: &Origins, index: usize) -> String {
     let line = file.assignments.get(index).map_or(0, |assignment| assignment.line);
     match origins.iter().rfind(|(first, _)| *first <= index) {
@@ -38,12 +38,12 @@ pub(crate) fn place(file: &UnitFile, origins: &Origins, index: usize) -> String 
     }
 }
 
-/// A total of the host that a limit may be a percentage of.
+/// A host resource whose total is the base for limits given as percentages.
 #[derive(Clone, Copy, Debug)]
 pub enum Capacity {
-    /// In bytes.
+    /// The total memory, in bytes.
     Memory,
-    /// Processes and threads.
+    /// The maximum number of processes and threads.
     Tasks,
 }
 
@@ -72,7 +72,7 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// With the files that the assignments are from, for warnings.
+    /// Attaches the source files of the assignments, for use in warnings.
     pub(crate) fn with_origins(self, origins: &'a Origins) -> Self {
         Self { origins, ..self }
     }
@@ -81,7 +81,7 @@ impl<'a> Section<'a> {
         self.note(key, value, &format!("{} {key}={value}, ignoring", units_api::INVALID_SETTING_PREFIX));
     }
 
-    /// A warning about a value (or a word of it), with the place where it stands.
+    /// Records a warning about a value or one of its words, with the file and line.
     pub(crate) fn note(&self, key: &str, value: &str, message: &str) {
         let own = |a: &unit_file::Assignment| a.section == self.name && a.key == key;
         let all = || self.file.assignments.iter().enumerate().filter(|(_, a)| own(a));
@@ -100,33 +100,33 @@ impl<'a> Section<'a> {
         unit_file::expand(&parts.join("%%"), self.unit, self.host)
     }
 
-    /// The last value, unless empty; specifiers replaced.
+    /// Returns the last value of a key with specifiers expanded, or `None` if it is empty.
     pub(crate) fn text(&self, key: &str) -> Option<String> {
         self.file.last(self.name, key).filter(|value| !value.is_empty()).map(|value| self.expand(value))
     }
 
-    /// The values of a list, with resets; specifiers replaced.
+    /// Returns the values of a list key, with resets applied and specifiers expanded.
     pub(crate) fn list(&self, key: &str) -> Vec<String> {
         self.file.list(self.name, key).into_iter().map(|value| self.expand(value)).collect()
     }
 
-    /// The values of a list as written, in their order; nothing for an empty one, which forgets those before it.
+    /// Returns the values of a list key as written, in order. An empty value, which resets the list, becomes `None`.
     pub(crate) fn list_with_resets(&self, key: &str) -> Vec<Option<String>> {
         let one = |value: &str| Some(self.expand(value)).filter(|value| !value.is_empty());
         self.file.values(self.name, key).map(one).collect()
     }
 
-    /// All words of a list, with resets; specifiers replaced in each.
+    /// Returns the words of a list key, with resets applied and specifiers expanded.
     pub(crate) fn words(&self, key: &str) -> Vec<String> {
         self.file.words(self.name, key).iter().map(|word| self.expand(word)).collect()
     }
 
-    /// All unit names of a list, with resets; specifiers replaced in each.
+    /// Returns the unit names of a list key, with resets applied and specifiers expanded.
     pub(crate) fn names(&self, key: &str) -> Vec<String> {
         self.file.names(self.name, key).iter().map(|name| self.expand(name)).collect()
     }
 
-    /// Those words of a list that `read` understands; others leave a warning.
+    /// Parses each word of a list key with `read`, and warns about invalid words.
     pub(crate) fn parsed_words<T>(&self, key: &str, read: impl Fn(&str) -> Option<T>) -> Vec<T> {
         let mut found = Vec::new();
         for word in self.words(key) {
@@ -138,7 +138,7 @@ impl<'a> Section<'a> {
         found
     }
 
-    /// The last value that `read` understands; others leave a warning.
+    /// Returns the last value that `read` can parse, and warns about invalid values.
     pub(crate) fn parsed<T>(&self, key: &str, read: impl Fn(&str) -> Option<T>) -> Option<T> {
         let mut found = None;
         for value in self.file.values(self.name, key) {
@@ -158,7 +158,7 @@ impl<'a> Section<'a> {
         self.parsed(key, parse_bool).unwrap_or(default)
     }
 
-    /// A span in seconds; 0 and `infinity` mean no limit.
+    /// Parses a time limit whose default unit is seconds. Both 0 and `infinity` mean no limit.
     pub(crate) fn limit(&self, key: &str, default: Option<Duration>) -> Option<Duration> {
         match self.parsed(key, |value| parse_span(value, Duration::from_secs(1))) {
             None => default,
@@ -167,7 +167,7 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// A span in seconds; `infinity` is a very long one.
+    /// Parses a time span whose default unit is seconds. `infinity` becomes a very long duration.
     pub(crate) fn span(&self, key: &str, default: Duration) -> Duration {
         match self.parsed(key, |value| parse_span(value, Duration::from_secs(1))) {
             None => default,

@@ -7,7 +7,7 @@ use super::exec::octal;
 use super::table::directives;
 use crate::options::Options;
 
-/// Filesystems that are on another machine.
+/// The types of network filesystems.
 const REMOTE: [&str; 9] =
     ["nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs", "9p", "fuse.sshfs", "fuse.glusterfs"];
 
@@ -23,13 +23,13 @@ directives! {
     "Options" => pub options: String = section.text(key).unwrap_or_default();
     "DirectoryMode" => pub directory_mode: u32 = section.parsed(key, octal).unwrap_or(0o755);
     "LazyUnmount" => pub(crate) lazy_unmount: bool = section.flag(key, false);
-    /// For mounting, and for unmounting.
+    /// The timeout for mounting and for unmounting.
     "TimeoutSec" => pub(crate) limit: Option<Duration> = section.limit(key, Some(defaults.timeout_start));
 }
 
 impl MountConfig {
     /// # Errors
-    /// Why the unit cannot be started at all.
+    /// Fails if the settings make the unit impossible to start.
     pub(crate) fn parse(section: &Section<'_>, options: &Options) -> Result<Self, String> {
         let from_name = unit_file::unescape_path(section.unit.stem());
         let mount_point = section.text("Where").unwrap_or_else(|| from_name.clone());
@@ -47,13 +47,13 @@ impl MountConfig {
         self.options.split(',').any(|known| known.trim() == option)
     }
 
-    /// Does it need the network?
+    /// Returns whether the mount needs the network.
     pub(crate) fn is_remote(&self) -> bool {
         self.has_option("_netdev") || is_remote_kind(&self.kind)
     }
 }
 
-/// Is such a filesystem on another machine?
+/// Returns whether `kind` is a type of network filesystem.
 pub fn is_remote_kind(kind: &str) -> bool {
     REMOTE.contains(&kind)
 }
@@ -65,16 +65,16 @@ directives! {
     fn read(section, key, options: &Options, what: String, from_options: Option<u16>, discard: bool);
 
     "What" => pub what: String = what;
-    /// From 0 to 32767; the kernel chooses if there is none.
+    /// The swap priority, from 0 to 32767. If unset, the kernel chooses.
     "Priority" => pub priority: Option<u16> = section.parsed(key, priority).or(from_options);
     "Options" => pub discard: bool = discard;
-    /// For swapping on, and for swapping off.
+    /// The timeout for enabling and for disabling the swap area.
     "TimeoutSec" => pub(crate) limit: Option<Duration> = section.limit(key, Some(options.timeout_start));
 }
 
 impl SwapConfig {
     /// # Errors
-    /// Why the unit cannot be started at all.
+    /// Fails if the settings make the unit impossible to start.
     pub(crate) fn parse(section: &Section<'_>, options: &Options) -> Result<Self, String> {
         let from_name = unit_file::unescape_path(section.unit.stem());
         let what = section.text("What").ok_or("What= setting is missing. Refusing.")?;
@@ -102,7 +102,7 @@ fn priority(text: &str) -> Option<u16> {
     text.parse().ok().filter(|priority| *priority <= 32_767)
 }
 
-/// A path without repeated slashes and one at its end.
+/// Removes repeated and trailing slashes from a path.
 fn plain(path: &str) -> String {
     let parts: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
     format!("/{}", parts.join("/"))

@@ -17,7 +17,7 @@ directives! {
     "Slice" => pub slice: Option<String> =
         section.parsed(key, |text| text.ends_with(".slice").then(|| text.to_owned()));
     "Delegate" => pub delegate: bool = section.parsed(key, delegate).unwrap_or(false);
-    /// In the order in which to write them.
+    /// The cgroup settings, in the order in which to write them.
     "MemoryMin MemoryLow MemoryHigh MemoryMax MemorySwapMax MemoryLimit TasksMax CPUQuota CPUWeight \
      CPUShares IOWeight BlockIOWeight AllowedCPUs AllowedMemoryNodes" => pub settings: Vec<Setting> =
         settings(section);
@@ -74,13 +74,13 @@ fn settings(section: &Section<'_>) -> Vec<Setting> {
     settings
 }
 
-/// A weight of cgroup v1 on the scale of v2, where 100 is the usual one.
+/// Converts a cgroup v1 weight to the scale of v2, whose default is 100.
 fn legacy_weight(text: &str, range: std::ops::RangeInclusive<u64>, usual: u64) -> Option<String> {
     let weight = text.parse::<u64>().ok().filter(|weight| range.contains(weight))?;
     Some((weight * 100 / usual).clamp(1, 10_000).to_string())
 }
 
-/// Controllers by name, or all of them.
+/// Parses `Delegate=`, which names controllers or selects all of them.
 fn delegate(text: &str) -> Option<bool> {
     const CONTROLLERS: [&str; 9] =
         ["cpu", "cpuacct", "cpuset", "io", "blkio", "memory", "devices", "pids", "bpf-firewall"];
@@ -88,7 +88,7 @@ fn delegate(text: &str) -> Option<bool> {
     unit_file::parse_bool(text).or(named.then_some(true))
 }
 
-/// At most all of it.
+/// Parses a percentage of at most 100%.
 fn share(text: &str) -> Option<u64> {
     parse_percent(text).filter(|hundredths| *hundredths <= 10_000).map(u64::from)
 }
@@ -124,7 +124,7 @@ fn weight(text: &str) -> Option<String> {
     text.parse::<u64>().ok().filter(|weight| (1..=10_000).contains(weight)).map(|weight| weight.to_string())
 }
 
-/// The slices that a slice is in, and itself: `a-b.slice` is below `a.slice`.
+/// Returns a slice's ancestors and the slice itself. For example, `a.slice` is the parent of `a-b.slice`.
 pub fn slices_above(slice: &str) -> Vec<String> {
     let stem = slice.trim_end_matches(".slice");
     if stem == "-" {

@@ -1,4 +1,4 @@
-//! What the processes of a unit see of files, devices and networks. How that is done is in `mount_plan`.
+//! Parses the settings that limit a unit's view of files, devices and networks. `mount_plan` plans the mounts.
 
 use unit_file::parse_bool;
 
@@ -7,10 +7,10 @@ use super::exec::optional;
 use super::table::directives;
 
 directives! {
-    /// What a mount namespace of its own hides or protects.
+    /// The settings that hide or protect parts of the host in a private mount namespace.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct Sandbox;
-    /// [`Sandbox::protect`] then adds the paths of the `Protect…=` keys.
+    /// Reads the section. [`Sandbox::protect`] then adds the paths of the `Protect…=` keys.
     fn read(section, key);
 
     "PrivateTmp" => pub private_tmp: bool = section.flag(key, false) || section.flag("DynamicUser", false);
@@ -18,11 +18,11 @@ directives! {
     "PrivateDevices" => pub private_devices: bool = section.flag(key, false);
     "PrivateMounts" => pub private_mounts: bool = section.flag(key, false);
     "PrivateIPC" => pub private_ipc: bool = section.flag(key, false);
-    /// A host name of its own.
+    /// Whether the unit has a private host name.
     "ProtectHostname" => pub private_host_name: bool = section.flag(key, false);
-    /// Options of a /proc of its own, such as `hidepid=invisible`.
+    /// The mount options for a private /proc, such as `hidepid=invisible`.
     "ProtectProc ProcSubset" => pub proc: Vec<&'static str> = proc_options(section);
-    /// Empty filesystems in memory: where, their options, and whether the place may be missing.
+    /// The tmpfs mounts: mount point, options, and whether the mount point may be missing.
     "TemporaryFileSystem" => pub temporary: Vec<(String, String, bool)> = temporary(section);
     /// Paths to make read-only.
     "ReadOnlyPaths ReadOnlyDirectories ProtectSystem ProtectKernelTunables ProtectControlGroups"
@@ -31,7 +31,7 @@ directives! {
         paths(section, ["ReadWritePaths", "ReadWriteDirectories"]);
     "InaccessiblePaths InaccessibleDirectories ProtectHome" => pub inaccessible: Vec<(String, bool)> =
         paths(section, ["InaccessiblePaths", "InaccessibleDirectories"]);
-    /// Source, destination, read-only, may be missing.
+    /// The bind mounts: source, destination, whether the mount is read-only, and whether the source may be missing.
     "BindPaths BindReadOnlyPaths" => pub binds: Vec<(String, String, bool, bool)> = binds(section);
     "MountAPIVFS" => pub mount_api: bool = section.flag(key, false);
 }
@@ -49,7 +49,7 @@ impl Sandbox {
         *self != without_mounts
     }
 
-    /// Namespaces other than that of mounts.
+    /// Returns whether the unit needs any namespace other than a mount namespace.
     pub fn has_namespaces(&self) -> bool {
         self.private_network || self.private_ipc || self.private_host_name
     }
@@ -61,7 +61,7 @@ pub(super) fn sandbox(section: &Section<'_>) -> Sandbox {
     sandbox
 }
 
-/// `ProtectProc=` and `ProcSubset=`: the kernel's options for a /proc that shows less.
+/// Converts `ProtectProc=` and `ProcSubset=` to mount options for /proc.
 fn proc_options(section: &Section<'_>) -> Vec<&'static str> {
     let hidden = section.parsed("ProtectProc", |text| match text {
         "default" => Some(None),
@@ -78,7 +78,7 @@ fn proc_options(section: &Section<'_>) -> Vec<&'static str> {
     hidden.flatten().into_iter().chain(subset.flatten()).collect()
 }
 
-/// `PATH[:OPTIONS]`
+/// Parses `TemporaryFileSystem=`, whose words have the form `PATH[:OPTIONS]`.
 fn temporary(section: &Section<'_>) -> Vec<(String, String, bool)> {
     section.parsed_words("TemporaryFileSystem", |word| {
         let (path, options) = word.split_once(':').unwrap_or((word, ""));

@@ -1,4 +1,4 @@
-//! `[Service]`.
+//! Parses the `[Service]` section.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,18 +16,18 @@ use crate::options::Options;
 /// When a service counts as started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ServiceType {
-    /// Once forked.
+    /// The service counts as started once its process is forked.
     #[default]
     Simple,
-    /// Once the program is executed.
+    /// The service counts as started once its program is executed.
     Exec,
-    /// Once the first process has ended and left a daemon.
+    /// The service counts as started once its first process has exited and left a daemon.
     Forking,
-    /// Once the commands have ended.
+    /// The service counts as started once its commands have exited.
     Oneshot,
-    /// Once it says so.
+    /// The service counts as started once it reports that it is ready.
     Notify,
-    /// As simple, but when no jobs run any more.
+    /// Like `Simple`, but the start waits until no other jobs are running.
     Idle,
 }
 
@@ -47,7 +47,7 @@ impl ServiceType {
     }
 }
 
-/// When a service is started again by itself.
+/// The policy for restarting a service automatically.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Restart {
     #[default]
@@ -101,12 +101,12 @@ pub(crate) enum NotifyAccess {
 /// What becomes of a service when the kernel kills one of its processes for lack of memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OomPolicy {
-    /// Only a warning.
+    /// The supervisor only logs a warning.
     Continue,
-    /// The service is stopped, and has failed.
+    /// The service is stopped and marked as failed.
     #[default]
     Stop,
-    /// The kernel kills all of its processes.
+    /// The kernel kills all processes of the service.
     Kill,
 }
 
@@ -124,7 +124,7 @@ impl OomPolicy {
     }
 }
 
-/// Codes and signals.
+/// A set of exit codes and signals.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ExitStatusSet {
     pub(crate) codes: BTreeSet<i32>,
@@ -192,13 +192,13 @@ directives! {
     "NotifyAccess" => pub(crate) notify_access: NotifyAccess = notify_access(section, kind);
     "OOMPolicy" => pub oom_policy: OomPolicy =
         section.parsed(key, OomPolicy::parse).unwrap_or(default_oom_policy(&resources));
-    /// `User=` and its like are for `ExecStart=` alone.
+    /// Whether `User=` and similar settings apply only to `ExecStart=`.
     "PermissionsStartOnly" => pub permissions_start_only: bool = section.flag(key, false);
-    /// The program gets its sockets so that they do not block.
+    /// Whether the sockets passed to the program are non-blocking.
     "NonBlocking" => pub non_blocking: bool = section.flag(key, false);
-    /// Socket units whose sockets it gets beside those that start it.
+    /// The socket units whose sockets the service receives, in addition to the socket units that start it.
     "Sockets" => pub(crate) sockets: Vec<String> = section.names(key);
-    /// The unit itself says how long it takes to stop.
+    /// Whether the unit sets its own stop timeout.
     "TimeoutStopSec TimeoutSec" => pub(crate) explicit_timeout_stop: bool = has_stop_timeout(section);
     "SuccessExitStatus" => pub(crate) success_status: ExitStatusSet = exit_statuses(section, key);
     "RestartPreventExitStatus" => pub(crate) restart_prevent: ExitStatusSet = exit_statuses(section, key);
@@ -217,7 +217,7 @@ impl ServiceConfig {
     }
 
     /// # Errors
-    /// Why the unit cannot be started at all.
+    /// Fails if the settings make the unit impossible to start.
     pub(crate) fn parse(section: &Section<'_>, options: &Options) -> Result<Self, String> {
         let mut commands: [Vec<ExecCommand>; Step::ALL.len()] = Default::default();
         for step in Step::ALL {
@@ -262,7 +262,7 @@ fn below_runtime(path: String, options: &Options) -> String {
 }
 
 /// # Errors
-/// One of them is wrong, and its failure would not be ignored.
+/// Fails if a command is invalid, unless that command's failure would be ignored.
 fn read_commands(section: &Section<'_>, key: &str) -> Result<Vec<ExecCommand>, String> {
     let mut found = Vec::new();
     for value in section.file.values(section.name, key) {
@@ -282,7 +282,7 @@ fn read_commands(section: &Section<'_>, key: &str) -> Result<Vec<ExecCommand>, S
     Ok(found)
 }
 
-/// `TimeoutSec=` sets both; whichever of the two comes last in the file counts.
+/// Reads the start or stop timeout from `key` or `TimeoutSec=`, whichever comes last in the file.
 fn timeout(section: &Section<'_>, key: &str, default: Option<Duration>) -> Option<Duration> {
     let last = section.file.assignments.iter().rfind(|a| {
         a.section == section.name && (a.key == key || a.key == "TimeoutSec") && !a.value.is_empty()
@@ -336,7 +336,7 @@ fn service_type(section: &Section<'_>, has_start: bool) -> ServiceType {
     explicit.unwrap_or(if has_start { ServiceType::Simple } else { ServiceType::Oneshot })
 }
 
-/// A service that divides its cgroup itself also looks after its processes itself.
+/// Returns the default OOM policy. A service with a delegated cgroup manages its processes itself.
 fn default_oom_policy(resources: &Resources) -> OomPolicy {
     if resources.delegate { OomPolicy::Continue } else { OomPolicy::Stop }
 }

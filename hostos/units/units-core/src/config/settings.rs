@@ -1,4 +1,4 @@
-//! What becomes of settings that are right, wrong, or too wrong to start with: as systemd has it.
+//! Tests that settings are accepted, ignored or fatal exactly as in systemd.
 
 use unit_file::{Specifiers, UnitFile};
 

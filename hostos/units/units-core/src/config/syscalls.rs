@@ -8,11 +8,11 @@ const GROUPS: &str = include_str!("syscall-groups.txt");
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Named {
     Numbers(Vec<i64>),
-    /// It is one of another architecture.
+    /// The system call exists only on another architecture.
     Elsewhere,
 }
 
-/// The calls of a name or of a group (`@clock`); nothing if there is none.
+/// Resolves the name of a system call or of a group such as `@clock`. Returns `None` for an unknown name.
 pub fn resolve(name: &str) -> Option<Named> {
     if name.starts_with('@') {
         let mut numbers = Vec::new();
@@ -40,7 +40,7 @@ fn group(name: &str) -> Option<impl Iterator<Item = &'static str>> {
     lines.find(|(known, _)| *known == name).map(|(_, members)| members.split(' '))
 }
 
-/// The number of an error by its name, such as `EPERM`.
+/// Returns the number for an error name such as `EPERM`.
 pub(crate) fn errno(name: &str) -> Option<u16> {
     (1..=133).find(|number| syscalls::Errno::new(i32::from(*number)).name() == Some(name))
 }
@@ -64,7 +64,7 @@ mod tests {
         assert_eq!((errno("EPERM"), errno("EAFNOSUPPORT"), errno("EWHAT")), (Some(1), Some(97), None));
     }
 
-    /// Every member of a group is a call, a group, or one of another architecture.
+    /// Every member of a group must be a native call, another group, or a call of another architecture.
     #[test]
     fn groups_hold_nothing_unknown() {
         for line in GROUPS.lines().filter(|line| !line.starts_with('#')) {

@@ -37,7 +37,7 @@ directives! {
 
 impl TimerConfig {
     /// # Errors
-    /// Why the unit cannot be started at all.
+    /// Fails if the settings make the unit impossible to start.
     pub(crate) fn parse(section: &Section<'_>) -> Result<Self, String> {
         let mut calendars = Vec::new();
         let mut spans = Vec::new();
@@ -75,7 +75,7 @@ impl TimerConfig {
     }
 }
 
-/// The unit to start: as named, or the service of the same name.
+/// Returns the unit to start, which defaults to the service of the same name.
 fn triggered(section: &Section<'_>, key: &str) -> UnitName {
     section.parsed(key, |text| text.parse().ok()).unwrap_or_else(|| section.unit.with_kind(UnitKind::Service))
 }
@@ -104,7 +104,7 @@ directives! {
 
 impl PathConfig {
     /// # Errors
-    /// Why the unit cannot be started at all.
+    /// Fails if the settings make the unit impossible to start.
     pub(crate) fn parse(section: &Section<'_>) -> Result<Self, String> {
         let mut watches = Vec::new();
         for (key, event) in [
@@ -132,10 +132,10 @@ pub enum Address {
     Path(PathBuf),
     /// `@name`: a socket of the abstract namespace.
     Abstract(String),
-    /// All addresses of the machine, IPv6 and IPv4, whichever the kernel has.
+    /// A port on all IPv6 and IPv4 addresses, as far as the kernel supports each family.
     Port(u16),
     Inet(SocketAddr),
-    /// `vsock:CID:PORT`; without a CID, that of any client.
+    /// A vsock address, `vsock:CID:PORT`. An omitted CID means any CID.
     Vsock(u32, u32),
 }
 
@@ -149,7 +149,7 @@ pub enum Listen {
 }
 
 impl Listen {
-    /// The file that stands for it, if there is one.
+    /// Returns the listener's path in the filesystem, if it has one.
     pub fn path(&self) -> Option<&Path> {
         match self {
             Self::Fifo(path)
@@ -185,10 +185,10 @@ impl fmt::Display for Listen {
     }
 }
 
-/// `BindIPv6Only=`
+/// The value of `BindIPv6Only=`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Ipv6Only {
-    /// As the kernel's `net.ipv6.bindv6only` says.
+    /// Follows the kernel's `net.ipv6.bindv6only`.
     #[default]
     Default,
     Both,
@@ -228,7 +228,7 @@ directives! {
 
 impl SocketConfig {
     /// # Errors
-    /// Why the unit cannot be started at all.
+    /// Fails if the settings make the unit impossible to start.
     pub(crate) fn parse(section: &Section<'_>) -> Result<Self, String> {
         let mut listen = Vec::new();
         for assignment in section.file.assignments.iter().filter(|a| a.section == section.name) {

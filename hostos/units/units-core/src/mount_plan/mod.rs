@@ -19,7 +19,7 @@ pub use request::Request;
 use request::{IfMissing, Mount, Rule};
 use tree::Tree;
 
-/// What is at a path, without following a link there.
+/// The kind of file at a path, without following a final symlink.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Node {
@@ -32,16 +32,17 @@ pub enum Node {
     Link(PathBuf),
 }
 
-/// Looks at a path of the host. `None` means that nothing is there; an error is a message for the journal.
+/// A function that inspects a host path. It returns `None` if the path is missing, and an error as a message for the
+/// journal.
 pub type Inspect<'a> = &'a dyn Fn(&Path) -> Result<Option<Node>, String>;
 
-/// What is mounted.
+/// The source of a mount.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Source {
-    /// Something empty that has no permissions.
+    /// An empty file or directory without permissions.
     Inaccessible,
-    /// A path of the host as it was before the first step; if `recursive`, with the mounts below it.
+    /// A bind mount of a host path as it was before the first step. `recursive` includes the submounts.
     Bind { from: PathBuf, recursive: bool },
     /// A new procfs with these options.
     Proc(String),
@@ -72,9 +73,9 @@ pub struct Restriction {
 pub struct MountPlan {
     /// The directory of the host that the tree starts from.
     pub root: PathBuf,
-    /// In the order in which to perform them.
+    /// The steps, in the order in which to perform them.
     pub steps: Vec<Step>,
-    /// Each holds from its path down to the next one. Parents come first.
+    /// The restrictions, parents first. Each applies to its subtree, except where a deeper entry overrides it.
     pub restrictions: Vec<(PathBuf, Restriction)>,
 }
 
@@ -124,7 +125,7 @@ fn add_rules(
     Ok(())
 }
 
-/// The mounts without the optional binds that have no source.
+/// Resolves the sources of bind mounts, and drops optional binds whose source is missing.
 fn with_resolved_sources(mounts: &[Mount], host: &Tree<'_>) -> Result<Vec<Mount>, String> {
     let mut found = Vec::new();
     for mut mount in mounts.iter().cloned() {
@@ -141,7 +142,8 @@ fn with_resolved_sources(mounts: &[Mount], host: &Tree<'_>) -> Result<Vec<Mount>
     Ok(found)
 }
 
-/// Each mount may add or cover links, so the remaining paths are resolved again every time.
+/// Removes and returns the pending mount closest to the root. Paths are resolved on every call, because each mount may
+/// add or hide symlinks.
 fn take_topmost(pending: &mut Vec<Mount>, tree: &Tree<'_>) -> Result<Option<(PathBuf, Mount)>, String> {
     let paths = pending.iter().map(|mount| tree.resolve(&mount.path)).collect::<Result<Vec<_>, _>>()?;
     Ok(paths.into_iter().zip(0..).min().map(|(path, index)| (path, pending.remove(index))))

@@ -10,12 +10,12 @@ use crate::options::Options;
 const DEVICES: &[&str] =
     &["null", "zero", "full", "random", "urandom", "tty", "ptmx", "fd", "stdin", "stdout", "stderr"];
 
-/// What a service wants its tree to be.
+/// The filesystem tree that a service requests.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Request {
     pub(super) root: PathBuf,
-    /// Of several for one path, the first is mounted.
+    /// The requested mounts. If several have the same path, only the first is mounted.
     pub(super) mounts: Vec<Mount>,
     pub(super) read_only: Vec<Rule>,
     pub(super) no_exec: Vec<Rule>,
@@ -32,7 +32,7 @@ pub(super) struct Mount {
     pub(super) copies: &'static [&'static str],
 }
 
-/// What to do without a mount point.
+/// What to do if the mount point is missing.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum IfMissing {
     Create,
@@ -49,8 +49,9 @@ pub(super) struct Rule {
 }
 
 impl Request {
-    /// `None` if the service uses the host's mounts. `private_tmp` holds `tmp` and `var-tmp`, and `credentials` is the
-    /// service's own directory among those of all services; neither has to exist unless the service uses it.
+    /// Builds the request, or returns `None` if the service uses the host's mounts. `private_tmp` contains `tmp` and
+    /// `var-tmp`. `credentials` is the service's subdirectory of the shared credentials directory. Neither has to exist
+    /// unless the service uses it.
     pub fn new(
         config: &ServiceConfig,
         options: &Options,
@@ -96,7 +97,7 @@ impl Request {
         }
     }
 
-    /// What the supervisor creates for the service is there, whatever covers the directory above.
+    /// Keeps the files that the supervisor creates for the service visible, even if a mount hides their parent.
     fn add_own_files(
         &mut self,
         config: &ServiceConfig,
@@ -187,7 +188,7 @@ fn rules(root: &Path, forbidden: &[(String, bool)], exempt: &[(String, bool)]) -
     rules
 }
 
-/// A path below `RootDirectory=` may be written as the host sees it, or as the unit does.
+/// Converts a path to the unit's view. A path under `RootDirectory=` may be written with or without that prefix.
 fn inside(root: &Path, path: &str) -> PathBuf {
     let path = Path::new(path);
     Path::new("/").join(path.strip_prefix(root).unwrap_or(path))

@@ -1,4 +1,4 @@
-//! Plans for a host with the links of our image. `hostos-units` compares the outcome of plans with systemd.
+//! Tests mount plans on a host with our image's symlinks. `hostos-units` compares the effect of plans with systemd.
 
 use unit_file::{Specifiers, UnitFile};
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::{Inspect, Node, Source, Step};
 
-/// The kernel's limit for one path.
+/// The kernel's limit on symlinks followed in one path.
 const MAX_LINKS: usize = 40;
 
 pub(super) struct Tree<'a> {
@@ -19,7 +19,7 @@ impl<'a> Tree<'a> {
         Self { root, inspect, steps: Vec::new() }
     }
 
-    /// The path without links and `..`, neither of which leads out of the root. It need not exist.
+    /// Resolves symlinks and `..` without leaving the root. The path need not exist.
     pub(super) fn resolve(&self, path: &Path) -> Result<PathBuf, String> {
         let mut resolved = PathBuf::from("/");
         let mut remaining: Vec<_> = path.iter().rev().map(OsString::from).collect();
@@ -44,7 +44,7 @@ impl<'a> Tree<'a> {
         Ok(resolved)
     }
 
-    /// What is at a path whose parent is resolved.
+    /// Returns the node at a path whose parent is already resolved.
     pub(super) fn node(&self, path: &Path) -> Result<Option<Node>, String> {
         for step in self.steps.iter().rev() {
             match step {
@@ -93,7 +93,8 @@ impl<'a> Tree<'a> {
         self.steps.iter().any(hides)
     }
 
-    /// Whether a path that is missing here is one of the host's, outside `RootDirectory=`. It needs no rule then.
+    /// Returns whether a path that is missing from this tree exists on the host, outside `RootDirectory=`. Such a path
+    /// needs no rule.
     pub(super) fn leaves_out(&self, host: &Tree<'_>, path: &Path) -> Result<bool, String> {
         Ok(self.root != host.root && host.node(&host.resolve(path)?)?.is_some())
     }

@@ -1,4 +1,4 @@
-//! What follows when a process of a service exits or is killed for lack of memory, or its cgroup empties.
+//! Handles a service's process exits and OOM kills, and its cgroup becoming empty.
 
 use crate::config::service::{NotifyAccess, OomPolicy, ServiceType, Step};
 use crate::exit::Exit;
@@ -70,7 +70,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Has the kernel killed a process of the unit for lack of memory since the last look?
+    /// Returns whether the unit has had an OOM kill since the last check.
     fn note_oom_kills(&mut self, id: UnitId) -> bool {
         let Some(kills) = self.unit(id).cgroup.as_deref().map(|path| self.host.cgroup(path).oom_kills) else {
             return false;
@@ -83,7 +83,7 @@ impl<H: Host> Units<H> {
         true
     }
 
-    /// A service that lost a worker is half alive: `OOMPolicy=` says whether it may go on so.
+    /// Applies `OOMPolicy=`, which decides whether a service keeps running after losing a process.
     pub(crate) fn check_oom_kills(&mut self, id: UnitId) {
         use ServiceState::{
             Condition, Exited, FinalSigkill, FinalSigterm, Reload, Running, Start, StartPost, StartPre, Stop,
@@ -208,7 +208,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// The last process of the unit has ended.
+    /// Handles the exit of the unit's last process.
     pub(crate) fn service_is_empty(&mut self, id: UnitId) {
         use ServiceState::{
             FinalSigkill, FinalSigterm, Running, Start, StopPost, StopSigkill, StopSigterm, StopWatchdog,

@@ -1,4 +1,4 @@
-//! Has the host run a command of a service, and create and remove what its processes need.
+//! Runs a service's commands through the host, and creates and removes the resources that they need.
 
 use std::path::Path;
 
@@ -18,17 +18,17 @@ use crate::units::Units;
 
 /// One command of a service, to be run now.
 pub struct Launch<'a> {
-    /// The service.
+    /// The ID of the service.
     pub id: UnitId,
-    /// Its name.
+    /// The name of the service.
     pub name: &'a UnitName,
-    /// Its settings.
+    /// The settings of the service.
     pub config: &'a ServiceConfig,
     /// The `Exec…=` key that the command is from.
     pub step: Step,
     /// The command, its variables not yet expanded.
     pub command: &'a ExecCommand,
-    /// Where the process is to run.
+    /// The cgroup in which to run the process.
     pub cgroup: Option<&'a Path>,
     /// Socket units whose descriptors an `ExecStart=` command gets, each with the name for `LISTEN_FDNAMES`.
     pub sockets: Vec<(UnitId, String)>,
@@ -78,7 +78,7 @@ impl Launch<'_> {
 }
 
 impl<H: Host> Units<H> {
-    /// Starts the nth `ExecStart=` command as the main process. False if there is no process.
+    /// Starts the `ExecStart=` command at `index` as the main process. Returns false if no process was started.
     pub(crate) fn run_main(&mut self, id: UnitId, index: usize) -> bool {
         let Some(pid) = self.launch(id, Step::Start, index) else { return false };
         let started = self.host.wall_clock();
@@ -90,7 +90,7 @@ impl<H: Host> Units<H> {
         true
     }
 
-    /// Starts the nth command of a step as the control process. False if there is no process.
+    /// Starts the step's command at `index` as the control process. Returns false if no process was started.
     pub(crate) fn run_control(&mut self, id: UnitId, step: Step, index: usize) -> bool {
         let Some(pid) = self.launch(id, step, index) else { return false };
         let service = self.service_mut(id);
@@ -141,7 +141,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Why a slice above a service cannot isolate it as the slice's file demands.
+    /// Returns an error message if an enclosing slice requests isolation that cannot be provided.
     pub(super) fn refused_slice(&mut self, id: UnitId) -> Option<String> {
         slices_above(self.service(id).config.resources.slice()).into_iter().find_map(|name| {
             let slice = self.load(&name.parse().ok()?);
@@ -161,7 +161,7 @@ impl<H: Host> Units<H> {
         slices.into_iter().filter_map(limits).collect()
     }
 
-    /// Removes what a service that has ended leaves behind.
+    /// Removes the resources that a stopped service leaves behind.
     pub(crate) fn clean_up_service(&mut self, id: UnitId) {
         let unit = &mut self.units[id.index()];
         let Detail::Service(service) = &unit.detail else { return };

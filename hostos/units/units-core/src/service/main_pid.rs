@@ -11,7 +11,7 @@ use crate::states::{ServiceResult, ServiceState};
 use crate::units::Units;
 
 impl<H: Host> Units<H> {
-    /// The first process of a forking service has ended well: who is the daemon?
+    /// Finds the daemon after the first process of a forking service has exited successfully.
     pub(super) fn forked(&mut self, id: UnitId) {
         if self.service(id).config.pid_file.is_some() {
             if self.read_pid_file(id) {
@@ -52,7 +52,7 @@ impl<H: Host> Units<H> {
         true
     }
 
-    /// With exactly one process left (or one that is the parent of all), that is the daemon.
+    /// Guesses the main process: the only remaining process, or the parent of all the others.
     fn guess_main_pid(&mut self, id: UnitId) {
         let Some(path) = &self.unit(id).cgroup else { return };
         let pids = self.host.processes(Group::Cgroup(path));

@@ -1,5 +1,5 @@
-//! Services at run time: what is remembered of one. `start` and `stop` have an `enter_…` for each state;
-//! `exits`, `timeouts` and `notify` decide which state an event leads to.
+//! The runtime state of a service. `start` and `stop` have an `enter_…` method for each state. `exits`, `timeouts` and
+//! `notify` decide which state an event leads to.
 //!
 //! ```text
 //! dead → start-pre → start → start-post → running → stop → stop-sigterm → stop-post → final-sigterm → dead
@@ -44,7 +44,7 @@ pub(crate) struct Service {
     pub(crate) main_pid: Option<i32>,
     /// The main process is not our child.
     pub(crate) main_is_foreign: bool,
-    /// A main process is (or was) known; without one the cgroup decides.
+    /// Whether a main process is or was known. If not, the cgroup decides whether the service is running.
     pub(crate) main_known: bool,
     pub(crate) main_exit: Option<Exit>,
     pub(crate) main_execution: Option<Execution>,
@@ -98,7 +98,7 @@ impl Service {
         }
     }
 
-    /// Would its end now lead to another start?
+    /// Returns whether the service would be restarted if it ended now.
     fn shall_restart(&self) -> bool {
         if self.forbid_restart {
             return false;
@@ -165,7 +165,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// What control commands left behind is killed before the next step.
+    /// Kills the processes that control commands left behind, before the next step.
     fn kill_leftovers_of_control(&mut self, id: UnitId) {
         if let Some(path) = self.unit(id).cgroup.as_ref().map(|path| path.join(".control")) {
             self.host.perform(Effect::KillCgroup(&path));
@@ -178,7 +178,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Is any process of a stopping service left whose end it waits for?
+    /// Returns whether a stopping service still has processes to wait for.
     pub(crate) fn has_processes(&self, id: UnitId) -> bool {
         let service = self.service(id);
         service.main_pid.is_some()

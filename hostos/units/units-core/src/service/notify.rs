@@ -10,7 +10,7 @@ use crate::states::ServiceState;
 use crate::units::Units;
 
 impl<H: Host> Units<H> {
-    /// A program of type exec has been executed.
+    /// Handles the successful `execve` of a `Type=exec` service.
     pub fn service_executed(&mut self, id: UnitId) {
         // The report may arrive after the unit has ended and was forgotten.
         if !self.is_service(id) {
@@ -25,7 +25,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// One message of `sd_notify`, from a process that may send it.
+    /// Handles an `sd_notify` message from a process that is allowed to send it.
     pub(crate) fn service_notified(&mut self, id: UnitId, pid: i32, message: &str) {
         let service = self.service(id);
         let allowed = match service.config.notify_access {

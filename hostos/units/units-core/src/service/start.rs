@@ -166,7 +166,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Does what makes the service still run?
+    /// Returns whether the processes that make up the service are still running.
     fn is_good(&self, id: UnitId) -> bool {
         let service = self.service(id);
         if service.main_pid.is_some() {

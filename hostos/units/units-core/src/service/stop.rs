@@ -8,7 +8,7 @@ use crate::ids::UnitId;
 use crate::states::{JobKind, ServiceResult, ServiceState};
 use crate::units::Units;
 
-/// So often a unit that forks while it is signalled is looked at again.
+/// The maximum number of passes when signalling a unit that keeps forking.
 const ROUNDS: usize = 64;
 
 impl<H: Host> Units<H> {
@@ -61,7 +61,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Signals what still runs and waits for it; goes on at once if nothing does.
+    /// Signals the remaining processes and waits for them. Continues immediately if there are none.
     pub(crate) fn enter_signal(&mut self, id: UnitId, state: ServiceState, result: ServiceResult) {
         use ServiceState::{FinalSigkill, FinalSigterm, StopSigkill, StopSigterm, StopWatchdog};
         self.service_mut(id).note(result);
@@ -145,7 +145,7 @@ impl<H: Host> Units<H> {
         true
     }
 
-    /// True if the process got the first signal.
+    /// Sends the signals to a process. Returns whether the first signal was delivered.
     fn send(&mut self, pid: i32, signals: &[i32]) -> bool {
         signals.iter().take_while(|signal| self.host.kill(pid, **signal)).count() > 0
     }

@@ -1,4 +1,4 @@
-//! What follows when a state of a service lasts too long, or its watchdog expires.
+//! Handles the timeouts of a service's states, and the expiry of its watchdog.
 
 use crate::host::Host;
 use crate::ids::UnitId;

@@ -34,12 +34,12 @@ pub(crate) enum Notice {
 pub(crate) struct Fake {
     pub(crate) now: Moment,
     pub(crate) clock_ahead: std::time::Duration,
-    /// Directories and mount points are empty files.
+    /// The contents of the files by path. Directories and mount points are empty files.
     pub(crate) files: BTreeMap<PathBuf, String>,
     pub(crate) processes: BTreeMap<i32, Process>,
     pub(crate) last_pid: i32,
     pub(crate) out_of_processes: bool,
-    /// The cgroup of each victim.
+    /// The cgroup of each process that the OOM killer has killed.
     pub(crate) oom_kills: Vec<PathBuf>,
     pub(crate) notices: VecDeque<Notice>,
     pub(crate) listening: BTreeSet<UnitId>,

@@ -1,6 +1,6 @@
 //! Random units go through random requests, crashes and delays; the invariants are checked after every event.
 //!
-//! `UNITS_SEEDS=100000` runs more, `UNITS_SEED=n` repeats one.
+//! Set `UNITS_SEEDS=100000` to run more seeds, or `UNITS_SEED=n` to repeat one seed.
 
 use std::path::Path;
 use std::time::Duration;
@@ -41,7 +41,7 @@ const SETTINGS: &[&str] = &[
 ];
 const RELATIONS: &[&str] =
     &["Requires", "Wants", "BindsTo", "PartOf", "Requisite", "Conflicts", "OnFailure", "PropagatesReloadTo"];
-/// The fourth unit, beside three services.
+/// The candidates for the fourth unit, which joins three services.
 const OTHERS: &[(&str, &str)] = &[
     ("d.target", ""),
     ("a.timer", "[Timer]\nOnActiveSec=0.1\nOnUnitInactiveSec=1"),
@@ -72,9 +72,9 @@ fn random_histories_keep_the_invariants() {
 struct History {
     random: SmallRng,
     simulation: Simulation,
-    /// A unit is ordered only after those before it here, so that there is no cycle.
+    /// The units under test. To avoid cycles, a unit is ordered only after units that precede it in this list.
     units: Vec<(&'static str, UnitId)>,
-    /// Unit, key, other unit.
+    /// The relations, each as unit, key and other unit.
     relations: Vec<[&'static str; 3]>,
     /// The queue at the last check.
     jobs: Vec<JobState>,
@@ -183,7 +183,7 @@ impl History {
         self.jobs = jobs;
     }
 
-    /// The job of `second` did not begin while one of `first` was queued.
+    /// Checks that the job of `second` did not begin while a job of `first` was queued.
     fn check_order(&self, jobs: &[JobState], kind: &str, first: &str, second: &str) {
         let job = |unit: &str| jobs.iter().find(|job| job.unit == unit && job.kind == kind);
         if let (Some(earlier), Some(later)) = (job(first), job(second)) {
@@ -192,7 +192,7 @@ impl History {
         }
     }
 
-    /// Holds once all exits are reported.
+    /// Checks the invariants about processes, which hold once all exits have been reported.
     fn check_processes(&self) {
         let units = &self.simulation.units;
         for (name, id) in &self.units[1..] {

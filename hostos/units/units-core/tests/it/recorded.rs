@@ -4,7 +4,7 @@
 use crate::case::{Case, Subject as _};
 use crate::simulation::Simulation;
 
-/// These are about what a real process sees. Every other case, also a new one, is replayed here.
+/// The cases that need real processes. All other cases, including new ones, are replayed here.
 const NEED_LINUX: [&str; 10] = [
     "command-lines",
     "confinement",

@@ -1,4 +1,4 @@
-//! Single stories that would take minutes or special hardware on a real host.
+//! Scenarios that would take minutes or need special hardware on a real host.
 
 use std::path::Path;
 use std::time::Duration;

@@ -24,7 +24,7 @@ pub(crate) struct Process {
 }
 
 impl Fake {
-    /// What the process for a command will do. This host has no users, and nothing below `/no`.
+    /// Returns the script that a command's process will run. This host has no users, and no files under `/no`.
     pub(crate) fn script(&self, launch: &Launch<'_>) -> Result<String, String> {
         let exec = &launch.config.exec;
         let missing =

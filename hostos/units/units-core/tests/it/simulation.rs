@@ -15,7 +15,7 @@ pub(crate) struct Simulation {
 }
 
 impl Simulation {
-    /// With these unit files, by name and text.
+    /// Creates a simulation from the names and texts of unit files.
     pub(crate) fn new(files: &[(impl AsRef<str>, impl AsRef<str>)]) -> Self {
         let mut host = Fake { now: Moment(1_000_000), last_pid: 1, ..Fake::default() };
         host.files.extend(["/proc", "/tmp"].map(|path| (path.into(), String::new())));
@@ -39,7 +39,7 @@ impl Simulation {
         Ok(jobs?.first().map(|(job, _)| *job))
     }
 
-    /// Handles one event; false if there is none until then.
+    /// Handles one event. Returns false if no event occurs before `until`.
     pub(crate) fn step(&mut self, until: Moment) -> bool {
         let notices = &mut self.units.host.notices;
         // As the real loop does, reap before looking at cgroups.
@@ -72,7 +72,7 @@ impl Simulation {
         next.is_some()
     }
 
-    /// Returns how long it took.
+    /// Shuts down and returns how long the shutdown took.
     pub(crate) fn shut_down(&mut self) -> Duration {
         let began = self.units.host.now;
         self.units.begin_shutdown(ShutdownAction::Poweroff, "test");

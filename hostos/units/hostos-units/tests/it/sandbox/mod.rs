@@ -53,7 +53,7 @@ fn compare(selects: fn(&str) -> bool) {
     }
 }
 
-/// How two lines differ, in the form of `differences.txt`.
+/// Returns the differences between two lines, in the format of `differences.txt`.
 fn differences(theirs: &str, ours: &str) -> Vec<String> {
     let pair = theirs.split(' ').take(2).collect::<Vec<_>>().join(" ");
     let mut found = Vec::new();
@@ -68,7 +68,7 @@ fn differences(theirs: &str, ours: &str) -> Vec<String> {
     found
 }
 
-/// Gives this test mounts of its own, with the files that the keys name.
+/// Gives this test private mounts, and creates the files that the keys refer to.
 fn prepare() -> bool {
     if !test_kit::own_mounts() {
         return false;
@@ -106,7 +106,7 @@ fn observe(world: &World, selects: fn(&str) -> bool) -> Vec<String> {
     lines
 }
 
-/// What the probe printed, or else the exit code.
+/// Returns the probe's output, or else its exit code.
 fn outcome(world: &World, unit: &str) -> String {
     match fs::read_to_string(format!("/srv/out/{unit}")).unwrap_or_default().strip_prefix('=') {
         Some(letters) => letters.to_owned(),
