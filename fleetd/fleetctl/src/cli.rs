@@ -2,7 +2,7 @@
 
 use clap::{Args, Parser, Subcommand, ValueEnum, ValueHint};
 
-/// Below the help, as fleetctl's hands and scripts find it there.
+/// The version line below the help, where users and scripts of the original fleetctl expect it.
 const VERSION: &str = concat!("Version: ", env!("CARGO_PKG_VERSION"));
 
 /// Run units on a cluster of machines

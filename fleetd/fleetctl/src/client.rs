@@ -1,4 +1,4 @@
-//! How the flags lead to one fleetd: over its unix socket, over mutual TLS, or through ssh.
+//! Builds the client for the fleetd that the flags name: over a Unix socket, over mutual TLS, or through ssh.
 
 use std::io;
 use std::path::Path;
@@ -28,7 +28,7 @@ pub(crate) enum Transport {
         host: String,
         port: u16,
     },
-    /// The words of an `ssh` whose standard streams end at fleetd, and TLS over these if it listens on TCP.
+    /// An `ssh` command whose standard streams lead to fleetd. TLS runs over them if fleetd listens on TCP.
     Ssh {
         words: Vec<String>,
         tls: Option<(String, Arc<rustls::ClientConfig>)>,
@@ -76,7 +76,7 @@ async fn connect(transport: Arc<Transport>) -> io::Result<Stream> {
     })
 }
 
-/// What was for a fleetctl that spoke to etcd itself.
+/// Rejects or warns about the flags with which the original fleetctl accessed etcd directly.
 fn refuse_etcd(global: &Global) -> Result<(), CliError> {
     if !global.driver.eq_ignore_ascii_case("api") {
         let driver = &global.driver;

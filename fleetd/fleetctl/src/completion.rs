@@ -1,4 +1,4 @@
-//! What may come next on a command line: units and machines, as fleetd knows them.
+//! Shell completion of the units and machines that fleetd knows.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use command_guide::complete::{Candidate, Position, answer, end_after};
 use crate::cli::Cli;
 use crate::client::Client;
 
-/// For everything, fleetd's answer too.
+/// The timeout for the whole completion, including fleetd's response.
 const LIMIT: Duration = Duration::from_secs(1);
 
-/// Answers the script of a shell; the last word may be empty.
+/// Prints the candidates for a shell's completion script. The last word may be empty.
 pub(crate) fn run(words: &[String]) -> ExitCode {
     end_after(LIMIT);
     let answer = answer(crate::command(), words, names);

@@ -1,4 +1,4 @@
-//! Why a command failed, in a sentence, with what to do next where there is something to do.
+//! The errors of commands, with hints on what to do next.
 
 /// The standard library's suffix for `EACCES`. `fleet_client::Error::Unreachable` holds its cause only as text.
 const EACCES_SUFFIX: &str = "(os error 13)";
@@ -12,7 +12,7 @@ pub(crate) enum CliError {
     Read { path: String, reason: String },
     #[error("{0}")]
     Usage(String),
-    /// In fleet's own words, without ours around them.
+    /// A message of the original fleetctl, printed without a prefix.
     #[error("{0}")]
     Plain(String),
     #[error("unit {0} does not exist")]
@@ -21,7 +21,7 @@ pub(crate) enum CliError {
     NoMachine(String),
     #[error("{path}: {reason}")]
     UnitFile { path: String, reason: String },
-    /// The command was not to be called like that; in fleet's own words.
+    /// A usage error, with the message of the original fleetctl.
     #[error("{0}")]
     Misused(String),
     #[error("{}", error_causes::with_causes(.0.as_ref()))]
@@ -31,12 +31,12 @@ pub(crate) enum CliError {
 }
 
 impl CliError {
-    /// What goes before the sentence.
+    /// Returns the prefix of the message.
     pub(crate) fn label(&self) -> &'static str {
         if matches!(self, Self::Plain(_) | Self::Misused(_)) { "" } else { "error: " }
     }
 
-    /// How the program ends by it.
+    /// Returns the exit code for this error.
     pub(crate) fn code(&self) -> u8 {
         if matches!(self, Self::Misused(_)) { 2 } else { 1 }
     }

@@ -14,20 +14,20 @@ pub(crate) struct Awaited {
     hash: String,
     steady: Duration,
     running_since: Option<Instant>,
-    /// It ran with this content before, so it need not prove itself.
+    /// Whether the unit already ran with this content, and so need not be watched for an early exit.
     proven: bool,
     was_launched: bool,
-    /// It is meant to end.
+    /// Whether the unit is expected to exit.
     is_job: bool,
 }
 
 /// The result of one poll.
 pub(crate) enum Verdict {
-    /// It runs, or ended as it should.
+    /// The unit is running, or has ended as expected.
     Well,
-    /// Why it failed.
+    /// The unit failed, for this reason.
     Failed(String),
-    /// What it does meanwhile, where that is known.
+    /// There is no result yet. The text describes the current state, if known.
     NotYet(Option<String>),
 }
 
@@ -38,8 +38,8 @@ pub(crate) async fn failure(client: &Client, name: &str, hash: &str) -> Option<S
 }
 
 impl Awaited {
-    /// `unit` as it was before it was started, with the content that it is to run. A simple service counts
-    /// as active from its first moment, so it must stay so for the time `steady`.
+    /// Begins to await `unit`, which has its state from before the start and its new content. A simple service is
+    /// active immediately, so it must stay active for `steady`.
     pub(crate) fn new(unit: &Unit, steady: Duration) -> Self {
         let options = UnitOptions(unit.options.clone());
         let is_job = options.values("Service", "Type").next_back() == Some("oneshot");

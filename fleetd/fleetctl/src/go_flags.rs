@@ -1,12 +1,12 @@
-//! fleetctl's users type flags as Go reads them: one dash or two, `=true` or `=false` behind a switch. Which
-//! flags there are, and which of them take a value, comes from the definition of the command line.
+//! Accepts flags in Go's syntax: with one or two dashes, and with `=true` or `=false` after a switch. The clap
+//! definition says which flags exist and which take a value.
 
 use std::ffi::OsString;
 
 use clap::{Arg, Command};
 
-/// The same words as clap reads them. What belongs to a command that runs elsewhere (`ssh MACHINE ls -la`) and
-/// what stands behind `--` is left alone.
+/// Translates the arguments to clap's syntax. A remote command (`ssh MACHINE ls -la`) and everything after `--` stay
+/// unchanged.
 pub(crate) fn translated(args: Vec<OsString>, mut root: Command) -> Vec<OsString> {
     // Only a built command knows its global flags everywhere.
     root.build();
@@ -67,7 +67,8 @@ fn definition<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
     })
 }
 
-/// One dash before a word that is no flag, nor letters of flags: clap would only speak of its first letter.
+/// Returns whether a single-dash word is neither a long flag nor a group of short flags. clap would report only its
+/// first letter.
 fn is_misspelt(command: &Command, text: &str) -> bool {
     let letters = text.trim_start_matches('-');
     let is_known = |letter: char| command.get_arguments().any(|arg| arg.get_short() == Some(letter));
@@ -76,12 +77,12 @@ fn is_misspelt(command: &Command, text: &str) -> bool {
         && letters.starts_with(|letter: char| letter.is_ascii_alphabetic() && !is_known(letter))
 }
 
-/// Does its first word begin a command that is not ours?
+/// Returns whether the command's first positional argument begins an external command.
 fn takes_all_words(command: &Command) -> bool {
     command.get_positionals().any(Arg::is_trailing_var_arg_set)
 }
 
-/// Is its value a truth value? Go lets such a flag stand alone.
+/// Returns whether a flag takes a boolean. Go allows such a flag without a value.
 fn is_boolean(arg: &Arg) -> bool {
     let values = arg.get_possible_values();
     values.len() == 2 && values.iter().all(|value| parse_bool(value.get_name()).is_some())
@@ -105,7 +106,7 @@ mod tests {
         words[1..].iter().map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
     }
 
-    /// Whatever flag is added, it may have one dash.
+    /// Every long flag, including future ones, also works with one dash.
     #[test]
     fn every_flag_takes_one_dash() {
         let mut root = crate::command();

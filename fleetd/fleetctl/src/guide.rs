@@ -1,4 +1,4 @@
-//! What the help page says first, examples, and the words that people type for our commands.
+//! The help page's introduction, its examples, and synonyms for commands.
 
 use command_guide::Groups;
 

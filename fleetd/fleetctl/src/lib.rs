@@ -35,7 +35,7 @@ pub fn command() -> clap::Command {
     command_guide::guided(Cli::command(), guide::GROUPS, guide::EXAMPLES)
 }
 
-/// A message in which commands to type are written as this user reaches them.
+/// Rewrites the commands in a message to match how this user invokes fleetctl.
 fn typed(message: &str) -> String {
     command_guide::as_called("fleetctl", message)
 }
@@ -78,7 +78,7 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// No words, `-h` and `--help` ask for the same as `help`, `-v` for the same as `version`.
+/// Treats no arguments, `-h` and `--help` as `help`, and `-v` as `version`.
 fn asking_for_help(mut args: Vec<OsString>) -> Vec<OsString> {
     match args.get(1).and_then(|first| first.to_str()) {
         None if args.len() < 2 => args.push("help".into()),

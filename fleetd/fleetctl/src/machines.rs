@@ -5,7 +5,8 @@ use fleet_api::Machine;
 use crate::client::Client;
 use crate::error::CliError;
 
-/// Fewer digits of an id are too easily another word: `c` is a name and the beginning of ids.
+/// The shortest id prefix that is accepted. Shorter prefixes are ambiguous: `c` may be both a name and the start of an
+/// id.
 const FEWEST_DIGITS: usize = 8;
 
 /// The machines of the cluster.
@@ -18,7 +19,7 @@ impl Machines {
         Ok(Self { all: client.machines().await? })
     }
 
-    /// The machine with this name, or else this address, or else an id that is or begins so.
+    /// Finds a machine by name, then by address, then by id or id prefix.
     pub(crate) fn find(&self, word: &str) -> Result<&Machine, CliError> {
         let digits = word.trim_end_matches("...");
         let matches: [&dyn Fn(&Machine) -> bool; 5] = [
@@ -54,14 +55,14 @@ impl Machines {
         self.all.iter().find(|it| it.id == id)
     }
 
-    /// The machine's host name; its id where it has no name, or shares it.
+    /// Returns the machine's host name, or its id if the name is missing or not unique.
     pub(crate) fn called<'a>(&'a self, id: &'a str) -> &'a str {
         let name = self.by_id(id).map(|it| it.hostname.as_str()).filter(|name| !name.is_empty());
         let is_its_own = |name: &&str| self.all.iter().filter(|it| it.hostname == *name).count() == 1;
         name.filter(is_its_own).unwrap_or(id)
     }
 
-    /// Does another machine than this take units?
+    /// Returns whether a machine other than `id` accepts units.
     pub(crate) fn has_other_than(&self, id: &str) -> bool {
         self.all.iter().any(|it| it.id != id && !it.draining)
     }

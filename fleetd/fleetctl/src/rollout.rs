@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::error::CliError;
 use crate::settling::{POLL_INTERVAL, observe};
 
-/// How long fleetd or its store may be away before the command ends. The update does not.
+/// How long fleetd or its store may be unavailable before the command gives up. The update itself continues.
 const OUTAGE_LIMIT: Duration = Duration::from_secs(30);
 
 /// Who performs a rollout.

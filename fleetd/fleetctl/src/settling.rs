@@ -1,4 +1,4 @@
-//! Feeds `rollout-core` from the API, for what fleetctl judges itself: a rolling restart, and an older fleetd's update.
+//! Runs `rollout-core`'s checks inside fleetctl, for rolling restarts and for updates through an older fleetd.
 
 use std::task::Poll;
 use std::time::{Duration, Instant};

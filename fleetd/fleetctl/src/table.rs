@@ -1,6 +1,6 @@
 //! Columns as fleetctl prints them: tabs between cells, widened to the longest.
 
-/// Prints rows under headings, unless these are not wanted.
+/// Prints a table, with headings if `legend` is set.
 pub(crate) fn print(headings: &[&str], rows: &[Vec<String>], legend: bool) {
     let mut lines: Vec<Vec<String>> = Vec::new();
     if legend {
@@ -24,7 +24,7 @@ pub(crate) fn print(headings: &[&str], rows: &[Vec<String>], legend: bool) {
     }
 }
 
-/// An id as people see it.
+/// Shortens an id for display, unless `full` is set.
 pub(crate) fn short(id: &str, full: bool) -> String {
     if full || id.chars().count() <= 8 {
         return id.to_owned();
@@ -32,7 +32,7 @@ pub(crate) fn short(id: &str, full: bool) -> String {
     format!("{}...", id.chars().take(8).collect::<String>())
 }
 
-/// A cell that is never empty.
+/// Replaces an empty cell with a dash.
 pub(crate) fn or_dash(cell: &str) -> String {
     if cell.is_empty() { "-".into() } else { cell.into() }
 }

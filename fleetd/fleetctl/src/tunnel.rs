@@ -1,4 +1,4 @@
-//! The way through ssh: an `ssh` process whose standard streams end at a fleetd.
+//! The ssh tunnel: an `ssh` process whose standard streams lead to a fleetd.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _, Read as _};
@@ -13,7 +13,7 @@ use crate::cli::Global;
 use crate::client::Transport;
 use crate::error::CliError;
 
-/// The same way, begun on another host: a socket is that host's, an address is dialled from there.
+/// Routes a transport through another host. A socket path refers to that host, and an address is dialled from there.
 pub(crate) fn through_ssh(
     global: &Global,
     tunnel: &str,
@@ -57,11 +57,11 @@ pub(crate) fn ssh_options(global: &Global) -> Vec<String> {
     words
 }
 
-/// Set for a fleetctl that `ssh` calls with a question: where the answer is read.
+/// The variable that is set when `ssh` runs fleetctl as its askpass program. It says where to read the answer.
 const ANSWERS: &str = "FLEETCTL_ANSWERS";
 
-/// What lets `ssh` ask through us. It asks a person at the terminal; fleetctl's scripts write the answer to its
-/// standard input, which `ssh` has for other things.
+/// Returns the environment that makes fleetctl the askpass program of `ssh`. `ssh` normally prompts on the terminal,
+/// but scripts write the answer to fleetctl's standard input.
 pub(crate) fn askpass_environment() -> Vec<(&'static str, OsString)> {
     let Some(program) = std::env::current_exe().ok().filter(|it| it.ends_with("fleetctl")) else {
         return Vec::new();
@@ -73,7 +73,8 @@ pub(crate) fn askpass_environment() -> Vec<(&'static str, OsString)> {
     vec![("SSH_ASKPASS", program.into()), ("SSH_ASKPASS_REQUIRE", "force".into()), (ANSWERS, answers.into())]
 }
 
-/// Answers a question of `ssh`, if this process was started for that: whether a host is to be trusted, nothing else.
+/// Answers a prompt of `ssh`, if this process runs as its askpass program. Only the question whether to trust a host is
+/// answered.
 pub(crate) fn answer(args: &[OsString]) -> Option<u8> {
     let answers = std::env::var_os(ANSWERS)?;
     let question = args.get(1)?.to_string_lossy();
@@ -89,7 +90,7 @@ pub(crate) fn answer(args: &[OsString]) -> Option<u8> {
     Some(0)
 }
 
-/// The standard streams of an `ssh` that runs as long as this value.
+/// The standard streams of an `ssh` process, which ends when this is dropped.
 pub(crate) struct SshStream {
     _child: Child,
     input: ChildStdin,

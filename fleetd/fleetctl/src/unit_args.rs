@@ -1,4 +1,4 @@
-//! From what a user types to units: names, files, templates.
+//! Resolves command-line arguments to unit names, files and templates.
 
 use std::path::{Path, PathBuf};
 
@@ -8,14 +8,14 @@ use fleet_unit::{NameError, Placement, TargetState, UnitName, UnitOptions};
 use crate::client::Client;
 use crate::error::CliError;
 
-/// The unit that an argument means: its last part, with `.service` where no type is named.
+/// Returns the unit name for an argument: its last path component, with `.service` added if it has no type.
 pub(crate) fn unit_name(arg: &str) -> Result<UnitName, CliError> {
     let file = with_type(arg);
     let base = file.file_name().map_or_else(|| arg.to_owned(), |name| name.to_string_lossy().into_owned());
     base.parse().map_err(|error| CliError::Usage(format!("{arg}: {error}")))
 }
 
-/// What an argument means as a path: `dir/web` is `dir/web.service`.
+/// Returns the file path for an argument: `dir/web` becomes `dir/web.service`.
 fn with_type(arg: &str) -> PathBuf {
     let base = Path::new(arg).file_name().map(|name| name.to_string_lossy().into_owned());
     match base.unwrap_or_default().parse::<UnitName>() {
@@ -31,14 +31,14 @@ pub(crate) fn read_unit(path: &Path, name: &UnitName) -> Result<UnitOptions, Cli
     Ok(read_with_warnings(path, name)?.0)
 }
 
-/// Reads and checks a unit file that is to be submitted, and says on standard error what is odd about it.
+/// Reads and checks a unit file for submission, and prints its warnings to standard error.
 fn read_new_unit(path: &Path, name: &UnitName) -> Result<UnitOptions, CliError> {
     let (options, warnings) = read_with_warnings(path, name)?;
     warnings.iter().for_each(|warning| eprintln!("WARNING: {}: {warning}", path.display()));
     Ok(options)
 }
 
-/// Reads and checks a unit file, and finds what is odd about it.
+/// Reads and checks a unit file, and returns it with its warnings.
 pub(crate) fn read_with_warnings(
     path: &Path,
     name: &UnitName,
@@ -61,12 +61,12 @@ pub(crate) fn file_content(arg: &str, name: &UnitName) -> Result<Option<UnitOpti
     if file.exists() { read_new_unit(&file, name).map(Some) } else { Ok(None) }
 }
 
-/// How a hint names a unit: with the directory that the user typed.
+/// Formats a unit's name for a hint, with the directory that the user typed.
 pub(crate) fn beside(arg: &str, name: &str) -> String {
     Path::new(arg).with_file_name(name).display().to_string()
 }
 
-/// Whether an instance has a file beside the one that the argument `template` means. A link to the template is none.
+/// Returns whether an instance has its own file beside the template's file. A link to the template does not count.
 pub(crate) fn has_own_file(instance: &str, template: &str) -> bool {
     let template = with_type(template);
     let Ok(own) = template.with_file_name(instance).canonicalize() else { return false };
@@ -76,10 +76,9 @@ pub(crate) fn has_own_file(instance: &str, template: &str) -> bool {
     }
 }
 
-/// Finds the content for an argument and submits it if the cluster does not have it: the unit in the
-/// cluster, the file, the template in the cluster, the template's file, in this order. A unit in the
-/// cluster that differs from the file is replaced in the states that `replace` names, if any. Nothing
-/// when it would have to be replaced in another: then it is left as it is.
+/// Resolves an argument to a unit, and submits the unit if the cluster lacks it. The search order is the stored unit,
+/// its file, the stored template, and the template's file. A stored unit that differs from its file is replaced if
+/// `replace` lists its state. If `replace` lists only other states, the unit stays unchanged and the result is `None`.
 pub(crate) async fn submitted(
     client: &Client,
     arg: &str,
@@ -148,7 +147,7 @@ async fn keep_or_replace(
     }
 }
 
-/// What a unit that exists is compared with: its own file, else its template's.
+/// Returns the local content to compare an existing unit with: its own file, or else its template's file.
 fn local_content(file: &Path, name: &UnitName) -> Result<Option<(UnitOptions, &'static str)>, CliError> {
     if file.exists() {
         return Ok(Some((read_unit(file, name)?, "unit file")));
@@ -160,7 +159,7 @@ fn local_content(file: &Path, name: &UnitName) -> Result<Option<(UnitOptions, &'
     }
 }
 
-/// What a unit that does not exist yet is made of.
+/// Finds the content for a unit that does not exist yet.
 async fn content(client: &Client, file: &Path, name: &UnitName) -> Result<UnitOptions, CliError> {
     if file.exists() {
         return read_new_unit(file, name);
@@ -188,7 +187,7 @@ async fn content(client: &Client, file: &Path, name: &UnitName) -> Result<UnitOp
     Err(CliError::Usage(message))
 }
 
-/// Is it a global unit?
+/// Returns whether a unit is global.
 pub(crate) fn is_global(unit: &Unit) -> bool {
     let Ok(name) = unit.name.parse::<UnitName>() else { return false };
     Placement::of(&name, &UnitOptions(unit.options.clone())).is_ok_and(|placement| placement.global)

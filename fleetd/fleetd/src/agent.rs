@@ -1,8 +1,7 @@
-//! The agent of this machine: keeps the units that the machine is to run, and reports their states.
+//! The agent of this machine: runs the machine's assigned units, and reports their states.
 //!
-//! Whenever it has lost sight of the store it first reads what it is to run now, and what it no longer
-//! is to run is stopped before anything starts: a machine that was given up while it was away is
-//! fenced by that. While it sees nothing it changes nothing.
+//! While the store is unreachable, the agent changes nothing. After reconnecting, it reads its assignments and stops
+//! the units that it has lost before it starts any. This fences a machine that was considered lost in the meantime.
 
 mod crashes;
 mod stops;
@@ -31,32 +30,32 @@ use crate::neighbours::Neighbours;
 const PAUSE: Duration = Duration::from_millis(500);
 /// Changes of state that come close together are published together.
 const DEBOUNCE: Duration = Duration::from_millis(50);
-/// What the store said of our units is not relied upon longer than this when something starts.
+/// The maximum age of the assignments on which a start may rely.
 const FRESH: Duration = Duration::from_secs(1);
-/// How often it is looked whether another machine has let go of a unit.
+/// How often to check whether a unit's previous machine has released it.
 const LET_GO: Duration = Duration::from_millis(300);
-/// Everything is looked at again without a notification.
+/// The interval of a full resync, which needs no notification.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What an agent works with.
+/// The agent of one machine.
 pub struct Agent<M> {
-    /// Where it reads what is desired, and reports what is.
+    /// The registry, from which the agent reads assignments and to which it reports states.
     pub registry: Registry,
-    /// Id of its machine.
+    /// The id of the agent's machine.
     pub machine: String,
-    /// What the machine says of itself.
+    /// The record that the machine publishes.
     pub record: watch::Receiver<MachineRecord>,
-    /// The lease that the states hang on.
+    /// The lease to which the unit states are attached.
     pub lease: LeaseView,
-    /// Does the work.
+    /// The unit manager that runs the units.
     pub manager: M,
-    /// Remembers what was loaded.
+    /// The record of the loaded units.
     pub ledger: Ledger,
     /// Notified whenever some unit of the manager may have changed.
     pub units_changed: Arc<Notify>,
-    /// Counts what it does.
+    /// The counters of the agent's actions.
     pub metrics: Arc<Metrics>,
-    /// Know of its removal when the store no longer admits it.
+    /// The peers to ask whether this machine was removed, when the store rejects it.
     pub neighbours: Option<Neighbours>,
 }
 
@@ -64,7 +63,7 @@ pub struct Agent<M> {
 struct Session {
     desired: Desired,
     watches: [ChangeWatch; 3],
-    /// What the store has of our states, and under which lease.
+    /// The unit states that have been written to the store.
     published: BTreeMap<UnitName, StateRecord>,
     published_under: i64,
     crashes: Crashes,
@@ -85,7 +84,7 @@ impl<M: UnitManager> Agent<M> {
         }
     }
 
-    /// As [`Agent::run`], once the store's format is known. A removed machine never learns it.
+    /// Runs the agent once the store's format is verified. A removed machine can never read the format.
     pub(crate) async fn run_checked(mut self, format: crate::format::FormatGate) {
         let mut interruption = None;
         while let Err(error) = format.check().await {
@@ -97,7 +96,7 @@ impl<M: UnitManager> Agent<M> {
         format.guard(self.run()).await;
     }
 
-    /// For the machine's health.
+    /// Records an interruption for the machine's health report.
     fn note(&self, interruption: &mut Option<Interruption>, error: &dyn std::error::Error) {
         interruption.get_or_insert_with(|| self.registry.client().interruption(error)).update(error);
     }
@@ -112,7 +111,7 @@ impl<M: UnitManager> Agent<M> {
         }
     }
 
-    /// Whether it has units that it should not have, for they run elsewhere by now.
+    /// Returns whether this machine still has units although it was removed from the cluster.
     async fn was_removed(&mut self) -> bool {
         if self.ledger.units().is_empty() {
             return false;
@@ -180,7 +179,7 @@ impl<M: UnitManager> Agent<M> {
         }
     }
 
-    /// A new unit manager knows nothing of the units that the last one ran.
+    /// Detects a restart of the unit manager, which then knows nothing of the earlier units.
     async fn follow_manager(&mut self) {
         let Ok(Some(instance)) = self.manager.instance().await else { return };
         match self.ledger.set_manager(instance) {
@@ -194,10 +193,10 @@ impl<M: UnitManager> Agent<M> {
         }
     }
 
-    /// Brings the machine's units to what is desired; what fails is tried again at the next look.
+    /// Brings the machine's units to their desired state. Failed steps are retried in the next pass.
     ///
-    /// What the watch delivered may be old by now, for this machine may have stood still. So before anything starts,
-    /// be it a unit of all machines, the store is read, and what it does not give us any more goes first.
+    /// The watch's data may be stale if this machine has stalled. So the store is read before any unit starts, even a
+    /// global unit, and units that are no longer assigned are removed first.
     async fn converge(
         &mut self,
         desired: &mut Desired,
@@ -282,7 +281,7 @@ impl<M: UnitManager> Agent<M> {
         tasks
     }
 
-    /// The units to have: the scheduled ones, and the global ones that this machine will do for.
+    /// Returns this machine's units: its scheduled units, and the global units for which it is eligible.
     fn assigned<'a>(&self, desired: &'a Desired) -> BTreeMap<UnitName, &'a Assignment> {
         if desired.removed {
             return BTreeMap::new();
@@ -378,7 +377,7 @@ impl<M: UnitManager> Agent<M> {
         Ok(())
     }
 
-    /// A unit whose `[Install]` section is refused is loaded all the same.
+    /// Loads a unit, even if its `[Install]` section is rejected.
     async fn load(&mut self, name: &UnitName, options: &UnitOptions) -> Result<(), ManagerError> {
         let mut options = options.clone();
         // To the manager, fleet's stops are manual: a unit that refused them would run twice after a move.
@@ -461,16 +460,16 @@ impl<M: UnitManager> Agent<M> {
     }
 }
 
-/// What came of bringing units to what is desired.
+/// The result of one pass over the machine's units.
 #[derive(Default)]
 struct Convergence {
-    /// A unit waits for another machine to let go of it, for the end of its stop, or to be resumed.
+    /// Whether a unit is waiting for its previous machine, for its own stop, or to be resumed.
     waits: bool,
     /// Some unit was started.
     started: bool,
 }
 
-/// What the store says that the machine owns, read just before it starts something.
+/// The machine's assignments, read from the store just before a start.
 #[derive(Default)]
 struct Owned {
     read_at: Option<Instant>,
@@ -488,7 +487,7 @@ impl Owned {
         Ok(())
     }
 
-    /// Whether the machine that a unit comes from has not let go of it.
+    /// Returns whether a unit's previous machine has not released it yet.
     async fn is_still_elsewhere(
         &mut self,
         registry: &Registry,
@@ -504,7 +503,7 @@ impl Owned {
         }
     }
 
-    /// The fence of a unit that is to run here; nothing if its assignment has changed since it was checked.
+    /// Returns the fence of a unit that should run here, or `None` if its assignment has changed since it was checked.
     async fn fence(
         &mut self,
         registry: &Registry,
@@ -539,7 +538,7 @@ fn spec(name: &UnitName, assignment: &Assignment) -> Option<UnitSpec> {
     Some(UnitSpec { name: name.clone(), placement, target: TargetState::Launched })
 }
 
-/// The unit is here: others are checked against it.
+/// Adds a unit to this machine in `cluster`, so that other units are checked against it.
 fn settle(cluster: &mut Cluster, machine: &fleet_core::MachineId, name: &UnitName, assignment: &Assignment) {
     if let Some(spec) = spec(name, assignment) {
         cluster.set_unit(spec);

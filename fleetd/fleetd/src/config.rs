@@ -1,11 +1,11 @@
-//! fleet's configuration: a file of `key = value` lines, `FLEET_KEY` variables which go before it, and
-//! (ours) a flag for each key, which goes before both.
+//! fleet's configuration: a file of `key = value` lines, overridden by `FLEET_KEY` variables. As an extension to fleet,
+//! flags override both.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Where the file is looked for when no `--config` names one; it need not be there.
+/// The configuration file used without `--config`. It need not exist.
 const DEFAULT_FILE: &str = "/etc/fleet/fleet.conf";
 
 /// Run units across machines
@@ -41,36 +41,36 @@ pub(crate) struct Cli {
     pub(crate) relocate: Vec<std::net::Ipv4Addr>,
 }
 
-/// The life of a machine's lease: with four renewals in it, a machine may stand still for 3.75 s. A shorter
-/// one could end before the scheduler's does; then an outage of the store would move units.
+/// The minimum TTL of a machine's lease. With four renewals per TTL, a machine may stall for 3.75 s. A shorter lease
+/// could expire before the scheduler's lease, and an outage of the store would then move units.
 const SHORTEST_TTL: Duration = Duration::from_secs(5);
 
-/// What the daemon is to do.
+/// The daemon's configuration.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
-    /// More than 0: debug messages.
+    /// The log level. Any value above 0 enables debug messages.
     pub verbosity: u8,
     /// Endpoints of the store.
     pub etcd_servers: Vec<String>,
     /// A discovery URL that names the endpoints, in place of `etcd_servers`.
     pub discovery: Option<String>,
-    /// Files of the TLS identity towards the store: CA, certificate, key.
+    /// The TLS files for connecting to the store: CA, certificate and key.
     pub etcd_tls: [Option<PathBuf>; 3],
     /// Prefix of all keys.
     pub etcd_key_prefix: String,
-    /// Limit of one request to the store.
+    /// The timeout of one request to the store.
     pub etcd_request_timeout: Duration,
-    /// How often the scheduler looks again although nothing changed.
+    /// How often the scheduler runs when nothing has changed.
     pub engine_reconcile_interval: Duration,
-    /// The address that the machine publishes; found by itself when empty.
+    /// The address that the machine publishes. It is detected if empty.
     pub public_ip: String,
-    /// The name that people call the machine by; its host name when empty.
+    /// The machine's display name. The host name is used if it is empty.
     pub hostname: String,
     /// The machine's metadata.
     pub metadata: BTreeMap<String, String>,
-    /// How long a machine that says nothing counts as there.
+    /// How long a silent machine still counts as alive.
     pub agent_ttl: Duration,
-    /// Where the machine keeps account of its units.
+    /// The directory in which the machine records its units.
     pub units_directory: PathBuf,
     /// Items on a page of the API.
     pub token_limit: u16,
@@ -80,26 +80,26 @@ pub struct Config {
     pub listen: Vec<String>,
     /// Files of the API's TLS identity, needed for `IP:PORT`: CA of the clients, certificate, key.
     pub tls: [Option<PathBuf>; 3],
-    /// The authority's key, on machines that let others in.
+    /// The CA's key, on machines that admit other machines.
     pub authority_key: Option<PathBuf>,
-    /// How long the certificates are valid that this machine signs.
+    /// The lifetime of the certificates that this machine signs.
     pub member_life: Duration,
     /// Which manager runs the units: the host's own supervisor, or systemd.
     pub unit_manager: UnitManagerKind,
-    /// systemd's instance of this user, instead of the system's.
+    /// Whether to use the current user's systemd instead of the system's.
     pub systemd_user: bool,
     /// The supervisor's control socket.
     pub units_socket: PathBuf,
     /// The machine's id; read from /etc/machine-id when empty.
     pub machine_id: String,
-    /// What was read over, to be logged once there is a log.
+    /// Warnings about ignored settings, to be logged once logging is set up.
     pub warnings: Vec<String>,
 }
 
 /// Who runs the units of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnitManagerKind {
-    /// The host's own supervisor where its socket is, else systemd.
+    /// The host's own supervisor if its socket exists, and otherwise systemd.
     Auto,
     /// The host's own supervisor.
     Hostos,
@@ -110,34 +110,34 @@ pub enum UnitManagerKind {
 /// Why a configuration is refused.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The file named by `--config`.
+    /// The file named by `--config` could not be read.
     #[error("could not read the configuration {}", path.display())]
     Read {
-        /// Which.
+        /// The path of the file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// A line that is no assignment.
+    /// A line is not an assignment.
     #[error("{origin}: `{text}` is not `key = value`")]
     Syntax {
-        /// File and line, or the flag.
+        /// The file and line, or the flag, that has the error.
         origin: String,
-        /// The text.
+        /// The invalid text.
         text: String,
     },
-    /// A key that fleet does not have, or a value that does not fit it.
+    /// A key is unknown, or its value is invalid.
     #[error("{origin}: {reason}")]
     Value {
-        /// File and line, variable or flag.
+        /// The file and line, variable or flag that has the error.
         origin: String,
-        /// What and what to do.
+        /// The problem and its remedy.
         reason: String,
     },
-    /// No id of the machine.
+    /// The machine's id could not be read.
     #[error("the machine has no id: /etc/machine-id cannot be read; set machine_id")]
     NoMachineId(#[source] std::io::Error),
-    /// A TCP address without what TLS needs.
+    /// A TCP address is configured without the TLS files.
     #[error("listening on {0} needs tls_ca_file, tls_cert_file and tls_key_file")]
     NoTls(String),
 }
@@ -174,10 +174,10 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Reads file, environment and flags, each going before the one before.
+    /// Reads the file, the environment and the flags. Later sources override earlier ones.
     ///
     /// # Errors
-    /// The first thing that is not understood, with its place.
+    /// A setting is invalid. The error names the first such setting and its origin.
     pub(crate) fn load(cli: &Cli, env: &dyn Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
         let mut config = Self::default();
         let path = cli.config.clone().unwrap_or_else(|| DEFAULT_FILE.into());
@@ -311,7 +311,7 @@ impl Config {
     }
 }
 
-/// What the kernel calls this machine; nothing for names that every machine has.
+/// Returns the kernel's host name, or an empty string if it is a generic default.
 pub(crate) fn own_hostname() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let name = name.trim();
@@ -363,7 +363,7 @@ fn unquote(value: &str) -> &str {
     value.strip_prefix('"').and_then(|inner| inner.strip_suffix('"')).unwrap_or(value)
 }
 
-/// `["a", "b"]`, as in fleet's sample, or `a,b`.
+/// Parses a list written as `["a", "b"]`, like in fleet's sample, or as `a,b`.
 fn list(value: &str) -> Vec<String> {
     let inner = value.trim_start_matches('[').trim_end_matches(']');
     inner.split(',').map(|item| unquote(item).to_owned()).filter(|item| !item.is_empty()).collect()
@@ -373,7 +373,7 @@ fn parse<T: std::str::FromStr>(key: &str, value: &str) -> Result<T, String> {
     value.parse().map_err(|_| format!("{key}: `{value}` is not a {}", std::any::type_name::<T>()))
 }
 
-/// Seconds (`1.5`), days (`90d`), or as Go writes it (`500ms`, `1m30s`).
+/// Parses a duration in seconds (`1.5`), in days (`90d`), or in Go's syntax (`500ms`, `1m30s`).
 fn duration(key: &str, value: &str) -> Result<Duration, String> {
     let parsed = match value.strip_suffix('d') {
         Some(days) => go_duration::parse(&format!("{days}h")).map(|hours| hours * 24),

@@ -1,5 +1,5 @@
-//! The TLS files that the configuration names: waits for those that a join is still to bring, and notices
-//! when others take their place, so that the daemon needs no restart.
+//! Watches the configured TLS files. It waits for a join to create them and notices when they are replaced, so that the
+//! daemon needs no restart.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -9,22 +9,22 @@ use crate::file_watch::FileWatch;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// When a file was written and how long it is; nothing when it is not there.
+/// A file's modification time and size, or `None` if it is missing.
 type Stamp = Option<(SystemTime, u64)>;
 
-/// What is different.
+/// A change of the TLS files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// Certificate or key.
+    /// The certificate or the key has changed.
     Renewed,
-    /// The authority: this machine is in another cluster now.
+    /// The CA has changed, so this machine is now in another cluster.
     Authority,
 }
 
-/// The files, and how they were when they were last acted upon.
+/// The TLS files, and their state when they were last loaded.
 #[derive(Debug)]
 pub(crate) struct Credentials {
-    /// Of authorities, then all others.
+    /// The CA files, followed by all other files.
     files: [Vec<PathBuf>; 2],
     acted: [Vec<Stamp>; 2],
     authorities: Vec<String>,
@@ -61,8 +61,8 @@ impl Credentials {
         self.take_note();
     }
 
-    /// Returns when other files took the place of those that were there, and are no longer being written.
-    /// Files that vanish are no news: what they said goes on to hold. Cancel safe.
+    /// Waits until the files have been replaced and are no longer being written. A deleted file is not a change: its
+    /// last content stays in use. Cancel safe.
     pub(crate) async fn changed(&mut self) -> Change {
         loop {
             self.watch.renew(self.files.iter().flatten());
@@ -101,7 +101,7 @@ impl Credentials {
     }
 }
 
-/// True for each step of a root rotation.
+/// Returns whether two CA bundles have a root in common, as they do at each step of a root rotation.
 fn share_a_root(one: &str, other: &str) -> bool {
     let roots = swarm_node::certificates_in(one);
     one == other || swarm_node::certificates_in(other).iter().any(|root| roots.contains(root))

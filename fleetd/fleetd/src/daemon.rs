@@ -20,10 +20,11 @@ use crate::{api, endpoints, health, renewal, revocations, sign_off};
 
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Runs until SIGTERM or SIGINT. Units go on when it has ended, unless its service was stopped for good.
+/// Runs the daemon until SIGTERM or SIGINT. Units keep running afterwards, unless the daemon's service was stopped for
+/// good.
 ///
 /// # Errors
-/// What keeps it from starting: an unusable configuration, a socket that is taken.
+/// The daemon cannot start, for example because the configuration is unusable or a socket is in use.
 pub(crate) async fn serve(mut config: Config, cli: Cli) -> Result<()> {
     let mut signals = Signals::listen()?;
     let mut engine = EngineSocket::new(&config, &cli);
@@ -164,7 +165,7 @@ async fn follow_address(published: watch::Sender<MachineRecord>, cli: Cli) {
     }
 }
 
-/// What a reload reaches.
+/// The state that a reload updates.
 struct Reloaded {
     units_directory: PathBuf,
     record_in: watch::Sender<MachineRecord>,
@@ -172,7 +173,7 @@ struct Reloaded {
 }
 
 impl Reloaded {
-    /// What fleet's manual promises for SIGUSR1: what this daemon has, on standard output.
+    /// Prints the daemon's state to standard output, as fleet's manual specifies for SIGUSR1.
     fn print_state(&self) {
         match Ledger::open(&self.units_directory) {
             Ok(ledger) => println!("{}", ledger.to_json()),
@@ -248,7 +249,7 @@ async fn until_ended(
     }
 }
 
-/// The identity towards the store; it follows its files.
+/// Returns the TLS identity for connecting to the store. It is reloaded when its files change.
 pub(crate) fn store_tls(config: &Config) -> Result<Option<Tls>> {
     let [ca, cert, key] = config.etcd_tls.each_ref().map(Option::as_deref);
     if cert.is_some() != key.is_some() {
@@ -258,7 +259,7 @@ pub(crate) fn store_tls(config: &Config) -> Result<Option<Tls>> {
     tls.transpose().context("the TLS identity towards the store")
 }
 
-/// What this machine says of itself.
+/// Builds the record that this machine publishes.
 pub(crate) fn record(config: &Config) -> MachineRecord {
     let public_ip = if config.public_ip.is_empty() {
         own_address().map(|address| address.to_string()).unwrap_or_default()

@@ -10,10 +10,10 @@ use fleet_registry::{Move, Registry, RegistryError};
 use fleet_unit::UnitName;
 use tokio::time::Instant;
 
-/// After this a departure is forgotten.
+/// The time after which a departure is forgotten.
 const LONGEST_STOP: Duration = Duration::from_secs(3600);
 
-/// By unit, the oldest first.
+/// The departures of each unit, oldest first.
 #[derive(Default)]
 pub(crate) struct Departures {
     by_unit: BTreeMap<UnitName, Vec<(String, Instant)>>,
@@ -24,7 +24,7 @@ impl Departures {
         self.by_unit.entry(unit.clone()).or_default().push((machine.to_owned(), Instant::now()));
     }
 
-    /// Has each unit that arrives wait for the earliest machine that still reports it, and records those that leave.
+    /// Makes each arriving unit wait for the earliest machine that still reports it, and records the departing units.
     pub(crate) async fn amend(
         &mut self,
         moves: &mut [Move],

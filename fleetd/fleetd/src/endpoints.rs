@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::config::Config;
 
-/// Machines that come up together find each other within this time.
+/// The time allowed for machines that boot together to find each other.
 const LIMIT: Duration = Duration::from_secs(300);
 const PAUSE: Duration = Duration::from_secs(2);
 

@@ -16,7 +16,7 @@ use crate::units::Units;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// systemd is away for a moment while it executes itself again.
+/// How long the unit manager may be absent. systemd is briefly unavailable while it re-executes itself.
 const MANAGER_GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Default, PartialEq)]
@@ -65,7 +65,8 @@ pub(crate) async fn watch(faults: watch::Sender<Faults>, directories: Vec<PathBu
     }
 }
 
-/// Whether nothing listens. A manager that is only slow or busy still runs its units.
+/// Returns whether the error means that no manager is listening. A manager that is only slow or busy still runs its
+/// units.
 fn is_gone(error: &ManagerError) -> bool {
     let ManagerError::Unreachable { source, .. } = error else { return false };
     matches!(source.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused)
@@ -82,7 +83,7 @@ fn failed_disk(directories: &[PathBuf]) -> Option<Problem> {
     Some(Problem::new("filesystem", cause, "`dmesg` shows them; restart the machine to check the disk"))
 }
 
-/// Runs `work` whenever no fault `prevents` it, and `withdraw` each time that one has interrupted it.
+/// Runs `work` whenever no fault `prevents` it, and runs `withdraw` each time a fault interrupts it.
 pub(crate) async fn unless<W: Future<Output = ()>, C: Future<Output = ()>>(
     mut faults: watch::Receiver<Faults>,
     prevents: fn(&Faults) -> bool,

@@ -8,9 +8,10 @@ use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe::Receiver;
 
-/// While a file is missing, or the kernel has no watch left.
+/// The poll interval while a file is missing or the kernel has no inotify watch left.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// For what inotify does not report: a mount, a network file system, a link further up that leads elsewhere.
+/// The interval of checks for changes that inotify misses: mounts, network file systems, and retargeted links in parent
+/// directories.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Default)]
@@ -26,7 +27,7 @@ impl FileWatch {
         self.watches_all = files.all(|file| self.add(file).is_some());
     }
 
-    /// Cancel safe.
+    /// Waits until the files may have changed. Cancel safe.
     pub(crate) async fn wait(&mut self) {
         match &mut self.kernel {
             _ if !self.watches_all => tokio::time::sleep(POLL_INTERVAL).await,

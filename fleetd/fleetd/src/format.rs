@@ -1,4 +1,4 @@
-//! Nothing is written to the store before its format is known to be one of this release.
+//! Blocks writes to the store until this release is known to support the store's format.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use fleet_registry::{FormatError, Registry};
 use tokio::sync::watch;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// Other machines may be upgraded while this one runs.
+/// How often the format is checked again, since other machines may be upgraded at any time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Remembers the outcome of the last check. Clones share it.
@@ -31,7 +31,7 @@ impl FormatGate {
         Ok(())
     }
 
-    /// Runs a task from when the format is known to be good until it is not.
+    /// Runs a task once the format is known to be supported, and cancels it if that changes.
     pub(crate) async fn guard(self, task: impl Future<Output = ()>) {
         let mut open = self.open.subscribe();
         let _ = open.wait_for(|open| *open).await;

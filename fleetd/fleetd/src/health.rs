@@ -17,7 +17,7 @@ use crate::config::Config;
 use crate::faults::Faults;
 
 const STORE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A disk is full when less than a twentieth is free, and less than this.
+/// A disk is full when its free space is below both 5% and this number of bytes.
 const FULL_BYTES: u64 = 256 << 20;
 /// Where the engine, the store and fleetd keep their data.
 const DATA_DIRECTORIES: [&str; 3] = ["/var/lib/docker", "/var/lib/kv", "/var/lib/fleet"];
@@ -43,7 +43,7 @@ impl Checks {
         Self { certificates, directories, faults: watch::Sender::default(), local_address }
     }
 
-    /// Causes before their effects. `address` is the one that this machine advertises.
+    /// Runs all checks, and lists causes before their effects. `address` is this machine's advertised address.
     pub(crate) async fn run(&self, store: &Client, address: &str) -> Vec<Problem> {
         let now = OffsetDateTime::now_utc();
         let Faults { disk, manager } = self.faults.borrow().clone();
@@ -70,8 +70,8 @@ impl Checks {
         problems
     }
 
-    /// Behind NAT no interface ever has the advertised address. So it counts as gone only if one had it, or if
-    /// the machine now has a neighbouring address, as after a new DHCP lease.
+    /// Checks that the advertised address still exists. Behind NAT no interface ever has it, so it counts as gone only
+    /// if an interface once had it, or if the machine now has a neighbouring address, as after a new DHCP lease.
     fn address(&self, address: &str) -> Option<Problem> {
         let address: IpAddr = address.parse().ok()?;
         let mut local = self.local_address.lock().expect("no holder of this lock panics");
@@ -105,7 +105,8 @@ fn are_neighbours(one: IpAddr, other: IpAddr) -> bool {
     matches!((one, other), (IpAddr::V4(one), IpAddr::V4(other)) if one.octets()[..3] == other.octets()[..3])
 }
 
-/// A chain is judged by its first certificate; a bundle of CAs needs one that is valid.
+/// Checks the validity of a certificate file. In a chain the first certificate must be valid, and in a CA bundle any
+/// one.
 fn certificate(file: &Path, now: OffsetDateTime) -> Option<Problem> {
     let all: Vec<_> = CertificateDer::pem_file_iter(file).ok()?.flatten().collect();
     let all: Vec<_> =

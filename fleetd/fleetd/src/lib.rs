@@ -1,8 +1,8 @@
-//! The daemon of a machine that runs units across machines: it says that the machine is there, runs
-//! what the machine is to run, schedules for all machines while it leads, and serves the API.
+//! The daemon that runs units across machines. On each machine it registers the machine, runs its assigned units and
+//! serves the API. While it is the leader, it also schedules for all machines.
 //!
-//! The parts share nothing but the store: each takes what it needs from [`fleet_registry`] and goes
-//! on by itself when the store does not answer. A store that is gone stops no unit.
+//! The parts share only the store. Each reads what it needs from [`fleet_registry`] and keeps going when the store does
+//! not answer. An outage of the store stops no unit.
 
 // Proving the nested futures of swarm mode `Send` takes more than the default.
 #![recursion_limit = "256"]
@@ -80,7 +80,7 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// fleet's unit files say `-config` as well as `--config`, and its hands `fleetd version`.
+/// Translates the original fleetd's spellings `-config` and `version` for clap.
 fn as_here(arg: OsString) -> OsString {
     match arg.to_str() {
         Some("version" | "-version") => "--version".into(),

@@ -1,4 +1,4 @@
-//! The machine's presence: one lease that all its keys hang on, granted anew whenever it is lost.
+//! The machine's registration: one lease for all its keys, which is granted again whenever it is lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,17 +7,17 @@ use fleet_registry::{MachineRecord, Registry, RegistryError};
 use kv_client::LeaseKeeper;
 use tokio::sync::watch;
 
-/// The lease as the other parts see it; nothing while the store does not answer.
+/// The current lease, or `None` while the store does not answer.
 pub type LeaseView = watch::Receiver<Option<Arc<LeaseKeeper>>>;
 
 const PAUSE: Duration = Duration::from_millis(500);
-/// A machine that was removed looks this often whether it was admitted again.
+/// How often a removed machine checks whether it was readmitted.
 const REMOVED_PAUSE: Duration = Duration::from_secs(10);
-/// So often it is looked whether another machine of the same id is gone: this one's former self, mostly.
+/// How often to check whether another registration of this id has expired. Usually it is from this machine's previous
+/// boot.
 const TWIN_PAUSE: Duration = Duration::from_secs(1);
 
-/// Keeps the machine registered until it is cancelled. Units are no concern of it: a lease that is
-/// lost stops nothing.
+/// Keeps the machine registered until it is cancelled. Losing the lease does not stop any unit.
 pub async fn keep(
     registry: Registry,
     id: String,
@@ -40,7 +40,7 @@ pub async fn keep(
     }
 }
 
-/// Keeps the record under this lease; returns how long to pause when that is over.
+/// Keeps the record registered under one lease. When that ends, returns the pause before the next attempt.
 async fn hold(
     registry: &Registry,
     id: &str,

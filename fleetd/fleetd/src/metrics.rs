@@ -1,4 +1,4 @@
-//! Figures for Prometheus, under fleet's names.
+//! Prometheus metrics, under fleet's names.
 
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -86,7 +86,7 @@ impl Metrics {
     }
 }
 
-/// Lines in Prometheus' text format; each figure is described before its first line.
+/// Output in Prometheus' text format, in which each metric is described before its first sample.
 #[derive(Default)]
 struct Text {
     lines: String,

@@ -1,5 +1,5 @@
-//! Other machines' daemons, asked whether this machine was removed while it could not see the store: the
-//! store rejects a revoked certificate without giving a reason.
+//! Asks other machines' daemons whether this machine was removed. The store rejects a revoked certificate without
+//! giving a reason.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::api::{Api, is_removal_notice};
 use crate::config::Config;
 
 const LIMIT: Duration = Duration::from_secs(3);
-/// Not oftener than this.
+/// The minimum time between two queries.
 const QUERY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The daemons of the machines that the store is on.
@@ -23,7 +23,7 @@ pub struct Neighbours {
 }
 
 impl Neighbours {
-    /// From the configuration; none where there is no TLS to know them by.
+    /// Finds the neighbours in the configuration. Returns `None` if there is no TLS to authenticate them.
     pub(crate) fn of(config: &Config, api: &Api) -> Option<Self> {
         let port = config.listen.iter().find(|it| !it.starts_with('/'))?.rsplit_once(':')?.1;
         let host = |url: &String| {
@@ -35,7 +35,8 @@ impl Neighbours {
         (!addresses.is_empty()).then(|| Self { api: api.clone(), addresses, asked: None })
     }
 
-    /// Whether one of them says so; none of them knowing is no word for it, nor is having been asked just now.
+    /// Returns whether a neighbour reports this machine as removed. Returns false if none knows, or if the last query
+    /// was too recent.
     pub(crate) async fn say_removed(&mut self) -> bool {
         if self.asked.is_some_and(|asked| asked.elapsed() < QUERY_INTERVAL) {
             return false;

@@ -1,8 +1,8 @@
 //! Renews this machine's certificate before it runs out, without a restart. Nodes that follow their swarm have
 //! `swarm::certificate` instead.
 //!
-//! Only a certificate that came by joining is renewed: one that lies in an [`Identity`] directory. A
-//! manager signs for itself; a worker asks the managers.
+//! Only a certificate obtained by joining, and so stored in an [`Identity`] directory, is renewed. A manager signs for
+//! itself; a worker asks the managers.
 
 use std::path::Path;
 use std::time::Duration;
@@ -19,20 +19,20 @@ use tokio::sync::mpsc;
 use crate::api::Api;
 use crate::config::Config;
 
-/// How often it looks, unless certificates live so short that it must look oftener.
+/// How often the certificate is checked. Short-lived certificates are checked more often.
 const POLL_INTERVAL: Duration = Duration::from_secs(3600);
 const RETRY_DELAY: Duration = Duration::from_secs(60);
-/// For the daemons to load a new certificate.
+/// The time allowed for the daemons to load a new certificate.
 const REGISTER_DELAY: Duration = Duration::from_secs(3);
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// The directory that the machine's certificate came to by joining.
+/// Returns the directory in which a join stored the machine's certificate.
 pub(crate) fn identity_of(config: &Config) -> Option<Identity> {
     let dir = config.tls[1].as_ref().and_then(|cert| cert.parent()).map(Path::to_owned)?;
     Some(Identity::at(dir)).filter(Identity::exists)
 }
 
-/// Looks and renews until it is cancelled; signals when there are new files.
+/// Renews the certificate whenever it is due, until cancelled. Signals `renewed` after writing new files.
 pub(crate) async fn keep(api: Api, identity: Identity, renewed: mpsc::Sender<()>) {
     loop {
         let pause = match check(&api, &identity).await {
@@ -51,8 +51,8 @@ pub(crate) async fn keep(api: Api, identity: Identity, renewed: mpsc::Sender<()>
     }
 }
 
-/// Notes a machine's certificate in the store: of one that no member signed (rmachine did, say) the cluster knows only
-/// by this, and can revoke it. A worker's first certificate ends those that the machine had as a manager.
+/// Records a machine's certificate in the store, so that it can be revoked even if no member signed it (as with
+/// rmachine's). A worker's first certificate revokes those that the machine had as a manager.
 pub(crate) async fn note(api: &Api, certificate: &CertificateDer<'_>) -> Result<()> {
     let (Some(CertificateRole::Machine { id: machine_id, role }), Some(issued)) =
         (CertificateRole::of(certificate), Issued::of(certificate))

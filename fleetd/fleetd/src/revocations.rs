@@ -1,5 +1,5 @@
-//! Keeps the list of revoked certificates beside the authority's, on machines that hold its key: the store's
-//! daemon there rejects the certificates in it.
+//! Maintains the revocation list beside the CA certificate, on machines that hold the CA's key. The local store daemon
+//! rejects the listed certificates.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,16 +16,16 @@ use crate::signer::Signer;
 
 const FILE: &str = "crl.pem";
 const PAUSE: Duration = Duration::from_secs(2);
-/// Serial numbers whose time is over are left out then.
+/// How often the list is refreshed to drop expired certificates.
 const POLL_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Where the list is to be; nothing on machines without an authority.
+/// Returns the path of the list, or `None` on a machine without a CA.
 pub(crate) fn file_of(config: &Config) -> Option<PathBuf> {
     config.authority_key.as_ref()?;
     Some(config.tls[0].as_ref()?.with_file_name(FILE))
 }
 
-/// Writes it whenever there is something new, until it is cancelled.
+/// Rewrites the list whenever it changes, until cancelled.
 pub(crate) async fn keep(registry: Registry, api: Api, file: PathBuf) {
     loop {
         // Only a manager can sign it, or read the serial numbers.
@@ -69,7 +69,8 @@ async fn follow(registry: &Registry, api: &Api, file: &Path) -> Result<()> {
     }
 }
 
-/// Two during a root rotation. Revoking does not depend on swarm mode being in order.
+/// Returns the CAs that sign lists, of which there are two during a root rotation. It works even if swarm mode does
+/// not.
 async fn authorities(api: &Api) -> Result<Vec<Arc<Authority>>> {
     if let Some(node) = api.node()
         && let Ok(authorities) = node.authorities().await

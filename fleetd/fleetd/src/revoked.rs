@@ -13,13 +13,13 @@ use tokio::time::{sleep, timeout};
 
 use crate::api::Api;
 
-/// Followed by a serial number. The value is the second since 1970 at which the certificate expires.
+/// The prefix of the keys that map a revoked serial number to the certificate's expiry, in seconds since 1970.
 const PUBLISHED: &str = "/_rmachine/cluster/public/revoked/";
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long a request waits for the first list after a start.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// `None` until the store has answered once. Clones share the list.
+/// The revoked serial numbers, which are unknown until the store has answered once. Clones share the list.
 #[derive(Clone, Default)]
 pub(crate) struct Revoked {
     serials: watch::Sender<Option<BTreeSet<String>>>,

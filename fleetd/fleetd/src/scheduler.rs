@@ -1,6 +1,6 @@
-//! The scheduler of the cluster, while this machine leads: feeds what changes into the view, writes
-//! the moves that come out. Units and swarm tasks are placed in turn by one loop, so that neither takes capacity
-//! that the other has just reserved. Both leave alone what nodes report for the cluster endpoint's containers.
+//! The cluster's scheduler, which runs while this machine leads. It applies changes to the view and writes the
+//! resulting moves. One loop places units and swarm tasks in turn, so that neither takes capacity that the other has
+//! just reserved. Both respect the capacity that nodes report for the cluster endpoint's containers.
 //!
 //! The scheduler's lease (3 s) ends before a machine's (5 s, renewed four times) can. An outage long enough to cost
 //! a machine its lease costs the scheduler's first, and the next scheduler waits for machines to return. That is
@@ -18,14 +18,13 @@ use crate::departures::Departures;
 use crate::metrics::Metrics;
 use crate::view::View;
 
-/// So short that it is over before the least that a machine's lease can have left, so that a leader that
-/// dies with its machine is replaced before the machine is given up, and an outage costs the lead first.
+/// The TTL of the leader's lease, which is shorter than the minimum time left on a machine's lease. A dead leader is
+/// therefore replaced before its machine counts as lost, and an outage ends the leadership first.
 const LEAD_TTL: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(500);
-/// Changes that come close together are decided together: what a machine gets at once costs it little more
-/// than one unit.
+/// The window in which changes are batched. A batch of units costs a machine little more than a single unit.
 const DEBOUNCE: Duration = Duration::from_millis(5);
-/// Where changes never cease, no change waits longer than this.
+/// The longest that a change waits when changes arrive continuously.
 const LONGEST_DEBOUNCE: Duration = Duration::from_millis(500);
 
 /// Schedules units whenever this machine wins the election, until it is cancelled.
@@ -39,7 +38,7 @@ pub async fn run(
     campaign(registry, machine, interval, grace, metrics, None).await;
 }
 
-/// As [`run`], and reconciles the swarm's tasks too.
+/// Schedules units like [`run`], and also reconciles the swarm's tasks.
 pub(crate) async fn run_with_swarm(
     registry: Registry,
     machine: String,
@@ -91,8 +90,8 @@ async fn campaign(
     }
 }
 
-/// Schedules until the lead is lost or something fails; then the view is not to be trusted any more.
-/// Until a time it is patient with machines that are not there.
+/// Schedules until the leadership is lost or an error invalidates the view. Absent machines keep their units during a
+/// grace period.
 async fn schedule(
     registry: &Registry,
     lead: &Lead,
@@ -149,7 +148,7 @@ async fn restarting(registry: &Registry, view: &mut View) -> Result<BTreeSet<Str
     Ok(view.draining.iter().filter(|machine| view.is_restart[*machine]).cloned().collect())
 }
 
-/// What a new leader knows.
+/// Builds a new leader's state from the registry's contents.
 fn take_over(contents: Vec<Change>) -> (View, Departures) {
     let (mut view, mut departures, mut reported) = (View::default(), Departures::default(), Vec::new());
     for change in contents {

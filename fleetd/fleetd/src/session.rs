@@ -20,17 +20,17 @@ use crate::{member, revoked, scheduler, swarm};
 
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// The host of a swarm's node may have no unit manager at all.
+/// The longest delay between attempts to reach the unit manager. A swarm node's host may have none at all.
 const LONGEST_RETRY_DELAY: Duration = Duration::from_secs(8);
 
-/// The tasks end when it is dropped.
+/// The tasks of one cluster membership. Dropping the session ends them.
 pub(crate) struct Session {
     pub(crate) api: Api,
     pub(crate) registry: Registry,
     /// What the machine reports of itself.
     pub(crate) record: watch::Sender<MachineRecord>,
     pub(crate) node: Option<Arc<swarm::Node>>,
-    /// What starts units and containers; stopped before the rest, which signing off still needs.
+    /// The tasks that start units and containers. They stop before the other tasks, which signing off still needs.
     pub(crate) agents: JoinSet<()>,
     pub(crate) tasks: JoinSet<()>,
 }
@@ -146,7 +146,8 @@ impl Session {
     }
 }
 
-/// A scheduler's pass over thousands of tasks takes several times the memory of their state.
+/// Returns freed heap memory to the system. A scheduler pass over thousands of tasks takes several times the memory of
+/// their state.
 async fn trim_heap() {
     loop {
         tokio::time::sleep(TRIM_INTERVAL).await;

@@ -1,6 +1,6 @@
-//! What a daemon does that is stopped for good: nothing would look after its machine's units, and other machines
-//! would start them while they still run here. So they stop first, and then the machine takes itself off the
-//! list. A daemon that is restarted or killed leaves everything as it is, for the next one.
+//! Shutdown of a daemon that is stopped for good. Other machines would start its units while they still run here, so it
+//! stops them first and then deregisters the machine. A daemon that is restarted or killed leaves everything in place
+//! for its successor.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use crate::config::Config;
 use crate::session::Session;
 use crate::units::Units;
 
-/// Less than the 90 s that a service has to stop by default.
+/// The time limit for signing off, which is below a service's default stop timeout of 90 s.
 const LIMIT: Duration = Duration::from_secs(75);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Stops this machine's units and takes it off the list, if this process is a service that is being stopped and
-/// not to start again. The machine's lease must live until then: as long as it does, no other machine starts them.
+/// Stops this machine's units and deregisters it, if this process is a service that is being stopped rather than
+/// restarted. The machine's lease must stay alive until then, so that no other machine starts the units.
 pub(crate) async fn if_stopped_for_good(config: &Config, session: &Session) {
     if own_job(config).await.as_deref() != Some("stop") {
         return;
@@ -33,7 +33,7 @@ pub(crate) async fn if_stopped_for_good(config: &Config, session: &Session) {
     }
 }
 
-/// A clone that was refused must not take the machine with its id off the list.
+/// Deregisters this machine. A rejected clone must not deregister the original that has the same id.
 async fn sign_off(config: &Config, session: &Session) -> Result<(), RegistryError> {
     if let Some(registered) = session.registry.machine(&config.machine_id).await? {
         registered.makes_room_for(&session.record.borrow())?;
@@ -41,7 +41,7 @@ async fn sign_off(config: &Config, session: &Session) -> Result<(), RegistryErro
     session.registry.sign_off(&config.machine_id).await
 }
 
-/// Stops and unloads this machine's units; returns whether all did.
+/// Stops and unloads this machine's units. Returns whether that succeeded for all of them.
 pub(crate) async fn stop_units(config: &Config) -> bool {
     let stopped =
         async { stop_all(&mut Units::of(config), &mut Ledger::open(&config.units_directory)?).await };

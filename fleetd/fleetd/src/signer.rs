@@ -1,5 +1,5 @@
-//! The cluster's authority as far as this machine has it: its certificate, and on managers its key. By that and by
-//! the certificate that it shows the store, a machine is a worker or not.
+//! This machine's part of the cluster's CA: the certificate, and on managers the key. Together with the certificate
+//! presented to the store, it determines whether the machine is a worker.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use fleet_join::{Authority, CertificateRole, MemberRole, canonical_pem};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
-/// What this machine has of the authority. Clones share it.
+/// The CA certificate and, on a manager, its key. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Signer {
     certificate: Option<String>,
@@ -18,8 +18,8 @@ pub(crate) struct Signer {
 }
 
 impl Signer {
-    /// From the CA's file, the key's, and the certificate's that the store sees. A key that is not there yet is none: a
-    /// worker's configuration may be the same as a manager's.
+    /// Loads the CA certificate, the CA key and the client certificate for the store. A missing key file is not an
+    /// error, since workers and managers may share a configuration.
     pub(crate) fn load(ca: Option<&PathBuf>, key: Option<&PathBuf>, own: Option<&PathBuf>) -> Result<Self> {
         let has_workers_certificate = own.is_some_and(|path| is_workers(path));
         let Some(ca) = ca else { return Ok(Self { has_workers_certificate, ..Self::default() }) };
@@ -40,28 +40,27 @@ impl Signer {
         Ok(Self { certificate: Some(certificate), authority, has_workers_certificate })
     }
 
-    /// Does this machine hold the key?
+    /// Returns whether this machine holds the CA's key.
     pub(crate) fn signs(&self) -> bool {
         self.authority.is_some()
     }
 
-    /// Is this machine a worker to the store? Such a store may be closed to it where it concerns the scheduler and
-    /// who belongs to the cluster.
+    /// Returns whether the store sees this machine as a worker, and so may deny it access to scheduling and membership.
     pub(crate) fn is_worker(&self) -> bool {
         self.has_workers_certificate && !self.signs()
     }
 
-    /// The authority with its key.
+    /// Returns the CA, if this machine holds its key.
     pub(crate) fn authority(&self) -> Option<&Authority> {
         self.authority.as_deref()
     }
 
-    /// The same, to keep.
+    /// Returns an owned handle to the CA, if this machine holds its key.
     pub(crate) fn into_authority(self) -> Option<Arc<Authority>> {
         self.authority
     }
 
-    /// Its certificate in canonical form.
+    /// Returns the CA certificate in canonical form.
     pub(crate) fn authority_certificate(&self) -> Option<String> {
         self.certificate.clone()
     }

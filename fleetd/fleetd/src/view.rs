@@ -1,5 +1,5 @@
-//! What the store says, as the scheduler and the API's questions need it: the index of the cluster and
-//! the contents behind it, kept up to date by changes.
+//! The store's content in the form that the scheduler and the API need: the cluster index and the underlying records,
+//! updated incrementally.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,14 +21,14 @@ pub(crate) struct View {
     /// Whether each drain is only for a restart, once the scheduler has looked that up.
     pub(crate) is_restart: BTreeMap<String, bool>,
     assigned: BTreeMap<UnitName, (String, Assignment)>,
-    /// Units whose assignment may say something old.
+    /// The units whose stored assignment may be out of date.
     stale: BTreeSet<UnitName>,
-    /// Assignments that a move must remove: a unit that is on two machines, or no unit any more.
+    /// The assignments that must be removed, because their unit is on two machines or no longer exists.
     surplus: BTreeSet<(String, UnitName)>,
 }
 
 impl View {
-    /// For questions only: a later change of a machine would lose the metadata that was set at run time.
+    /// Builds a view for queries only. Applying a later change of a machine would lose its run-time metadata.
     pub(crate) fn new(snapshot: Snapshot) -> Self {
         let mut view = Self { draining: snapshot.draining, ..Self::default() };
         for (id, record) in snapshot.machines {
@@ -43,7 +43,7 @@ impl View {
         view
     }
 
-    /// Machines that are to run units and are not there.
+    /// Returns the machines that have assigned units but are not registered.
     pub(crate) fn absent_machines(&self) -> BTreeSet<&str> {
         let named = self.assigned.values().map(|(machine, _)| machine.as_str());
         named.filter(|machine| !self.records.contains_key(*machine)).collect()
@@ -166,8 +166,8 @@ impl View {
         }
     }
 
-    /// What to write so that the schedule is as it should be. The view counts on it being written:
-    /// after a failure, make a new one.
+    /// Returns the moves that bring the schedule up to date. The view assumes that they are written, so it must be
+    /// rebuilt after a failed write.
     pub(crate) fn moves(&mut self) -> Vec<Move> {
         let mut touched: BTreeSet<UnitName> = std::mem::take(&mut self.stale);
         for action in reconcile(&mut self.cluster) {

@@ -103,7 +103,7 @@ impl UnitOptions {
         self == other || self.to_text() == other.to_text()
     }
 
-    /// What `[Unit] Description` says, or nothing.
+    /// Returns the value of `[Unit] Description`, or an empty string.
     #[must_use]
     pub fn description(&self) -> &str {
         self.values("Unit", "Description").next_back().unwrap_or("")

@@ -6,7 +6,7 @@ use crate::{Metadata, MetadataError, Resources, ResourcesError, UnitName, UnitOp
 
 pub(crate) const SECTION: &str = "X-Fleet";
 
-/// Keys that may stand in the section: fleet's, its legacy forms, and ours.
+/// The keys allowed in `[X-Fleet]`: fleet's keys, their legacy forms, and our extensions.
 const KEYS: [&str; 14] = [
     "MachineID",
     "X-ConditionMachineID",
@@ -24,7 +24,7 @@ const KEYS: [&str; 14] = [
     "Strategy",
 ];
 
-/// How a machine is chosen among those that will do.
+/// How a machine is chosen among the eligible machines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Strategy {
     /// The machine with the fewest units.
@@ -38,56 +38,56 @@ pub enum Strategy {
     Resources,
 }
 
-/// Everything the section asks for, specifiers expanded.
+/// The requirements of an `[X-Fleet]` section, with specifiers expanded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Placement {
-    /// Only this machine: its id, or the first eight characters of it.
+    /// The required machine, by its id or the id's first eight characters.
     pub machine_id: Option<String>,
-    /// Only the machine that runs all of these units.
+    /// The units that must all run on the same machine as this unit.
     pub machine_of: Vec<String>,
-    /// Only machines with this metadata, and of the architecture that `ConditionArchitecture` requires.
+    /// The required metadata, including the architecture that `ConditionArchitecture` requires.
     pub metadata: Metadata,
-    /// Not beside units whose names match one of these globs.
+    /// The globs of the units that must not share a machine with this unit.
     pub conflicts: Vec<String>,
-    /// Units matching these globs move away from the machine this one gets.
+    /// The globs of the units that this unit evicts from its machine.
     pub replaces: Vec<String>,
-    /// On every machine that will do, not on one.
+    /// Whether the unit runs on every eligible machine.
     pub global: bool,
-    /// What is reserved of a machine.
+    /// The resources that the unit reserves.
     pub resources: Resources,
-    /// How to choose among the machines that will do.
+    /// How to choose among the eligible machines.
     pub strategy: Strategy,
 }
 
-/// Why a section cannot be obeyed.
+/// An error in an `[X-Fleet]` section.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
-    /// A key that is not in the contract.
+    /// The key is not a known `[X-Fleet]` option.
     #[error("unrecognized requirement in [X-Fleet] section: \"{0}\"")]
     UnknownKey(String),
     /// Two options that exclude each other.
     #[error("{0} cannot be used with {1}")]
     Combination(&'static str, &'static str),
-    /// The unit wants to be beside a peer and not beside it.
+    /// The unit both requires and excludes the same peer.
     #[error("unresolvable requirements: peer \"{peer}\" matches {option} \"{glob}\"")]
     PeerExcluded {
         /// The `MachineOf` unit.
         peer: String,
-        /// `conflict` or `replace`.
+        /// The kind of exclusion: `conflict` or `replace`.
         option: &'static str,
-        /// The pattern that it matches.
+        /// The pattern that the peer matches.
         glob: String,
     },
     /// A strategy that we do not know.
     #[error("Strategy `{0}` is unknown; use spread, binpack, random or resources")]
     UnknownStrategy(String),
-    /// A truth value that is none.
+    /// A value is not a valid boolean.
     #[error("Global `{0}` is neither true nor false")]
     NotABoolean(String),
-    /// `MachineMetadata`.
+    /// `MachineMetadata` is invalid.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
-    /// `Memory`, `CPU`.
+    /// A memory or CPU reservation is invalid.
     #[error(transparent)]
     Resources(#[from] ResourcesError),
 }

@@ -1,14 +1,14 @@
 //! What a unit reserves of a machine: memory and CPU.
 //!
-//! `[X-Fleet] Memory=` and `CPU=` say it; without them, the limits that the unit sets itself
-//! (`[Service] MemoryMax=`, `CPUQuota=`) are what it may use and so what is reserved.
+//! `[X-Fleet] Memory=` and `CPU=` set the reservation. Without them, the unit reserves its own limits (`[Service]
+//! MemoryMax=` and `CPUQuota=`).
 
 use crate::UnitOptions;
 
-/// An amount of a machine, or what a unit takes of one.
+/// An amount of memory and CPU: a machine's capacity or a unit's reservation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Resources {
-    /// Bytes.
+    /// The memory, in bytes.
     pub memory: u64,
     /// Thousandths of one CPU.
     pub milli_cpus: u64,
@@ -17,24 +17,24 @@ pub struct Resources {
 /// A reservation that cannot be understood.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResourcesError {
-    /// `Memory=` or `MemoryMax=`.
+    /// `Memory=` or `MemoryMax=` is invalid.
     #[error("{key} `{value}` is not a valid amount of memory; use for example 512M or 2G")]
     Memory {
-        /// The option.
+        /// The name of the option.
         key: &'static str,
-        /// Its value.
+        /// The invalid value.
         value: String,
     },
-    /// `CPU=`.
+    /// `CPU=` is invalid.
     #[error("CPU `{0}` is not a valid number of CPUs; use for example 0.5 or 2")]
     Cpu(String),
-    /// `CPUQuota=`.
+    /// `CPUQuota=` is invalid.
     #[error("CPUQuota `{0}` is not a valid percentage; use for example 50%")]
     CpuQuota(String),
 }
 
 impl Resources {
-    /// What the unit reserves; zero where it says nothing.
+    /// Returns a unit's reservation. An unspecified resource is zero.
     ///
     /// # Errors
     /// A value that is not a valid amount.
@@ -56,13 +56,13 @@ impl Resources {
         Ok(Self { memory, milli_cpus })
     }
 
-    /// Whether this much can be taken of `free`.
+    /// Returns whether this amount fits within `free`.
     #[must_use]
     pub fn fits_in(self, free: Self) -> bool {
         self.memory <= free.memory && self.milli_cpus <= free.milli_cpus
     }
 
-    /// The sum, at most the largest number there is.
+    /// Adds two amounts, saturating at the maximum.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self {
@@ -71,7 +71,7 @@ impl Resources {
         }
     }
 
-    /// The rest, at least zero.
+    /// Subtracts `other`, saturating at zero.
     #[must_use]
     pub fn minus(self, other: Self) -> Self {
         Self {
@@ -108,7 +108,7 @@ fn parse_quota(value: &str) -> Result<u64, ResourcesError> {
     Ok(thousandths(percent.trim()).ok_or_else(error)? / 100)
 }
 
-/// A decimal number times 1,000, digits after the third dropped.
+/// Parses a decimal number into thousandths, dropping further decimal places.
 fn thousandths(value: &str) -> Option<u64> {
     let (whole, fraction) = value.split_once('.').unwrap_or((value, ""));
     if whole.is_empty() && fraction.is_empty() || !fraction.bytes().all(|b| b.is_ascii_digit()) {

@@ -5,15 +5,15 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// What should become of a unit. Whether it has is the business of its unit state.
+/// The desired state of a unit. The unit state reports whether it has been reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TargetState {
-    /// Known to the cluster only.
+    /// Stored in the cluster, but not assigned to a machine.
     Inactive,
-    /// Assigned to a machine, its file there.
+    /// Assigned to a machine and loaded there, but not started.
     Loaded,
-    /// Started there.
+    /// Assigned to a machine and started.
     Launched,
 }
 
@@ -23,7 +23,7 @@ pub enum TargetState {
 pub struct StateError(pub String);
 
 impl TargetState {
-    /// The word on the wire and in tables.
+    /// Returns the state's name in the API and in tables.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {

@@ -1,4 +1,4 @@
-//! Whether a unit, and those around it, run again after it was updated or restarted. They are awaited in turn.
+//! Checks that a unit and its related units run again after an update or restart. The units are awaited one at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Poll;
@@ -11,11 +11,12 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::{Cluster, has_failed, is_active, is_global, is_job, is_launched, options, placement};
 use crate::start::Start;
 
-/// A unit passes when it has run for so long.
+/// How long a unit must keep running to pass.
 const STEADY: Duration = Duration::from_secs(2);
 /// How long a dependent that was down before an update gets to return.
 const RECOVERY: Duration = Duration::from_secs(10);
-/// A global unit has the whole cluster as its neighbours, and the record must fit into a transaction.
+/// The maximum number of recorded neighbours. A global unit has neighbours on every machine, but the record must fit
+/// into a transaction.
 const MAX_NEIGHBOURS: usize = 1000;
 
 /// What ran before a unit was changed.
@@ -30,9 +31,10 @@ pub struct Check {
     pub(crate) dependents: BTreeSet<String>,
     /// The dependents that should have run and did not.
     pub(crate) were_down: BTreeSet<String>,
-    /// Those must run afterwards. Otherwise they only cause a warning, since they do not speak against the change.
+    /// Whether the units in `were_down` must run afterwards. Otherwise they only cause a warning, since the change did
+    /// not break them.
     needs_recovery: bool,
-    /// The machines on which other units were active beside it, or beside a unit that it displaces.
+    /// The machines on which other units were active beside the changed unit, or beside a unit that it displaces.
     neighbours: BTreeMap<String, BTreeSet<String>>,
     /// The machines on which the failure of a neighbour fails the check.
     pub(crate) watched: BTreeSet<String>,
@@ -54,13 +56,13 @@ pub struct Timers {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
     Changed,
-    /// It ran, and the change has stopped or moved it.
+    /// The unit was running, and the change has stopped or moved it.
     Affected,
     WasDown,
 }
 
 impl Check {
-    /// For a unit that is about to be restarted.
+    /// Creates the check for a unit that is about to be restarted.
     #[must_use]
     pub fn before_restart(cluster: &Cluster, unit: &Unit) -> Self {
         Self {
@@ -108,7 +110,8 @@ impl Check {
         self.next(cluster, timers).map(|(unit, _)| unit.name.clone())
     }
 
-    /// The warnings of a check that has passed, or why it has failed. Each unit gets `limit`; `now` is any steady time.
+    /// Evaluates the check, which passes with warnings or fails with a reason. Each unit may take up to `limit`. `now`
+    /// is any monotonic time.
     pub fn judge(
         &self,
         cluster: &Cluster,
@@ -135,7 +138,7 @@ impl Check {
         Poll::Ready(self.check_neighbours(cluster).map(|()| timers.warnings.clone()))
     }
 
-    /// Leaves out what a user has destroyed or stopped meanwhile.
+    /// Returns the next unit to await, skipping units that a user has since destroyed or stopped.
     fn next<'c>(&self, cluster: &'c Cluster, timers: &Timers) -> Option<(&'c Unit, Role)> {
         let changed = cluster.units.get(&self.unit)?;
         let was_stopped = self.was_launched && !is_launched(changed);
@@ -201,7 +204,7 @@ impl Check {
         }
     }
 
-    /// A new version may run, but break the units that use it.
+    /// Checks the neighbouring units, because a new version may run but break the units that use it.
     fn check_neighbours(&self, cluster: &Cluster) -> Result<(), String> {
         let changed = &self.unit;
         for (name, machines) in &self.neighbours {

@@ -6,19 +6,19 @@ use fleet_agent::Dependents;
 use fleet_api::{Unit, UnitState, Why};
 use fleet_unit::{Placement, TargetState, UnitName, UnitOptions};
 
-/// What a decision is made from.
+/// The cluster state on which decisions are based.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Cluster {
     pub(crate) units: BTreeMap<String, Unit>,
-    /// By the name of their unit.
+    /// The unit states, by unit name.
     pub(crate) states: BTreeMap<String, Vec<UnitState>>,
     /// The explanation of the unit that [`Check::awaited`](crate::Check::awaited) names.
     pub why: Option<Why>,
 }
 
 impl Cluster {
-    /// From the complete lists.
+    /// Builds the cluster from the complete lists of units and states.
     #[must_use]
     pub fn new(units: Vec<Unit>, all_states: Vec<UnitState>) -> Self {
         let mut states = BTreeMap::<_, Vec<_>>::new();
@@ -32,7 +32,7 @@ impl Cluster {
         self.states.get(name).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether a unit is active and should stay so. What a timer starts is meant to end.
+    /// Returns whether a unit is active and should stay active. A unit that a timer starts is expected to end.
     pub(crate) fn serves(&self, name: &str) -> bool {
         let has_timer = name
             .strip_suffix(".service")
@@ -40,7 +40,7 @@ impl Cluster {
         !has_timer && self.copies(name).iter().any(is_active)
     }
 
-    /// Whether it is launched, or a launched unit of its machine starts it as a dependency.
+    /// Returns whether a unit is launched, or is a dependency that a launched unit on its machine starts.
     pub(crate) fn is_meant_to_run(&self, unit: &Unit) -> bool {
         if is_launched(unit) {
             return true;
@@ -56,7 +56,8 @@ impl Cluster {
         wanting.iter().filter_map(|name| self.units.get(name.as_str())).any(is_launched)
     }
 
-    /// The units that stop or move with `cause`, among those that share a machine with it or have none.
+    /// Returns the units that stop or move with `cause`. Only unplaced units and units on the same machine are
+    /// considered.
     pub(crate) fn dependents(&self, cause: &Unit) -> Vec<&Unit> {
         let Ok(cause_name) = cause.name.parse() else { return Vec::new() };
         let machines: BTreeSet<_> =
@@ -74,7 +75,8 @@ impl Cluster {
     }
 }
 
-/// The instances of a template, or the unit itself, that have another content. They are in the order of their numbers.
+/// Returns the instances of a template, or the unit itself, whose content is outdated. They are sorted by instance
+/// number.
 pub fn outdated<'a>(
     units: impl IntoIterator<Item = &'a Unit>,
     name: &UnitName,
@@ -85,7 +87,7 @@ pub fn outdated<'a>(
     units
 }
 
-/// As [`outdated`], with any content.
+/// Returns all instances of a template, or the unit itself, sorted by instance number.
 pub(crate) fn members<'a>(units: impl IntoIterator<Item = &'a Unit>, name: &UnitName) -> Vec<&'a Unit> {
     let mut members = BTreeMap::new();
     for unit in units {

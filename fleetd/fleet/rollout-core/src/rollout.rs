@@ -13,21 +13,22 @@ use crate::{Check, Timers};
 
 const MAX_WARNINGS: usize = 100;
 
-/// The content is that of the stored template, so the rollout stops if anything else replaces the template.
+/// The stored state of a rolling update. It deploys the stored template's content, so it stops if anything else
+/// replaces the template.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Rollout {
-    /// What clients see.
+    /// The progress that is reported to clients.
     pub progress: Progress,
     name: String,
     is_rollback: bool,
     wait_seconds: u64,
-    /// Of the unit that was changed last, until it has passed.
+    /// The check of the most recently changed unit, until it has passed.
     current: Option<Check>,
-    /// The check that the rollout of another version left unfinished. It knows what ran before that one.
+    /// The unfinished check from the rollout of another version. It records what ran before that rollout.
     inherited: Option<Check>,
-    /// Units that had the content already. The others are left alone unless these are well.
+    /// The units that already had the new content. Other units are updated only if these are healthy.
     unchecked: Vec<String>,
 }
 
@@ -37,7 +38,7 @@ pub struct Rollout {
 pub struct Step {
     /// The new record. It needs new [`Timers`].
     pub rollout: Rollout,
-    /// The unit that changes with it.
+    /// The unit that is replaced in the same transaction.
     pub replacement: Option<Replacement>,
 }
 
@@ -45,16 +46,16 @@ pub struct Step {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Replacement {
-    /// The unit or template.
+    /// The name of the unit or template.
     pub name: UnitName,
-    /// Its new content.
+    /// The new content.
     pub options: UnitOptions,
-    /// The replaced content is not worth a rollback.
+    /// Whether the stored previous version is kept, because the replaced content is not worth rolling back to.
     pub keeps_previous: bool,
 }
 
 impl Rollout {
-    /// Continues the `earlier` rollout of the name if that has the same content, and otherwise takes its place.
+    /// Begins a rollout. It continues the `earlier` rollout if that has the same content, and otherwise replaces it.
     ///
     /// # Errors
     /// A message for the user, if the name cannot be updated or the content is not valid.
@@ -118,7 +119,8 @@ impl Rollout {
         self.current.as_ref()?.awaited(cluster, timers)
     }
 
-    /// The next step, unless it has to wait or has ended. `cluster` must not be older than the rollout.
+    /// Returns the next step, or `None` if the rollout must wait or has ended. `cluster` must not be older than the
+    /// rollout.
     pub fn advance(&self, cluster: &Cluster, timers: &mut Timers, now: Duration) -> Option<Step> {
         if !self.progress.running {
             return None;
@@ -185,7 +187,8 @@ impl Rollout {
         check
     }
 
-    /// Whether its version has not reached every instance, is still being checked, or has left down what ran before.
+    /// Returns whether the new version has not reached every instance, is still being checked, or has left a previously
+    /// running unit down.
     fn is_unfinished(&self, cluster: &Cluster) -> bool {
         let mut pending = self.progress.pending.iter().filter_map(|name| cluster.units.get(name));
         let is_unproven = |check: &Check| {
@@ -204,7 +207,7 @@ impl Rollout {
     }
 }
 
-/// An unrelated neighbour stops an update only once.
+/// Adapts a check for a repeated update, so that the failure of an unrelated neighbour does not stop it again.
 fn repeated(mut check: Check) -> Check {
     check.is_repeated = true;
     check.watched.clear();

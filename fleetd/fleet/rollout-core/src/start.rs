@@ -1,4 +1,4 @@
-//! How the start of one unit with its present content stands at one moment.
+//! The progress of starting one unit with its current content.
 
 use fleet_api::{Outcome, Unit, Why};
 use fleet_unit::TargetState;
@@ -6,17 +6,18 @@ use fleet_unit::TargetState;
 use crate::cluster::{Cluster, has_failed, is_active, is_global, is_job, is_launched, options};
 
 pub(crate) enum Start {
-    /// It is as it should be, but may not stay so: a simple service is active from its first moment.
+    /// The unit is up but may still fail, since a simple service is active from the moment it starts.
     Up,
-    /// It has done its work, or has none.
+    /// The unit has finished its work, or has none.
     Done,
     Failed(String),
-    /// With what it does meanwhile.
+    /// The unit has no result yet. The text describes its current state.
     Pending(String),
 }
 
 impl Start {
-    /// With `ran_before`, an exit with status 0 is a failure too, unless the unit is a job.
+    /// Determines the progress of a unit. With `ran_before`, even an exit with status 0 is a failure, unless the unit
+    /// is a job.
     pub(crate) fn of(cluster: &Cluster, unit: &Unit, why: &Why, ran_before: bool) -> Self {
         if unit.desired_state == TargetState::Inactive.as_str() {
             return Self::Done;
@@ -52,7 +53,8 @@ impl Start {
         })
     }
 
-    /// For a global unit, a loaded one that other units may start, and any unit of a fleetd without reports.
+    /// Determines the progress from the unit's copies. This applies to global units, loaded units that others may
+    /// start, and a fleetd that sends no reports.
     fn of_copies(cluster: &Cluster, unit: &Unit, why: &Why, must_run: bool) -> Option<Self> {
         let hash = options(unit).hash();
         if let Some(report) =

@@ -17,14 +17,14 @@ use crate::table::short;
 use crate::unit_args::{is_global, submitted, unit_name};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// What one of fleet's attempts lasts; polls are more frequent.
+/// The duration of one `--block-attempts` attempt, as in fleet. The actual polls are more frequent.
 const ATTEMPT: Duration = Duration::from_millis(500);
-/// A start that waits longer reports why.
+/// The time after which a waiting start reports why it waits.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
 /// A service that ends within this time did not start.
 const STEADY: Duration = Duration::from_millis(500);
-/// As long as systemd's own limit for a start. A unit without one may take for ever; it is launched, as fleet
-/// understands that.
+/// How long to wait for a unit's first result, which equals systemd's start timeout. A unit without a timeout may take
+/// longer, and then counts as launched, as in fleet.
 const RESULT_LIMIT: Duration = Duration::from_secs(90);
 /// A machine that does not respond keeps a restarting global unit down on all others for this long.
 const GLOBAL_STOP_LIMIT: Duration = Duration::from_secs(15);
@@ -58,7 +58,7 @@ pub(crate) async fn start(client: &Client, args: &SubmittingUnits) -> Result<u8,
     submit_with_target(client, args, TargetState::Launched).await
 }
 
-/// In fleet's words, which scripts look for.
+/// Rewords a failure to create a unit as fleet does, because scripts match that text.
 fn created<T>(done: Result<T, CliError>) -> Result<T, CliError> {
     done.map_err(|failure| match failure {
         CliError::Usage(reason) => CliError::Plain(format!("Error creating units: {reason}")),
@@ -98,7 +98,7 @@ async fn submit_with_target(
     wait_for_all(client, &units, target, subcommand, &args.blocking).await
 }
 
-/// As fleet refuses it, since it stopped to sign.
+/// Rejects `--sign`, as fleet has done since it dropped signing.
 fn refuse_signing(args: &SubmittingUnits) -> Result<(), CliError> {
     if args.sign {
         return Err(CliError::Misused(
@@ -108,7 +108,7 @@ fn refuse_signing(args: &SubmittingUnits) -> Result<(), CliError> {
     Ok(())
 }
 
-/// `--replace` does not carry a unit over from a later state than the command's own.
+/// Returns the states in which `--replace` may replace a unit: none later than the command's own target.
 fn replaceable(args: &SubmittingUnits, target: TargetState) -> Option<&'static [TargetState]> {
     let states: &[TargetState] = match target {
         TargetState::Inactive => &[TargetState::Inactive],
@@ -172,7 +172,7 @@ async fn warn_if_mounted(client: &Client, name: &str) -> Result<(), CliError> {
     Ok(())
 }
 
-/// As in fleet, machines stop only the units that were launched.
+/// Warns about a running unit that was not launched. As in fleet, machines stop only launched units.
 async fn warn_if_started_otherwise(client: &Client, name: &str, action: &str) -> Result<(), CliError> {
     let runs = |state: &UnitState| {
         ["active", "activating", "reloading"].contains(&state.systemd_active_state.as_str())
@@ -196,7 +196,7 @@ pub(crate) async fn unload(client: &Client, args: &Units) -> Result<u8, CliError
     wait_for_all(client, &units, TargetState::Inactive, "unload", &args.blocking).await
 }
 
-/// As in fleet, a unit that the cluster does not know is submitted if there is a file of it, and refused if not.
+/// Restarts units. As in fleet, an unknown unit is submitted if its file exists, and is an error otherwise.
 pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliError> {
     let mut units = Vec::new();
     for arg in given(&args.units) {
@@ -242,7 +242,7 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
     Ok(u8::from(!is_complete))
 }
 
-/// How far the two requests of a restart came.
+/// The outcome of the stop and start requests of a restart.
 enum Relaunch {
     Requested,
     /// Some machines did not stop a global unit in time.
@@ -251,7 +251,8 @@ enum Relaunch {
     NotRequested,
 }
 
-/// Waits for the stop whatever the flags say: otherwise it would never happen.
+/// Stops a unit and launches it again. It always waits for the stop, regardless of the flags, or the stop would never
+/// happen.
 async fn stop_and_launch(client: &Client, unit: &Unit, blocking: &Blocking) -> Result<Relaunch, CliError> {
     let mut outcome = Relaunch::Requested;
     if unit.desired_state == TargetState::Loaded.as_str() {
@@ -326,8 +327,8 @@ pub(crate) async fn destroy(client: &Client, args: &Units) -> Result<u8, CliErro
     Ok(code)
 }
 
-/// Those of the named units that there are; nothing when there is nothing to do. As in fleet, a name that
-/// the cluster does not know is no failure: what was desired of it is so already.
+/// Returns the named units that exist, or `None` if there is nothing to do. As in fleet, an unknown name is not an
+/// error, since it is already in the desired state.
 async fn found(client: &Client, args: &[String]) -> Result<Option<Vec<Unit>>, CliError> {
     let mut units = Vec::new();
     for arg in given(args) {
@@ -359,15 +360,15 @@ async fn set_target(client: &Client, unit: &Unit, target: TargetState) -> Result
     Ok(client.put_unit(&set_target).await?)
 }
 
-/// A unit that is waited for, and what was said of it meanwhile.
+/// A unit that is being waited for, and what has been printed about it.
 struct Waiting {
     unit: Awaited,
     reached: Option<Instant>,
     reported: bool,
 }
 
-/// Waits for all at once; one that does not get there does not hide the results of the others. Of units that are
-/// to start, the first result is awaited too.
+/// Waits for all units concurrently, so that a stuck unit does not hide the results of the others. For starting units,
+/// it also waits for the first result.
 async fn wait_for_all(
     client: &Client,
     units: &[Unit],
@@ -446,7 +447,7 @@ async fn wait_for_all(
     }
 }
 
-/// As in fleet, global units are not awaited. But most mistakes show at once.
+/// Warns about global units that have already failed. As in fleet they are not awaited, but most mistakes show at once.
 async fn warn_of_failed_globals(client: &Client, units: &[Unit]) {
     let first_results = tokio::time::Instant::now() + STEADY * 2;
     for unit in units.iter().filter(|unit| is_global(unit)) {
@@ -457,7 +458,7 @@ async fn warn_of_failed_globals(client: &Client, units: &[Unit]) {
     }
 }
 
-/// In fleet's words, and then why it is so.
+/// Reports a timeout with fleet's message, followed by the reason.
 async fn gave_up(client: &Client, names: &[&str], target: TargetState) -> Result<u8, CliError> {
     for name in names {
         eprintln!("Error waiting for units: timed out waiting for unit {name} to report state {target}");
@@ -495,7 +496,7 @@ async fn report(client: &Client, unit: &Unit, target: TargetState) -> Result<(),
     Ok(())
 }
 
-/// Whether no machine reports the unit any more, before the deadline.
+/// Waits until no machine reports the unit. Returns false at the deadline.
 async fn is_gone(client: &Client, name: &str, blocking: &Blocking) -> Result<bool, CliError> {
     let (began, mut reported) = (Instant::now(), false);
     while !client.states(Some(name)).await?.is_empty() {

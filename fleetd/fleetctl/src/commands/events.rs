@@ -1,4 +1,4 @@
-//! `events`: what happens, as it happens.
+//! `events`: prints the cluster's events as they occur.
 
 use std::io::Write as _;
 

@@ -1,4 +1,4 @@
-//! `journal` and `status`: what units say, through the API.
+//! `journal` and `status`: fetch a unit's log and status through the API.
 
 mod merged;
 
@@ -27,10 +27,10 @@ pub(crate) async fn journal(client: &Client, args: &JournalArgs) -> Result<u8, C
     Ok(client.stream(&path, print).await?)
 }
 
-/// The exit code of `systemctl status`.
+/// The exit code of `systemctl status` for a unit that is not running.
 const NOT_RUNNING: u8 = 3;
 
-/// The status of each, until one is not well: then its code is ours, as if `systemctl` had been called.
+/// Prints the status of each unit. Stops at the first non-zero exit code of `systemctl status`, and returns that code.
 pub(crate) async fn status(client: &Client, args: &StatusArgs) -> Result<u8, CliError> {
     for (index, unit) in args.units.iter().enumerate() {
         let name = placed(client, unit, "loaded").await?;
@@ -56,7 +56,7 @@ pub(crate) async fn status(client: &Client, args: &StatusArgs) -> Result<u8, Cli
     Ok(0)
 }
 
-/// The name of a unit that some machine can speak for; else the refusal is in fleet's words.
+/// Returns the name of a unit that is on a machine. Otherwise fails with fleet's message.
 async fn placed(client: &Client, arg: &str, wanted: &str) -> Result<UnitName, CliError> {
     let name = unit_name(arg)?;
     let unit = client.unit(name.as_str()).await?;

@@ -17,13 +17,13 @@ type Column<T> = (&'static str, fn(&T, &Context) -> String);
 
 struct Context {
     full: bool,
-    /// Scripts get fleet's columns and no others.
+    /// Whether the output is a terminal. Scripts get only fleet's original columns.
     is_terminal: bool,
     machines: Machines,
 }
 
 impl Context {
-    /// `12345678.../10.0.0.1`
+    /// Formats a machine as `12345678.../10.0.0.1`.
     fn machine(&self, id: &str) -> String {
         if id.is_empty() {
             return "-".into();
@@ -38,7 +38,7 @@ impl Context {
         or_dash(self.machines.by_id(id).map_or("", |machine| machine.hostname.as_str()))
     }
 
-    /// fleet's columns, and on a terminal the names of these machines, if any has one.
+    /// Returns fleet's columns. On a terminal, adds a name column if any of these machines has a name.
     fn with_names<'a>(&self, columns: &str, mut ids: impl Iterator<Item = &'a str>) -> String {
         let suffix =
             if self.is_terminal && ids.any(|id| self.hostname(id) != "-") { ",hostname" } else { "" };

@@ -18,7 +18,7 @@ use crate::table;
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Makes the authority of a new cluster, and the certificate of its first manager.
+/// Creates the CA of a new cluster, and the certificate of its first manager.
 pub(crate) fn init(args: &InitArgs) -> Result<u8, CliError> {
     let identity = Identity::at(&args.dir);
     refuse_second(&identity)?;
@@ -42,7 +42,8 @@ pub(crate) fn init(args: &InitArgs) -> Result<u8, CliError> {
     Ok(0)
 }
 
-/// For rmachine, which signs the request without ever seeing the key. The signer decides the certificate's subject.
+/// Creates a key and prints a signing request, which rmachine signs without seeing the key. The signer chooses the
+/// certificate's subject.
 pub(crate) fn create_key(file: &std::path::Path) -> Result<u8, CliError> {
     let SigningRequest { request, key } =
         SigningRequest::create("machine").map_err(|error| CliError::Join(Box::new(error.into())))?;
@@ -53,7 +54,7 @@ pub(crate) fn create_key(file: &std::path::Path) -> Result<u8, CliError> {
     Ok(0)
 }
 
-/// Prints a token, or puts a new one in its place first.
+/// Prints a join token, rotating it first if requested.
 pub(crate) async fn token(client: &Client, args: &TokenArgs) -> Result<u8, CliError> {
     let role: MemberRole = args.role.parse().map_err(CliError::Usage)?;
     if args.expires.is_some() && !args.rotate {
@@ -66,7 +67,7 @@ pub(crate) async fn token(client: &Client, args: &TokenArgs) -> Result<u8, CliEr
     Ok(0)
 }
 
-/// `90`, `90s`, `15m`, `24h`, `7d`.
+/// Parses a duration such as `90`, `90s`, `15m`, `24h` or `7d` into seconds.
 fn seconds(text: &str) -> Result<u32, CliError> {
     let refused =
         || CliError::Usage(format!("--expires {text} is not a valid duration: use for example 24h"));

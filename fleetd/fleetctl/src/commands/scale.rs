@@ -11,7 +11,7 @@ use crate::commands::update::report_outdated;
 use crate::error::CliError;
 use crate::unit_args::{beside, has_own_file, submitted, unit_name};
 
-/// As for autoscaling.
+/// The maximum number of instances, which is the same as for autoscaling.
 const MAX_INSTANCES: u32 = 10_000;
 
 pub(crate) async fn run(client: &Client, args: &ScaleArgs) -> Result<u8, CliError> {

@@ -30,7 +30,7 @@ pub(crate) async fn run(client: &Client, global: &Global, args: &SshArgs) -> Res
     Ok(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(255))
 }
 
-/// The machine that is meant, and the words left over for the command.
+/// Returns the target machine, and the remaining arguments, which form the command.
 async fn target<'a>(
     client: &Client,
     machines: &Machines,
@@ -67,7 +67,7 @@ async fn target<'a>(
     }
 }
 
-/// `ssh UNIT -- command`
+/// Strips the leading `--` from the command in `ssh UNIT -- command`.
 fn without_dashes(words: &[String]) -> &[String] {
     words.strip_prefix(&["--".to_owned()]).unwrap_or(words)
 }

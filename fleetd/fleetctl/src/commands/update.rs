@@ -105,7 +105,7 @@ fn report_failure(args: &UpdateArgs, name: &UnitName, reason: &str, progress: &P
     }
 }
 
-/// Says on standard error which instances do not run what their template says, if there are any.
+/// Lists on standard error the instances whose content differs from their template.
 pub(crate) async fn report_outdated(
     client: &Client,
     argument: &str,

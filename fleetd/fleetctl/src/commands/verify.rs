@@ -1,4 +1,4 @@
-//! `verify`: unit files as a cluster would check them.
+//! `verify`: checks unit files as a cluster would.
 
 use std::path::Path;
 

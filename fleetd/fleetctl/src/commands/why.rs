@@ -1,4 +1,4 @@
-//! `why`: how a unit is, and the scheduler's reasons.
+//! `why`: explains a unit's state and placement.
 
 use fleet_api::Outcome;
 

@@ -1,5 +1,5 @@
-//! What fleet's own functional tests ask of a cluster, asked of ours in the same order. Theirs run on
-//! machines of systemd-nspawn; here one machine's supervisor keeps account instead of processes.
+//! Ports of fleet's own functional tests, in their original order. The originals run on systemd-nspawn machines; these
+//! use one machine with a fake supervisor.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use test_kit::{contains, equal};
 
 use crate::world::{LIMIT, World};
 
-/// Their `hello.service` and `hello@.service`.
+/// The `hello.service` and `hello@.service` of fleet's tests.
 const HELLO: &str =
     "[Service]\nExecStart=/bin/bash -c \"while true; do echo Hello, World!; sleep 1; done\"\n";
 
@@ -26,8 +26,8 @@ fn with<'a>(first: &[&'a str], rest: &'a [String]) -> Vec<&'a str> {
     first.iter().copied().chain(rest.iter().map(String::as_str)).collect()
 }
 
-/// TestUnitSubmit, TestUnitLoad, TestUnitStart: a batch is made of the template's file, undone, and made
-/// again, and nothing says `Error`.
+/// TestUnitSubmit, TestUnitLoad, TestUnitStart: a batch is created from the template's file, undone and created again,
+/// without any `Error` in the output.
 #[test]
 fn batches_are_made_undone_and_made_again() {
     let Some(world) = World::start() else { return };
@@ -107,7 +107,7 @@ fn contents_come_back_and_lists_are_in_order() {
     assert_eq!(listed.lines().collect::<Vec<_>>(), units);
 }
 
-/// TestRunStopUnits and its like: unknown names are no failure beside those that are there.
+/// TestRunStopUnits and similar tests: unknown names among existing units are not an error.
 #[test]
 fn some_of_the_named_units_may_not_be_there() {
     let Some(world) = World::start() else { return };

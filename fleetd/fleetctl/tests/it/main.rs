@@ -1,5 +1,5 @@
-//! fleetctl's words and columns, against a real daemon on a real etcd; only the supervisor keeps
-//! account instead of processes. The daemon runs in a thread of the test.
+//! Tests fleetctl's messages and tables against a real daemon and a real etcd. Only the supervisor is fake. The daemon
+//! runs in a thread of the test.
 
 mod fleets_own;
 mod membership;
@@ -332,7 +332,7 @@ fn a_machine_is_drained_and_events_tell_of_it() {
     }
 }
 
-/// The ssh server of our machines, which lets one key in; it ends with this value.
+/// Our ssh server, which accepts one key and stops when this is dropped.
 struct Sshd {
     child: std::process::Child,
     agent: std::process::Child,
@@ -341,7 +341,7 @@ struct Sshd {
 }
 
 impl Sshd {
-    /// Nothing where it is not built, or there is no ssh.
+    /// Starts the server. Returns `None` if it is not built or `ssh` is missing.
     fn start(dir: &std::path::Path) -> Option<Self> {
         let program = test_kit::built("hostos-sshd");
         let key = dir.join("key");

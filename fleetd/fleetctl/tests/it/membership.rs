@@ -1,4 +1,4 @@
-//! What fleetctl says while a cluster begins, a machine joins, leaves, and another is removed.
+//! Tests fleetctl's output when a cluster is created, and when machines join, leave and are removed.
 
 use std::path::Path;
 use std::process::Command;
@@ -27,7 +27,7 @@ impl Machine {
         self.dir.path().join(name).display().to_string()
     }
 
-    /// Its daemon, in a thread; it waits for certificates if it has none.
+    /// Starts the machine's daemon in a thread. The daemon waits for certificates if it has none.
     fn serve(&self, etcd: &Etcd) {
         let tls = |name: &str| self.path(&format!("tls/{name}"));
         let mut args = vec!["fleetd".into(), "--etcd-servers".into(), etcd.endpoint().into()];

@@ -1,5 +1,4 @@
-//! What becomes of units: failures are reported by the command that caused them, and a new text reaches instances one
-//! after another.
+//! Tests that a command reports the failures that it causes, and that new content reaches instances one at a time.
 
 use fleet_testbed::{OperationKind, eventually};
 use test_kit::equal;

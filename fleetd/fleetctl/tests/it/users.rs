@@ -1,8 +1,8 @@
 //! Thirty units in the style of fleet's users go through submit, start, journal, why and destroy: fleetctl,
 //! fleetd, the host's own supervisor and a real etcd, on two machines, one of which joined the other.
 //!
-//! Only `docker` and `etcdctl` are small programs of this test: what they run and keep lies in the
-//! machine's directory. Each supervisor has a mount namespace in which these are at their classic paths.
+//! Only `docker` and `etcdctl` are fakes, which keep their state in the machine's directory. Each supervisor has a
+//! mount namespace that puts them at their usual paths.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -17,7 +17,7 @@ const A: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
 const B: &str = "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";
 const LIMIT: Duration = Duration::from_secs(40);
 
-/// `run` stays until `stop`, `kill` or `rm` ends it.
+/// A fake `docker`, whose `run` lasts until `stop`, `kill` or `rm`.
 const DOCKER: &str = r#"#!/bin/bash
 dir=MACHINE/containers; mkdir -p $dir; subcommand=$1; shift; name=; image=
 while [ $# -gt 0 ]; do case $1 in
@@ -37,7 +37,7 @@ dir=STORE; mkdir -p $dir; file=$dir/$(echo "$2" | tr / _)
 case $1 in set) printf '%s\n' "$3" > "$file"; echo "$3";; get) cat "$file";; rm) rm "$file";; esac
 "#;
 
-/// A program that was built beside this test; nothing when only this package is tested.
+/// Returns the path of a program built beside this test, or `None` if only this package was built.
 fn built(name: &str) -> Option<PathBuf> {
     let program = test_kit::built(name);
     if program.exists() {
@@ -123,7 +123,7 @@ impl World {
         out
     }
 
-    /// Of each unit: where it is, and its states.
+    /// Returns the states of each unit on each of its machines.
     fn states(&self) -> BTreeMap<(String, String), String> {
         let fields = ["list-units", "--full", "--no-legend", "--fields", "unit,machine,active,sub"];
         let cells = |line: &str| {
@@ -265,7 +265,7 @@ fn remove_cgroup(path: &Path) {
     let _ = std::fs::remove_dir(path);
 }
 
-/// Unit, machine (`?`: either), what its states begin with, and what its journal says.
+/// The expectations: unit, machine (`?` for either), the prefix of its states, and text in its journal.
 const UNITS: [(&str, &str, &str, &str); 33] = [
     ("web@1.service", "?", "active running", "web-1 runs example/web"),
     ("web@2.service", "?", "active running", "web-2 runs example/web"),

@@ -1,4 +1,4 @@
-//! One machine: a daemon in a thread, an etcd, a supervisor that keeps account.
+//! One machine: a daemon in a thread, an etcd and a fake supervisor.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -28,7 +28,7 @@ pub(crate) struct Printed {
 }
 
 impl World {
-    /// One machine; nothing where there is no etcd.
+    /// Starts one machine. Returns `None` if etcd is not installed.
     pub(crate) fn start() -> Option<Self> {
         let etcd = Etcd::start()?;
         let dir = tempfile::tempdir().expect("a temporary directory");
@@ -54,7 +54,7 @@ impl World {
         Some(world)
     }
 
-    /// An endpoint at which the daemon does not know a route, as an older release. It takes one request a connection.
+    /// Returns an endpoint that lacks `route`, like an older release. It serves one request per connection.
     pub(crate) fn without_route(&self, route: &'static str) -> String {
         let path = self.dir.path().join("older.sock");
         let daemon = self.dir.path().join("fleet.sock");
@@ -87,14 +87,14 @@ impl World {
         printed(&mut self.command(args))
     }
 
-    /// Runs what must succeed, and reports what it printed.
+    /// Runs a command that must succeed, and returns its output.
     pub(crate) fn ok(&self, args: &[&str]) -> String {
         let printed = self.run(args);
         assert_eq!(printed.code, Some(0), "{args:?}: {printed:?}");
         printed.out
     }
 
-    /// What it prints on a terminal.
+    /// Runs a command on a terminal, and returns its output.
     pub(crate) fn on_terminal(&self, args: &str) -> String {
         let fleetctl = self.command(&[]);
         let line = format!("{} {args}", fleetctl.get_program().display());

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use crate::api::{Api, Role};
 
-/// Between two batches.
+/// The pause between two batches.
 const PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
@@ -52,7 +52,7 @@ impl Api {
         self.audit_as(&user, role, action, refusal);
     }
 
-    /// The same for a client that its certificate does not name.
+    /// Records a request of a client whose name is not in its certificate.
     pub(crate) fn audit_as(
         &self,
         user: &str,
@@ -145,7 +145,7 @@ async fn trim(client: &Client, prefix: String) -> Result<()> {
     Ok(())
 }
 
-/// The whole log, the oldest entry first. Without a quorum it is what one member has, and this machine's queue.
+/// Reads the whole log, oldest entry first. Without a quorum, it returns one member's copy plus this machine's queue.
 pub(crate) async fn read(api: &Api) -> Result<Vec<Entry>> {
     let mut entries = api.access.log.queue().batch();
     let range_end = prefix_end(PREFIX.as_bytes());

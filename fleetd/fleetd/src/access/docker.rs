@@ -60,7 +60,8 @@ fn segments(path: &str) -> Vec<&str> {
     path.split('/').skip(1).collect()
 }
 
-/// The request with the name of its object, which clients often give only in the body or as an id.
+/// Describes a request for the log, adding the name of its object, which clients often give only in the body or as an
+/// id.
 pub(crate) fn describe(node: &Node, method: &str, path: &str, body: &[u8]) -> String {
     let name = match segments(path)[..] {
         ["services" | "networks" | "secrets" | "configs" | "volumes", "create"] => {
@@ -165,7 +166,7 @@ impl Person {
     }
 }
 
-/// Adds the overlays, and closes what services with access to a host use.
+/// Records the overlay networks, and protects the resources of services that have access to a host.
 pub(crate) fn survey(cluster: &mut Surroundings, state: &State) {
     let overlays = state.networks.values().filter(|it| deploy::check_overlay(&it.spec).is_ok());
     cluster.overlays = overlays.map(|network| network.id.clone()).collect();

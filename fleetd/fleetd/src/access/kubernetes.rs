@@ -29,15 +29,15 @@ use crate::api::{Api, Role};
 
 pub(crate) const PATH: &str = "/kubernetes/";
 const PROXY_IDENTITY: &str = "front-proxy.pem";
-/// More than the API server takes.
+/// The size limit of a body, which is above the API server's own limit.
 const LONGEST_BODY: usize = 4 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longer than the API server's own limit, until a response begins.
+/// The timeout until a response begins, which is longer than the API server's own timeout.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
-/// After this, a namespace and its binding are checked again.
+/// The time after which a namespace and its binding are checked again.
 const PREPARED_FOR: Duration = Duration::from_secs(60);
 
-/// When the bindings of each namespace were last applied, and under `None` those of readers.
+/// The time at which each namespace's bindings were last applied. The key `None` stands for the readers' bindings.
 #[derive(Default)]
 pub(super) struct Prepared {
     times: Mutex<BTreeMap<Option<String>, Instant>>,

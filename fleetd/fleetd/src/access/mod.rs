@@ -28,14 +28,15 @@ use tokio::time::{sleep, timeout};
 use crate::api::Api;
 use crate::config::Config;
 
-/// Begins the common name of a user's certificate. It keeps users apart from the store's own, such as `root`.
+/// The prefix of the common name in a user's certificate. It separates users from the store's own accounts, such as
+/// `root`.
 pub(crate) const NAME_PREFIX: &str = "user ";
 /// Where the managers of earlier releases find revoked certificates.
 const REVOKED: &str = "/_coreos.com/fleet/join/revoked/";
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How soon an expiry or a new CA takes effect.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// A user who has just logged in may be faster than the store's watch.
+/// How long to wait for an unknown user to appear. A user who has just logged in may be faster than the store's watch.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(3);
 const ATTEMPTS: usize = 16;
 
@@ -43,13 +44,13 @@ pub(crate) fn now() -> i64 {
     OffsetDateTime::now_utc().unix_timestamp()
 }
 
-/// What all connections share.
+/// The access state that all connections share.
 #[derive(Default)]
 pub(crate) struct Access {
-    /// Only the machines of a cluster that rmachine configured have users, and thus this file.
+    /// The local copy of the users. Only the machines of a cluster that rmachine configured have one.
     file: Option<PathBuf>,
     pub(crate) users: watch::Sender<Users>,
-    /// Held while files are written.
+    /// The state of the written files. The lock is held while they are written.
     written: Mutex<Written>,
     is_abandoned: AtomicBool,
     log: audit::Log,
@@ -66,14 +67,14 @@ struct Written {
 /// The holder of a user's certificate.
 pub(crate) struct Caller {
     pub(crate) name: String,
-    /// Its serial number is the user's id.
+    /// The certificate's serial number, which is the user's id, and its expiry.
     pub(crate) issued: Issued,
-    /// In DER.
+    /// The certificate, in DER.
     pub(crate) certificate: Vec<u8>,
 }
 
 impl Caller {
-    /// `None` for any other certificate. Its signature has been checked.
+    /// Identifies the user of a verified certificate. Returns `None` if it is not a user certificate.
     pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
         let issued = Issued::of(certificate).filter(|issued| is_id(&issued.serial))?;
         let name = net_tls::common_name(certificate).unwrap_or_default().replacen(NAME_PREFIX, "", 1);
@@ -119,7 +120,8 @@ fn load(file: &Path) -> Result<Users> {
 }
 
 impl Api {
-    /// The terms of the user on this connection; `None` for any other client. Fails if its access has ended.
+    /// Returns the role and settings of this connection's user, or `None` for any other client. Fails if the user's
+    /// access has ended.
     pub(crate) async fn user(&self) -> Result<Option<NewUser>, String> {
         let Some(caller) = &self.caller else { return Ok(None) };
         let Caller { name, issued, .. } = &**caller;

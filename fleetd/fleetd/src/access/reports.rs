@@ -20,11 +20,11 @@ use crate::api::Api;
 
 const SOCKET: &str = "/run/fleet-audit.sock";
 const LONGEST_REPORT: usize = 2048;
-/// Only systemd's journal has this socket; our image has neither that nor OpenSSH.
+/// The socket by which systemd's journal is detected. Our image has neither that journal nor OpenSSH.
 const SYSLOG_SOCKET: &str = "/run/systemd/journal/dev-log";
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 
-/// Begins with the cluster's first user, and runs until it is cancelled.
+/// Collects reports from when the cluster has its first user until it is cancelled.
 pub(super) async fn keep(api: &Api) {
     let mut users = api.access.users.subscribe();
     // `api` holds the sender, so the channel cannot close.

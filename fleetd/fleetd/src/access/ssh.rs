@@ -13,10 +13,11 @@ use nix::unistd::Pid;
 use passwd_file::User as Account;
 use replace_file::{Durability, replace_via, unique_temporary};
 
-/// Followed by a machine's id. The value is the account by which rmachine logs in there.
+/// The prefix of the keys that map a machine's id to the account by which rmachine logs in there.
 pub(crate) const ACCOUNTS: &str = "/_rmachine/cluster/public/ssh-account/";
 
-/// For root, `core` and `account`, where they exist. It continues after a failure.
+/// Updates `authorized_keys` for root, `core` and `account`, where they exist. A failure does not stop the other
+/// accounts' updates.
 pub(super) fn authorize(users: &Users, roots: &[String], account: Option<&str>) -> Result<()> {
     let passwd = fs::read_to_string("/etc/passwd").context("could not read /etc/passwd")?;
     let is_chosen = |it: &Account| [Some("root"), Some("core"), account].contains(&Some(it.name.as_str()));
@@ -55,8 +56,8 @@ fn update(account: &Account, users: &Users, roots: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// OpenSSH neither checks a key again nor shows which one opened a connection, so all of the account's connections end.
-/// Servers in containers are left alone.
+/// Ends all OpenSSH connections of an account, because OpenSSH neither rechecks a key nor shows which key opened a
+/// connection. Servers in containers are left alone.
 fn end_openssh_sessions(account: &str) -> Result<()> {
     let own = namespaces(Path::new("/proc/self"));
     for process in fs::read_dir("/proc")?.flatten() {

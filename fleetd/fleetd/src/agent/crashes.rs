@@ -8,10 +8,10 @@ use fleet_registry::StateRecord;
 use fleet_unit::UnitName;
 use tokio::time::Instant;
 
-/// A service is watched for so long after a start or a crash. Each look costs a request.
+/// How long a service is watched after a start or a crash. Each check costs a request.
 const PROBATION: Duration = Duration::from_secs(10);
 
-/// Of the launched services.
+/// The crash history of the launched services.
 #[derive(Default)]
 pub(super) struct Crashes {
     by_unit: BTreeMap<UnitName, Watched>,

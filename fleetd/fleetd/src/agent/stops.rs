@@ -13,18 +13,18 @@ use tokio::time::Instant;
 
 use super::Agent;
 
-/// So long a unit that leaves holds up all others, which may need its ports. `TimeoutStopSec` is 90 s by default.
+/// How long a departing unit may block all other units, which may need its ports. `TimeoutStopSec` is 90 s by default.
 const MAX_STOP_WAIT: Duration = Duration::from_secs(100);
-/// Between two attempts to unmount a busy filesystem.
+/// The pause between two attempts to unmount a busy filesystem.
 const UNMOUNT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The units that are to be unloaded.
 #[derive(Default)]
 pub(super) struct Leaving {
-    /// Each with the time when its stop began.
+    /// The stopping units, each with the time at which its stop began.
     pub(super) stopping: BTreeMap<UnitName, Instant>,
     unmounted_at: Option<Instant>,
-    /// Those that are replaced, and ran as a dependency without being launched.
+    /// The replaced units that ran as a dependency without being launched.
     pulled_in: BTreeSet<UnitName>,
 }
 
@@ -78,8 +78,8 @@ impl<M: UnitManager> Agent<M> {
         tasks
     }
 
-    /// The supervisor stops a unit's dependents with it, but does not start them with it. So the ledger remembers them,
-    /// and those that could not start because they came before it.
+    /// Records a unit's dependents in the ledger, because the supervisor stops them with the unit but does not start
+    /// them with it. This includes dependents that could not start because they arrived before the unit.
     async fn note_interrupted(
         &mut self,
         tasks: &[Task],
@@ -165,7 +165,8 @@ impl<M: UnitManager> Agent<M> {
         }
     }
 
-    /// A busy filesystem keeps its unit. Otherwise the next machine would mount it too, or a new version would adopt it.
+    /// Returns whether a mount unit is still mounted. A busy filesystem keeps its unit, or else the next machine would
+    /// mount it too, or a new version would adopt it.
     async fn is_still_mounted(&mut self, name: &UnitName, tries_again: bool) -> bool {
         if name.unit_type() != "mount" {
             return false;
@@ -181,7 +182,8 @@ impl<M: UnitManager> Agent<M> {
         is_mounted
     }
 
-    /// Whether any has a pending stop. A start could cancel that, and a restart would then do nothing.
+    /// Returns whether any of the units has a pending stop. A start could cancel the stop, so that a restart would do
+    /// nothing.
     pub(super) async fn any_is_stopping(&mut self, names: &[UnitName]) -> bool {
         let statuses = self.manager.states(names).await;
         statuses.is_ok_and(|statuses| statuses.iter().any(|status| status.job == "stop"))

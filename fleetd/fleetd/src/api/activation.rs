@@ -1,5 +1,5 @@
-//! Sockets that the service manager opened for us, as fleet has them: `ListenStream=` of a `fleet.socket`. They
-//! are there before the daemon and outlive it. The first is descriptor 3, `LISTEN_FDS` says how many there are.
+//! Socket activation, as in fleet: the service manager opens the `ListenStream=` sockets of `fleet.socket`, which
+//! outlive the daemon. The first is descriptor 3, and `LISTEN_FDS` gives their number.
 
 use std::io;
 use std::os::fd::{FromRawFd as _, OwnedFd, RawFd};
@@ -10,14 +10,14 @@ use tokio::net::{TcpListener, UnixListener};
 
 const FIRST: RawFd = 3;
 
-/// One of them.
+/// A socket that the service manager passed in.
 pub(super) enum Socket {
-    /// With its path, if it has one.
+    /// A Unix socket, with its path if it has one.
     Unix(Option<PathBuf>, UnixListener),
     Tcp(TcpListener),
 }
 
-/// All of them, as often as they are requested.
+/// Returns all activated sockets. It may be called repeatedly.
 pub(super) fn sockets() -> io::Result<Vec<Socket>> {
     static HANDED_OVER: OnceLock<Vec<OwnedFd>> = OnceLock::new();
     HANDED_OVER.get_or_init(taken).iter().map(|socket| of(socket.try_clone()?)).collect()

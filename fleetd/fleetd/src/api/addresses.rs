@@ -1,4 +1,5 @@
-//! `addresses` (ours): the cluster's floating addresses. A listing is this manager's own view, and needs no store.
+//! `addresses`, an extension to fleet's API: the cluster's floating addresses. A listing is this manager's own view,
+//! and needs no store.
 
 use std::net::Ipv4Addr;
 
@@ -59,7 +60,7 @@ impl Api {
     }
 }
 
-/// With this status, a client tries no other manager.
+/// Creates an error whose status keeps the client from trying another manager.
 fn refusal(message: &str) -> ApiError {
     api_error(StatusCode::UNPROCESSABLE_ENTITY, message)
 }

@@ -1,4 +1,4 @@
-//! An answer that says no, with its status and a sentence: what handlers end with by `?`.
+//! The error response that handlers return, with a status and a message.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use hyper::body::Incoming;
 
 use super::reply::{Reply, error, with_causes};
 
-/// How long the rest of a body that is too large is read.
+/// The time limit for discarding the rest of an oversized body.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A status and a message.
@@ -61,7 +61,7 @@ impl From<RegistryError> for ApiError {
     }
 }
 
-/// The body of a request, if it is no longer than that.
+/// Reads the body of a request. Fails if it exceeds `longest` bytes.
 pub(super) async fn body_of(request: Request<Incoming>, longest: usize) -> Result<Bytes, ApiError> {
     let mut body = request.into_body();
     let reason = match Limited::new(&mut body, longest).collect().await {
@@ -77,7 +77,7 @@ pub(super) async fn body_of(request: Request<Incoming>, longest: usize) -> Resul
     Err(api_error(StatusCode::BAD_REQUEST, &format!("unable to read body: {reason}")))
 }
 
-/// What a body says.
+/// Converts a failure to parse a body into an API error.
 pub(super) fn understood<T>(read: Result<T, serde_json::Error>) -> Result<T, ApiError> {
     read.map_err(|failure| api_error(StatusCode::BAD_REQUEST, &format!("unable to decode body: {failure}")))
 }

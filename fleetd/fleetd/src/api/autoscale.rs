@@ -15,7 +15,7 @@ use super::usage::json_reply;
 use super::{Api, percent_decoded};
 
 const LONGEST_BODY: usize = 4096;
-/// Then the list is served without the latest load.
+/// The timeout for querying the leader, after which the list is served without the latest load.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Api {

@@ -1,4 +1,4 @@
-//! `backups` (ours): this manager's report, a backup on request, and the cluster's settings.
+//! `backups`, an extension to fleet's API: this manager's report, backups on request, and the cluster's settings.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use super::{Api, Role};
 use crate::backups::{self, upload};
 
 const MAX_BODY: usize = 16 << 10;
-/// Less than rmachine waits for the answer.
+/// The timeout for probing a bucket, which is shorter than rmachine's timeout for the response.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Api {

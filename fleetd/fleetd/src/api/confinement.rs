@@ -1,4 +1,5 @@
-//! In a cluster that confines its workers, their units run on workers only, and they cannot change any others.
+//! In a cluster that confines its workers, the units that workers submit run only on workers, and workers cannot change
+//! other units.
 
 use fleet_join::{CertificateRole, MemberRole};
 use fleet_unit::UnitName;
@@ -9,8 +10,8 @@ use super::api_error::{ApiError, api_error};
 use super::{Api, Role, percent_decoded};
 
 impl Api {
-    /// Whether the content that this request stores for a unit must be confined. Fails if the unit, or an instance of it, is not
-    /// the caller's to change.
+    /// Returns whether the unit content in this request must be confined. Fails if the caller may not change the unit
+    /// or one of its instances.
     pub(super) async fn must_confine(
         &self,
         caller: &Role,

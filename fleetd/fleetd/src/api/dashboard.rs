@@ -13,7 +13,7 @@ use super::Api;
 use super::reply::{Reply, error};
 use crate::swarm::Node;
 
-/// A front end behind a proxy on the Unix socket is not affected: only TLS connections have a source.
+/// Rejects cross-site requests on TLS connections. A front end behind a proxy on the Unix socket is not affected.
 pub(super) fn refuse_other_sites(api: &Api, request: &Request<Incoming>) -> Option<Reply> {
     (api.source.is_some() && dashboard::is_from_another_site(request))
         .then(|| error(StatusCode::FORBIDDEN, "requests from other web pages are refused"))

@@ -1,9 +1,9 @@
-//! `discovery`: the API described in the form that generators of clients read. It says of fleet's
-//! resources what fleet says, and of `PATCH machines` what fleet leaves out.
+//! `discovery`: the API description for client generators. It matches fleet's description, and adds `PATCH machines`,
+//! which fleet omits.
 
 use serde_json::{Map, Value, json};
 
-/// The document.
+/// Returns the discovery document.
 pub(super) fn document() -> Value {
     json!({
         "kind": "discovery#restDescription",
@@ -126,7 +126,8 @@ fn listing(id: &str, description: &str, path: &str, shape: &str, parameters: Val
     })
 }
 
-/// `body`: `request` or `response`, and its shape; nothing when there is none.
+/// Describes a method on one unit. `body` holds `request` or `response` and the schema's name, or is empty if there is
+/// no body.
 fn of_unit(id: &str, description: &str, method: &str, body: (&str, &str)) -> Value {
     let mut it = json!({
         "id": id,

@@ -10,7 +10,7 @@ use super::reply::{self, Reply};
 use super::usage::json_reply;
 
 impl Api {
-    /// 503 while there is a problem.
+    /// Serves `/health`, with status 503 while there is a problem.
     pub(super) async fn health_check(&self) -> Reply {
         let health = self.own_health().await;
         let mut reply = reply::json(&health);

@@ -1,4 +1,5 @@
-//! `images` (ours): records which build of a tag all machines have received, so that the next deploy of that tag replaces its tasks.
+//! `images`, an extension to fleet's API: records which build of a tag all machines have received, so that the next
+//! deploy of that tag replaces its tasks.
 
 use fleet_join::CertificateRole;
 use fleet_registry::RegistryError;
@@ -20,7 +21,7 @@ struct Build {
 }
 
 impl Build {
-    /// The architecture becomes part of a key, and the id a label of services.
+    /// Validates the architecture, which becomes part of a key, and the id, which becomes a service label.
     fn is_valid(&self) -> bool {
         let digits = self.id.strip_prefix("sha256:").unwrap_or_default();
         digits.len() == 64

@@ -1,7 +1,7 @@
-//! `journal/UNIT` and `status/UNIT`: what the unit says, from whichever machine runs it.
+//! `journal/UNIT` and `status/UNIT`: a unit's log and status, from whichever machine runs it.
 //!
-//! The machine that gets the request answers itself when the unit is its own, else it calls the other over
-//! mutual TLS and passes the stream on. No ssh.
+//! A machine answers directly for its own units. For other units it calls their machine over mutual TLS and relays the
+//! stream, without ssh.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use super::reply::{Reply, with_body};
 use super::{Api, query};
 
 const MAX_LINES: u32 = 100_000;
-/// A program that has closed its output is about to end.
+/// How long to wait for a program to exit after it has closed its output.
 const ENDS_WITHIN: Duration = Duration::from_secs(5);
 
 impl Api {
@@ -76,7 +76,7 @@ impl Api {
         self.pass_on(&snapshot, &machine, request).await
     }
 
-    /// The machine that runs the unit; of a global unit this one, unless the client names another.
+    /// Returns the machine that runs the unit. For a global unit, that is this machine unless the client names another.
     fn machine_to_ask(
         &self,
         snapshot: &Snapshot,
@@ -136,7 +136,7 @@ fn takes_trailers(request: &Request<Incoming>) -> bool {
     te.filter_map(|value| value.to_str().ok()).any(|value| value.split(',').any(|it| it.trim() == "trailers"))
 }
 
-/// What a program writes, as it writes it; the program ends when the client leaves.
+/// Streams a program's output. The program ends when the client disconnects.
 fn stream_of(program: &str, words: &[String], trailers: bool) -> Result<Reply, ApiError> {
     let child = Command::new(program)
         .args(words)
@@ -181,7 +181,7 @@ fn stream_of(program: &str, words: &[String], trailers: bool) -> Result<Reply, A
     Ok(said(StatusCode::OK, streaming(receive, trailers)))
 }
 
-/// What a program said, with how it ended after it.
+/// Builds a response of a program's output, followed by its exit code.
 fn said(status: StatusCode, body: peer::Body) -> Reply {
     let mut reply = with_body(status, "text/plain; charset=utf-8", body);
     reply.headers_mut().insert(http::header::TRAILER, HeaderValue::from_static(fleet_api::EXIT_CODE));

@@ -33,9 +33,10 @@ use crate::signer::Signer;
 
 const HEADER_LIMIT: Duration = Duration::from_secs(30);
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
-/// A machine that leaves revokes its own certificate, and still needs the answer.
+/// How long a revoked machine's connection stays open. A leaving machine revokes its own certificate, and still needs
+/// the response.
 const LAST_ANSWER_LIMIT: Duration = Duration::from_secs(10);
-/// The same for a user, whose streams must end within ten seconds.
+/// How long a removed user's connection stays open. A user's streams must end within ten seconds.
 const USERS_LAST_ANSWER_LIMIT: Duration = Duration::from_secs(4);
 /// Connections that one listener serves at once. Each machine of a cluster keeps a few to a manager.
 pub(crate) const CONNECTIONS: usize = 16_384;
@@ -48,14 +49,14 @@ pub(crate) type Listening = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub(crate) struct Identity {
     pub(crate) server: Arc<ServerConfig>,
     pub(crate) client: Arc<ClientConfig>,
-    /// The digests of the CAs that it trusts.
+    /// The digests of the trusted CAs.
     pub(crate) roots: Arc<[String]>,
     verifier: Arc<dyn ClientCertVerifier>,
     floating: Arc<Certificates>,
 }
 
 impl Identity {
-    /// From the files that the configuration names; nothing when it names none.
+    /// Loads the files that the configuration names. Returns `None` if it names none.
     pub(crate) fn load(config: &Config) -> Result<Option<Self>> {
         let [Some(ca), Some(cert), Some(key)] = &config.tls else { return Ok(None) };
         let mut roots = RootCertStore::empty();
@@ -82,7 +83,7 @@ impl Identity {
         }))
     }
 
-    /// With a certificate for the address that the client of `api` has called.
+    /// Returns the server config with a certificate for the address that the client of `api` has called.
     fn server_for(self, api: &Api) -> Arc<ServerConfig> {
         let signer = api.signer();
         let Some((address, authority)) = api.called.zip(signer.authority()) else { return self.server };
@@ -138,7 +139,7 @@ pub(crate) async fn bind(config: &Config, api: &Api) -> Result<Vec<Listening>> {
     Ok(listening)
 }
 
-/// A socket file without a listener is what a killed daemon left behind.
+/// Binds a Unix socket, replacing a stale socket file that a killed daemon left behind.
 pub(crate) async fn bind_unix(path: &Path) -> Result<UnixListener> {
     if UnixStream::connect(path).await.is_ok() {
         bail!("another daemon listens on {}; stop it, or set listen", path.display());
@@ -237,7 +238,8 @@ async fn until_distrusted(
     tokio::time::sleep(USERS_LAST_ANSWER_LIMIT).await;
 }
 
-/// Requests are refused at once. This ends the streams that were opened before.
+/// Waits until the client's certificate is revoked, so that its open streams can be ended. New requests are refused at
+/// once.
 async fn until_revoked(api: &Api) {
     let Some(serial) = &api.serial else {
         api.until_user_ends().await;
@@ -258,7 +260,7 @@ async fn serve_client(stream: Box<dyn Wire>, api: Api, role: Role, certificate: 
     serve_connection(TokioIo::new(stream), api, role).await;
 }
 
-/// Who shows this chain; the CA's signature has been checked.
+/// Returns the role of the client that presented this verified chain.
 fn role(chain: Option<&[CertificateDer<'_>]>) -> Role {
     let known = chain.and_then(<[_]>::first).and_then(|first| CertificateRole::of(first));
     known.map_or(Role::Anonymous, Role::Known)

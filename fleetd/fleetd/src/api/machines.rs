@@ -78,7 +78,7 @@ impl Api {
     }
 }
 
-/// What people call a machine: its host name, or its id where it has no name of its own.
+/// Returns a machine's display name: its host name, or its id if it has no name of its own.
 pub(super) fn called<'a>(snapshot: &'a Snapshot, id: &'a str) -> &'a str {
     let name_of =
         |id: &str| snapshot.machines.get(id).map(|it| it.hostname.as_str()).filter(|it| !it.is_empty());
@@ -87,7 +87,7 @@ pub(super) fn called<'a>(snapshot: &'a Snapshot, id: &'a str) -> &'a str {
     if namesakes == 1 { name } else { id }
 }
 
-/// As fleet answers a patch: nothing, as JSON.
+/// Returns fleet's response to a patch: an empty body with a JSON content type.
 fn no_content() -> Reply {
     let mut reply = empty(StatusCode::NO_CONTENT);
     let json = http::HeaderValue::from_static("application/json");
@@ -95,7 +95,7 @@ fn no_content() -> Reply {
     reply
 }
 
-/// Machine, key and value of a patch; nothing as the value removes the key.
+/// Returns the machine, key and value of a patch. A value of `None` removes the key.
 fn change_of(patch: &MetadataPatch) -> Result<(&str, &str, Option<&str>), String> {
     let path = patch.path.strip_prefix('/').and_then(|path| path.split_once("/metadata/"));
     let valid =

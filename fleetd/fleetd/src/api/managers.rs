@@ -1,6 +1,6 @@
-//! What only managers do: the store is closed to workers where it says who belongs to the cluster and how machines are
-//! set. A worker passes such a request on with its own certificate, so that it gets what a machine may ask for:
-//! to list members, to leave, to be drained; nothing that concerns another machine.
+//! Requests that only managers can serve, because the store denies workers access to membership and machine settings. A
+//! worker forwards such a request with its own certificate. It can therefore list members, leave and be drained, but
+//! cannot act on another machine.
 
 use anyhow::Context as _;
 use http::{Method, Request};
@@ -13,7 +13,8 @@ use super::peer::{PASSED_ON, PeerRequest};
 use super::reply::Reply;
 use super::units::LONGEST_BODY;
 
-/// Whether a worker passes this on. Requests to join are, too, but not from here: their token is looked at first.
+/// Returns whether a worker must forward this request. Join requests are forwarded separately, after their token is
+/// examined.
 pub(super) fn must_do(method: &Method, inside: &str) -> bool {
     let resource = inside.trim_start_matches('/');
     let is_of =
@@ -26,7 +27,7 @@ pub(super) fn must_do(method: &Method, inside: &str) -> bool {
 }
 
 impl Api {
-    /// Has a manager answer.
+    /// Forwards a request to a manager.
     pub(super) async fn by_manager(&self, request: Request<Incoming>) -> Result<Reply, ApiError> {
         if request.headers().contains_key(PASSED_ON) {
             return Err(not_a_signer(&[]));

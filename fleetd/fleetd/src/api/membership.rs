@@ -1,8 +1,8 @@
-//! `join`: certificates for machines that want in, the next ones for those that are in; and the removal of
-//! machines. Their tokens are in `tokens`.
+//! `join`: issues certificates to joining machines, renews those of members, and removes machines. Join tokens are
+//! handled in `tokens`.
 //!
-//! Only a machine that holds the authority's key signs; any other passes a request to join on to one that
-//! does, so that a joiner need know only one member.
+//! Only a machine with the CA's key signs. Any other machine forwards join requests to a signer, so a joining machine
+//! needs to know only one member.
 
 use bytes::Bytes;
 use fleet_join::{
@@ -24,7 +24,7 @@ use crate::signer::Signer;
 
 pub(super) const LONGEST_BODY: usize = 64 * 1024;
 const MAX_NAMES: usize = 64;
-/// Every machine may call itself so.
+/// The names that every machine may have in its certificate.
 const OWN_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 pub(super) fn random<const N: usize>() -> Result<[u8; N], ApiError> {
@@ -103,7 +103,8 @@ impl Api {
         Ok(json(&reply))
     }
 
-    /// A worker's token reuses only the id of a worker that joined by itself, which may have no disk to keep its key on.
+    /// Checks that a worker token may claim this id. It may reuse only the id of a worker that joined by itself, since
+    /// such a worker may have no disk for its key.
     async fn check_vacant(&self, id: &str) -> Result<(), ApiError> {
         let members = self.registry.members().await?;
         let Some(member) = members.iter().find(|it| it.machine_id == id) else { return Ok(()) };
@@ -120,7 +121,7 @@ impl Api {
         Err(api_error(StatusCode::CONFLICT, &message))
     }
 
-    /// A machine that was meant, whether its former self is alive or not: it boots anew.
+    /// Admits an invited machine. It may have rebooted, so a live registration of its id is not an obstacle.
     async fn admit_invited(
         &self,
         signer: &Signer,
@@ -174,7 +175,7 @@ impl Api {
         Ok(json(&reply))
     }
 
-    /// The next certificate of a machine that has proved who it is.
+    /// Issues the next certificate of an authenticated machine.
     pub(crate) async fn next_certificate(
         &self,
         id: &str,
@@ -237,7 +238,7 @@ impl Api {
         Ok(JoinReply { authority: authority.pair().cert.clone(), certificate, role, authority_key })
     }
 
-    /// No machine gets a certificate in the name of another machine that is there.
+    /// Rejects names that belong to another live machine.
     async fn check_names(&self, id: &str, names: &[String]) -> Result<(), ApiError> {
         if names.len() > MAX_NAMES {
             let message = format!("{} names are too many for one machine", names.len());
@@ -264,7 +265,7 @@ impl Api {
         Ok(json(&MemberPage { members }))
     }
 
-    /// `DELETE machines/ID`, and `PUT` to let one in again that was removed and holds a new certificate.
+    /// Handles `DELETE machines/ID`, and `PUT`, which readmits a removed machine that has a new certificate.
     pub(super) async fn machine(
         &self,
         id: &str,
@@ -314,7 +315,7 @@ impl Api {
         Ok(empty(StatusCode::NO_CONTENT))
     }
 
-    /// Where the signing members serve, `IP:PORT`.
+    /// Returns the `IP:PORT` addresses of the members that sign certificates.
     pub(crate) async fn signers(&self) -> Result<Vec<String>, ApiError> {
         let snapshot = self.registry.snapshot_of_machines().await?;
         let signing = snapshot.machines.into_iter().filter(|(id, it)| it.signs && *id != self.machine);

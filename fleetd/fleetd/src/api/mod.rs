@@ -1,10 +1,10 @@
-//! The HTTP API: fleet's v1 under both its paths, Prometheus' figures, and what is ours (why, journal,
-//! events, drain, health).
+//! The HTTP API: fleet's v1 under both its paths, Prometheus metrics, and our extensions (why, journal, events, drain,
+//! health).
 //!
-//! On a unix socket everyone who may open it is an administrator. On TCP a client's certificate says what
-//! it may do ([`CertificateRole`]): everything, only read, or, for a machine, read and see to its own
-//! membership. Without a certificate one may ask for the authority's and join or log in with a token, nothing else.
-//! A named user's requests are decided by `access_core::table` instead.
+//! Anyone who can open the Unix socket is an administrator. On TCP, the client's certificate determines its rights
+//! ([`CertificateRole`]): full access, read-only access, or, for a machine, reading and managing its own membership. A
+//! client without a certificate can only fetch the CA certificate, and join or log in with a token. A named user's
+//! requests are decided by `access_core::table` instead.
 
 mod activation;
 mod addresses;
@@ -70,26 +70,26 @@ pub(crate) fn is_removal_notice(response: &str) -> bool {
     response.contains(NO_MEMBER)
 }
 
-/// The caller.
+/// The role of a caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// By a certificate, or because it may open the socket.
+    /// A caller authenticated by a certificate or by access to the socket.
     Known(CertificateRole),
-    /// Shows no certificate.
+    /// A caller without a certificate.
     Anonymous,
 }
 
-/// What requests are answered from. Clones share everything.
+/// The state of the API server. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Api {
     pub(crate) registry: Registry,
     pub(crate) machine: String,
     pub(crate) format: FormatGate,
-    /// What the machine says of itself; other machines that have its id say something else.
+    /// This machine's record, which distinguishes it from another machine with the same id.
     record: watch::Receiver<MachineRecord>,
     dashboard: ::dashboard::Member,
     pub(crate) checks: Arc<Checks>,
-    /// Set on the managers of an rmachine cluster.
+    /// The scheduled backups. Only the managers of an rmachine cluster have them.
     pub(crate) backups: Arc<OnceLock<Backups>>,
     token_limit: u16,
     listings: Arc<pages::Listings>,
@@ -102,9 +102,9 @@ pub(crate) struct Api {
     node: Arc<OnceLock<Weak<crate::swarm::Node>>>,
     /// The address of the client, in the clone that serves a TLS connection.
     pub(crate) source: Option<std::net::IpAddr>,
-    /// The serial number of that client's certificate, if it is a machine's.
+    /// The serial number of the TLS client's certificate, if the client is a machine.
     serial: Option<Arc<str>>,
-    /// That client, if it is a user.
+    /// The TLS client, if it is a user.
     pub(crate) caller: Option<Arc<Caller>>,
     pub(crate) access: Arc<Access>,
     pub(crate) revoked: Revoked,
@@ -191,12 +191,12 @@ impl Api {
         self.registry.note_certificate(member, issued, now).await
     }
 
-    /// Everything in the store, unless it is another machine's that has the id of this one.
+    /// Reads a snapshot of the store. Fails if another machine is registered under this machine's id.
     async fn snapshot(&self) -> Result<Snapshot, RegistryError> {
         self.checked(self.registry.snapshot().await?)
     }
 
-    /// The same check for a part of the store that has this machine's record.
+    /// Fails if `snapshot`, which may be partial, shows another machine under this machine's id.
     fn checked(&self, snapshot: Snapshot) -> Result<Snapshot, RegistryError> {
         if let Some(registered) = snapshot.machines.get(&self.machine) {
             registered.makes_room_for(&self.record.borrow())?;
@@ -252,7 +252,8 @@ impl Api {
         self.route(inside, &role, request).await.unwrap_or_else(ApiError::into_reply)
     }
 
-    /// Fails if the client's certificate is revoked. A machine that has joined again has its former id.
+    /// Fails if the client's certificate is revoked. The id alone cannot show that, because a machine that rejoins
+    /// keeps its id.
     pub(crate) async fn check_serial(&self) -> Result<(), String> {
         match &self.serial {
             Some(serial) => self.revoked.check(serial).await,
@@ -260,7 +261,8 @@ impl Api {
         }
     }
 
-    /// Decides a request, and records it if it is refused or a person's change. Returns the terms of a user.
+    /// Authorizes a request, and audits refusals and changes made by people. For a user, returns the user's role and
+    /// settings.
     async fn authorize(&self, role: &Role, method: &Method, path: &str) -> Result<Option<NewUser>, String> {
         let below_base =
             fleet_api::BASE_PATHS.iter().find_map(|base| path.strip_prefix(base)?.strip_prefix('/'));
@@ -291,7 +293,7 @@ impl Api {
         decision
     }
 
-    /// May this client, which is not a user, do that?
+    /// Checks that a client which is not a named user may send this request.
     async fn permit(&self, role: &Role, method: &Method, path: &str) -> Result<(), String> {
         let inside = fleet_api::BASE_PATHS.iter().find_map(|base| path.strip_prefix(base)).unwrap_or(path);
         let reads = matches!(*method, Method::GET | Method::HEAD);
@@ -445,7 +447,7 @@ fn percent_decoded(text: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// The token of a listing: none, or exactly one that this server made.
+/// Parses the page token of a listing. A request may have at most one, and it must come from this server.
 fn page_token(request: &Request<Incoming>, limit: u16) -> Result<fleet_api::PageToken, ApiError> {
     let tokens = query(request, "nextPageToken");
     match tokens.as_slice() {

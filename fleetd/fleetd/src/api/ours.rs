@@ -1,4 +1,4 @@
-//! What fleet had not: why a unit is where it is, and the stream of what happens.
+//! Extensions to fleet's API: placement explanations and the event stream.
 
 use std::convert::Infallible;
 use std::time::SystemTime;
@@ -21,11 +21,11 @@ use super::outcome::Seen;
 use super::reply::{Reply, json, with_body, with_causes};
 use crate::view::View;
 
-/// Events that a slow reader may be behind; then its stream ends.
+/// The number of events by which a reader may lag before its stream is closed.
 const BEHIND: usize = 1024;
 
 impl Api {
-    /// Explains from what the store says now, so that any machine can answer.
+    /// Explains a unit's placement from the store's current data, so that any machine can answer.
     pub(super) async fn why(&self, name: &str) -> Result<Reply, ApiError> {
         let snapshot = self.snapshot().await?;
         let none = || api_error(StatusCode::NOT_FOUND, "unit does not exist");
@@ -60,7 +60,7 @@ impl Api {
         Ok(json(&Unit { name: name.to_string(), options: options.0, ..Unit::default() }))
     }
 
-    /// One JSON object a line, until the client leaves.
+    /// Streams events as one JSON object per line, until the client disconnects.
     pub(super) fn events(&self) -> Reply {
         let (send, receive) = mpsc::channel::<Bytes>(BEHIND);
         tokio::spawn(send_events(self.registry.clone(), send));
@@ -69,7 +69,7 @@ impl Api {
     }
 }
 
-/// What the explanation of a unit needs of a snapshot, which its view consumes.
+/// The facts that a unit's explanation needs from a snapshot, saved before the view consumes the snapshot.
 pub(super) struct Facts {
     placement: Option<String>,
     reports: Vec<UnitReport>,
@@ -103,7 +103,7 @@ async fn why_service(control: &swarm_control::Control, name: &UnitName, view: &V
     Some(json(&Why { name: why.name, explanation: why.lines.join("\n"), machines, ..Why::default() }))
 }
 
-/// Where the unit is, or why it is on no single machine; nothing for one that the scheduler has to place.
+/// Describes where a unit is, or why it has no single machine. Returns `None` if the scheduler has yet to place it.
 fn placement(snapshot: &Snapshot, name: &UnitName) -> Option<String> {
     if let Some(id) = snapshot.machine_of(name) {
         return Some(format!("scheduled on {}", called(snapshot, id)));
@@ -116,7 +116,7 @@ fn placement(snapshot: &Snapshot, name: &UnitName) -> Option<String> {
     is_global.then(|| "global, on each machine that is eligible".to_owned())
 }
 
-/// How the unit is on each machine that has it.
+/// Returns a report for each machine that has the unit.
 fn reports(snapshot: &Snapshot, name: &UnitName) -> Vec<UnitReport> {
     let Some(unit) = snapshot.units.get(name) else { return Vec::new() };
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();

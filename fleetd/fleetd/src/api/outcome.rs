@@ -1,4 +1,4 @@
-//! How a unit is on a machine, in a sentence: whether it runs, and if not, since when and why.
+//! Describes a unit's state on a machine in a sentence: whether it runs, and if not, since when and why.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ pub(super) struct Seen<'a> {
     pub(super) unit: &'a UnitName,
     pub(super) options: &'a UnitOptions,
     pub(super) machine_id: &'a str,
-    /// What people call the machine.
+    /// The machine's display name.
     pub(super) machine: &'a str,
     pub(super) state: &'a StateRecord,
 }
 
 impl Seen<'_> {
-    /// `now` is in microseconds since 1970.
+    /// Builds the unit's report. `now` is in microseconds since 1970.
     pub(super) fn report(&self, now: u64) -> UnitReport {
         let (outcome, sentence) = self.outcome(now);
         let Self { unit, machine_id, state, .. } = self;
@@ -87,7 +87,7 @@ impl Seen<'_> {
         }
     }
 
-    /// A unit whose condition is not met is left out, which is no failure.
+    /// Returns whether the unit has a condition. A unit whose condition is not met is skipped, which is not a failure.
     fn has_condition(&self) -> bool {
         self.options.section("Unit").any(|option| option.name.starts_with("Condition"))
     }

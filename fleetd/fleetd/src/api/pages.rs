@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use fleet_api::{Machine, PageToken, Unit, UnitState};
 
-/// The most items of a listing that is not kept.
+/// Listings of up to this many items are not cached.
 const SHORT: usize = 1000;
-/// How long later pages come from one read.
+/// How long a cached listing serves later pages.
 const LIFETIME: Duration = Duration::from_secs(5);
 
 /// The latest long listing of each kind.
@@ -33,13 +33,13 @@ struct Listing<T> {
 }
 
 impl<T: Send + Sync + 'static> Latest<T> {
-    /// The items that an earlier page with this filter came from, or newer ones.
+    /// Returns the cached items for a later page with this filter. They are at least as new as the earlier pages.
     pub(super) fn resume(&self, token: PageToken, filter: &str) -> Option<Arc<[T]>> {
         let latest = lock(&self.listing);
         latest.as_ref().filter(|it| token.page > 1 && it.filter == filter).map(|it| Arc::clone(&it.items))
     }
 
-    /// Takes in what was just read, and returns it.
+    /// Caches a freshly read listing if it is long, and returns its items.
     pub(super) fn keep(&self, filter: &str, revision: i64, items: Arc<[T]>) -> Arc<[T]> {
         let mut latest = lock(&self.listing);
         if items.len() <= SHORT {

@@ -16,31 +16,31 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::Identity;
 
-/// Until the head of the answer has come.
+/// The timeout until the head of the response arrives.
 const LIMIT: Duration = Duration::from_secs(5);
-/// Set on requests between daemons: the receiver answers it itself or not at all.
+/// The header that marks a request between daemons. The receiver must not forward such a request again.
 pub(super) const PASSED_ON: &str = "x-fleet-passed-on";
 
 pub(crate) type Body = BoxBody<Bytes, Infallible>;
 
 /// A request to another machine's daemon.
 pub(crate) struct PeerRequest<'a> {
-    /// Of which daemon: IP:PORT.
+    /// The daemon's address, as `IP:PORT`.
     pub(crate) address: &'a str,
     pub(crate) method: Method,
     pub(crate) path: &'a str,
     pub(crate) body: Bytes,
-    /// Also what comes after the answer's body: the receiver must be able to take that.
+    /// Whether to request HTTP trailers, which the caller must then be able to handle.
     pub(crate) trailers: bool,
 }
 
 impl<'a> PeerRequest<'a> {
-    /// A request that only reads.
+    /// Creates a `GET` request.
     pub(crate) fn get(address: &'a str, path: &'a str) -> Self {
         Self { address, method: Method::GET, path, body: Bytes::new(), trailers: false }
     }
 
-    /// Sends it; the response's body streams as long as it takes, and just ends if the connection breaks.
+    /// Sends the request. The response body streams without a timeout, and ends silently if the connection breaks.
     pub(crate) async fn send(self, identity: Identity) -> anyhow::Result<(StatusCode, Body)> {
         let trailers = self.trailers;
         let (head, body) = self.open(identity).await?.into_parts();
@@ -49,7 +49,7 @@ impl<'a> PeerRequest<'a> {
         Ok((head.status, BodyExt::boxed(StreamBody::new(frames.map(Ok::<_, Infallible>)))))
     }
 
-    /// Sends it; reading the response's body fails if the connection breaks.
+    /// Sends the request. Reading the response body fails if the connection breaks.
     pub(crate) async fn open(self, identity: Identity) -> anyhow::Result<Response<Incoming>> {
         tokio::time::timeout(LIMIT, exchange(self, identity)).await.context("it does not answer")?
     }
@@ -67,8 +67,8 @@ async fn exchange(request: PeerRequest<'_>, identity: Identity) -> anyhow::Resul
     Ok(net_transport::client::exchange(stream, request).await?)
 }
 
-/// A body that grows as the channel is filled. Without `trailers` it ends where these would begin: to
-/// a client that did not ask for them hyper writes neither them nor the end of the body.
+/// Streams a body from a channel. Without `trailers`, it ends before the trailer frame: if the client did not request
+/// trailers, hyper would write neither them nor the end of the body.
 pub(crate) fn streaming(receive: mpsc::Receiver<Frame<Bytes>>, trailers: bool) -> Body {
     let frames = ReceiverStream::new(receive).filter(move |frame| trailers || frame.is_data());
     let frames = frames.map(Ok::<_, Infallible>);

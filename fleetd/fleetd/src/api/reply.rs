@@ -8,7 +8,7 @@ use http::{Response, StatusCode};
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt as _, Full};
 
-/// What goes back to a client.
+/// A response to a client.
 pub(crate) type Reply = Response<BoxBody<Bytes, Infallible>>;
 
 const SERVER: &str = concat!("fleetd/", env!("CARGO_PKG_VERSION"));

@@ -122,7 +122,7 @@ impl Api {
         Ok(())
     }
 
-    /// Returns false if another writer was first.
+    /// Writes one step of a rollout. Returns false if another writer was first.
     async fn write_step(&self, name: &str, revision: i64, step: &Step) -> Result<bool, RegistryError> {
         let replacement = step.replacement.as_ref().map(|it| (&it.name, &it.options, it.keeps_previous));
         if !self.registry.put_rollout(name, revision, &step.rollout, replacement).await? {

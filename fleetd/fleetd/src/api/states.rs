@@ -1,4 +1,4 @@
-//! `state`: how units are on their machines.
+//! `state`: the states of units on their machines.
 
 use fleet_api::{UnitState, UnitStatePage};
 use fleet_registry::StateRecord;
@@ -33,8 +33,8 @@ impl Api {
         Ok(json(&UnitStatePage { states, next_page_token: next.map(|it| it.encode()).unwrap_or_default() }))
     }
 
-    /// `GET state/NAME`: the unit where it is assigned; a global one on the first machine that has it, unless
-    /// `machineID` names another.
+    /// `GET state/NAME`: the unit's state on its assigned machine. For a global unit, it is the first machine that has
+    /// the unit, unless `machineID` names another.
     pub(super) async fn state(&self, name: &str, request: &Request<Incoming>) -> Result<Reply, ApiError> {
         only_get(request)?;
         let none = || api_error(StatusCode::NOT_FOUND, "unit state does not exist");

@@ -1,4 +1,4 @@
-//! Where fleet's API meets swarm mode: calls between nodes, the terms of certificates, and workers' units.
+//! Where fleet's API meets swarm mode: calls between nodes, the role and lifetime of certificates, and workers' units.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::{Api, Role};
 use crate::swarm::{Node, PEER_PATH};
 
 impl Api {
-    /// Makes the machine a node, for as long as that lives.
+    /// Attaches the machine's swarm node to the API, until the node is dropped.
     pub(crate) fn attach(&self, node: &Arc<Node>) {
         let _ = self.node.set(Arc::downgrade(node));
     }
@@ -61,7 +61,7 @@ impl Api {
         Ok(reply::json(&slots.occupying(machine)))
     }
 
-    /// Decides those requests of another machine that swarm mode has a say in.
+    /// Authorizes another machine's request. Returns `None` if swarm mode has no rule for it.
     pub(super) async fn permit_node(&self, method: &Method, inside: &str) -> Option<Result<(), String>> {
         if changes_unit(method, inside) && self.signer().signs() {
             return Some(self.node()?.permit_worker_units().await.map_err(|error| error.to_string()));
@@ -69,7 +69,8 @@ impl Api {
         inside.starts_with(PEER_PATH).then_some(Ok(()))
     }
 
-    /// The stores of older clusters take units from a worker directly.
+    /// Returns whether a worker must submit this unit change through a manager. The stores of older clusters accept it
+    /// directly.
     pub(super) async fn must_submit_by_manager(&self, method: &Method, inside: &str) -> bool {
         changes_unit(method, inside) && self.signer().is_worker() && self.registry.units_are_closed().await
     }

@@ -1,5 +1,5 @@
-//! `join/tokens`: what lets machines in. A token can be shown by a holder of the authority's key, and by no one
-//! else: the store has it sealed.
+//! `join/tokens`: the tokens with which machines join. They are sealed in the store, so only a holder of the CA's key
+//! can show them.
 
 use fleet_join::{JoinToken, MemberRole, RotateRequest, TokenRecord, TokenRefusal, TokenReply};
 use http::{Request, StatusCode};
@@ -11,11 +11,11 @@ use super::api_error::{ApiError, api_error, body_of};
 use super::membership::{LONGEST_BODY, not_a_signer, random, read};
 use super::reply::{Reply, json};
 
-/// How often a token is written against others that write the same.
+/// How often writing a token is attempted when it conflicts with other writers.
 const TRIES: u32 = 4;
 
 impl Api {
-    /// What a token lets its bearer be.
+    /// Returns the role that a token grants.
     pub(super) async fn role_of_token(&self, token: &JoinToken) -> Result<MemberRole, ApiError> {
         let now = OffsetDateTime::now_utc();
         let mut why = TokenRefusal::Unknown;
@@ -31,7 +31,7 @@ impl Api {
         Err(api_error(StatusCode::FORBIDDEN, &why.to_string()))
     }
 
-    /// The tokens as they are; those that are missing are made, and the one of `new` in any case.
+    /// Returns the current tokens. Missing tokens are created, and the token of the role in `new` is rotated.
     pub(super) async fn show_tokens(
         &self,
         new: Option<(MemberRole, Option<OffsetDateTime>)>,

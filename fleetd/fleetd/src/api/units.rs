@@ -148,7 +148,7 @@ pub(super) fn bad(reason: impl std::fmt::Display) -> ApiError {
     api_error(StatusCode::BAD_REQUEST, &reason.to_string())
 }
 
-/// Who runs what, by unit.
+/// The machine assigned to each unit.
 struct Assigned<'a> {
     machines: std::collections::BTreeMap<&'a UnitName, &'a str>,
 }

@@ -51,7 +51,7 @@ impl Api {
         })
     }
 
-    /// A probe makes this machine send requests to ports of its workloads, which is more than reading.
+    /// Probes this machine's workloads. That sends requests to their ports, so it needs more than read access.
     pub(super) async fn probe(&self, role: &Role, request: &Request<Incoming>) -> Result<Reply, ApiError> {
         let Role::Known(CertificateRole::Admin | CertificateRole::Machine { role: MemberRole::Manager, .. }) =
             role
@@ -69,7 +69,8 @@ impl Api {
         Ok(reply::json(&self.recorder.readings(Probe { workload: parameter("workload"), metric }).await))
     }
 
-    /// The response of the machine that `machineID` names by id or host name; `None` if this one is meant.
+    /// Forwards the request to the machine that `machineID` names by id or host name. Returns `None` if that is this
+    /// machine.
     pub(super) async fn of_other_machine(
         &self,
         request: &Request<Incoming>,

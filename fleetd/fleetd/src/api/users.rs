@@ -25,12 +25,12 @@ use super::reply::{Reply, empty, json};
 use super::{Api, Role};
 use crate::access::{NAME_PREFIX, audit, kubernetes, now};
 
-/// For lists of audit entries and of removed users.
+/// The size limit for lists of audit entries and of removed users.
 const LONGEST_LIST: usize = 1 << 20;
-/// Shorter than the time for which a user who removes itself keeps its connection.
+/// The timeout for machines to confirm a removal. It ends before users who remove themselves lose their connection.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Whether a certificate without a user's name, which is not an administrator's, may request this.
+/// Returns whether a certificate that belongs to neither a named user nor an administrator may send this request.
 fn is_open_to(role: &CertificateRole, method: &Method, path: &str) -> bool {
     let is_machine = matches!(role, CertificateRole::Machine { .. });
     (method == Method::GET && path.starts_with("removed/"))
@@ -82,7 +82,7 @@ impl Api {
         }
     }
 
-    /// The CA with its digest. A worker passes nothing on, since it must not see tokens.
+    /// Returns the CA and its digest. A worker fails instead of forwarding the request, since it must not see tokens.
     fn users_authority(&self) -> Result<(std::sync::Arc<Authority>, String), ApiError> {
         let authority = self.signer().into_authority();
         let authority =
@@ -114,7 +114,7 @@ impl Api {
         Ok(json(&token.to_string()))
     }
 
-    /// Answers with the ids of the machines that have confirmed the removal.
+    /// Removes a user, and responds with the ids of the machines that confirmed the removal.
     async fn remove_user(&self, client: &Role, name: &str) -> Result<Reply, ApiError> {
         let (_, digest) = self.users_authority()?;
         let machines = self.registry.snapshot_of_machines().await?.machines;
@@ -137,7 +137,8 @@ impl Api {
         Ok(json(&BTreeSet::from_iter(calls.join_all().await.into_iter().flatten())))
     }
 
-    /// It reads the store itself, since its watch may be waiting for a member that is lost.
+    /// Confirms that this machine knows of a removal. It reads the store directly, since its watch may be stuck on a
+    /// lost member.
     async fn confirm_removal(&self, id: &str) -> Result<Reply, ApiError> {
         self.read_users().await.map_err(unavailable)?;
         self.write_users().await.map_err(unavailable)?;
@@ -145,7 +146,8 @@ impl Api {
         Ok(empty(if is_removed { StatusCode::NO_CONTENT } else { StatusCode::NOT_FOUND }))
     }
 
-    /// After all managers were lost, only a workstation knows who was removed since the backup.
+    /// Applies removals again that a workstation reports. After the loss of all managers, only a workstation knows who
+    /// was removed since the backup.
     async fn repeat_removals(&self, client: &Role, ids: BTreeSet<String>) -> Result<Reply, ApiError> {
         let mut known = Users::default();
         known.removed = ids;
@@ -183,7 +185,8 @@ impl Api {
         grant(&authority, id, user.map_err(refused)?, &key).map_err(unavailable)
     }
 
-    /// A worker reports only in its own name, and cannot date an entry ahead to keep it in the log.
+    /// Stores a worker's audit entries. A worker reports only in its own name, and cannot post-date an entry to keep it
+    /// in the log.
     async fn take_entries(&self, client: &Role, mut entries: Vec<Entry>) -> Result<Reply, ApiError> {
         let (Role::Known(CertificateRole::Machine { id, .. }), ..=BATCH) = (client, entries.len()) else {
             return Err(refused(format!("only machines report entries, up to {BATCH} at once")));

@@ -1,7 +1,7 @@
 //! A manager's scheduled backups. `backup-core` decides, and `upload` is the leader's part.
 //!
-//! Their problems are not part of `/health`: a bucket that is down must not take a machine out of a load balancer, or move a
-//! floating address.
+//! Backup problems are not part of `/health`: a bucket that is down must not take a machine out of a load balancer, or
+//! move a floating address.
 
 pub(crate) mod upload;
 
@@ -19,12 +19,13 @@ use tokio::sync::Notify;
 use crate::api::Api;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
-/// Right after a start, the store may not answer yet, and the leader may not be elected.
+/// The poll interval right after a start, when the store may not answer yet or have no leader.
 const FIRST_POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// A new manager has more urgent work, and a new cluster has nothing to save. A restart does not begin this time again.
+/// The delay before a new manager's first backup: it has more urgent work, and a new cluster has nothing to save. A
+/// restart does not reset the delay.
 const WARM_UP: Duration = Duration::from_mins(10);
 
-/// What the task and the API share.
+/// The state that the backup task shares with the API.
 pub(crate) struct Backups {
     started: Instant,
     /// The machine's uptime at `started`.
@@ -38,21 +39,21 @@ pub(crate) struct Backups {
 
 #[derive(Default)]
 struct State {
-    /// As last read.
+    /// The settings as last read from the store.
     settings: Settings,
     disk: Schedule,
-    /// Only while this manager is the leader.
+    /// The upload schedule, which exists only while this manager is the leader.
     bucket: Option<Schedule>,
     /// An upload was requested, and has not succeeded yet.
     owes_upload: bool,
-    /// The name of the last upload, until those that it replaces are deleted.
+    /// The name of the last upload, until the uploads that it replaces are deleted.
     unpruned: Option<String>,
     /// How many backups were requested, and how many of those requests were served.
     requested: u64,
     served: u64,
 }
 
-/// Runs until it is cancelled. A change of the machine's role starts it again.
+/// Takes scheduled backups until it is cancelled. It is restarted when the machine's role changes.
 pub(crate) async fn keep(api: Api) {
     if api.signer().is_worker() {
         // It may have been a manager.
@@ -100,7 +101,7 @@ pub(crate) async fn settings(api: &Api) -> Result<Settings> {
 }
 
 impl Backups {
-    /// Has a backup taken at once. Its time will not be before the one that is returned.
+    /// Requests an immediate backup. Returns the earliest time that this backup can have.
     pub(crate) fn request(&self) -> i64 {
         let time = now();
         self.state().requested += 1;
@@ -108,7 +109,7 @@ impl Backups {
         time
     }
 
-    /// It needs no store.
+    /// Reports the state of the backups, without using the store.
     pub(crate) fn report(&self) -> Report {
         let state = self.state();
         let uptime = self.uptime();
@@ -153,7 +154,7 @@ impl Backups {
         }
     }
 
-    /// New settings end the failures under the old ones.
+    /// Adopts the settings. If they have changed, earlier failures are cleared.
     fn adopt(&self, settings: &Settings) {
         let mut state = self.state();
         if state.settings != *settings {
@@ -164,7 +165,7 @@ impl Backups {
         }
     }
 
-    /// Returns whether there are any.
+    /// Records the backups on disk, and returns whether there are any.
     fn find_files(&self) -> bool {
         // The report shows a directory that cannot be read.
         let files = directory::list().unwrap_or_default();

@@ -78,7 +78,7 @@ impl Backups {
     }
 }
 
-/// Fails unless this manager could upload. Returns a warning if the place belongs to another cluster.
+/// Checks that this manager can upload. Returns a warning if the location belongs to another cluster.
 pub(crate) async fn probe(api: &Api, upload: &Upload) -> Result<Option<String>> {
     encryption::check_recipient(&upload.recipient)?;
     let s3 = S3::new(&upload.bucket)?;

@@ -17,7 +17,7 @@ use crate::swarm::Node;
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Returns when the address is no longer listed, or the daemon leaves.
+/// Runs the election until the address is no longer listed or the daemon leaves.
 pub(super) async fn run(address: Ipv4Addr, floating: Arc<Floating>, node: Arc<Node>) {
     // Without the store the first check is slow, and the address of the previous daemon must not expire meanwhile.
     let _ = timeout(REFRESH_INTERVAL, floating.fitness.subscribe().wait_for(Option::is_some)).await;

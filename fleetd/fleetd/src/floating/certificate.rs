@@ -1,7 +1,7 @@
 //! The certificate that the API shows to clients of a floating address.
 //!
-//! A machine's own certificate does not name the address, because peers take the names in it for that machine's. The
-//! holder has the CA's key, so it signs another, whose key never leaves its memory.
+//! A machine's own certificate omits the floating address, because peers attribute all its names to that machine. The
+//! holder has the CA's key, so it signs a second certificate, whose key stays in memory.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -15,10 +15,10 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use time::{Duration, OffsetDateTime};
 
-/// In place of a machine's id.
+/// The name that the certificate has in place of a machine's id.
 const NAME: &str = "floating-address";
 const LIFE: Duration = Duration::days(7);
-/// A certificate is replaced when the clock has moved so far in either direction.
+/// A certificate is replaced when the clock has moved by this much in either direction.
 const REUSE: Duration = Duration::minutes(30);
 
 /// The configurations that are in use, each with the time at which its certificate was signed.

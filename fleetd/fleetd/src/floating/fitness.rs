@@ -16,7 +16,7 @@ const INTERVAL: Duration = Duration::from_secs(4);
 /// Failed checks in a row that make a machine unhealthy. An election in the store or a restart of the engine is shorter.
 const FAILURES: u32 = 3;
 
-/// Checks while the cluster has an address. Never returns.
+/// Checks this machine's fitness whenever the cluster has a floating address. Never returns.
 pub(super) async fn keep(api: &Api, node: &Node) {
     let mut listed = api.floating.listed.subscribe();
     let is_drained = watch::Sender::new(false);

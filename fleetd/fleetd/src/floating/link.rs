@@ -15,7 +15,7 @@ use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, socket_with}
 
 /// How many probes a new address must leave unanswered.
 const PROBES: usize = 5;
-/// The most that one tick reads from a socket.
+/// The maximum number of frames that one tick reads from a socket.
 const MAX_FRAMES: usize = 1024;
 
 /// Fails, with the reason, unless this machine could hold the address and no host answers for it.
@@ -115,7 +115,7 @@ impl Subnet {
     }
 }
 
-/// One for ARP and one for beacons, so that no other traffic is copied. They never block.
+/// Two non-blocking packet sockets, for ARP and for beacons, so that no other traffic is copied.
 pub(super) struct Sockets {
     arp: OwnedFd,
     beacons: OwnedFd,
@@ -144,7 +144,7 @@ impl Sockets {
         }
     }
 
-    /// What has arrived since the last call.
+    /// Returns the frames that have arrived since the last call.
     pub(super) fn receive(&self, link: &Link) -> Vec<Heard> {
         let mut heard = Vec::new();
         let mut frame = [0; frame::LENGTH];

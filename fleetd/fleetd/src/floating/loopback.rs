@@ -1,8 +1,8 @@
-//! Gives a floating address to the kernel, and takes it back.
+//! Adds and removes a floating address in the kernel.
 //!
-//! It goes on the loopback interface with the scope `host`. Linux answers ARP for it on every card, but never chooses it
-//! as a source, and neither a network manager nor a program that looks for the machine's address pays attention to it.
-//! Its lifetime ends it if this daemon dies.
+//! The address goes on the loopback interface with the scope `host`. Linux then answers ARP for it on every card, but
+//! never chooses it as a source. Network managers and programs that look for the machine's address ignore it. It
+//! expires if this daemon dies.
 
 use std::net::Ipv4Addr;
 
@@ -13,7 +13,7 @@ use nix::errno::Errno;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage, AddressScope, CacheInfo};
 use rtnetlink::{AddressMessageBuilder, Error, Handle};
 
-/// Of `lo`, in every network namespace.
+/// The interface index of `lo`, which is the same in every network namespace.
 const INDEX: u32 = 1;
 
 /// Adds the address, or starts its lifetime again.

@@ -16,7 +16,7 @@ struct Memory {
     addresses: BTreeSet<Ipv4Addr>,
 }
 
-/// `None` if the file is missing, incomplete or another cluster's.
+/// Loads the saved addresses. Returns `None` if the file is missing, is incomplete or belongs to another cluster.
 pub(super) fn load(file: &Path, api: &Api) -> Option<BTreeSet<Ipv4Addr>> {
     let memory: Memory = serde_json::from_slice(&std::fs::read(file).ok()?).ok()?;
     (memory.authority == api.signer().authority_certificate()).then_some(memory.addresses)

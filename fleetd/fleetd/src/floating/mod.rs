@@ -38,20 +38,20 @@ use crate::swarm::Node;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// What the tasks and the API share.
+/// The state of the floating addresses that the tasks share with the API.
 #[derive(Default)]
 pub(crate) struct Floating {
     listed: watch::Sender<BTreeSet<Ipv4Addr>>,
-    /// One for each running candidate.
+    /// The report of each running candidate.
     reports: watch::Sender<BTreeMap<Ipv4Addr, Report>>,
-    /// `None` until it has been checked.
+    /// This machine's fitness, or `None` before the first check.
     fitness: watch::Sender<Option<Fitness>>,
     is_running: watch::Sender<bool>,
     is_leaving: watch::Sender<bool>,
 }
 
 impl Floating {
-    /// False on a worker, and outside a cluster.
+    /// Returns whether this machine takes part in elections. Workers and machines outside a cluster do not.
     pub(crate) fn is_running(&self) -> bool {
         *self.is_running.borrow()
     }
@@ -85,7 +85,7 @@ pub(crate) async fn read(client: &Client) -> kv_client::Result<BTreeSet<Ipv4Addr
         .collect())
 }
 
-/// Runs until it is cancelled.
+/// Manages the floating addresses until it is cancelled.
 pub(crate) async fn keep(api: Api, node: Arc<Node>) {
     api.until_signer(|signer| signer.signs()).await;
     api.floating.is_running.send_replace(true);
@@ -113,7 +113,7 @@ async fn follow_list(api: &Api, file: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// A candidate ends by itself, so that it can give its address up first.
+/// Starts a candidate for each address. Each candidate stops by itself, so that it can release its address first.
 async fn run_candidates(floating: &Arc<Floating>, node: &Arc<Node>) {
     let mut listed = floating.listed.subscribe();
     let mut candidates = JoinSet::new();

@@ -11,7 +11,8 @@ use time::OffsetDateTime;
 use super::{Node, Result, core_role};
 
 impl Node {
-    /// `own` has the swarm's present roots, and is what the node's files hold.
+    /// Checks whether the node needs a new certificate. `own` holds the node's stored credentials, with the swarm's
+    /// current roots.
     pub(super) async fn check_certificate(&self, own: &Credentials) -> Result<Observation> {
         let assigned = self.membership.cluster.role(self.machine()).await?.map(core_role);
         let is_old = self.membership.setup.identity.validity()?.is_old(OffsetDateTime::now_utc());
@@ -21,7 +22,7 @@ impl Node {
         Ok(Observation::Certificate { certified: core_role(own.role), assigned, is_stale })
     }
 
-    /// New credentials in place of `own`.
+    /// Obtains new credentials to replace `own`.
     pub(super) async fn renew(&self, own: &Credentials, signs_itself: bool) -> Result<Credentials> {
         let certified = self.certified_names()?;
         let names = self.names_after_move(&certified).unwrap_or(certified);
@@ -64,7 +65,7 @@ impl Node {
         Ok(Joined { authority, certificate, key, role, authority_key })
     }
 
-    /// One for each root; the first one signs.
+    /// Returns a CA for each root. The first CA signs.
     pub(crate) async fn authorities(&self) -> Result<Vec<Authority>> {
         self.record().await?.authorities(&*self.authority()?)
     }

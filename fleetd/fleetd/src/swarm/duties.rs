@@ -1,4 +1,5 @@
-//! What managers keep in step: each its own entries, the leader the roles of nodes and a root rotation.
+//! The managers' recurring duties. Each manager maintains its own entries, and the leader also applies role changes and
+//! advances root rotations.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,13 +16,14 @@ use swarm_node::{Key, voters};
 use super::{Node, Result, core_role, member_role};
 
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// For what is not watched: a new leader, a machine that rmachine removed.
+/// The poll interval for unwatched changes, such as a new leader or a machine that rmachine removed.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Changes that come close together cost one pass.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 
 impl Node {
-    /// Creates the swarm's record if this is its first manager, and enters this manager. Succeeds once.
+    /// Creates the swarm's record if this is its first manager, and lists this manager. After one success, further
+    /// calls do nothing.
     pub(super) async fn prepare(&self) -> Result<()> {
         self.membership.api.format.check().await?;
         if !self.prepared.initialized() {
@@ -62,7 +64,7 @@ impl Node {
         self.record().await?.unlock_key(self.membership.data_key()?)
     }
 
-    /// Runs until it is cancelled.
+    /// Repeats the manager's duties until it is cancelled.
     pub(super) async fn perform_duties(&self) {
         let (mut cluster, mut nodes) = (self.changed.subscribe(), self.control.nodes_changed());
         let mut revisions = [0; 2];
@@ -82,10 +84,11 @@ impl Node {
         }
     }
 
-    /// One pass; returns when the next is due.
+    /// Runs one pass, and returns the delay until the next.
     ///
-    /// `revisions` are those of the store before the leader's last two complete passes. A third one with the same revision
-    /// would find nothing to do. One is not enough, because this manager's copy of the state may have been behind.
+    /// `revisions` holds the store's revision before each of the leader's last two complete passes. A third pass at the
+    /// same revision would find nothing to do. A single pass is not enough, because this manager's copy of the state
+    /// may have been behind.
     async fn duties(&self, revisions: &mut [i64; 2]) -> Result<Duration> {
         self.prepare().await?;
         if self.membership.api.registry.leader().await?.as_deref() != Some(self.machine()) {
@@ -165,7 +168,8 @@ impl Node {
         Ok(())
     }
 
-    /// A hosted machine that an administrator removes or admits anew has the role of its next certificate.
+    /// Resets the role of a hosted machine that an administrator removes or readmits, so that its next certificate
+    /// decides.
     pub(crate) async fn reset_role(&self, machine: &str) -> Result<()> {
         let cluster = &self.membership.cluster;
         if swarm_node::is_standalone(machine) {
@@ -182,7 +186,7 @@ impl Node {
         self.change_node(machine, steps).await
     }
 
-    /// A hosted worker that was removed and has joined again has its former id.
+    /// Readmits hosted workers that were removed and have joined again under their former ids.
     async fn readmit(&self) -> Result<()> {
         let returned = self.control.read(|state| {
             Ok(Vec::from_iter(state.presences.keys().filter(|it| state.removed.contains(*it)).cloned()))

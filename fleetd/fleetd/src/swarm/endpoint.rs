@@ -25,11 +25,11 @@ use crate::access::docker::Person;
 use crate::api::{Api, Role};
 use crate::view::View;
 
-/// Both prefixes are closed to workers.
+/// The prefix of the endpoint's settings. Workers have no access to either of the endpoint's prefixes.
 const SETTINGS: &str = "/_rmachine/cluster/endpoint/";
 const NAMES: &str = "/_rmachine/cluster/container-name/";
 const CLAIM_TTL: Duration = Duration::from_secs(10);
-/// After this, what was last known of the store counts.
+/// The timeout for reading the store, after which the last known values are used.
 const STORE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a manager that was demoted or removed keeps its connections.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -105,7 +105,7 @@ async fn admit(api: &Api, role: &Role, purpose: Purpose) -> Result<Arc<Node>, Ap
 }
 
 impl Node {
-    /// A connection to the engine of any registered node. Only a manager gets one to another node.
+    /// Connects to the engine of a registered node. Only a manager can connect to another node.
     pub(crate) async fn connect_engine(&self, machine: &str) -> Result<Stream> {
         let membership = &self.membership;
         let record = timeout(STORE_TIMEOUT, membership.api.registry.machine(machine)).await;
@@ -116,7 +116,8 @@ impl Node {
 }
 
 impl Membership {
-    /// Without a quorum the last list of managers decides: none can be removed meanwhile.
+    /// Returns whether a machine is still a manager. Without a quorum the last known list is used, since no manager can
+    /// be removed then.
     pub(super) async fn is_still_manager(&self, machine: &str) -> bool {
         if machine == self.api.machine {
             return self.api.signer().signs();
@@ -188,7 +189,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// A node that was never read from the store is tried at the port that this one has.
+    /// Returns the address of a member's fleetd. If it was never read from the store, this node's own port is assumed.
     fn address(&self, member: &Member) -> Option<SocketAddr> {
         let known = self.last.borrow().addresses.get(&member.id).copied();
         known.or_else(|| {

@@ -1,4 +1,4 @@
-//! Failures as Docker's clients get them. A store that does not answer is 503; what is unforeseen, 500.
+//! Converts errors for Docker's clients. An unreachable store gives status 503, and an unexpected error gives 500.
 
 use fleet_api::health::NO_QUORUM;
 use http::StatusCode;
@@ -13,7 +13,7 @@ pub(super) fn status(code: u16, message: impl std::fmt::Display) -> Error {
     ApiError::new(code, message).into()
 }
 
-/// 400, with the causes.
+/// Converts an error to status 400, with its causes in the message.
 pub(super) fn bad_request(error: Error) -> Error {
     status(400, format!("{error:#}"))
 }
@@ -33,7 +33,7 @@ pub(super) fn classify(error: Error) -> ApiError {
     error.downcast().unwrap_or_else(|error| ApiError::new(500, format!("{error:#}")))
 }
 
-/// In Docker's shape.
+/// Converts an error to a response in Docker's format.
 pub(super) fn to_engine(error: Error) -> Reply {
     let ApiError { status, message } = classify(error);
     let mut reply = reply::json(&serde_json::json!({ "message": message }));
@@ -41,7 +41,7 @@ pub(super) fn to_engine(error: Error) -> Reply {
     reply
 }
 
-/// In fleet's shape.
+/// Converts an error to a response in fleet's format.
 pub(super) fn to_peer(error: Error) -> Reply {
     let ApiError { status, message } = classify(error);
     reply::error(code(status), &message)

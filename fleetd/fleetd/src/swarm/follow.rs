@@ -12,7 +12,7 @@ use super::{HANDOVER, Node, Result, core_role};
 /// One pass of a node.
 pub(super) struct Progress {
     pass: Pass,
-    /// The node's own with the swarm's roots, or their replacement once that is issued.
+    /// The node's credentials with the swarm's roots, or the new credentials once they are issued.
     credentials: Option<Credentials>,
 }
 

@@ -1,5 +1,4 @@
-//! What is wrong with this node, each as sentences that name the cause and what helps. A problem is gone as soon as
-//! its cause is.
+//! This node's problems, each described with its cause and remedy. A problem disappears with its cause.
 
 use std::net::IpAddr;
 use std::sync::{Arc, PoisonError};
@@ -17,7 +16,7 @@ use super::Node;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// For the agent to register once the store answers.
+/// The time allowed for the agent to register once the store answers.
 const STARTUP: Duration = Duration::from_secs(20);
 const CORRUPT: &str = "The swarm's store is halted: the managers' copies differ. Replace the member that \
                        \"kvctl alarm list\" names, then run \"kvctl alarm disarm\".";
@@ -54,7 +53,7 @@ impl Node {
         }
     }
 
-    /// Those of the node itself, which may be why it does not follow its swarm.
+    /// Returns the node's own problems, which may explain why it is out of sync with its swarm.
     pub(super) async fn problems(&self) -> Vec<String> {
         let full = self.store_problem().await;
         [self.certificate_problem(), self.address_problem(), full].into_iter().flatten().collect()
@@ -131,7 +130,8 @@ impl Node {
         }
     }
 
-    /// An agent cannot register before the store answers, which may be long after the start.
+    /// Returns whether the agent's registration is overdue. The time counts from when the store answers, which may be
+    /// long after the start.
     fn is_overdue(&self, is_unregistered: bool) -> bool {
         let mut since = self.unregistered_since.lock().unwrap_or_else(PoisonError::into_inner);
         *since = is_unregistered.then(|| since.unwrap_or_else(Instant::now));
@@ -142,8 +142,8 @@ impl Node {
         swarm_agent::is_registered(self.machine(), self.membership.cluster.client()).await
     }
 
-    /// A worker with an expired certificate will never hear that its tasks were replaced. They have been if a manager
-    /// is there; while none is, they are all that serves.
+    /// Returns whether this worker's certificate has expired while a manager is up. Its tasks have then been replaced,
+    /// and it will never be notified. While no manager is up, its tasks are the only ones serving.
     async fn is_locked_out(&self) -> bool {
         let validity = self.membership.setup.identity.validity();
         let has_expired = validity.is_ok_and(|it| it.until < OffsetDateTime::now_utc());
@@ -164,7 +164,8 @@ impl Node {
     }
 }
 
-/// What this node's own member reports, which is the first endpoint. The client leaves a member that falls behind.
+/// Returns the errors of this node's own member. It queries the first endpoint directly, because the client switches
+/// away from a lagging member.
 async fn store_errors(client: &Client) -> Option<Vec<String>> {
     let errors_of = async |client: Client| Some(timeout(TIMEOUT, client.status()).await.ok()?.ok()?.errors);
     let errors = errors_of(client.clone()).await.filter(|errors| !errors.is_empty())?;

@@ -12,7 +12,7 @@ use super::error::classify;
 use super::{Node, Result};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The same while the store has a leader. rmachine waits four seconds.
+/// The timeout of a read while the store has a leader. rmachine waits four seconds.
 const SLOW_TIMEOUT: Duration = Duration::from_secs(3);
 const TWO_MANAGERS: &str = "WARNING: Running Swarm in a two-manager configuration. Both must run for the swarm to be \
                             managed: add a third manager, or demote one.";
@@ -52,7 +52,7 @@ impl Node {
         Info { remote_managers: Some(managers.collect()), ..info }
     }
 
-    /// `None` on a worker.
+    /// Returns the manager's part of `docker info`, or `None` on a worker.
     async fn manager_info(&self) -> Result<Option<ManagerInfo>, String> {
         if !self.is_manager() {
             return Ok(None);
@@ -65,7 +65,8 @@ impl Node {
         info.map(Some).map_err(|error| classify(error).message)
     }
 
-    /// Waits for as long as a read may take. A member reports its leader without asking the others.
+    /// Waits out the read timeout, and returns the reason why the store is silent. A member can report its leader
+    /// without a quorum.
     async fn explain_silence(&self) -> &'static str {
         let deadline = Instant::now() + SLOW_TIMEOUT;
         sleep(TIMEOUT).await;

@@ -15,11 +15,11 @@ use super::{HANDOVER, Node, PEER_PATH, Result, tasks};
 use crate::config::Config;
 use crate::session::Session;
 
-/// A node can leave a swarm that it does not reach.
+/// The timeout for notifying a manager, so that a node can leave an unreachable swarm.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
-/// For all attempts of a manager. One that leaves with its vote may take the quorum along.
+/// The total time for a manager's attempts to give up its vote. Leaving with the vote may break the quorum.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
-/// Longer than an election.
+/// The timeout for reaching a quorum, which is longer than an election.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Stops units and tasks, then notifies a manager. A node that is locked or broken has no session.
@@ -50,8 +50,8 @@ pub(super) async fn withdraw(
     Ok(())
 }
 
-/// Asks another manager to remove this node. A manager reads the list each time: one that has just joined may not be in
-/// it as last read.
+/// Asks another manager to remove this node. A manager rereads the list of managers each time, since the cached list
+/// may lack a new manager.
 async fn notify(node: &Node) -> Next {
     let (membership, path) = (&node.membership, format!("{PEER_PATH}leave"));
     loop {

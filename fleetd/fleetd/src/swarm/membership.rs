@@ -27,7 +27,7 @@ pub(super) struct Membership {
     pub(super) setup: Setup,
     pub(super) api: Api,
     pub(super) cluster: Cluster,
-    /// As last read: also known while the store does not answer.
+    /// The managers as last read, which stay available while the store does not answer.
     pub(super) managers: watch::Sender<BTreeMap<String, SocketAddr>>,
     pub(super) data_key: OnceLock<Key>,
     this: Weak<Self>,
@@ -56,7 +56,8 @@ impl Membership {
         self.data_key.get().context("this manager is still being prepared")
     }
 
-    /// The leader is the scheduler's; a manager is reachable while its machine's lease lives.
+    /// Returns each manager's status. The leader is the scheduler's leader, and a manager is reachable while its
+    /// machine's lease is alive.
     pub(super) async fn manager_statuses(&self) -> Result<BTreeMap<String, ManagerStatus>> {
         let leader = self.api.registry.leader().await?;
         let mut statuses = BTreeMap::new();

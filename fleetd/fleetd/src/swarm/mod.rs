@@ -14,9 +14,9 @@
 //! | `endpoint` | one Docker API for all nodes |
 //! | `tasks` | runs the agent, and sees to its tasks when it ends |
 //!
-//! After `docker swarm init` or `join` a node is standalone: the engine runs fleetd, and fleetd runs kvd. A killed
-//! engine leaves them running and a stopped one stops them, so nothing is orphaned and an upgrade replaces all
-//! three. On a cluster's machine a node is hosted: both are services.
+//! After `docker swarm init` or `join`, a node is standalone: the engine runs fleetd, and fleetd runs kvd. Both survive
+//! if the engine is killed, and stop if it is stopped, so nothing is orphaned and an upgrade replaces all three. On a
+//! cluster's machine a node is hosted: fleetd and kvd are services.
 
 mod certificate;
 mod duties;
@@ -66,7 +66,7 @@ pub(crate) struct Setup {
     standalone: bool,
     /// The node's certificate.
     identity: fleet_join::Identity,
-    /// Records which of the two addresses the host has had.
+    /// The file that records which of the node's two addresses the host has had.
     local_addresses: PathBuf,
     /// The members of the store, as known at the start.
     stores: Vec<SocketAddr>,
@@ -94,7 +94,7 @@ pub(crate) struct Node {
     removed: AtomicBool,
     /// A hosted node could not listen on port 2377.
     lacks_default_port: AtomicBool,
-    /// Since when the store answers and does not list the agent.
+    /// The time since which the store has been answering without listing the agent.
     unregistered_since: Mutex<Option<Instant>>,
 }
 
@@ -118,7 +118,7 @@ impl Node {
         node
     }
 
-    /// All but the agent and the scheduler, until it is cancelled.
+    /// Runs all of the node's tasks except the agent and the scheduler, until it is cancelled.
     pub(crate) async fn run(self: Arc<Self>) {
         let manage = async {
             self.membership.api.until_not_a_worker().await;
@@ -142,7 +142,7 @@ impl Node {
         self.membership.api.signer().signs()
     }
 
-    /// The one in which it runs.
+    /// Returns the role in which the node currently runs.
     fn role(&self) -> Role {
         if self.is_manager() { Role::Manager } else { Role::Worker }
     }

@@ -26,9 +26,9 @@ use super::{Membership, Node, Result};
 use crate::api::peer::{Body, PeerRequest};
 use crate::api::reply::{Reply, empty, json, with_body};
 
-/// What the paths begin with.
+/// The path prefix of calls between nodes.
 pub(crate) const PEER_PATH: &str = "/swarm-node/";
-/// Less than a caller waits.
+/// How long a call waits for this node to be ready. It is shorter than the caller's timeout.
 const READY_TIMEOUT: Duration = Duration::from_secs(4);
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -106,7 +106,7 @@ impl Node {
         tokio::time::timeout(READY_TIMEOUT, ready).await.context("the node is not ready yet")?
     }
 
-    /// Takes a node's vote and revokes its certificates. It stays in the list, as a worker that is down.
+    /// Removes a node's vote and revokes its certificates. The node stays listed, as a worker that is down.
     pub(super) async fn expel(&self, machine: &str) -> Result<()> {
         self.change_node(machine, cluster_core::roles::EXPEL).await
     }

@@ -1,7 +1,7 @@
 //! Collects the images that run with access to a host, which the role `deploy` may not replace.
 //!
-//! What is loaded on a worker stays there. What a manager gets can reach every machine, through the cluster's endpoint or
-//! Kubernetes, so a manager asks them all. While a source does not answer, nothing is loaded.
+//! An image loaded on a worker stays there. An image loaded on a manager can reach every machine, through the cluster's
+//! endpoint or Kubernetes, so a manager queries all machines. No image is loaded while any source does not answer.
 
 use std::fs;
 use std::path::Path;
@@ -29,7 +29,7 @@ const TASK_LABEL: &str = "com.docker.swarm.task.id";
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Node {
-    /// For a load that this machine admits.
+    /// Returns the images that a load through this machine must not replace.
     pub(crate) fn protected_images(&self) -> BoxFuture<'_, Result<Protected, String>> {
         Box::pin(async move {
             let collected = self.collect_protected().await;
@@ -60,7 +60,8 @@ impl Node {
         Ok(protected)
     }
 
-    /// Those of services, also after a rollback, of fleet's units and of Kubernetes. Only a manager knows them.
+    /// Returns the protected images of services (including their rollback specs), fleet units and Kubernetes. Only a
+    /// manager knows them.
     pub(super) async fn images_of_cluster(&self) -> Result<Protected> {
         let api = &self.membership.api;
         let mut cluster = Surroundings::default();
@@ -81,7 +82,8 @@ impl Node {
         Ok(protected)
     }
 
-    /// Those of this machine's own units, and of its containers other than tasks, which only administrators can create.
+    /// Returns the images of this machine's own units and of its containers other than tasks. Only administrators can
+    /// create either.
     pub(super) async fn images_of_machine(&self) -> Result<Protected> {
         let of_units = || {
             let mut protected = Protected::default();
@@ -100,7 +102,7 @@ impl Node {
     }
 }
 
-/// An earlier release does not know the call, and its engine would not protect any image.
+/// Queries another machine's protected images. An earlier release lacks this call, and its engine protects no image.
 async fn query(membership: Arc<Membership>, url: String) -> Result<Protected> {
     let address = url.trim_start_matches("https://");
     let answer = membership.exchange(PeerRequest::get(address, "/swarm-node/machine-images")).await;
@@ -112,7 +114,8 @@ async fn query(membership: Arc<Membership>, url: String) -> Result<Protected> {
     Ok(serde_json::from_slice(&body)?)
 }
 
-/// With drop-ins. What root cannot read does not run either.
+/// Adds the images of the unit files and drop-ins in a directory. A file that root cannot read is skipped, since it
+/// cannot run either.
 fn add_units(directory: &Path, protected: &mut Protected) {
     for path in fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()) {
         match path.extension().and_then(|it| it.to_str()) {

@@ -9,7 +9,7 @@ use tokio::net::UnixStream;
 use super::Node;
 
 impl Node {
-    /// Whether its published ports are up to date: its engine runs, and its agent reaches the store.
+    /// Returns whether the node's published ports are up to date: its engine runs, and its agent reaches the store.
     pub(crate) async fn follows_swarm(&self) -> bool {
         UnixStream::connect(self.membership.engine_socket()).await.is_ok()
             && swarm_agent::is_registered(self.machine(), self.membership.cluster.client())
@@ -21,17 +21,17 @@ impl Node {
         self.removed.load(Ordering::Relaxed)
     }
 
-    /// A file beside its sockets, which lasts until the next boot.
+    /// Returns the path of a file beside the node's sockets, which lasts until the next boot.
     pub(crate) fn runtime_file(&self, name: &str) -> PathBuf {
         self.membership.setup.directory.join(name)
     }
 
-    /// False until the store has answered.
+    /// Returns whether this node is the only manager. It is false until the store has answered.
     pub(crate) fn is_only_manager(&self) -> bool {
         self.membership.managers.borrow().keys().eq([self.machine()])
     }
 
-    /// As last read from the store.
+    /// Returns the other managers' addresses, as last read from the store.
     pub(crate) fn other_managers(&self) -> Vec<Ipv4Addr> {
         let managers = self.membership.managers.borrow();
         let others = managers.iter().filter(|(machine, _)| *machine != self.machine());

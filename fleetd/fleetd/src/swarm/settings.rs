@@ -28,7 +28,7 @@ impl Node {
         Ok(Swarm { join_tokens: Some(self.join_tokens(&record, &[]).await?), ..record.swarm })
     }
 
-    /// The tokens, after replacing those of `rotate` and those of a former root.
+    /// Returns the join tokens, after rotating the tokens of the roles in `rotate` and any token of a former root.
     pub(super) async fn join_tokens(&self, record: &Record, rotate: &[MemberRole]) -> Result<JoinTokens> {
         let (api, authority) =
             (&self.membership.api, record.authorities(&*self.authority()?)?.swap_remove(0));
@@ -82,7 +82,7 @@ impl Node {
         }
     }
 
-    /// Fails if a hosted node would not follow.
+    /// Fails if a hosted node could not apply the change.
     async fn check_hosted_nodes(&self) -> Result<()> {
         let reports = self.membership.cluster.reports().await?;
         for (machine, node) in self.control.nodes().await? {

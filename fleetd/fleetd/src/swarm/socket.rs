@@ -35,7 +35,7 @@ pub(super) const LOCKED: &str = "Swarm is encrypted and needs to be unlocked bef
 #[derive(Clone)]
 pub(super) enum Phase {
     Inactive,
-    /// Starting, or changing its role.
+    /// The node is starting, or changing its role.
     Pending,
     Locked,
     Error(String),
@@ -105,7 +105,7 @@ pub(super) async fn serve<F>(
     accept::each(limit, OnStop::Close, || listener.accept(), connection).await;
 }
 
-/// All calls that leave this node's own membership as it is.
+/// Routes all calls that do not change this node's own membership.
 pub(super) async fn route(mut phases: watch::Receiver<Phase>, request: Request<Bytes>) -> Result<Reply> {
     let settled = phases.wait_for(|phase| !matches!(phase, Phase::Pending));
     let _ = tokio::time::timeout(std::time::Duration::from_secs(2), settled).await;
@@ -118,7 +118,7 @@ pub(super) async fn route(mut phases: watch::Receiver<Phase>, request: Request<B
     }
 }
 
-/// Begins when the node is a manager, and ends when it is none any more.
+/// Streams the swarm's events from when the node becomes a manager until it stops being one.
 async fn events(mut phases: watch::Receiver<Phase>, request: Request<Bytes>) -> Result<Reply> {
     let phase = phases.wait_for(|phase| phase.manager().is_ok()).await?.clone();
     let (head, mut body) = phase.manager()?.control.handle(request, u32::MAX).await.into_parts();

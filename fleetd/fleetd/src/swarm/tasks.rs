@@ -33,14 +33,15 @@ impl Node {
         }
     }
 
-    /// An engine that is in a swarm of its own runs that one's tasks.
+    /// Returns whether this node has no engine for its tasks. An engine that is in a swarm of its own runs only that
+    /// swarm's tasks.
     pub(super) fn lacks_engine(&self) -> bool {
         let setup = &self.membership.setup;
         !setup.standalone && setup.directory.join("node.sock").exists()
     }
 
-    /// For a fleetd that is signalled to end, once its agent has. Other nodes must not start what still runs here:
-    /// either the tasks stop, or the node keeps its place. It never does when its machine goes down.
+    /// Handles the tasks at shutdown, after the agent has ended. Other nodes must not start tasks that still run here,
+    /// so either the tasks stop or the node stays registered. It never stays registered when its machine shuts down.
     pub(super) async fn depart(&self, tasks_stay: bool) {
         if self.lacks_engine() {
             return;
@@ -55,7 +56,7 @@ impl Node {
         departure::close_ports(&socket).await;
     }
 
-    /// Returns whether none runs any more.
+    /// Stops the node's tasks, and returns whether all have stopped.
     pub(crate) async fn stop_tasks(&self) -> bool {
         let socket = self.membership.engine_socket();
         let stopped = departure::stop_tasks(&socket, self.machine(), self.membership.cluster.client()).await;
@@ -97,14 +98,14 @@ impl Node {
         }
     }
 
-    /// The store does not admit a revoked certificate, so a manager is asked.
+    /// Asks a manager whether this node was removed, since the store rejects a revoked certificate.
     async fn was_removed(&self) -> bool {
         let answer =
             self.membership.call_manager(Method::GET, "/fleet/v1/join/authority", Bytes::new()).await;
         answer.is_err_and(|error| is_removal_notice(&error.to_string()))
     }
 
-    /// For a daemon that is stopped: nothing of the swarm stays on a machine that has left the cluster.
+    /// Removes the swarm's tasks at shutdown if this machine has left the cluster.
     pub(crate) async fn remove_tasks_if_removed(&self) {
         if tokio::time::timeout(POLL_INTERVAL, self.was_removed()).await == Ok(true) {
             remove_tasks(&self.membership.engine_socket()).await;

@@ -1,4 +1,4 @@
-//! The HTTP API's own manners: statuses, messages, pages, both forms of a patch.
+//! Tests the HTTP API's statuses, messages, paging and both forms of a patch.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;

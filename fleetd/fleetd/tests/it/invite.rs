@@ -1,4 +1,4 @@
-//! Invitations: one machine, once, under the names that it was invited by.
+//! Tests that an invitation admits one machine, once, with the invited names.
 
 use fleet_join::{Identity, JoinError, JoinToken, MemberRole};
 use fleet_testbed::free_port;

@@ -76,7 +76,7 @@ pub(crate) fn join(port: u16, token: &JoinToken, id: &str, names: &[&str]) -> Re
     runtime.block_on(fleet_join::join(&order))
 }
 
-/// A manager alone.
+/// Starts a cluster of one manager.
 pub(crate) fn one(port: u16) -> Option<World> {
     World::start_with(1, |_, dir| {
         first_manager(dir);

@@ -1,5 +1,5 @@
-//! The daemon as it is: real processes and a real etcd. Only the supervisors keep account instead of
-//! processes, so that a test can say what was started and stopped, when, and in which order.
+//! Tests real daemon processes against a real etcd. Only the supervisors are fakes, which record when each unit was
+//! started and stopped.
 
 mod format;
 mod http;

@@ -9,7 +9,7 @@ use test_kit::equal;
 use crate::outage::{TAKEN_OVER, assert_calm, assert_fenced, six_units};
 use crate::world::{PLAIN, World};
 
-/// How long the store is gone: `FLEET_TEST_OUTAGE_S` seconds; five minutes are the promise.
+/// Returns the length of the store's outage, from `FLEET_TEST_OUTAGE_S`. An outage of five minutes must be survived.
 fn outage() -> Duration {
     let seconds = std::env::var("FLEET_TEST_OUTAGE_S").ok().and_then(|text| text.parse().ok());
     Duration::from_secs(seconds.unwrap_or(20))

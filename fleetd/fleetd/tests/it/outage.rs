@@ -19,7 +19,7 @@ pub(crate) fn six_units(world: &World) -> BTreeSet<String> {
     units
 }
 
-/// Nothing was started, stopped or moved since then.
+/// Asserts that nothing was started, stopped or moved after `since`.
 pub(crate) fn assert_calm(world: &World, since: Instant) {
     for machine in &world.machines {
         let deeds = machine.deeds_since(since);
@@ -55,7 +55,7 @@ fn a_killed_daemons_units_run_elsewhere_and_it_is_fenced_when_it_returns() {
     }
 }
 
-/// What the machine no longer owns was stopped before anything was started.
+/// Asserts that the machine stopped its lost units before it started any unit.
 pub(crate) fn assert_fenced(deeds: &[Deed], lost: &[&String]) {
     let at = |what: What, unit: &str| deeds.iter().position(|deed| deed.what == what && deed.unit == unit);
     let first_start =
@@ -122,13 +122,13 @@ fn replacing_all_daemons_stops_nothing() {
     world.runner("after.service");
 }
 
-/// A control group like that of a service; it goes with this value.
+/// A control group like that of a service, which is removed on drop.
 struct Service {
     cgroup: PathBuf,
 }
 
 impl Service {
-    /// Nothing where none can be made.
+    /// Creates the control group, or returns `None` if that is not possible.
     fn new(name: &str) -> Option<Self> {
         let roots = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"].map(PathBuf::from);
         let root = roots.into_iter().find(|root| root.join("cgroup.controllers").exists())?;
@@ -140,7 +140,7 @@ impl Service {
         None
     }
 
-    /// Words that a command runs in it behind.
+    /// Returns the command prefix that runs a program in the control group.
     fn behind(&self) -> Vec<String> {
         let script = format!("echo 0 > {}/cgroup.procs && exec \"$@\"", self.cgroup.display());
         ["sh", "-c", &script, "sh"].map(str::to_owned).into()

@@ -13,7 +13,7 @@ use test_kit::Authority;
 
 use crate::world::{PLAIN, SOON, World, options};
 
-/// What a client of that name gets; nothing when the handshake is refused.
+/// Sends a request as the named client. Returns `None` if the handshake is refused.
 fn call(
     authority: &Authority,
     client: &str,
@@ -35,12 +35,12 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// A machine, with the certificate that it has now.
+    /// Creates a client with a machine's current certificate.
     pub(crate) fn member(dir: &Path) -> Self {
         Self { ca: dir.join("ca.pem"), own: Some((dir.join("cert.pem"), dir.join("key.pem"))) }
     }
 
-    /// Of the certificate that it shows.
+    /// Returns the serial number of the client's certificate.
     pub(crate) fn serial(&self) -> Vec<u8> {
         let (cert, _) = self.own.as_ref().expect("it has one");
         let der = CertificateDer::from_pem_file(cert).expect("a certificate");
@@ -90,7 +90,7 @@ impl Caller {
         Some(stream)
     }
 
-    /// As `call`; nothing when nobody listens or the handshake is refused.
+    /// Sends a request. Returns `None` if the port is closed or the handshake is refused.
     pub(crate) fn try_call(&self, port: u16, method: &str, path: &str, body: &str) -> Option<Answer> {
         let mut stream = self.connect(port)?;
         // With TLS 1.3 a client learns only from the first answer that it was refused.
@@ -102,7 +102,7 @@ impl Caller {
     }
 }
 
-/// Machines whose APIs listen on these ports of the loopback, with programs that tell their machine.
+/// Starts machines whose APIs listen on these loopback ports, with programs that print which machine runs them.
 fn world(authority: &Authority, ports: &[u16]) -> Option<World> {
     let files = authority.dir();
     for number in 1..=ports.len() {

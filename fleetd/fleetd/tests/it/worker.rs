@@ -23,7 +23,7 @@ fn with_store(dir: &Path, port: u16) -> Vec<String> {
     all
 }
 
-/// A worker's certificate that no member signed: rmachine makes such ones.
+/// Creates a worker's certificate that no member signed, as rmachine does.
 fn made_elsewhere(authority: &Authority, id: &str) -> Joined {
     let request = SigningRequest::create(id).expect("a request");
     let (names, role) = (["127.0.0.1".to_owned()], MemberRole::Worker);

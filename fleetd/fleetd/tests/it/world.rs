@@ -9,7 +9,7 @@ use fleet_testbed::{Answer, Deed, Etcd, Network, Supervisor, call, command_behin
 use serde_json::{Value, json};
 use test_kit::equal;
 
-/// Longest time for what takes one look of scheduler and agent; these machines are slow and shared.
+/// The timeout for one pass of the scheduler and the agent. It is generous, because test hosts are slow and shared.
 pub(crate) const SOON: Duration = Duration::from_secs(30);
 /// A unit that runs until it is stopped.
 pub(crate) const PLAIN: &str = "[Service]\nExecStart=/bin/sleep infinity\n";
@@ -28,18 +28,18 @@ pub(crate) struct Machine {
     pub(crate) dir: PathBuf,
     endpoint: String,
     settings: Vec<String>,
-    /// The words that its daemon's command stands behind.
+    /// The command prefix with which the daemon is run.
     behind: Vec<String>,
     daemon: Option<Child>,
 }
 
 impl World {
-    /// So many machines, all registered; nothing where there is no etcd.
+    /// Starts `machines` machines and waits until they are registered. Returns `None` if etcd is not installed.
     pub(crate) fn start(machines: usize) -> Option<Self> {
         Self::start_with(machines, |_, _| Vec::new())
     }
 
-    /// With `key=value` settings of each machine, by its number (from 1) and directory.
+    /// Starts machines with `key=value` settings that depend on each machine's number (from 1) and directory.
     pub(crate) fn start_with(
         machines: usize,
         settings: impl Fn(usize, &Path) -> Vec<String>,
@@ -47,7 +47,7 @@ impl World {
         Self::start_in(Etcd::start()?, machines, |_| Vec::new(), settings)
     }
 
-    /// With machines and store in network namespaces; nothing where these cannot be made.
+    /// Starts the machines and the store in network namespaces. Returns `None` if that is not possible.
     pub(crate) fn start_with_network(machines: usize, network: &Network) -> Option<Self> {
         let etcd = Etcd::start_at(Network::HUB, &network.behind_hub())?;
         Self::start_in(etcd, machines, |number| network.behind(number), |_, _| Vec::new())
@@ -70,7 +70,7 @@ impl World {
         Some(world)
     }
 
-    /// Another machine; its daemon's command stands behind these words.
+    /// Adds a machine whose daemon runs with the command prefix `behind`.
     pub(crate) fn add(&mut self, behind: Vec<String>, settings: impl Fn(&Path) -> Vec<String>) {
         let id = format!("m{}", self.machines.len() + 1);
         let dir = self._dir.path().join(&id);
@@ -132,7 +132,7 @@ impl World {
         });
     }
 
-    /// What the API says of a unit on a machine.
+    /// Returns whether the API reports this active state for a unit on a machine.
     pub(crate) fn state_is(&self, unit: &str, machine: &str, active: &str) -> bool {
         let page = self.get(&format!("/state?unitName={unit}&machineID={machine}"));
         page["states"][0]["systemdActiveState"] == active
@@ -195,12 +195,12 @@ impl Machine {
         self.signal("HUP");
     }
 
-    /// Its daemon stands still, as on a machine that is suspended.
+    /// Freezes the daemon, as on a suspended machine.
     pub(crate) fn pause(&self) {
         self.signal("STOP");
     }
 
-    /// It goes on where it stood.
+    /// Resumes the frozen daemon.
     pub(crate) fn resume(&self) {
         self.signal("CONT");
     }
@@ -220,7 +220,7 @@ impl Machine {
         call(&self.socket(), "PUT", &format!("/fleet/v1{path}"), &headers, body)
     }
 
-    /// What its supervisor did since then.
+    /// Returns the supervisor's operations since `then`.
     pub(crate) fn deeds_since(&self, then: Instant) -> Vec<Deed> {
         self.supervisor.deeds().into_iter().filter(|deed| deed.at > then).collect()
     }

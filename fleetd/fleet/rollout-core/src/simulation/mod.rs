@@ -1,7 +1,7 @@
-//! Rollouts against a store and a machine that exist only in name, with managers that may be replaced at any time.
+//! Tests rollouts against a simulated store and machine, with managers that may be replaced at any time.
 //!
-//! The command decides what a version does: `exits` and `fails` do so a second after their start, `hangs` never gets
-//! ready, and any other keeps running.
+//! A version's command determines its behaviour: `exits` and `fails` end a second after the start, `hangs` never
+//! becomes ready, and any other command keeps running.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -85,7 +85,7 @@ impl World {
         }
     }
 
-    /// Without a command, it is a rollback.
+    /// Begins an update to `command`, or a rollback if it is `None`.
     fn update(&mut self, command: Option<&str>) {
         let mut update = Update::new(command.map_or(self.previous.clone(), version), 5);
         update.rollback = command.is_none();
@@ -107,7 +107,7 @@ impl World {
         }
     }
 
-    /// Returns the failure.
+    /// Runs the rollout to its end, and returns its failure, if any.
     fn finish(&mut self) -> Option<String> {
         (0..100).for_each(|_| self.tick());
         let progress = self.rollout().unwrap().progress;

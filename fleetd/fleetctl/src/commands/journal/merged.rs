@@ -110,7 +110,7 @@ async fn sources(client: &Client, pattern: &str, args: &JournalArgs) -> Result<B
         .collect())
 }
 
-/// At least one line, so that following knows where to go on.
+/// Fetches a source's recent lines. It requests at least one line, so that following knows where to continue.
 async fn backlog(
     client: &Client,
     source: &Source,

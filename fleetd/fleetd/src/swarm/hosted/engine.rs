@@ -24,7 +24,7 @@ use crate::swarm::{Node, Result, leave};
 
 const SOCKET: &str = "cluster.sock";
 const LEAVE: &str = "/swarm/leave";
-/// For the last response to reach the engine.
+/// The time allowed for the last response to reach the engine.
 const EXIT_DELAY: Duration = Duration::from_millis(500);
 
 /// A request that waits for the main loop.
@@ -42,7 +42,7 @@ pub(crate) struct EngineSocket {
 }
 
 impl EngineSocket {
-    /// Listens only once the machine is a node.
+    /// Creates the server, which starts listening only once the machine is a node.
     pub(crate) fn new(config: &Config, cli: &Cli) -> Self {
         let (directory, (sender, requests)) = (super::directory(config, cli), mpsc::channel(1));
         Self {
@@ -59,12 +59,12 @@ impl EngineSocket {
         self.enter(Phase::Active(node)).await;
     }
 
-    /// For the time between two sessions.
+    /// Stops serving the node for the time between two sessions.
     pub(crate) fn suspend(&self) {
         self.phase.send_replace(Phase::Pending);
     }
 
-    /// A failure costs swarm mode only.
+    /// Enters a phase, and starts listening if necessary. A failure to listen affects only swarm mode.
     async fn enter(&mut self, phase: Phase) {
         self.phase.send_replace(phase);
         if !self.server.is_empty() {
@@ -81,7 +81,7 @@ impl EngineSocket {
         }
     }
 
-    /// Cancel safe.
+    /// Waits for the next request for the main loop. Cancel safe.
     pub(crate) async fn next(&mut self) -> Pending {
         self.requests.recv().await.expect("`self` holds a sender")
     }
@@ -108,7 +108,7 @@ impl EngineSocket {
         Ok(())
     }
 
-    /// Returns whether the machine has left the swarm, which ends the session.
+    /// Answers a pending request. Returns whether the machine has left the swarm, which ends the session.
     pub(crate) async fn answer(
         &mut self,
         pending: Pending,

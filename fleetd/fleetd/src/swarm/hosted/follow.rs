@@ -19,25 +19,25 @@ use crate::config::Config;
 use crate::swarm::follow::Progress;
 use crate::swarm::{Node, Result};
 
-/// For what is not watched: the store's members, the age of the certificate.
+/// The poll interval for unwatched changes: the store's members and the certificate's age.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 /// Changes that come close together cost one pass.
 const DEBOUNCE: Duration = Duration::from_millis(500);
 
-/// Lives for one session, in which the role stays the same.
+/// Synchronizes a hosted node for one session, during which its role does not change.
 pub(crate) struct Follower {
     config: Config,
     keys: Keys,
     /// The other members of the store.
     stores: watch::Sender<Vec<SocketAddr>>,
-    /// What the store knows of.
+    /// The credentials that were last reported to the store.
     reported: Option<Credentials>,
-    /// As last read.
+    /// The unlock key as last read from the store.
     unlock_key: Option<Key>,
 }
 
 impl Follower {
-    /// `None` where the daemons were configured by hand.
+    /// Creates a follower, or returns `None` if the daemons were configured by hand.
     pub(crate) fn new(config: &Config) -> Option<Self> {
         let mut others = super::stores(config);
         others.retain(|address| *address != OWN_PORTS.clients);
@@ -57,7 +57,7 @@ impl Follower {
         Ok(dial::client(tls, self.config.etcd_request_timeout, own, self.stores.subscribe())?)
     }
 
-    /// The task that finds the store's members for that client when they have moved.
+    /// Returns the task that finds the store's members for the store client after they have moved.
     pub(crate) fn find_stores(&self, node: &Node, tls: Tls) -> impl Future<Output = ()> + use<> {
         let client = node.membership.cluster.client().clone();
         super::moves::find_stores(client, tls, node.membership.setup.address.ip(), self.stores.clone())

@@ -1,4 +1,4 @@
-//! A machine of an rmachine cluster is a node without another step.
+//! Hosted nodes: every machine of an rmachine cluster is automatically a swarm node.
 //!
 //! `engine` serves the engine. On a machine that rmachine configured, `follow` keeps role, root and lock as the swarm
 //! wants them, and `moves` follows new addresses; daemons that were configured by hand are left as they are.
@@ -26,12 +26,13 @@ use crate::{api, sign_off};
 pub(crate) use engine::EngineSocket;
 pub(crate) use follow::Follower;
 
-/// Below the default exec root of the engine.
+/// The default directory of the sockets, below the engine's default exec root.
 const DEFAULT_DIRECTORY: &str = "/run/docker/swarm";
 const FLEET_SOCKET: &str = "/run/fleet.sock";
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// `None` unless the machine has a member's certificate and a port, and this is its one main fleetd.
+/// Returns the node's setup, or `None` unless the machine has a member certificate and a port, and this process is its
+/// main fleetd.
 pub(crate) fn setup(config: &Config, cli: &Cli, record: &MachineRecord) -> Option<Setup> {
     let identity = crate::renewal::identity_of(config)?;
     let directory = directory(config, cli)?;
@@ -74,7 +75,7 @@ fn stores(config: &Config) -> Vec<SocketAddr> {
     config.etcd_servers.iter().filter_map(|url| url.strip_prefix("https://")?.parse().ok()).collect()
 }
 
-/// A worker's configuration does not name the authority's key, which it gets when it is promoted.
+/// Adds the path of the CA's key. A worker's configuration omits it, but a promoted worker gets the key.
 pub(crate) fn complete(mut config: Config) -> Config {
     if is_managed(&config) {
         config.authority_key.get_or_insert_with(|| Keys::default().path("ca-key.pem"));
@@ -82,7 +83,8 @@ pub(crate) fn complete(mut config: Config) -> Config {
     config
 }
 
-/// For a fleetd that is signalled to end. Like its units, its tasks stop only if its service is stopped for good.
+/// Handles the swarm's tasks when fleetd is signalled to end. Like units, they stop only if fleetd's service is stopped
+/// for good.
 pub(crate) async fn depart(config: &Config, session: &Session) {
     let Some(node) = &session.node else { return };
     // Where rmachine named the service, no control group is needed to find it.
@@ -93,7 +95,8 @@ pub(crate) async fn depart(config: &Config, session: &Session) {
     node.depart(job.as_deref() != Some("stop")).await;
 }
 
-/// People join at port 2377 from habit. It is left alone on a host whose engine is not ours, or has its own swarm.
+/// Also serves port 2377, where users join out of habit. The port is left alone if the host's engine is not ours or has
+/// its own swarm.
 pub(crate) async fn serve_default_port(node: Arc<Node>, on_all_addresses: bool) {
     if !on_all_addresses || node.membership.setup.address.port() == DEFAULT_PORT {
         return;

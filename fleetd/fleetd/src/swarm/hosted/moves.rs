@@ -21,10 +21,10 @@ use tokio::time::{Instant, sleep};
 use crate::config::Config;
 
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// After [`settle`] has failed, as on a full disk. Each attempt costs the session.
+/// The delay after [`settle`] has failed, for example on a full disk. Each attempt restarts the session.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 const STORE_INTERVAL: Duration = Duration::from_secs(10);
-/// With a quorum, each manager corrects its own entry well within this time.
+/// The lifetime of an address hint. With a quorum, each manager corrects its own entry well within this time.
 const HINT_LIFE: Duration = Duration::from_secs(120);
 
 /// Takes the machine's new address, if it has one. No session runs meanwhile.
@@ -64,13 +64,15 @@ pub(crate) async fn until_moved(config: &Config) {
     }
 }
 
-/// `None` where the daemons were configured by hand, or a flag or a variable overrides the address.
+/// Returns the address that fleetd may change, or `None` if the daemons were configured by hand or a flag or variable
+/// overrides it.
 fn movable_address(config: &Config) -> Option<Ipv4Addr> {
     let address = config.public_ip.parse().ok()?;
     (super::is_managed(config) && settings::address() == Some(address)).then_some(address)
 }
 
-/// Runs until it is cancelled. A locked manager answers too, so that the workstation finds it to unlock it.
+/// Answers searches until it is cancelled. A locked manager answers too, so that the workstation can find and unlock
+/// it.
 pub(crate) async fn answer_searches(config: Config) {
     if super::is_managed(&config)
         && let Err(error) = search::serve(&config.machine_id).await

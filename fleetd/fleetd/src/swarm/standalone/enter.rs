@@ -25,7 +25,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(40);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl Daemon {
-    /// Returns the node's id.
+    /// Creates a swarm, and returns the node's id.
     pub(super) async fn init(&self, slot: &mut Option<Running>, request: EntryRequest) -> Result<String> {
         if let Some(stored) = self.directories.load()? {
             ensure!(request.force_new_cluster, status(503, ALREADY_A_NODE));
@@ -177,13 +177,13 @@ impl Daemon {
     }
 }
 
-/// The body of either call.
+/// Parses the body of an `init` or `join` request.
 pub(super) async fn read(request: &http::Request<Bytes>) -> Result<EntryRequest> {
     let mut entry = swarm_api::decode(request.body())?;
     shared_network::translate(&mut entry).await.map(|()| entry)
 }
 
-/// Drops members of other swarms from the order.
+/// Joins through any member in `order`, dropping members that belong to other swarms.
 async fn join_any(order: &mut JoinOrder<'_>) -> Result<Joined, JoinError> {
     loop {
         match fleet_join::join(order).await {
@@ -195,7 +195,7 @@ async fn join_any(order: &mut JoinOrder<'_>) -> Result<Joined, JoinError> {
     }
 }
 
-/// A worker passes a join on, but only a manager registers the node.
+/// Registers the node with a manager. A worker forwards a join, but cannot register a node.
 async fn register(order: &JoinOrder<'_>, joined: &Joined, request: &EntryRequest) -> Result<Registration> {
     let (path, body) = (format!("{PEER_PATH}register"), serde_json::to_vec(&request.availability)?);
     let mut outcome = Err(status(400, "no manager was named"));
@@ -208,7 +208,7 @@ async fn register(order: &JoinOrder<'_>, joined: &Joined, request: &EntryRequest
     outcome
 }
 
-/// Docker's phrase, which scripts look for, then our reason.
+/// Converts a join error to Docker's message, which scripts match, followed by our reason.
 fn join_error(error: JoinError) -> Error {
     match error {
         JoinError::WrongAuthority { .. } => {

@@ -12,11 +12,11 @@ use super::{Daemon, Running, Start};
 use crate::swarm::Result;
 use crate::swarm::follow::Progress;
 
-/// What need not be written again.
+/// The values last written, which need not be written again.
 #[derive(Default)]
 pub(super) struct Written {
     report: TrustReport,
-    /// Roots and serial numbers.
+    /// The roots and serial numbers of the revocation lists.
     revocations: (Vec<String>, Vec<String>),
 }
 
@@ -49,8 +49,8 @@ impl Daemon {
         Ok(())
     }
 
-    /// The state with the host's present address and, on a manager, a certificate that is valid; `None` if it has both.
-    /// This needs no store, which could not be reached without them.
+    /// Updates the state with the host's current address and, on a manager, a valid certificate. Returns `None` if
+    /// nothing changes. It does not use the store, which is unreachable without both.
     pub(super) async fn adapted(&self, state: &NodeState) -> Result<Option<NodeState>> {
         let (mut next, old) = (state.clone(), state.addresses);
         next.addresses = relocation::choose_again(&self.directories, old, &state.stores).await.unwrap_or(old);
@@ -126,7 +126,7 @@ impl Running {
         Ok(())
     }
 
-    /// One list for each root.
+    /// Writes a revocation list for each root.
     async fn follow_revocations(&mut self) -> Result<()> {
         let (record, now) = (self.node.record().await?, OffsetDateTime::now_utc());
         let (serials, number) = crate::revocations::serials(&self.session.registry).await?;

@@ -27,7 +27,7 @@ use crate::api::reply::{Reply, empty, json};
 use crate::daemon::Signals;
 use running::{Running, Start};
 
-/// For what is not watched: the store's members, the age of the certificate.
+/// The poll interval for unwatched changes: the store's members and the certificate's age.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
 struct Daemon {

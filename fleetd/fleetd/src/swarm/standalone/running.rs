@@ -27,12 +27,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) enum Start {
     Init(Box<Swarm>, Availability),
     Resume,
-    /// As the only member of the store.
+    /// The node restarts as the only member of the store.
     ForceNewCluster,
 }
 
 pub(super) struct Running {
-    /// As on the disk.
+    /// The node's state, as saved on disk.
     pub(super) state: NodeState,
     pub(super) unlock_key: Option<Key>,
     pub(super) directories: Directories,
@@ -109,8 +109,8 @@ impl Running {
         Ok(())
     }
 
-    /// For an engine that is stopped. Tasks run on if it is being restarted, or if it takes the whole store with it,
-    /// so that nothing could replace them.
+    /// Handles the node's tasks when the engine stops. They keep running if the engine is restarting, or if the whole
+    /// store stops with it, so that nothing could replace them.
     pub(super) async fn depart(&mut self) {
         self.session.agents.shutdown().await;
         let is_only_manager = self.kvd.is_some() && self.state.stores.is_empty();
@@ -118,7 +118,7 @@ impl Running {
         self.node.depart(tasks_stay).await;
     }
 
-    /// kvd needs the port while it hands over.
+    /// Stops the node. The port closes after kvd, which needs it to hand over.
     pub(super) async fn stop(mut self) {
         self.session.agents.shutdown().await;
         if let Some(kvd) = self.kvd {
