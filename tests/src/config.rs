@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-/// A config of spec 3.3.0 that grows.
+/// A builder for Ignition configs of spec 3.3.0.
 #[derive(Clone, Debug)]
 pub struct Config {
     json: Value,
@@ -22,20 +22,20 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Lets the owner of this key in as `core` and as `root`.
+    /// Authorizes this key for `core` and `root`.
     #[must_use]
     pub fn key(self, public: &str) -> Self {
         let user = |name: &str| json!({ "name": name, "sshAuthorizedKeys": [public.trim()] });
         self.push("/passwd/users", user("core")).push("/passwd/users", user("root"))
     }
 
-    /// Has a file.
+    /// Adds a file.
     #[must_use]
     pub fn file(self, path: &str, mode: u32, text: &str) -> Self {
         self.owned_file(path, mode, text, &json!({}))
     }
 
-    /// Has a file whose owners are the `user` and `group` of `owner`.
+    /// Adds a file that belongs to the `user` and `group` of `owner`.
     #[must_use]
     pub fn owned_file(self, path: &str, mode: u32, text: &str, owner: &Value) -> Self {
         let contents = json!({ "source": data_url(text) });
@@ -48,7 +48,7 @@ impl Config {
         self.push("/storage/files", file)
     }
 
-    /// Has a unit, and enables it if it can be.
+    /// Adds a unit, and enables it if it can be enabled.
     #[must_use]
     pub fn unit(self, name: &str, text: &str) -> Self {
         let mut unit = json!({ "name": name, "contents": text });
@@ -64,20 +64,20 @@ impl Config {
         self.push("/systemd/units", json!({ "name": name, "enabled": true }))
     }
 
-    /// Sets anything else, by its JSON pointer; the parent must be there.
+    /// Sets `key` in the existing object at the JSON pointer `parent`.
     #[must_use]
     pub fn set(mut self, parent: &str, key: &str, value: Value) -> Self {
         self.json.pointer_mut(parent).expect("the parent is there")[key] = value;
         self
     }
 
-    /// Its text.
+    /// Returns the config as JSON text.
     #[must_use]
     pub fn text(&self) -> String {
         format!("{:#}\n", self.json)
     }
 
-    /// Adds anything else to a list, by its JSON pointer.
+    /// Appends a value to the array at the JSON pointer `list`.
     #[must_use]
     pub fn push(mut self, list: &str, value: Value) -> Self {
         let list = self.json.pointer_mut(list).and_then(Value::as_array_mut);

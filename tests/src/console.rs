@@ -1,4 +1,4 @@
-//! A user at `rmachine console` or another command, who types and reads.
+//! Types into `rmachine console` or another command, and reads its output.
 
 use std::io::Write as _;
 use std::process::{Child, Command, Stdio};
@@ -33,7 +33,7 @@ impl Console {
     /// Starts any command. `limit` is for each wait.
     ///
     /// # Errors
-    /// It does not start.
+    /// The command cannot be started.
     pub fn of(command: &mut Command, limit: Duration) -> Result<Self> {
         let output = tempfile::NamedTempFile::new()?;
         command
@@ -55,7 +55,7 @@ impl Console {
     /// Waits until `text` appears after all that was matched before.
     ///
     /// # Errors
-    /// It does not.
+    /// The text does not appear within the limit.
     pub fn expect(&mut self, text: &str) -> Result<()> {
         self.hold("", text)
     }
@@ -63,7 +63,7 @@ impl Console {
     /// Repeats `key` until `text` appears.
     ///
     /// # Errors
-    /// It does not.
+    /// The text does not appear within the limit.
     pub fn hold(&mut self, key: &str, text: &str) -> Result<()> {
         let start = Instant::now();
         loop {
@@ -91,7 +91,7 @@ impl Console {
     /// Presses the escape key, and waits for the command to succeed.
     ///
     /// # Errors
-    /// It fails.
+    /// The command fails.
     pub fn leave(mut self) -> Result<()> {
         self.answer("\x1d", "left the console")?;
         self.succeed()
@@ -100,7 +100,7 @@ impl Console {
     /// Waits for the command to end.
     ///
     /// # Errors
-    /// It fails, or runs on.
+    /// The command fails, or does not exit in time.
     pub fn succeed(mut self) -> Result<()> {
         crate::eventually("the command ends", self.limit, || !matches!(self.command.try_wait(), Ok(None)))?;
         ensure!(self.command.wait()?.success(), "the command failed");

@@ -21,10 +21,10 @@ pub fn debian_root(name: &str, packages: &[&str]) -> Result<PathBuf> {
     Ok(built.stdout_if_ok(&format!("building the Debian root `{name}`"))?.trim().into())
 }
 
-/// The same as an uncompressed archive, for `docker import`.
+/// Returns a [`debian_root`] as an uncompressed archive, for `docker import`.
 ///
 /// # Errors
-/// Those of [`debian_root`], or a full disk.
+/// [`debian_root`] fails, or the disk is full.
 pub fn debian_tar(name: &str, packages: &[&str]) -> Result<PathBuf> {
     let root = debian_root(name, packages)?;
     let archive = root.with_added_extension("tar");

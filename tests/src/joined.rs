@@ -10,7 +10,7 @@ use crate::{Workstation, eventually, ran};
 
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// It is listed as running, and answers to `ssh`, `ip`, `logs`, `env` and `use`.
+/// Checks that the machine is listed as running, and works with `ssh`, `ip`, `logs`, `env` and `use`.
 pub fn is_ordinary(here: &Workstation, name: &str) -> Result<()> {
     is_listed(here, name, "Running v")?;
     let host_name = here.rmachine(&["ssh", name, "sudo hostname"])?;
@@ -37,7 +37,7 @@ pub fn is_ordinary(here: &Workstation, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// `restart` returns when it has booted again.
+/// Checks that `restart` returns once the machine has booted again.
 pub fn restarts(here: &Workstation, name: &str) -> Result<()> {
     let boot = || here.rmachine(&["ssh", name, "cat /proc/sys/kernel/random/boot_id"]);
     let before = boot()?;
@@ -46,7 +46,7 @@ pub fn restarts(here: &Workstation, name: &str) -> Result<()> {
     is_ordinary(here, name)
 }
 
-/// It is listed as stopped, as after a power cut.
+/// Checks that the machine is listed as stopped, as after a power cut.
 pub fn is_stopped(here: &Workstation, name: &str) -> Result<()> {
     is_listed(here, name, "Stopped")?;
     let login = here.try_rmachine(&["ssh", name, "true"])?;
@@ -54,7 +54,7 @@ pub fn is_stopped(here: &Workstation, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// `rm` removes it, and `ls` does not bring it back.
+/// Checks that `rm` removes the machine, and that `ls` does not bring it back.
 pub fn is_removed(here: &Workstation, name: &str) -> Result<()> {
     here.rmachine(&["rm", "-y", name])?;
     let names = here.rmachine(&["ls", "--format", "{{.Name}}"])?;

@@ -1,5 +1,5 @@
-//! The stage on which system tests play: a store of their own, `rmachine` as a user would call it,
-//! and machines that are gone when the test is.
+//! The harness of the system tests. Each test gets its own store, calls `rmachine` as a user would, and has its
+//! machines removed at the end.
 
 mod config;
 mod console;
@@ -32,7 +32,7 @@ pub use release::Release;
 use test_kit::{Observation, Wait};
 pub use web::Web;
 
-/// Tests run side by side, so none has the workstation to itself. What else runs must not change a cluster's timeouts.
+/// The environment for small machines, since tests run in parallel. Other load must not change a cluster's timeouts.
 const SMALL_MACHINES: [(&str, &str); 3] =
     [("QEMU_MEMORY", "1024"), ("QEMU_CPU_COUNT", "1"), ("RMACHINE_OVERLOADED", "0")];
 
@@ -47,33 +47,33 @@ pub struct Workstation {
     _dir: tempfile::TempDir,
 }
 
-/// What a command did.
+/// The result of a command.
 #[derive(Debug)]
 pub struct Outcome {
-    /// Its exit code; nothing when a signal ended it.
+    /// The exit code, or `None` if a signal ended the command.
     pub code: Option<i32>,
-    /// Its standard output.
+    /// The command's standard output.
     pub stdout: String,
-    /// Its standard error.
+    /// The command's standard error.
     pub stderr: String,
-    /// How long it took.
+    /// How long the command took.
     pub took: Duration,
 }
 
 impl Workstation {
-    /// A new one.
+    /// Creates a workstation with an empty store.
     ///
     /// # Errors
-    /// No room for a temporary directory.
+    /// A temporary directory cannot be created.
     pub fn new() -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("rmachine-").tempdir().context("no place for a store")?;
         Ok(Self { store: dir.path().to_owned(), user: None, _dir: dir })
     }
 
-    /// One whose rmachine runs as an ordinary user, with a home directory of its own and the store in it.
+    /// Creates a workstation whose rmachine runs as an ordinary user, with the store in that user's home directory.
     ///
     /// # Errors
-    /// No room, or rmachine, the image or the current Docker client is missing.
+    /// The disk is full, or rmachine, the image or the current Docker client is missing.
     pub fn unprivileged() -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("rmachine-").tempdir().context("no place for a home")?;
         let user = user::User::new(dir.path())?;
@@ -88,7 +88,7 @@ impl Workstation {
         self.user.as_mut().context("the workstation has no ordinary user")?.install(packages)
     }
 
-    /// The ordinary user's home directory. Like all that follows, it needs [`Self::unprivileged`].
+    /// Returns the ordinary user's home directory. Every method about that user needs [`Self::unprivileged`].
     #[must_use]
     pub fn home(&self) -> &Path {
         &self.user().home
@@ -105,7 +105,7 @@ impl Workstation {
     /// Has the ordinary user's machines run on `qemu-7`, `qemu-10` or `qemu-11`.
     ///
     /// # Errors
-    /// It is not among the references.
+    /// That QEMU is not among the installed reference programs.
     pub fn use_qemu(&self, name: &str) -> Result<()> {
         self.user().use_qemu(name)
     }
@@ -149,7 +149,7 @@ impl Workstation {
     /// Runs a script as the ordinary user, whose `docker` is the current client with buildx and compose.
     ///
     /// # Errors
-    /// A command of it fails.
+    /// A command in the script fails.
     pub fn sh(&self, script: &str) -> Result<String> {
         ran(self.as_user("sh").args(["-ec", script]))?.stdout_if_ok(script)
     }
@@ -158,7 +158,7 @@ impl Workstation {
         self.user.as_ref().expect("the workstation was created by `Workstation::unprivileged`")
     }
 
-    /// Its store.
+    /// Returns the path of the workstation's store.
     #[must_use]
     pub fn store(&self) -> &Path {
         &self.store
@@ -170,7 +170,7 @@ impl Workstation {
         self.store().join("machines").join(name)
     }
 
-    /// `rmachine WORDS…`, not started yet.
+    /// Builds the command `rmachine WORDS…` without starting it.
     #[must_use]
     pub fn command(&self, words: &[&str]) -> Command {
         let mut command = match &self.user {
@@ -181,10 +181,10 @@ impl Workstation {
         command
     }
 
-    /// Runs `rmachine WORDS…` to its end, whatever that is.
+    /// Runs `rmachine WORDS…` and returns its outcome, whatever the exit code.
     ///
     /// # Errors
-    /// It cannot be started.
+    /// The command cannot be started.
     pub fn try_rmachine(&self, words: &[&str]) -> Result<Outcome> {
         ran(&mut self.command(words))
     }
@@ -192,7 +192,7 @@ impl Workstation {
     /// Runs `rmachine WORDS…` and returns its standard output.
     ///
     /// # Errors
-    /// Any exit code but 0, with what it said.
+    /// The command's exit code is not 0. The error includes its output.
     pub fn rmachine(&self, words: &[&str]) -> Result<String> {
         self.try_rmachine(words)?.stdout_if_ok(&format!("rmachine {}", words.join(" ")))
     }
@@ -200,7 +200,7 @@ impl Workstation {
     /// Runs the stock docker client against a machine, as `eval $(rmachine env NAME)` sets it up.
     ///
     /// # Errors
-    /// Any exit code but 0, with what it said.
+    /// The command's exit code is not 0. The error includes its output.
     pub fn docker(&self, machine: &str, words: &[&str]) -> Result<String> {
         let env = self.rmachine(&["env", "--shell", "sh", machine])?;
         let mut command = self.user.as_ref().map_or_else(|| Command::new("sh"), |user| user.command("sh"));
@@ -216,7 +216,7 @@ impl Workstation {
     /// Runs a command as `root` on a machine, with the stock ssh client.
     ///
     /// # Errors
-    /// Any exit code but 0, with what it said.
+    /// The command's exit code is not 0. The error includes its output.
     pub fn as_root(&self, machine: &str, command: &str) -> Result<String> {
         let port = self.rmachine(&["inspect", "--format", "{{.Driver.SSHPort}}", machine])?;
         let mut client = stock_client("ssh", &self.machine_dir(machine).join("id_ed25519"));
@@ -227,7 +227,7 @@ impl Workstation {
     /// Sends a command to the machine's QEMU.
     ///
     /// # Errors
-    /// It does not obey.
+    /// QEMU does not execute the command.
     pub fn qmp(&self, machine: &str, name: &str, arguments: &serde_json::Value) -> Result<()> {
         use std::io::{BufRead as _, BufReader, Write as _};
         let path = self.machine_dir(machine).join("query.sock");
@@ -257,7 +257,7 @@ impl Workstation {
     /// The process id of the machine's QEMU.
     ///
     /// # Errors
-    /// The machine has no such record.
+    /// The machine has no pid file.
     pub fn qemu_pid(&self, machine: &str) -> Result<i32> {
         let path = self.machine_dir(machine).join("qemu.pid");
         let text = std::fs::read_to_string(&path).with_context(|| format!("no {}", path.display()))?;
@@ -283,10 +283,10 @@ impl Drop for Workstation {
 }
 
 impl Outcome {
-    /// The standard output of a command that went well.
+    /// Returns the standard output if the command succeeded.
     ///
     /// # Errors
-    /// Any exit code but 0.
+    /// The command's exit code is not 0.
     pub fn stdout_if_ok(self, shown: &str) -> Result<String> {
         if self.code == Some(0) {
             return Ok(self.stdout);
@@ -310,7 +310,7 @@ pub fn stock_client(program: &str, key: &Path) -> Command {
 /// Runs a command to its end.
 ///
 /// # Errors
-/// It cannot be started.
+/// The command cannot be started.
 pub fn ran(command: &mut Command) -> Result<Outcome> {
     let began = Instant::now();
     let Output { status, stdout, stderr } =
@@ -328,12 +328,12 @@ pub fn ran(command: &mut Command) -> Result<Outcome> {
 /// The pauses grow: each poll takes processor time from the emulated machines that it waits for.
 ///
 /// # Errors
-/// It is not so within the limit.
+/// The condition does not hold within the limit.
 pub fn eventually<O: Observation>(what: &str, limit: Duration, is_so: impl FnMut() -> O) -> Result<()> {
     poll(Wait::up_to(limit).backing_off_ms(100, 1000, 4), what, is_so)
 }
 
-/// [`eventually`] at other intervals.
+/// Polls like [`eventually`], at the intervals of `wait`.
 pub fn poll<O: Observation>(wait: Wait, what: &str, is_so: impl FnMut() -> O) -> Result<()> {
     wait.try_until(what, is_so).inspect_err(|_| HAS_TIMED_OUT.store(true, Ordering::Relaxed))?;
     Ok(())
@@ -362,10 +362,10 @@ pub fn processes_naming(word: &str) -> Vec<i32> {
     pids.filter(names_it).collect()
 }
 
-/// What a server says first.
+/// Connects to a server and reads the first `count` bytes that it sends.
 ///
 /// # Errors
-/// Nobody listens there, or it says less within ten seconds.
+/// The connection fails, or fewer bytes arrive within ten seconds.
 pub fn first_bytes(address: &str, count: usize) -> Result<Vec<u8>> {
     use std::io::Read as _;
     let mut stream = std::net::TcpStream::connect(address).with_context(|| format!("no {address}"))?;
@@ -378,7 +378,7 @@ pub fn first_bytes(address: &str, count: usize) -> Result<Vec<u8>> {
 /// The SHA-256 of a file, by Debian's own tool.
 ///
 /// # Errors
-/// It cannot be read.
+/// The file cannot be read.
 pub fn sha256(path: &Path) -> Result<String> {
     let sum = ran(Command::new("sha256sum").arg(path))?.stdout_if_ok("sha256sum")?;
     Ok(sum.split(' ').next().unwrap_or_default().to_owned())
@@ -386,17 +386,17 @@ pub fn sha256(path: &Path) -> Result<String> {
 
 /// Machines of one cluster, and the ways to talk to it.
 pub struct Cluster {
-    /// Where its store is.
+    /// The workstation whose store holds the cluster.
     pub here: Workstation,
-    /// Its name.
+    /// The cluster's name.
     pub name: &'static str,
 }
 
 impl Cluster {
-    /// Makes one with a single command; `more` are further flags of `create`.
+    /// Creates a cluster with a single command. `more` holds further flags of `create`.
     ///
     /// # Errors
-    /// It is not made.
+    /// `rmachine create` fails.
     pub fn create(name: &'static str, machines: &[&str], more: &[&str]) -> Result<Self> {
         let here = Workstation::new()?;
         let mut words = vec!["create", "-d", "qemu", "--qemu-memory", "512", "--timeout", "300"];
@@ -407,23 +407,23 @@ impl Cluster {
         Ok(Self { here, name })
     }
 
-    /// `rmachine fleetctl -- WORDS…`
+    /// Runs `rmachine fleetctl -- WORDS…`.
     ///
     /// # Errors
-    /// Any exit code but 0, with what it said.
+    /// The command's exit code is not 0. The error includes its output.
     pub fn fleetctl(&self, words: &[&str]) -> Result<String> {
         self.here.rmachine(&[&["fleetctl", "--cluster", self.name, "--"], words].concat())
     }
 
-    /// `rmachine kvctl -- WORDS…`
+    /// Runs `rmachine kvctl -- WORDS…`.
     ///
     /// # Errors
-    /// Any exit code but 0, with what it said.
+    /// The command's exit code is not 0. The error includes its output.
     pub fn kvctl(&self, words: &[&str]) -> Result<String> {
         self.here.rmachine(&[&["kvctl", "--cluster", self.name, "--"], words].concat())
     }
 
-    /// Whether `rmachine status` finds nothing wrong with it.
+    /// Whether `rmachine status` finds nothing wrong with the cluster.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
         // A failing test shows why not.
@@ -449,7 +449,7 @@ impl Cluster {
     /// Pulls a machine's plug: SIGKILL to its QEMU.
     ///
     /// # Errors
-    /// It does not run.
+    /// The machine is not running.
     pub fn pull_the_plug(&self, machine: &str) -> Result<()> {
         let pid = self.here.qemu_pid(machine)?.to_string();
         ran(Command::new("kill").args(["-9", &pid]))?.stdout_if_ok("kill").map(drop)
@@ -458,7 +458,7 @@ impl Cluster {
     /// Cuts a machine off the cluster's switch, or connects it again.
     ///
     /// # Errors
-    /// Its QEMU does not obey.
+    /// QEMU does not execute the command.
     pub fn link(&self, machine: &str, up: bool) -> Result<()> {
         self.here.qmp(machine, "set_link", &serde_json::json!({ "name": "net1", "up": up }))
     }
@@ -466,7 +466,7 @@ impl Cluster {
     /// Writes a unit file and returns its path.
     ///
     /// # Errors
-    /// No room.
+    /// The file cannot be written.
     pub fn unit_file(&self, name: &str, text: &str) -> Result<String> {
         let path = self.here.store().join(name);
         std::fs::write(&path, text)?;

@@ -16,10 +16,10 @@ use crate::config::Config;
 use crate::release::Release;
 use crate::{Outcome, Web, ran, stock_client};
 
-/// A boot takes some 6 s on an idle computer.
+/// The boot timeout. A boot takes about 6 s on an idle computer.
 const READY: Duration = Duration::from_secs(300);
 
-/// The hardware: memory, a disk, what the firmware holds. It can be started again and again.
+/// A machine's hardware: memory, a disk and firmware data. It can be started repeatedly.
 pub struct Plain {
     dir: tempfile::TempDir,
     release: Release,
@@ -31,18 +31,18 @@ pub struct Plain {
 }
 
 impl Plain {
-    /// One with 512 MiB, no disk and no config, that boots the release's kernel directly.
+    /// Creates a machine with 512 MiB, no disk and no config, which boots the release's kernel directly.
     ///
     /// # Errors
-    /// There is no release, or no room.
+    /// There is no release, or the disk is full.
     pub fn new() -> Result<Self> {
         Self::of(Release::find()?)
     }
 
-    /// The same for another release.
+    /// Creates a machine like [`Self::new`] that boots `release`.
     ///
     /// # Errors
-    /// There is no room.
+    /// A temporary directory cannot be created.
     pub fn of(release: Release) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("rmachine-plain-").tempdir().context("no room")?;
         let key = dir.path().join("id_ed25519");
@@ -58,17 +58,17 @@ impl Plain {
         Ok(Self { dir, release, memory: 512, boot, network, devices: Vec::new(), boots: Cell::new(0) })
     }
 
-    /// With so many MiB of memory.
+    /// Sets the memory in MiB.
     #[must_use]
     pub fn memory(mut self, mib: u32) -> Self {
         self.memory = mib;
         self
     }
 
-    /// With a blank state disk of so many MiB.
+    /// Adds a blank state disk of `mib` MiB.
     ///
     /// # Errors
-    /// It cannot be made.
+    /// The disk's file cannot be created.
     pub fn disk(mut self, mib: u64) -> Result<Self> {
         File::create(self.path("state.raw"))?.set_len(mib * 1024 * 1024)?;
         let drive = format!("if=none,id=state,format=raw,file={}", self.path("state.raw").display());
@@ -76,10 +76,10 @@ impl Plain {
         Ok(self)
     }
 
-    /// With a config in its firmware.
+    /// Passes a config through the firmware.
     ///
     /// # Errors
-    /// It cannot be written.
+    /// The file cannot be written.
     pub fn config(mut self, text: &str) -> Result<Self> {
         std::fs::write(self.path("config.ign"), text)?;
         let entry = format!("name=opt/com.coreos/config,file={}", self.path("config.ign").display());
@@ -87,7 +87,7 @@ impl Plain {
         Ok(self)
     }
 
-    /// With a further argument for the kernel, from the next start on.
+    /// Adds a kernel argument, from the next start on.
     #[must_use]
     pub fn argument(mut self, word: &str) -> Self {
         let at = self.boot.iter().position(|word| word == "-append").expect("it boots a kernel directly");
@@ -95,10 +95,10 @@ impl Plain {
         self
     }
 
-    /// With a cloud around it: firmware of `maker`, and `web` as its metadata service.
+    /// Simulates a cloud, with `maker` as the firmware's vendor and `web` as the metadata service.
     ///
     /// # Errors
-    /// It cannot be set up.
+    /// The simulation cannot be set up.
     pub fn in_cloud(mut self, maker: &str, web: &Web) -> Result<Self> {
         // QEMU starts one for each connection.
         let relay = self.path("metadata");
@@ -114,15 +114,14 @@ impl Plain {
         Ok(self)
     }
 
-    /// With further arguments for QEMU.
+    /// Adds arguments for QEMU.
     #[must_use]
     pub fn with(mut self, words: &[&str]) -> Self {
         self.add(words);
         self
     }
 
-    /// Boots over the network instead, from QEMU's own DHCP and TFTP: first this script, with the
-    /// files of the release beside it.
+    /// Boots over the network from QEMU's own DHCP and TFTP servers, which offer this script and the release's files.
     ///
     /// # Errors
     /// The files cannot be linked.
@@ -138,23 +137,23 @@ impl Plain {
         Ok(self)
     }
 
-    /// The line by which a config lets these tests in.
+    /// Returns the public key with which the tests log in.
     ///
     /// # Errors
-    /// It is gone.
+    /// The key's file cannot be read.
     pub fn key(&self) -> Result<String> {
         std::fs::read_to_string(self.path("id_ed25519.pub")).context("the key is gone")
     }
 
-    /// A config that lets these tests in.
+    /// Returns a config that authorizes the tests' key.
     ///
     /// # Errors
-    /// The key is gone.
+    /// The key's file cannot be read.
     pub fn open_config(&self) -> Result<Config> {
         Ok(Config::default().key(&self.key()?))
     }
 
-    /// Switches it on.
+    /// Switches the machine on.
     ///
     /// # Errors
     /// QEMU does not start.
@@ -208,7 +207,7 @@ impl Plain {
     }
 }
 
-/// The machine under power. Dropping it cuts the power.
+/// A running machine. Dropping it cuts the power.
 pub struct Running<'a> {
     plain: &'a Plain,
     qemu: Child,
@@ -244,7 +243,7 @@ impl Running<'_> {
         Ok(())
     }
 
-    /// What it reported so far, one object a line.
+    /// Returns the machine's reports so far.
     #[must_use]
     pub fn reports(&self) -> Vec<serde_json::Value> {
         let text = std::fs::read_to_string(&self.report).unwrap_or_default();
@@ -257,10 +256,10 @@ impl Running<'_> {
         self.reports().into_iter().find(|report| report["type"] == what || report["stage"] == what)
     }
 
-    /// Waits for such a report.
+    /// Waits for a report of this type or stage.
     ///
     /// # Errors
-    /// The machine ends before, or does not report it in time; with the end of its console.
+    /// The machine stops, or the report does not come in time. The error includes the end of the console.
     pub fn reached(&mut self, what: &str) -> Result<serde_json::Value> {
         let began = Instant::now();
         loop {
@@ -275,10 +274,10 @@ impl Running<'_> {
         }
     }
 
-    /// Waits until the machine is off by itself, and returns the sentence of its failure.
+    /// Waits until the machine powers itself off, and returns its failure message.
     ///
     /// # Errors
-    /// It stays on, or says nothing.
+    /// The machine stays on, or prints no failure message.
     pub fn failure(&mut self) -> Result<String> {
         self.ended(READY)?;
         let console = self.console();
@@ -286,10 +285,10 @@ impl Running<'_> {
         Ok(said.with_context(|| format!("no reason on the console:\n{}", self.last_words()))?.1.to_owned())
     }
 
-    /// Waits until the machine is off by itself.
+    /// Waits until the machine powers itself off.
     ///
     /// # Errors
-    /// It stays on.
+    /// The machine stays on.
     pub fn ended(&mut self, limit: Duration) -> Result<()> {
         let began = Instant::now();
         while self.qemu.try_wait()?.is_none() {
@@ -311,12 +310,12 @@ impl Running<'_> {
     /// Runs a command as `core` with the stock ssh client and returns what it printed.
     ///
     /// # Errors
-    /// Any exit code but 0.
+    /// The command's exit code is not 0.
     pub fn ssh(&self, command: &str) -> Result<String> {
         self.try_ssh(command)?.stdout_if_ok(command)
     }
 
-    /// The same, whatever the exit code.
+    /// Runs a command as `core` and returns its outcome, whatever the exit code.
     ///
     /// # Errors
     /// There is no ssh client.
@@ -364,7 +363,7 @@ impl Running<'_> {
         stock_client(program, &self.plain.path("id_ed25519"))
     }
 
-    /// The end of the console, and what was reported: where a boot stands still, and what it said.
+    /// Returns the end of the console and the reports, to show where a boot is stuck.
     fn last_words(&self) -> String {
         let console = self.console();
         let lines: Vec<&str> = console.lines().collect();

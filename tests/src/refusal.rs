@@ -1,4 +1,4 @@
-//! What becomes of a config that cannot be obeyed: the words on the workstation and on the console.
+//! Collects the messages that an invalid config causes on the workstation and on the console.
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,31 +7,31 @@ use anyhow::{Context, Result, ensure};
 
 use crate::{Plain, Workstation};
 
-/// Longer than any refusal may take, on a busy computer too; alone it takes some 6 s.
+/// The timeout for rejecting a config. That takes about 6 s on an idle computer.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// A config that was refused.
 #[derive(Debug)]
 pub struct Refusal {
-    /// What `rmachine create` said, on standard error.
+    /// The standard error of `rmachine create`.
     pub create: String,
-    /// What the console of a machine with that config said: the sentence of its failure.
+    /// The failure message on the console of a machine with that config.
     pub console: String,
 }
 
 /// The text of `configs/bad/NAME.ign` of this crate.
 ///
 /// # Errors
-/// There is none.
+/// The file does not exist.
 pub fn bad_config(name: &str) -> Result<String> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("configs/bad/{name}.ign"));
     std::fs::read_to_string(&path).with_context(|| format!("no {}", path.display()))
 }
 
-/// Gives a config to `rmachine create`, and to a machine if `create` refuses it without one.
+/// Passes a config to `rmachine create`. If `create` rejects it before booting, also boots a plain machine with it.
 ///
 /// # Errors
-/// It is not refused, not in time, or something is left behind.
+/// The config is not rejected in time, or something is left behind.
 pub fn refusal(name: &str, config: &str) -> Result<Refusal> {
     let here = Workstation::new()?;
     let file = here.store().join(format!("{name}.ign"));

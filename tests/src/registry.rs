@@ -18,7 +18,7 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// Starts one on a free port.
+    /// Starts a registry on a free port.
     ///
     /// # Errors
     /// There is no `docker-registry` (`cargo xtask setup --references` fetches it), or it does not start.
@@ -26,18 +26,18 @@ impl Registry {
         Self::start_with("")
     }
 
-    /// The same with further lines in the `http` section of its configuration.
+    /// Starts a registry with further lines in the `http` section of its configuration.
     ///
     /// # Errors
-    /// As [`Self::start`].
+    /// The registry is not installed, or does not start.
     pub fn start_with(http: &str) -> Result<Self> {
         Self::start_on(free_port(), http)
     }
 
-    /// The same on a given port, for a test with a network of its own.
+    /// Starts a registry on a given port, for a test with its own network.
     ///
     /// # Errors
-    /// As [`Self::start`].
+    /// The registry is not installed, or does not start.
     pub fn start_on(port: u16, http: &str) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("rmachine-registry-").tempdir()?;
         let config = dir.path().join("config.yml");
@@ -61,23 +61,23 @@ impl Registry {
         Ok(registry)
     }
 
-    /// Its port on loopback.
+    /// Returns the registry's port on loopback.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Its address, as a machine on the user network sees it.
+    /// Returns the registry's address as a machine on the user network sees it.
     #[must_use]
     pub fn from_machine(&self) -> String {
         format!("10.0.2.2:{}", self.port)
     }
 
-    /// Brings a busybox image into it under this name, by way of the machine's engine, which forgets
-    /// the image again. Returns the image's whole name.
+    /// Pushes a busybox image under this name through the machine's engine, and removes it from that engine. Returns
+    /// the image's full name.
     ///
     /// # Errors
-    /// What docker says.
+    /// A docker command fails.
     pub fn fill(&self, here: &Workstation, machine: &str, name: &str) -> Result<String> {
         let image = format!("{}/{name}", self.from_machine());
         here.docker(machine, &["import", &busybox(self.dir.path())?.to_string_lossy(), &image])?;
@@ -87,19 +87,19 @@ impl Registry {
     }
 }
 
-/// Busybox under all its names, as a tar archive in this directory: what `docker import` makes an image of.
+/// Writes a tar archive of busybox and its applets into `dir`, for `docker import`.
 ///
 /// # Errors
-/// There is no busybox, or no room.
+/// Busybox is not installed, or the disk is full.
 pub fn busybox(dir: &Path) -> Result<PathBuf> {
     let program = ran(Command::new("sh").args(["-c", "command -v busybox"]))?.stdout_if_ok("busybox")?;
     archive(dir, Path::new(program.trim()))
 }
 
-/// The same for `arm64` or `armhf`, in a subdirectory of that name.
+/// Writes a busybox archive for `arm64` or `armhf` into a subdirectory of that name.
 ///
 /// # Errors
-/// `cargo xtask test --arch arm64` has not fetched it, or there is no room.
+/// `cargo xtask test --arch arm64` has not fetched that busybox, or the disk is full.
 pub fn busybox_for(dir: &Path, arch: &str) -> Result<PathBuf> {
     let own = std::env::current_exe()?;
     let program =

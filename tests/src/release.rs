@@ -11,10 +11,10 @@ pub struct Release {
 }
 
 impl Release {
-    /// The one of `RMACHINE_IMAGE`, else the one beside the `rmachine` under test.
+    /// Finds the release in `RMACHINE_IMAGE`, or else beside the `rmachine` under test.
     ///
     /// # Errors
-    /// There is none, or its manifest does not read.
+    /// The release is missing, or its manifest is unreadable.
     pub fn find() -> Result<Self> {
         let given = std::env::var_os("RMACHINE_IMAGE").map(PathBuf::from);
         let program = std::env::var_os("RMACHINE_BIN").map(PathBuf::from);
@@ -23,10 +23,10 @@ impl Release {
         Self::open(dir)
     }
 
-    /// The one under test if it is `metal`, else the directory `metal` beside it.
+    /// Finds the `metal` release: the release under test, or else the directory `metal` beside it.
     ///
     /// # Errors
-    /// There is none, or its manifest does not read.
+    /// The release is missing, or its manifest is unreadable.
     pub fn metal() -> Result<Self> {
         let release = Self::find()?;
         if release.word("flavor") == "metal" {
@@ -35,10 +35,10 @@ impl Release {
         Self::open(release.dir.with_file_name("metal")).context("run `cargo xtask image --flavor metal`")
     }
 
-    /// The directory `vm-arm64` beside the one under test.
+    /// Finds the release in the directory `vm-arm64` beside the release under test.
     ///
     /// # Errors
-    /// There is none, or its manifest does not read.
+    /// The release is missing, or its manifest is unreadable.
     pub fn arm64() -> Result<Self> {
         Self::open(Self::find()?.dir.with_file_name("vm-arm64"))
             .context("run `cargo xtask image --arch arm64`")
@@ -49,7 +49,7 @@ impl Release {
         Ok(Self { manifest: serde_json::from_slice(&text).context("the manifest does not parse")?, dir })
     }
 
-    /// A file of the release by the manifest's own word for it: `kernel` or `initramfs`.
+    /// Returns the path of the file with this role in the manifest: `kernel` or `initramfs`.
     #[must_use]
     pub fn file(&self, role: &str) -> PathBuf {
         self.dir.join(self.word(role))
@@ -61,7 +61,7 @@ impl Release {
         &self.dir
     }
 
-    /// A word of the manifest, such as `cmdline`.
+    /// Returns a string field of the manifest, such as `cmdline`.
     #[must_use]
     pub fn word(&self, key: &str) -> &str {
         self.manifest[key].as_str().unwrap_or_default()

@@ -19,7 +19,7 @@ pub(crate) struct User {
     pub(crate) home: PathBuf,
     pub(crate) id: u32,
     is_switched: bool,
-    /// `None` once a package brings the image.
+    /// The path of the image, or `None` once a package provides it.
     image: Option<PathBuf>,
 }
 
@@ -95,7 +95,7 @@ impl User {
         Ok(programs)
     }
 
-    /// Makes something that lies beside the image or rmachine readable, still beside it.
+    /// Makes a sibling of the image or of rmachine readable for the user, at the same relative location.
     pub(crate) fn add_neighbour(&self, path: &Path) -> Result<()> {
         reachable(path, self.home.parent().context("a directory")?).map(drop)
     }

@@ -27,7 +27,7 @@ impl Web {
         Self::serve_files(pages.into_iter().map(|(path, text)| (path, text.into_bytes())).collect())
     }
 
-    /// The same for what is not text.
+    /// Serves binary files at these paths.
     ///
     /// # Errors
     /// There is no free port.
@@ -60,7 +60,7 @@ impl Web {
         Ok(Self { port, stop, thread: Some(thread) })
     }
 
-    /// Where it listens on loopback.
+    /// Returns the server's port on loopback.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port

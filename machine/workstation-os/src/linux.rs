@@ -204,7 +204,7 @@ pub fn clone_file(source: &File, target: &File) -> io::Result<()> {
 /// Opens a directory only to look names up in it, which needs no right to read it.
 pub const SEARCH_ONLY: OFlag = OFlag::O_PATH;
 
-/// A directory of sockets, whose own path may be too long for a socket's address: that has room for 107 bytes.
+/// A directory of sockets whose path may exceed the 107 bytes that a socket address allows.
 #[derive(Debug)]
 pub struct SocketDir {
     dir: File,
@@ -215,18 +215,18 @@ impl SocketDir {
         File::open(dir).map(|dir| Self { dir })
     }
 
-    /// A short path of the socket `name`, valid in this process until this is dropped.
+    /// Returns a short path to the socket `name`, valid in this process until `self` is dropped.
     pub fn path(&self, name: &str) -> String {
         format!("/proc/self/fd/{}/{name}", self.dir.as_raw_fd())
     }
 
-    /// The same for other processes of this user.
+    /// Returns a short path to the socket `name` that this user's other processes can use too.
     pub fn shared_path(&self, name: &str) -> String {
         format!("/proc/{}/fd/{}/{name}", std::process::id(), self.dir.as_raw_fd())
     }
 }
 
-/// Changes at each boot of the workstation. Empty if it is not known.
+/// Returns an id that changes at each boot of the workstation, or an empty string if it is unknown.
 pub fn boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
 }

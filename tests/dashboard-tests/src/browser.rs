@@ -11,7 +11,7 @@ use swarm_tests::Node;
 
 use crate::Tab;
 
-/// These tests run as root, for whom Chromium has no sandbox.
+/// The command that starts Chromium. These tests run as root, for whom Chromium has no sandbox.
 const START: &str = "exec chromium --headless --no-sandbox --disable-gpu --disable-quic --no-first-run --disable-sync \
     --disable-background-networking --disable-component-update --disable-dev-shm-usage --disable-extensions \
     --no-startup-window --hide-scrollbars --user-data-dir=profile --remote-debugging-pipe 3<&0 4>&1 >chromium.log 2>&1";
@@ -27,7 +27,7 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Starts it with no tab.
+    /// Starts the browser without a tab.
     #[must_use]
     pub fn start(node: &Node) -> Self {
         let mut command = Command::new("sh");

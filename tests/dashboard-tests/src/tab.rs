@@ -40,13 +40,13 @@ impl Tab<'_> {
         text.as_str().unwrap_or_default().to_owned()
     }
 
-    /// Waits until there is no such element.
+    /// Waits until no element matches the selector and the pattern.
     #[track_caller]
     pub fn sees_no(&self, selector: &str, pattern: &str) {
         self.eval(&format!("until(() => !match({selector:?}, {pattern:?}))"));
     }
 
-    /// Waits until so many things need attention, apart from a full disk: the nodes have that of this host.
+    /// Waits until the page shows `count` problems. A full disk is not counted, since the nodes share this host's disk.
     #[track_caller]
     pub fn sees_problems(&self, count: usize) {
         self.sees("h1", "attention");
@@ -55,7 +55,7 @@ impl Tab<'_> {
         self.eval(&format!("until(() => {problems}.length === {count})"));
     }
 
-    /// Waits for such an element and clicks it.
+    /// Waits for an element that matches the selector and the pattern, and clicks it.
     #[track_caller]
     pub fn click(&self, selector: &str, pattern: &str) {
         self.eval(&format!("until(() => match({selector:?}, {pattern:?})).then(click)"));

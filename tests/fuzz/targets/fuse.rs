@@ -1,4 +1,4 @@
-//! FUSE requests of a machine to a shared directory, over a serial port and as virtiofs delivers them. Nothing beside the
+//! Fuzzes a machine's FUSE requests to a shared directory, over a serial port and over virtiofs. Nothing outside the
 //! directory may change.
 #![no_main]
 
@@ -53,7 +53,8 @@ fn over_serial(source: &Path, input: &[u8]) -> io::Result<()> {
     })
 }
 
-/// Number 1 is the share, as over a serial port; 0 is the root or the file of changes.
+/// Sends the requests as virtiofs would. In the input, node 1 is the share, and node 0 is the root or the file of
+/// changes.
 fn over_virtiofs(source: &Path, input: &[u8]) -> io::Result<()> {
     let server = Server::new(|| ())?;
     server.add(1, source, false, &[])?;
@@ -76,7 +77,7 @@ fn over_virtiofs(source: &Path, input: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// Both messages are in two buffers, the first of `split` bytes.
+/// Sends one request and returns the reply. Each is in two buffers, of which the first has `split` bytes.
 fn exchange(server: &Server, request: &[u8], split: usize, room: usize) -> Vec<u8> {
     let mut reply = vec![0; room];
     let (head, tail) = request.split_at(split.min(request.len()));

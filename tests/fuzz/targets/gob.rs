@@ -1,4 +1,4 @@
-//! Go's gob, as docker-machine's driver plugins answer in it.
+//! Fuzzes the decoder of Go's gob, in which docker-machine's driver plugins reply.
 #![no_main]
 
 // Its crate links every library of the drivers, which would all be instrumented.

@@ -1,4 +1,4 @@
-//! The shell's parser, and its printer on what that accepts. Nothing is run.
+//! Fuzzes the shell's parser, and prints each script that parses. Nothing is run.
 #![no_main]
 
 use shell_core::parse::Reader;

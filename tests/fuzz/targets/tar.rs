@@ -1,4 +1,4 @@
-//! Archives, as layers, build contexts and `docker cp` bring them. Nothing beside the target may change.
+//! Fuzzes the extraction of layers, build contexts and `docker cp` archives. Nothing outside the target may change.
 #![no_main]
 
 use std::os::fd::AsFd as _;
@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use engine_image::archive::{ExtractOptions, NoWatch, Reader, extract};
 
-/// Mutations would otherwise end at the checksum of the header that they changed.
+/// Repairs the headers' checksums, which would otherwise reject every mutated header.
 fn with_checksums(archive: &[u8]) -> Vec<u8> {
     let mut archive = archive.to_vec();
     for header in archive.chunks_exact_mut(512).filter(|block| block[257..262] == *b"ustar") {

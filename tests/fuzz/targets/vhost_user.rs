@@ -11,7 +11,7 @@ use machine_virtiofs::{Reply, serve};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 
 const RAM: u64 = 4096;
-/// A queue of four entries.
+/// The address of the descriptor table, for a queue of four entries.
 const DESCRIPTORS: u64 = 0;
 const AVAILABLE: u64 = 64;
 const USED: u64 = 80;

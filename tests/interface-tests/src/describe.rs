@@ -83,7 +83,7 @@ fn contract(item: &ItemTrait, spelling: Spelling<'_>) -> Vec<String> {
     lines
 }
 
-/// A literal or a pattern may name all fields, if all are public and none may be added.
+/// Describes the public fields. A literal or pattern may list all fields if all are public and the type is exhaustive.
 fn fields(
     fields: &Fields,
     attributes: &[Attribute],

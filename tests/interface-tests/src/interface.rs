@@ -15,12 +15,12 @@ use crate::spelling::{self, PRIVATE, Spelling};
 /// The public items of some crates.
 pub struct Interface {
     lines: BTreeSet<String>,
-    /// For each public path of a type, the one that facts use.
+    /// Maps each public path of a type to the path that facts use.
     preferred: BTreeMap<String, String>,
 }
 
 impl Interface {
-    /// Of all crates in `sources`.
+    /// Collects the public items of all crates in `sources`.
     #[must_use]
     pub fn of(sources: &Sources) -> Self {
         let exports: Vec<_> =
@@ -46,7 +46,7 @@ impl Interface {
         Self { lines, preferred }
     }
 
-    /// In alphabetical order.
+    /// Returns the facts in alphabetical order.
     pub fn lines(&self) -> impl Iterator<Item = &str> {
         self.lines.iter().map(String::as_str)
     }

@@ -13,9 +13,9 @@ use crate::outline::is_punct;
 enum Part {
     Token(TokenTree),
     Group(Delimiter, Vec<Part>),
-    /// With its fragment specifier, on the left side.
+    /// A variable, with its fragment specifier if it is on the rule's left side.
     Variable(String, Option<String>),
-    /// With its separator.
+    /// A repetition and its separator.
     Repetition(Vec<Part>, Option<TokenTree>),
 }
 

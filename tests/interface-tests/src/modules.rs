@@ -15,7 +15,7 @@ pub(crate) type ModuleId = usize;
 /// An index into [`Sources::items`].
 pub(crate) type ItemId = usize;
 
-/// The top-level directories, and the ends of names, of the crates that only developers run.
+/// The top-level directories of crates that only developers run.
 const DEVELOPMENT_AREAS: [&str; 4] = ["images", "target", "tests", "xtask"];
 const DEVELOPMENT_SUFFIXES: [&str; 3] = ["-bench", "-sim", "-testbed"];
 
@@ -26,7 +26,7 @@ pub struct Sources {
     pub(crate) modules: Vec<Module>,
     pub(crate) items: Vec<(ModuleId, Item)>,
     pub(crate) impls: Vec<(ModuleId, ItemImpl)>,
-    /// Of the crate that is being read.
+    /// The macros of the crate that is being read.
     macro_definitions: Vec<(ModuleId, ItemMacro)>,
     macro_calls: Vec<(ModuleId, syn::Macro)>,
 }
@@ -34,9 +34,9 @@ pub struct Sources {
 pub(crate) struct Module {
     pub(crate) crate_name: String,
     pub(crate) parent: Option<ModuleId>,
-    /// Glob imports have the name `*`.
+    /// The module's declarations by name. Glob imports have the name `*`.
     pub(crate) names: BTreeMap<String, Vec<(Visibility, Declaration)>>,
-    /// Where the files of its modules are.
+    /// The directory that holds the files of the submodules.
     dir: PathBuf,
 }
 
@@ -47,7 +47,7 @@ pub(crate) enum Declaration {
 }
 
 impl Sources {
-    /// Of the crates that ship, at any depth below `root`. A crate's directory has its name.
+    /// Reads the shipped crates at any depth below `root`. A crate's directory has the crate's name.
     #[must_use]
     pub fn of_workspace(root: &Path) -> Self {
         let mut sources = Self::default();
@@ -65,7 +65,7 @@ impl Sources {
         sources
     }
 
-    /// Of crates that are one text each.
+    /// Reads crates that each consist of one source text.
     #[must_use]
     pub fn of_texts(crates: &[(&str, &str)]) -> Self {
         let mut sources = Self::default();
@@ -94,7 +94,7 @@ impl Sources {
         self.macro_definitions.clear();
     }
 
-    /// `None` for a macro of another crate.
+    /// Expands a macro call. Returns `None` for a macro of another crate.
     fn expand(&self, module: ModuleId, call: &syn::Macro) -> Option<Vec<Item>> {
         let name = &call.path.segments.last()?.ident;
         let candidates = self.macro_definitions.iter().filter(|(_, it)| it.ident.as_ref() == Some(name));
@@ -162,7 +162,7 @@ impl Sources {
     }
 }
 
-/// Without hidden ones and links.
+/// Lists the subdirectories, except hidden ones and symbolic links.
 fn subdirectories(dir: &Path) -> Vec<PathBuf> {
     let entries = dir.read_dir().unwrap_or_else(|error| panic!("{}: {error}", dir.display())).flatten();
     let visible = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));

@@ -24,7 +24,7 @@ struct RawItem {
     is_for_tests: bool,
     /// One of [`KEYWORDS`], `!` for a macro, or `=` for a constant.
     kind: Option<&'static str>,
-    /// Up to the closing brace or semicolon.
+    /// The item's tokens, up to its closing brace or semicolon.
     tokens: Vec<TokenTree>,
 }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::{Interface, Sources};
 
-/// The oldest first. The record of each has what it added.
+/// The recorded releases, oldest first. Each record holds only what that release added.
 const RELEASES: [&str; 4] = ["099d3b7", "8b7df3c8", "b5a5d753", "25b80520"];
 
 #[test]

@@ -14,7 +14,7 @@ pub(crate) enum Target {
     Foreign(Vec<String>),
 }
 
-/// A function may have the name of a module.
+/// The namespace of a name. A function and a module may have the same name.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Namespace {
     Types,
@@ -51,7 +51,7 @@ impl<'a> Resolver<'a> {
         Some(self.behind_alias(target))
     }
 
-    /// `type Old = New` counts as a re-export, because only it can be deprecated.
+    /// Resolves `type Old = New` like a re-export, because an alias can be deprecated and a `use` cannot.
     fn behind_alias(&mut self, target: Target) -> Target {
         if let Target::Item(id) = target
             && let (module, Item::Type(alias)) = &self.sources.items[id]
@@ -101,7 +101,7 @@ impl<'a> Resolver<'a> {
             .then(|| Target::Foreign(vec![self.sources.modules[module].crate_name.clone(), name.clone()]))
     }
 
-    /// `user` is the module that uses the name, or `None` for a program outside the workspace.
+    /// Looks a name up. `user` is the module that uses the name, or `None` for a program outside the workspace.
     fn lookup(
         &mut self,
         module: ModuleId,

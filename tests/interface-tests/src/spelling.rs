@@ -87,7 +87,7 @@ impl VisitMut for Spelling<'_> {
     }
 }
 
-/// Other projects export an item in several modules, so only its crate and name count.
+/// Spells a third-party item by its crate and name only, since it may be exported in several modules.
 pub(crate) fn foreign(path: &[String]) -> String {
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
     match path[..] {
@@ -121,7 +121,7 @@ impl VisitMut for Substitution {
     }
 }
 
-/// With spaces only between words, and without the commas that a line break brings.
+/// Formats tokens with spaces only between words, and without trailing commas.
 pub(crate) fn text(of: &dyn ToTokens) -> String {
     let is_word = |c: char| c.is_alphanumeric() || c == '_';
     let text = of.to_token_stream().to_string().split(' ').fold(String::new(), |text, token| {

@@ -15,9 +15,9 @@ use crate::Story;
 
 const OURS: [&str; 7] = ["engined", "fleetd", "hostos-units", "hostos-userland", "kubed", "kvctl", "kvd"];
 const THEIRS: [&str; 5] = ["kube-apiserver", "kubectl", "helm", "curl", "script"];
-/// Also the nodes' default gateway, which forwards nothing.
+/// The workstation's address. It is also the nodes' default gateway, but forwards nothing.
 const WORKSTATION: &str = "192.168.77.254";
-/// Of each unit's log, when a test fails.
+/// The number of lines of each unit's log that a failing test prints.
 const LOG_LINES: usize = 25;
 
 /// The default settings.
@@ -26,7 +26,7 @@ pub fn settings() -> Settings {
     Settings::new("lab", Version::DEFAULT)
 }
 
-/// The same with the frequent compactions that the step `compaction` needs.
+/// Returns settings with the frequent compactions that the step `compaction` needs.
 #[must_use]
 pub fn quickly_compacting() -> Settings {
     let mut settings = settings();
@@ -34,17 +34,17 @@ pub fn quickly_compacting() -> Settings {
     settings
 }
 
-/// Its processes, mounts and cgroups end with it.
+/// A Kubernetes cluster. Dropping it removes its processes, mounts and cgroups.
 pub struct Cluster {
-    /// The managers come first.
+    /// The nodes, managers first.
     pub nodes: Vec<Node>,
     _lab: Lab,
     dir: tempfile::TempDir,
 }
 
 impl Cluster {
-    /// Installs Kubernetes on the first manager, which makes the others join; the step `nodes` waits for them. `None`,
-    /// and the test is skipped, where a program is missing.
+    /// Installs Kubernetes on the first manager, which makes the other nodes join; the step `nodes` waits for them.
+    /// Skips the test if a program is missing.
     #[must_use]
     pub fn start(managers: usize, workers: usize, settings: Settings) -> Option<Self> {
         let cluster = Self::provision(managers, workers)?;
@@ -79,7 +79,7 @@ impl Cluster {
         Some(cluster)
     }
 
-    /// Of its nodes, only the engines run.
+    /// Creates a cluster whose nodes run only their engines.
     fn provision(managers: usize, workers: usize) -> Option<Self> {
         if let Some(name) = OURS.into_iter().find(|name| !built(name).exists()) {
             must_run::skip(format_args!("{name} is not built"));
@@ -159,8 +159,8 @@ impl Cluster {
         node.power_off();
     }
 
-    /// Replaces our daemons with etcd, containerd, CNI plugins and kube-proxy, in a cluster of one manager that has passed
-    /// the step `nodes`. False, and the test is skipped, where one of them is missing.
+    /// Replaces our daemons with etcd, containerd, CNI plugins and kube-proxy, in a cluster of one manager that has
+    /// passed the step `nodes`. Skips the test if one of those programs is missing.
     #[must_use]
     pub fn become_reference(&self) -> bool {
         if !["etcd", "containerd", "runc", "kube-proxy", "nft", "cc"].into_iter().all(test_kit::has) {
@@ -199,13 +199,14 @@ impl Cluster {
     }
 }
 
-/// Its kubectl is used, even if this host has another.
+/// Returns the directory of Kubernetes' programs. Its kubectl is used even if this host has another.
 fn kubernetes_dir() -> PathBuf {
     let server = installed("kube-apiserver").and_then(|path| path.canonicalize().ok());
     server.expect("it is in PATH").with_file_name("")
 }
 
-/// The workstation is the lab's network namespace alone, from where it can enter the nodes.
+/// Writes the workstation's files. The workstation is just the lab's network namespace, from which it can enter the
+/// nodes.
 fn write_workstation(lab: &Lab, nodes: &[Node], dir: &Path) {
     let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
     let (home, path) = (dir.display(), std::env::var("PATH").unwrap_or_default());

@@ -19,7 +19,8 @@ pub struct Story<'a> {
 }
 
 impl<'a> Story<'a> {
-    /// Copies the steps into `dir`. `workstation` runs a program with what the head of `steps/functions.sh` lists.
+    /// Copies the steps into `dir`. `workstation` must run a program in the environment described at the top of
+    /// `steps/functions.sh`.
     pub fn new(dir: &Path, workstation: impl Fn(&Path) -> Command + Sync + 'a) -> Self {
         crate::copy("steps", dir);
         Self { steps: dir.join("steps"), workstation: Box::new(workstation), failures: Mutex::default() }

@@ -8,10 +8,10 @@ use std::io::Write as _;
 /// Names a file that gets a line for each test that cannot run. `cargo xtask test --quick` leaves those tests out.
 const LIST: &str = "TESTS_NOT_RUN";
 
-/// Ends the test, which lacks a program or a right.
+/// Fails the test because it lacks a program or a privilege.
 ///
 /// # Panics
-/// Always.
+/// This function always panics.
 #[track_caller]
 pub fn skip(reason: impl Display) {
     if let Some(path) = std::env::var_os(LIST) {

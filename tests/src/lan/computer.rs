@@ -31,18 +31,19 @@ pub enum Boot {
     Bios,
     /// OVMF, with its own PXE client.
     Uefi,
-    /// The same, enforcing Secure Boot with Microsoft's keys.
+    /// OVMF, enforcing Secure Boot with Microsoft's keys.
     SecureBoot,
     /// The kernel of the release under test, without a boot loader. The first disk is its state disk.
     Kernel {
-        /// Its Ignition config; none if empty.
+        /// The Ignition config, or empty for none.
         ignition: String,
         /// Further kernel arguments.
         arguments: String,
     },
 }
 
-/// Dropping it cuts the power and prints the end of its console, which the test runner shows after a failure.
+/// A computer on the test network. Dropping it cuts the power and prints the end of its console, which the test runner
+/// shows after a failure.
 pub struct Computer {
     qemu: Option<Daemon>,
     namespace: Arc<Namespace>,
@@ -73,17 +74,17 @@ impl Computer {
         computer.disks(&[8])
     }
 
-    /// With so many MiB of memory.
+    /// Sets the memory in MiB.
     #[must_use]
     pub fn memory(mut self, mib: u32) -> Self {
         self.memory = mib;
         self
     }
 
-    /// With empty disks of these sizes in place of its own, from `/dev/vda` on.
+    /// Replaces the disks, from `/dev/vda` on, with empty disks of these sizes.
     ///
     /// # Errors
-    /// Their files cannot be created.
+    /// The disks' files cannot be created.
     pub fn disks(mut self, gib: &[u64]) -> Result<Self> {
         for (index, size) in gib.iter().enumerate() {
             File::create(self.disk(index))?.set_len(size << 30)?;
@@ -92,33 +93,34 @@ impl Computer {
         Ok(self)
     }
 
-    /// With this medium in a CD drive.
+    /// Inserts this medium into a CD drive.
     #[must_use]
     pub fn iso(mut self, file: &Path) -> Self {
         self.iso = Some(file.to_owned());
         self
     }
 
-    /// With the network last in its boot order.
+    /// Puts the network last in the boot order.
     #[must_use]
     pub fn disk_first(mut self) -> Self {
         self.put_disk_first();
         self
     }
 
-    /// Changes the boot order from the next time it is switched on.
+    /// Puts the disks first in the boot order, from the next power-on.
     pub fn put_disk_first(&mut self) {
         self.network_first = false;
     }
 
-    /// With further arguments for QEMU.
+    /// Adds arguments for QEMU.
     #[must_use]
     pub fn with(mut self, words: &[&str]) -> Self {
         self.more.extend(words.iter().map(|word| (*word).to_owned()));
         self
     }
 
-    /// For [`Boot::Kernel`]: with its root on a drive after its disks, which boots faster than a root in the initramfs.
+    /// Puts the root filesystem on an extra drive, for [`Boot::Kernel`]. That boots faster than a root in the
+    /// initramfs.
     ///
     /// # Errors
     /// There is no release.
@@ -134,10 +136,10 @@ impl Computer {
         ]))
     }
 
-    /// Pulls its cable, or plugs it in again. Its card notices that.
+    /// Unplugs or plugs in the network cable. The computer's card notices the change.
     ///
     /// # Errors
-    /// It is off.
+    /// The computer is off.
     pub fn connect(&self, connected: bool) -> Result<()> {
         self.monitor(if connected { "set_link lan on" } else { "set_link lan off" })
     }
@@ -145,7 +147,7 @@ impl Computer {
     /// Runs a command of QEMU's monitor that prints nothing, such as `stop`.
     ///
     /// # Errors
-    /// It is off, or the command fails.
+    /// The computer is off, or the command fails.
     pub fn monitor(&self, line: &str) -> Result<()> {
         let mut qmp = UnixStream::connect(self.path("qmp"))?;
         qmp.set_read_timeout(Some(START_TIMEOUT))?;
@@ -162,15 +164,15 @@ impl Computer {
         bail!("QEMU did not answer `{line}`")
     }
 
-    /// Changes how it starts when it is switched on the next time.
+    /// Sets how the computer boots from the next power-on.
     pub fn set_boot(&mut self, boot: Boot) {
         self.boot = boot;
     }
 
-    /// Switches it on. It stays on through restarts.
+    /// Switches the computer on. It stays on through restarts.
     ///
     /// # Errors
-    /// It is on already, or QEMU does not start.
+    /// The computer is on already, or QEMU does not start.
     pub fn power_on(&mut self) -> Result<()> {
         ensure!(!self.is_on(), "{} is on already", self.mac());
         let console = self.path("console");
@@ -197,18 +199,18 @@ impl Computer {
         self.qemu = None;
     }
 
-    /// Whether it was switched on, and has not powered off since.
+    /// Whether the computer was switched on, and has not powered off since.
     pub fn is_on(&mut self) -> bool {
         self.qemu.as_mut().is_some_and(|qemu| !qemu.has_ended())
     }
 
-    /// The hardware address of its network card.
+    /// Returns the computer's MAC address.
     #[must_use]
     pub fn mac(&self) -> String {
         super::mac(self.number)
     }
 
-    /// The address that the router leases to it.
+    /// Returns the address that the router leases to the computer.
     #[must_use]
     pub fn address(&self) -> Ipv4Addr {
         self.namespace.address(self.number)
@@ -220,7 +222,7 @@ impl Computer {
         self.path(&format!("disk{index}.raw"))
     }
 
-    /// What its console has shown since it was switched on.
+    /// Returns the console's output since the computer was switched on.
     #[must_use]
     pub fn console(&self) -> String {
         String::from_utf8_lossy(&fs::read(self.path("console")).unwrap_or_default())
@@ -230,7 +232,7 @@ impl Computer {
     /// Waits until its console shows `text`.
     ///
     /// # Errors
-    /// It does not within the limit.
+    /// The text does not appear within the limit.
     pub fn wait_for(&self, text: &str, limit: Duration) -> Result<()> {
         eventually(&format!("{} shows {text:?}", self.mac()), limit, || self.console().contains(text))
     }

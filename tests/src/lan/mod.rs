@@ -1,4 +1,4 @@
-//! A network that we did not write: a bridge, dnsmasq as its router, and computers that rmachine did not start.
+//! A network of third-party parts: a bridge, dnsmasq as its router, and computers that rmachine did not start.
 //!
 //! The test's thread is the workstation, in a network namespace with one cable. The bridge, dnsmasq and the computers are
 //! in a second namespace, so they keep running while that cable is pulled. Neither namespace reaches anything else.
@@ -24,7 +24,7 @@ pub const ROUTER: Ipv4Addr = Ipv4Addr::new(192, 168, 77, 1);
 /// The workstation's address.
 pub const WORKSTATION: Ipv4Addr = Ipv4Addr::new(192, 168, 77, 2);
 
-/// So many computers have a reserved lease.
+/// The number of computers that have a reserved lease.
 const MAX_COMPUTERS: u8 = 32;
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 

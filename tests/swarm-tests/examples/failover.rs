@@ -12,7 +12,7 @@ use swarm_tests::{Lab, Node, eventually};
 const ROUNDS: usize = 5;
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
 const INTERVAL: Duration = Duration::from_millis(10);
-/// Longer than a machine takes to count as lost.
+/// How long to watch: longer than it takes to declare a machine lost.
 const WATCH: Duration = Duration::from_secs(9);
 
 fn main() {
@@ -21,7 +21,7 @@ fn main() {
     println!("{}", serde_json::json!({ "failing_s": seconds[ROUNDS / 2], "rounds": seconds }));
 }
 
-/// From the kill to the end of the last failed request.
+/// Measures the time from the kill to the end of the last failed request.
 fn round() -> Duration {
     let lab = Lab::new().expect("a swarm can run here");
     let [manager, worker]: [Node; 2] = lab.swarm();

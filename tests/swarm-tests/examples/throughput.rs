@@ -80,7 +80,7 @@ fn main() -> io::Result<()> {
     Ok(())
 }
 
-/// Gbit/s of one connection.
+/// Measures the throughput of one connection in Gbit/s.
 fn measure((network, address, listener): &Route<'_>) -> io::Result<f64> {
     let mut sender = inside(network, || TcpStream::connect(address))?;
     let (mut receiver, _) = listener.accept()?;

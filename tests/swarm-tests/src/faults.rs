@@ -50,7 +50,7 @@ impl Node {
         self.switch.configure(&format!("ip link set {} master switch", self.name));
     }
 
-    /// Replaces its address while it runs, and announces the new one as a DHCP client does.
+    /// Replaces the running node's address, and announces the new address as a DHCP client does.
     pub fn renumber(&mut self, address: Ipv4Addr) {
         self.namespaces().configure(&format!(
             "ip address del {}/24 dev eth0; ip address add {address}/24 dev eth0; busybox arping -qU -c 1 -w 1 -I eth0 {address}",
@@ -59,13 +59,13 @@ impl Node {
         self.address = address;
     }
 
-    /// Ends all its processes without a word to other nodes. Its data root stays.
+    /// Kills all processes of the node without notifying other nodes. Its data root stays.
     pub fn power_off(&self) {
         self.switch.configure(&format!("ip link delete {}", self.name));
         self.namespaces().end();
     }
 
-    /// Boots it after [`Node::power_off`].
+    /// Boots the node after [`Node::power_off`].
     pub fn power_on(&self) {
         *self.namespaces() = Namespaces::new(&self.name);
         self.plug_in();

@@ -10,15 +10,15 @@ use crate::{Lab, Node, built, eventually, machines};
 
 /// A free address of the lab's network.
 pub const ADDRESS: &str = "192.168.77.50";
-/// For the client: curl as an administrator.
+/// The curl command with which the client acts as an administrator.
 pub const CURL: &str =
     "cd .rmachine/clusters/home; curl -fsS -m 5 --cacert ca.pem --cert cert.pem --key key.pem";
 
 /// The cluster and its client.
 pub struct Home {
-    /// `node1` to `node3`.
+    /// The managers `node1` to `node3`.
     pub managers: [Node; 3],
-    /// It has `rmachine`, and is the managers' router.
+    /// The client, which has `rmachine` and is the managers' router.
     pub client: Node,
 }
 
@@ -93,7 +93,7 @@ impl Home {
         self.managers.iter().find(leads).expect("the store has a leader")
     }
 
-    /// All managers but one.
+    /// Returns all managers except `node`.
     #[must_use]
     pub fn others(&self, node: &Node) -> Vec<&Node> {
         self.managers.iter().filter(|other| other.name != node.name).collect()

@@ -17,7 +17,7 @@ pub struct Lab {
 }
 
 impl Lab {
-    /// An empty lab; `None`, and the test is skipped, where something that it needs is missing.
+    /// Creates an empty lab, or skips the test if a prerequisite is missing.
     #[must_use]
     pub fn new() -> Option<Self> {
         if let Some(reason) = missing() {
@@ -59,16 +59,16 @@ impl Lab {
         self.node_of(&built("engined"))
     }
 
-    /// The same with Debian's dockerd.
+    /// Adds a node that runs Debian's dockerd.
     ///
     /// # Panics
-    /// It is not [`installed`].
+    /// dockerd is not [`installed`].
     #[must_use]
     pub fn reference_node(&self) -> Node {
         self.node_of(&installed("dockerd").expect("dockerd is in PATH"))
     }
 
-    /// The same with any program that takes dockerd's flags.
+    /// Adds a node whose engine is any program that takes dockerd's flags.
     #[must_use]
     pub fn node_of(&self, engine: &Path) -> Node {
         let number = self.nodes.fetch_add(1, Ordering::Relaxed) + 1;

@@ -1,7 +1,7 @@
 //! Swarms for tests: the real `engined`, `fleetd` and `kvd` of the target directory, driven by the stock client.
 //!
-//! Each [`Node`] has its own network, mount, process and host name namespaces. The nodes of a [`Lab`] share a bridge
-//! that leads nowhere else. Everything ends with its value, and a failing test prints the daemons' logs.
+//! Each [`Node`] has its own network, mount, process and host name namespaces. The nodes of a [`Lab`] share an isolated
+//! bridge. Everything is stopped on drop, and a failing test prints the daemons' logs.
 //!
 //! Build the daemons first: `cargo build -p engined -p fleetd -p kvd -p hostos-units -p kvctl -p swarm-classic -p rmachine`.
 
@@ -21,14 +21,14 @@ pub use lab::{Lab, built};
 pub use node::{Node, inside};
 pub use test_kit::installed;
 
-/// Of each command and each wait; generous, because tests share their processors.
+/// The timeout of each command and each wait. It is generous because tests share the CPUs.
 const TIMEOUT: Duration = Duration::from_secs(90);
 const WAIT: Wait = Wait::up_to(TIMEOUT).backing_off_ms(10, 500, 2);
 
 /// Polls until the condition holds, and returns how long that took.
 ///
 /// # Panics
-/// It does not hold in time.
+/// The condition does not hold within the limit.
 #[track_caller]
 pub fn eventually<O: Observation>(what: &str, condition: impl FnMut() -> O) -> Duration {
     WAIT.until(what, condition)

@@ -1,4 +1,4 @@
-//! A set of namespaces whose processes all end with it, or with the test's process.
+//! A set of namespaces whose processes are killed when it is dropped, or when the test exits.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -34,7 +34,7 @@ impl Namespaces {
         self.holder.id()
     }
 
-    /// Runs its arguments in all the namespaces.
+    /// Returns a command that runs its arguments in all the namespaces.
     pub(crate) fn command(&self) -> Command {
         let mut command = Command::new("nsenter");
         command.args(["--target", &self.pid().to_string(), "--net", "--mount", "--uts"]);

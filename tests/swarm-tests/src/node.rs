@@ -14,14 +14,14 @@ cp "$(command -v busybox)" bin/; chroot . /bin/busybox --install -s /bin
 printf 'root:x:0:0::/root:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n' > etc/passwd
 printf 'root:x:0:\nnogroup:x:65534:\n' > etc/group
 tar -c . | docker import -c 'CMD ["sh"]' -c 'ENV PATH=/bin' - busybox"#;
-/// Of the daemons' log, when a test fails.
+/// The number of lines of the daemons' log that a failing test prints.
 const LOG_LINES: usize = 30;
 
 /// A host. Its data root is `root` in [`Node::dir`], its exec root its own `/run/docker`.
 pub struct Node {
-    /// Its host name.
+    /// The node's host name.
     pub name: String,
-    /// The address of its `eth0`.
+    /// The address of the node's `eth0`.
     pub address: Ipv4Addr,
     pub(crate) switch: Arc<Namespaces>,
     namespaces: Mutex<Namespaces>,
@@ -71,7 +71,7 @@ impl Node {
         format!("rmtest-{}", self.dir().file_name().unwrap_or_default().display())
     }
 
-    /// The working directory and home of its commands. `bin` in it leads their `PATH`.
+    /// Returns the working directory and home of the node's commands. Its `bin` comes first in their `PATH`.
     #[must_use]
     pub fn dir(&self) -> &Path {
         self.dir.path()
@@ -83,19 +83,19 @@ impl Node {
         self.dir().join("sock")
     }
 
-    /// What its daemons have logged.
+    /// Returns the log of the node's daemons.
     #[must_use]
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.dir().join("log")).unwrap_or_default()
     }
 
-    /// Its id in the swarm.
+    /// Returns the node's id in the swarm.
     #[must_use]
     pub fn id(&self) -> String {
         self.must("docker info --format '{{.Swarm.NodeID}}'")
     }
 
-    /// Makes it the first manager of a swarm.
+    /// Makes the node the first manager of a swarm.
     pub fn init(&self) {
         self.must(&format!("docker swarm init --advertise-addr {}", self.address));
     }
@@ -140,14 +140,14 @@ impl Node {
         text(&stderr)
     }
 
-    /// Runs a line that must fail with this in its message.
+    /// Runs a shell command that must fail with `message` in its error output.
     #[track_caller]
     pub fn refuses(&self, line: &str, message: &str) {
         let error = self.fails(line);
         assert!(error.contains(message), "{}: {line}: expected {message:?} in {error:?}", self.name);
     }
 
-    /// Repeats a line until it succeeds and prints this.
+    /// Repeats a shell command until it succeeds and prints `expected`.
     #[track_caller]
     pub fn wait_for(&self, line: &str, expected: &str) {
         WAIT.until(&format!("{}: {line} prints {expected:?}", self.name), || {

@@ -2,13 +2,13 @@
 
 use crate::{Node, built};
 
-/// Its lines of shell find rmachine in their `PATH`, and the directory of the credential in `$KEYS`.
+/// A user of the cluster. The user's commands find rmachine in `PATH`, and the credential's directory in `$KEYS`.
 pub struct User<'a> {
     pub desk: &'a Node,
     pub name: &'a str,
 }
 
-/// The token of an administrator, from a manager's socket, as the manual has it for a cluster that has lost its last one.
+/// Gets an administrator's token from a manager's socket, as the manual describes for a cluster without administrators.
 #[must_use]
 pub fn first_token(manager: &Node, name: &str) -> String {
     let body = format!(r#"{{"name":"{name}","role":"admin"}}"#);
@@ -19,7 +19,7 @@ pub fn first_token(manager: &Node, name: &str) -> String {
 }
 
 impl<'a> User<'a> {
-    /// The cluster is called `prod` in its storage path.
+    /// Logs in with a token. The cluster is called `prod` in the user's storage path.
     #[must_use]
     pub fn log_in(desk: &'a Node, name: &'a str, token: &str) -> Self {
         desk.must(&format!("mkdir -p bin users/{name}; ln -sf {:?} bin", built("rmachine")));
@@ -34,25 +34,25 @@ impl<'a> User<'a> {
         Self::log_in(self.desk, name, &self.must(&format!("rmachine cluster user add prod {name} {flags}")))
     }
 
-    /// A line for its node.
+    /// Wraps a shell command so that it runs as this user on the user's node.
     #[must_use]
     pub fn line(&self, line: &str) -> String {
         format!("set -e; cd users/{}; export HOME=$PWD KEYS=$PWD/.rmachine/clusters/prod; {line}", self.name)
     }
 
-    /// As [`Node::must`].
+    /// Runs a command of this user that must succeed, like [`Node::must`].
     #[track_caller]
     pub fn must(&self, line: &str) -> String {
         self.desk.must(&self.line(line))
     }
 
-    /// As [`Node::refuses`].
+    /// Runs a command of this user that must fail, like [`Node::refuses`].
     #[track_caller]
     pub fn refuses(&self, line: &str, message: &str) {
         self.desk.refuses(&self.line(line), message);
     }
 
-    /// As [`Node::wait_for`].
+    /// Repeats a command of this user until it prints `expected`, like [`Node::wait_for`].
     #[track_caller]
     pub fn wait_for(&self, line: &str, expected: &str) {
         self.desk.wait_for(&self.line(line), expected);

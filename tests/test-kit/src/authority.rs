@@ -11,7 +11,7 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Creates one with this common name, and the directory if it is missing.
+    /// Creates a CA with this common name, and its directory if that is missing.
     #[must_use]
     pub fn new(dir: &Path, name: &str) -> Self {
         std::fs::create_dir_all(dir).expect("a directory");
@@ -24,7 +24,7 @@ impl Authority {
         Self { dir: dir.to_owned(), issuer: Issuer::new(params, key) }
     }
 
-    /// Where its files are.
+    /// Returns the directory of the CA's files.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir

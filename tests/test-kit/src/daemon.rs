@@ -1,4 +1,4 @@
-//! A process that ends with its value. A failing test prints the end of its log.
+//! A process that is killed on drop. A failing test prints the end of its log.
 
 use std::fs::File;
 use std::io;
@@ -23,13 +23,13 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    /// Starts it with a temporary log.
+    /// Starts the command with a temporary log.
     pub fn spawn(command: &mut Command) -> io::Result<Self> {
         let log = NamedTempFile::new()?.into_temp_path();
         Self::start(command, log.to_path_buf(), Some(log))
     }
 
-    /// Starts it, and appends to this log.
+    /// Starts the command, and appends its standard error to `log`.
     pub fn spawn_with_log(command: &mut Command, log: PathBuf) -> io::Result<Self> {
         Self::start(command, log, None)
     }
@@ -40,13 +40,13 @@ impl Daemon {
         Ok(Self { child, log, _temporary: temporary })
     }
 
-    /// What it has logged so far.
+    /// Returns the daemon's log so far.
     #[must_use]
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 
-    /// Sends SIGTERM, and SIGKILL if it still runs after the grace period. Returns when it has ended.
+    /// Sends SIGTERM, then SIGKILL after the grace period, and waits for the daemon to exit.
     pub fn stop(&mut self, grace: Duration) {
         if !self.has_ended() && self.signal(Signal::SIGTERM) {
             let _ = Wait::up_to(grace).every_ms(20).try_until("it ends", || self.has_ended());
@@ -54,14 +54,14 @@ impl Daemon {
         self.kill_and_wait();
     }
 
-    /// Sends SIGKILL, and returns when it has ended.
+    /// Sends SIGKILL and waits for the daemon to exit.
     pub fn kill_and_wait(&mut self) {
         // It may have ended by itself.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// Whether it has exited or was killed.
+    /// Whether the daemon has exited or was killed.
     pub fn has_ended(&mut self) -> bool {
         !matches!(self.child.try_wait(), Ok(None))
     }

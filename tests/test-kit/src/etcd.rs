@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 
 use crate::{Daemon, contains, eventually, free_port};
 
-/// An etcd that ends with this value.
+/// An etcd that is killed on drop.
 pub struct Etcd {
     command: Command,
     daemon: Daemon,
@@ -17,19 +17,19 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// Starts one and waits until it serves; nothing, and a line saying so, where none is installed.
+    /// Starts etcd and waits until it serves. Skips the test if etcd is not installed.
     ///
     /// # Panics
-    /// When it does not serve within 30 s.
+    /// The server is not serving within 30 s.
     #[must_use]
     pub fn start() -> Option<Self> {
         Self::start_at("127.0.0.1", &[])
     }
 
-    /// The same at another address, its command behind these words (`ip netns exec NAME`).
+    /// Starts etcd at `address`, with `behind` (such as `ip netns exec NAME`) prefixed to its command.
     ///
     /// # Panics
-    /// When it does not serve within 30 s.
+    /// The server is not serving within 30 s.
     #[must_use]
     pub fn start_at(address: &str, behind: &[String]) -> Option<Self> {
         let etcd = Self::spawn(crate::command_behind(behind, "etcd"), "http", address);
@@ -39,10 +39,10 @@ impl Etcd {
         etcd
     }
 
-    /// Starts a kvd that serves clients over TLS, by its flags; nothing, and a line saying so, where it is not built.
+    /// Starts a kvd whose `flags` make it serve clients over TLS. Skips the test if kvd is not built.
     ///
     /// # Panics
-    /// When it does not serve within 30 s.
+    /// The server is not serving within 30 s.
     #[must_use]
     pub fn start_kvd(program: &Path, flags: &[String]) -> Option<Self> {
         let mut command = Command::new(program);
@@ -77,15 +77,15 @@ impl Etcd {
         });
     }
 
-    /// Ends it as a power cut would.
+    /// Kills the server, as a power cut would.
     pub fn kill(&mut self) {
         self.daemon.kill_and_wait();
     }
 
-    /// Kills it, runs a shell script beside its directory `data`, and starts it again.
+    /// Kills the server, runs a shell script beside its directory `data`, and starts the server again.
     ///
     /// # Panics
-    /// When the script fails, or it does not serve within 30 s.
+    /// The script fails, or the server is not serving within 30 s.
     pub fn restart_after(&mut self, script: &str) {
         self.kill();
         let status = Command::new("sh").args(["-ec", script]).current_dir(self.data.path()).status();
@@ -96,24 +96,24 @@ impl Etcd {
         self.wait();
     }
 
-    /// Its address for clients.
+    /// Returns the server's address for clients.
     #[must_use]
     pub fn endpoint(&self) -> &str {
         &self.endpoint
     }
 
-    /// What it logged.
+    /// Returns the path of the server's log.
     #[must_use]
     pub fn log(&self) -> PathBuf {
         self.data.path().join("log")
     }
 
-    /// It stands still and answers nothing, as a store does whose disk or network is gone.
+    /// Freezes the server, so that it answers nothing, as if its disk or network were gone.
     pub fn pause(&self) {
         assert!(self.daemon.signal(Signal::SIGSTOP));
     }
 
-    /// It goes on where it stood.
+    /// Resumes the server after [`Self::pause`].
     pub fn resume(&self) {
         assert!(self.daemon.signal(Signal::SIGCONT));
     }

@@ -1,7 +1,7 @@
 //! What the tests of all areas share. It knows none of the product's crates, so every layer may use it.
 //!
-//! Everything that is started ends with its value. A function that finds a program or a right missing reports that
-//! through `must_run::skip`, which fails the test. Anything else that goes wrong is a panic too.
+//! Everything that is started is stopped on drop. A missing program or privilege is reported through `must_run::skip`,
+//! which fails the test. Any other problem is a panic too.
 
 mod authority;
 mod daemon;

@@ -5,14 +5,14 @@ use std::process::Command;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 
-/// Whether this thread has private mounts now; otherwise the test fails.
+/// Gives this thread a private mount namespace, or fails the test.
 #[must_use]
 #[track_caller]
 pub fn own_mounts() -> bool {
     enter(CloneFlags::empty())
 }
 
-/// The same, with a loopback of its own on which every port is free.
+/// Gives this thread private mounts and its own loopback, on which every port is free.
 ///
 /// # Panics
 /// The loopback does not come up.

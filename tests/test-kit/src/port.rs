@@ -14,7 +14,7 @@ const PORTS: Range<u16> = 12_000..20_000;
 /// A TCP and UDP port of the loopback that is free, and that no other test is given.
 ///
 /// # Panics
-/// There is none.
+/// No port is free.
 #[must_use]
 pub fn free_port() -> u16 {
     let start = RandomState::new().hash_one(0) as usize % PORTS.len();
@@ -26,7 +26,7 @@ pub fn free_port() -> u16 {
         .expect("one of many ports is free")
 }
 
-/// The reservation is an abstract socket: it has one owner in a network namespace, and ends with its process.
+/// Reserves a port by binding an abstract socket, which is unique in a network namespace and ends with its process.
 fn reserve(port: u16) -> bool {
     let name = SocketAddr::from_abstract_name(format!("test-kit/port/{port}")).expect("the name is short");
     let Ok(reservation) = UnixDatagram::bind_addr(&name) else { return false };

@@ -13,8 +13,8 @@ pub fn built(program: &str) -> PathBuf {
     profile_dir(&test).expect("the test runs from cargo's target directory").join(program)
 }
 
-/// The directory of a test's profile, such as `target/debug`. How far below it the test is depends on Cargo's version,
-/// but every version creates `build` in it.
+/// Finds the directory of a test's profile, such as `target/debug`, by its `build` subdirectory. The test's depth below
+/// it depends on Cargo's version.
 fn profile_dir(test: &Path) -> Option<&Path> {
     test.ancestors().find(|dir| dir.join("build").is_dir())
 }
@@ -36,7 +36,7 @@ pub fn has(program: &str) -> bool {
     found
 }
 
-/// A command that runs a program, behind these words if there are any.
+/// Builds a command that runs `program`, prefixed with the words in `behind`.
 #[must_use]
 pub fn command_behind(behind: &[String], program: &str) -> Command {
     let mut words = behind.iter().map(String::as_str).chain([program]);

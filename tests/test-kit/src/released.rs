@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-/// Of Debian 12's busybox-static. A smaller program is padded; a larger one does not fit into the disks.
+/// The size of Debian 12's busybox-static. A smaller program is padded; a larger one does not fit into the disks.
 const BUSYBOX_BYTES: usize = 1_982_256;
 
 /// A file that was recorded from a release.

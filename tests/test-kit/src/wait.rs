@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 /// Polls every 50 ms until the condition holds, and returns how long that took.
 ///
 /// # Panics
-/// It does not hold within the limit.
+/// The condition does not hold within the limit.
 #[track_caller]
 pub fn eventually<O: Observation>(what: &str, limit: Duration, check: impl FnMut() -> O) -> Duration {
     Wait::up_to(limit).until(what, check)
@@ -52,7 +52,7 @@ pub struct Wait {
     limit: Duration,
     shortest_pause: Duration,
     longest_pause: Duration,
-    /// Between those two, a pause is the time waited so far divided by this.
+    /// The time waited so far is divided by this number to get a pause, within the shortest and longest pause.
     divisor: u32,
 }
 
@@ -81,7 +81,7 @@ impl Wait {
     /// Polls until the condition holds, and returns how long that took.
     ///
     /// # Panics
-    /// It does not hold within the limit.
+    /// The condition does not hold within the limit.
     #[track_caller]
     pub fn until<O: Observation>(self, what: &str, check: impl FnMut() -> O) -> Duration {
         match self.try_until(what, check) {
@@ -90,7 +90,7 @@ impl Wait {
         }
     }
 
-    /// The same for a test that returns its errors.
+    /// Polls until the condition holds, and returns an error on timeout instead of panicking.
     pub fn try_until<O: Observation>(
         self,
         what: &str,
@@ -103,7 +103,7 @@ impl Wait {
         Ok(began.elapsed())
     }
 
-    /// The same while the runtime's other tasks continue.
+    /// Polls until the condition holds, without blocking the runtime's other tasks.
     ///
     /// # Panics
     /// The condition does not hold within the limit.

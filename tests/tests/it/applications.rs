@@ -11,7 +11,8 @@ use system_tests::{Plain, Web, busybox, ran, sha256};
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/configs/servers");
 const LOADER: &str = "/lib64/ld-linux-x86-64.so.2";
 
-/// The real plugin. If it names a loader, it is made to name the one that the config brings.
+/// Reads the real compose plugin. If it is dynamically linked, it is patched to use the loader that the config
+/// installs.
 fn compose() -> Result<Vec<u8>> {
     let mut find = Command::new("sh");
     find.args(["-c", r#"readlink -e "$(command -v docker-current)""#]);

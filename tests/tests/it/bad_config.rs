@@ -1,5 +1,4 @@
-//! A config that cannot be obeyed: one sentence, the same on the workstation and on the console, and
-//! nothing left behind.
+//! An invalid config causes the same message on the workstation and on the console, and leaves nothing behind.
 
 use anyhow::{Result, ensure};
 use system_tests::{Web, bad_config, refusal};

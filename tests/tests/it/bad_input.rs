@@ -1,4 +1,4 @@
-//! What goes wrong ends soon, says what, where and what next, and leaves nothing behind.
+//! Bad input fails quickly, with a message that names the problem and the next step, and leaves nothing behind.
 
 use anyhow::{Result, ensure};
 use system_tests::Workstation;

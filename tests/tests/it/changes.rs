@@ -1,11 +1,11 @@
-//! A machine is changed after it was made: its size, its name, its past, its workstation.
+//! An existing machine is resized, renamed, restored to an earlier state and moved to another workstation.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
 use system_tests::{Workstation, eventually};
 
-/// What a machine says of itself, word by word.
+/// Returns what a machine reports about itself, split into words.
 fn facts(here: &Workstation, machine: &str) -> Result<Vec<String>> {
     let ask = "cat /var/note; hostname; cat /etc/machine-id /sys/class/net/eth0/address; \
                sha256sum < /etc/ssh/ssh_host_ed25519_key";

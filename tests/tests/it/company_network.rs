@@ -10,7 +10,7 @@ use std::{fs, io, thread};
 use anyhow::{Context as _, Result, ensure};
 use system_tests::{Registry, Workstation, busybox, eventually, ran};
 
-/// Only the proxy knows this name.
+/// The registry's host name, which only the proxy can resolve.
 const REGISTRY: &str = "registry.corp.test";
 
 #[test]
@@ -86,7 +86,7 @@ fn self_signed(here: &Workstation, certificate: &Path, key: &Path) -> Result<()>
     ran(openssl.arg("-out").arg(certificate).arg("-keyout").arg(key))?.stdout_if_ok("openssl").map(drop)
 }
 
-/// Starts a proxy that connects `ada:secret` to the registry at this port, and returns its own.
+/// Starts a proxy that connects the user `ada:secret` to the registry at this port. Returns the proxy's port.
 fn proxy_to(registry: u16) -> Result<u16> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let port = listener.local_addr()?.port();

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use system_tests::Workstation;
 
-/// The suite pulls it only if it is missing.
+/// The test image, which the suite pulls only if it is missing.
 const IMAGE: &str = "registry.k8s.io/e2e-test-images/busybox:1.29-2";
 const RUN: &str = "chmod +x /var/tmp/critest && /var/tmp/critest --ginkgo.no-color \
     --runtime-endpoint=unix:///run/docker/cri.sock --image-endpoint=unix:///run/docker/cri.sock \

@@ -1,4 +1,4 @@
-//! A good config: the machine is what it declares, and nothing beside.
+//! A machine with a valid config has exactly what the config declares.
 
 mod conventions;
 
@@ -66,7 +66,7 @@ fn declared(open: Config, key: &str) -> Config {
     .enable("kv.service")
 }
 
-/// Every socket that waits for others: ssh and the engine to all, the store to the machine itself.
+/// Checks all listening sockets: ssh and the engine are public, and the store is local.
 fn nothing_listens_but_what_is_declared(running: &Running<'_>) -> Result<()> {
     let table = running.ssh("cat /proc/net/tcp /proc/net/tcp6 /proc/net/udp /proc/net/udp6")?;
     let mut open = BTreeSet::new();

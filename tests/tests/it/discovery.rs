@@ -1,4 +1,4 @@
-//! Clusters that find themselves, by each kind of discovery, and side by side.
+//! Clusters form by each kind of discovery, also side by side.
 
 mod lan;
 
@@ -69,7 +69,7 @@ fn a_list_of_nodes_and_a_file_side_by_side() -> Result<()> {
     Ok(())
 }
 
-/// docker-machine's own way to a swarm, word by word.
+/// Creates a swarm with exactly docker-machine's commands.
 #[test]
 fn the_swarm_flags_make_a_cluster() -> Result<()> {
     let here = Workstation::new()?;

@@ -68,7 +68,7 @@ fn machines_of_three_drivers_form_a_cluster() -> Result<()> {
     lan.rmachine("ssh host sudo test ! -e /var/lib/fleet/tls").map(drop)
 }
 
-/// Creates `c` with the driver generic. Without its certificates, the host belongs to nobody.
+/// Creates the machine `c` with the `generic` driver. Without its certificates, the host has no owner.
 fn adopt_a_host(lan: &Lan) -> Result<()> {
     lan.create(4, &format!("{ON_TAP} tap4 host"))?;
     lan.rmachine("ssh host sudo rm /etc/docker/ca.pem /etc/docker/server.pem")?;

@@ -27,7 +27,7 @@ fn a_machine_with_a_full_state_disk_says_so_and_can_be_helped() -> Result<()> {
     Ok(())
 }
 
-/// Several times: what the machine itself keeps there may come and go meanwhile.
+/// Fills the disk several times, since the machine may free space meanwhile.
 fn fill(running: &Running<'_>) -> Result<()> {
     let filled = running.as_root(
         "for n in 1 2 3; do dd if=/dev/zero bs=64K >> /var/filler$n; dd if=/dev/zero bs=1K >> /var/filler$n; sleep 2; done",
@@ -36,7 +36,7 @@ fn fill(running: &Running<'_>) -> Result<()> {
     Ok(())
 }
 
-/// It warns, and the engine and ssh answer.
+/// Checks that the machine warns of the full disk, and that the engine and ssh still answer.
 fn tells_and_serves(running: &Running<'_>) -> Result<()> {
     system_tests::eventually("it warns of its full disk", Duration::from_secs(90), || {
         let is_warning = |report: &serde_json::Value| {

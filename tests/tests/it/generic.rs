@@ -65,7 +65,7 @@ impl Drop for Host {
     }
 }
 
-/// The guest without its own engine: that would be refused.
+/// Boots the guest without its own engine, since the driver would refuse a host that has one.
 fn boot(guest: &Path, ssh: u16, engine: u16) -> Result<Host> {
     let release = image().context("there is no image to take the kernel of")?;
     let boot = std::fs::read_dir(guest.join("root/boot"))?.flatten().map(|entry| entry.path());

@@ -48,7 +48,7 @@ impl Debian {
         self.dir.path()
     }
 
-    /// Runs a script there as this user.
+    /// Runs a script in the Debian directory as this user.
     fn sh(&self, user: u32, script: &str) -> Result<String> {
         let root = self.path().display();
         let user = format!("setpriv --reuid {user} --regid {user} --clear-groups");

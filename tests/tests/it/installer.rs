@@ -112,7 +112,7 @@ impl Site {
         Ok(())
     }
 
-    /// Waits until it has booted with this name, and returns its machine id.
+    /// Waits until the computer has booted with this host name, and returns its machine id.
     fn becomes(&self, name: &str) -> Result<String> {
         self.computer.wait_for(&format!("{name}: rmachine"), BOOT)?;
         let id = self.run("cat /etc/machine-id")?;

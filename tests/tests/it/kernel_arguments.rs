@@ -1,4 +1,4 @@
-//! Kernel arguments that a config wants: one restart at most, and a clear word where it brings nothing.
+//! A config's kernel arguments cause at most one restart, and a clear error if the restart does not apply them.
 
 use std::time::Duration;
 

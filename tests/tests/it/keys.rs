@@ -87,7 +87,7 @@ fn a_key_opens_only_what_its_holders_present_role_allows() -> Result<()> {
     manager.grants("that copy after a rotation", &promoted, &[])
 }
 
-/// The machine `a`, with a port on the workstation for each of its own.
+/// The machine `a`, with each of its ports forwarded to the workstation.
 struct Manager<'a> {
     here: &'a Workstation,
     ports: BTreeMap<u16, u16>,
@@ -109,7 +109,7 @@ impl<'a> Manager<'a> {
         Ok(Self { here, ports })
     }
 
-    /// A revocation takes a moment to reach all daemons.
+    /// Waits until the keys grant the `expected` access, since a revocation takes a moment to reach all daemons.
     fn grants(&self, holder: &str, keys: &Keys, expected: &[&str]) -> Result<()> {
         eventually(&format!("{holder} may {expected:?}"), Duration::from_secs(90), || -> Result<()> {
             let granted = self.try_all(keys)?;
@@ -174,7 +174,7 @@ struct Keys {
 
 struct PemFile {
     path: PathBuf,
-    /// Empty for a key in OpenSSH's format.
+    /// The public key, or empty for a key in OpenSSH's format.
     public_key: Vec<u8>,
 }
 

@@ -9,9 +9,9 @@ use kube_tests::{EVERYDAY, Story};
 use system_tests::{Workstation, busybox, eventually};
 use test_kit::contains;
 
-/// Of one wait. Kubernetes' programs are very slow on emulated machines.
+/// The timeout of one wait. Kubernetes' programs are very slow on emulated machines.
 const SECONDS: u64 = 400;
-/// With the size that rmachine chooses for a node, not that of other tests' machines.
+/// The `create` command with rmachine's default size for a node, instead of the size that other tests use.
 const CREATE: &str = "env -u QEMU_MEMORY -u QEMU_CPU_COUNT rmachine create";
 
 const DOCKERFILE: &str = r#"
@@ -125,7 +125,7 @@ fn story<'a>(here: &'a Workstation, nodes: &'a str) -> Result<Story<'a>> {
     }))
 }
 
-/// With busybox in `~/app/root.tar`.
+/// Creates a workstation with busybox in `~/app/root.tar`.
 fn workstation() -> Result<Workstation> {
     let here = Workstation::unprivileged()?;
     here.sh("mkdir app")?;
@@ -137,7 +137,7 @@ fn programs(here: &Workstation) -> Result<String> {
     Ok(format!("--kubernetes-dir '{}'", here.add_kubernetes()?.display()))
 }
 
-/// Repeats a script until it succeeds and prints this.
+/// Repeats a script until it succeeds and its output contains `part`.
 fn succeeds(here: &Workstation, script: &str, part: &str) -> Result<()> {
     let outcome = eventually(script, Duration::from_secs(SECONDS), || {
         here.sh(script).map_err(|error| error.to_string()).and_then(|said| contains(&said, part))

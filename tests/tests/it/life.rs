@@ -52,7 +52,7 @@ fn it_stops_and_starts_in_a_moved_store(here: &Workstation) -> Result<()> {
     outcome
 }
 
-/// Through `rmachine env`, with buildx as a plugin.
+/// Builds an image with the current Docker client and its buildx plugin, through `rmachine env`.
 fn build_with_todays_client(here: &Workstation, machine: &str) -> Result<()> {
     const SCRIPT: &str = r#"
         client=$(readlink -f "$(command -v docker-current)")

@@ -1,4 +1,4 @@
-//! All system tests in one binary: each file a chapter.
+//! All system tests in one binary, with one topic per file.
 
 mod adoption;
 mod applications;

@@ -23,7 +23,7 @@ fn a_machine_of_256_mib_boots_over_the_network_and_lives_in_memory() -> Result<(
     a_terminal_is_there_for_whoever_logs_in(&running)
 }
 
-/// With the stock `ssh`: what is typed is edited, remembered and run.
+/// Checks line editing, history and execution in a terminal of the stock `ssh`.
 fn a_terminal_is_there_for_whoever_logs_in(machine: &Running<'_>) -> Result<()> {
     let up_and_to_the_start = "\x1b[A\x01";
     let shown = machine.session(&format!(
@@ -37,7 +37,7 @@ fn a_terminal_is_there_for_whoever_logs_in(machine: &Running<'_>) -> Result<()> 
     Ok(())
 }
 
-/// With the stock `scp` and `sftp`.
+/// Copies files to the machine and back with the stock `scp` and `sftp`.
 fn files_go_there_and_back(machine: &Running<'_>, sent: &Path, returned: &Path) -> Result<()> {
     let content: Vec<u8> = (0..1_500_000_u32).map(|n| (n % 251) as u8).collect();
     std::fs::write(sent, &content)?;

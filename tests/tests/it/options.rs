@@ -1,4 +1,4 @@
-//! What was asked of create, a port or an upgrade is what the machine does.
+//! The options of `create`, port forwards and upgrades take effect on the machine.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use system_tests::{Workstation, image};
 
-/// With a local file, a mode that needs spec 3.6, and the units that Flatcar's users rely on.
+/// A Butane config with a local file, a mode that needs spec 3.6, and the units that Flatcar's users rely on.
 const BUTANE: &str = "\
 variant: fcos
 version: 1.7.0

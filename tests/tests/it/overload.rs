@@ -80,7 +80,7 @@ fn status(cluster: &Cluster) -> Result<Value> {
     Ok(seen)
 }
 
-/// Unlike `eventually`, it fails with the first error.
+/// Polls until the condition holds. Unlike `eventually`, this fails at the first error.
 fn until(what: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result<()> {
     let mut last = Ok(false);
     poll(Wait::up_to(LIMIT).every_ms(5000), what, || {
@@ -98,7 +98,8 @@ fn run(here: &Workstation, line: &str) -> Result<()> {
     outcome.stdout_if_ok(line).map(drop)
 }
 
-/// In a session of its own, as each QEMU is: Linux may divide the CPUs between sessions first. It ends with this process.
+/// Starts a busy loop that ends with this process. Like each QEMU it has its own session, since Linux may divide the
+/// CPUs between sessions first.
 fn busy_loop() -> Result<Daemon> {
     let script = format!("while [ -d /proc/{} ] && [ -d /proc/$PPID ]; do :; done", std::process::id());
     Ok(Daemon::spawn(Command::new("setsid").args(["--wait", "sh", "-c", &script]))?)

@@ -1,4 +1,4 @@
-//! The power goes at the worst moments: the machine comes back, and has what it had on its disk.
+//! After a power cut at the worst moments, the machine boots again with its data intact.
 
 use std::process::Command;
 use std::time::Duration;

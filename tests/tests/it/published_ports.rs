@@ -114,7 +114,7 @@ fn is_open(port: u16) -> bool {
     TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok()
 }
 
-/// While QEMU stands still nothing is accepted, so the backlog must hold them all.
+/// Opens many connections while QEMU is stopped, so that the backlog must hold them all.
 fn takes_a_burst(here: &Workstation, address: SocketAddr) -> Result<()> {
     let qemu = here.qemu_pid("web")?.to_string();
     let signal = |name: &str| ran(std::process::Command::new("kill").args([name, &qemu]));

@@ -120,7 +120,7 @@ fn has_new_keys_after_a_restart(here: &Workstation, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// What it proves itself by it made on board: the store has only what a person logs in with.
+/// Checks that the store has only the machine's login key, since the machine creates its own identity keys.
 fn no_key_was_made_for_it(dir: &std::path::Path) -> Result<()> {
     let mut names: Vec<String> = std::fs::read_dir(dir)?
         .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))

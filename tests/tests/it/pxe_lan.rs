@@ -63,7 +63,7 @@ fn without_a_router_a_diskless_worker_joins_under_secure_boot() -> Result<()> {
     Ok(())
 }
 
-/// A cluster of one computer. Before that one is its manager, the cluster is refused.
+/// Creates a cluster of one computer, and checks that the cluster is refused until that computer is its manager.
 fn cluster(lan: &Lan) -> Result<(Computer, Workstation)> {
     let here = Workstation::unprivileged()?;
     lan.allow_sudo(&here)?;

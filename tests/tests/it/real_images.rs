@@ -9,7 +9,7 @@ use system_tests::{Web, Workstation, debian_root, eventually, ran};
 use test_kit::Daemon;
 
 const PACKAGES: &str = include_str!("../../shop/packages.txt");
-/// An emulated machine imports only a few megabytes a second.
+/// The files to leave out of the image, since an emulated machine imports only a few megabytes a second.
 const UNUSED: &str =
     "bitcode gconv perl* man ./var/cache ./var/lib/dpkg libapt* redis-benchmark redis-check-aof";
 const LIMIT: Duration = Duration::from_secs(60);
@@ -98,7 +98,7 @@ fn base_archive() -> Result<Vec<u8>> {
     Ok(packed.stdout)
 }
 
-/// Over plain HTTP, because TLS is slow on an emulated machine.
+/// Serves the archive over plain HTTP, because TLS is slow on an emulated machine.
 fn serve(archive: Vec<u8>) -> Result<Web> {
     Web::serve_files([("/base.tar".to_owned(), archive)].into())
 }

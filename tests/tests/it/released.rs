@@ -126,7 +126,7 @@ fn prints(expected: &Value, command: impl Fn() -> Result<String>) -> Result<()> 
     })
 }
 
-/// Fields that a later release adds are no fault.
+/// Checks that `actual` contains all of `expected`. A later release may add fields.
 fn contains(actual: &Value, expected: &Value, path: &str) -> Result<()> {
     if let Some(fields) = expected.as_object() {
         return fields

@@ -1,4 +1,4 @@
-//! A create that is ended in the middle, by force or politely.
+//! A create that is killed or interrupted midway.
 
 use std::process::{Command, Stdio};
 use std::thread::sleep;

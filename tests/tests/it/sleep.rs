@@ -1,4 +1,4 @@
-//! An unused machine sleeps, and every way in wakes it.
+//! An unused machine sleeps, and every kind of access wakes it.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -118,7 +118,7 @@ fn race(here: &Workstation, cycles: u32) -> Result<()> {
     Ok(())
 }
 
-/// Without the `docker` command, whose own start would blur the race.
+/// Lists the containers without the `docker` command, whose start-up time would blur the race.
 fn list_containers(here: &Workstation) -> Result<()> {
     let mut socket = UnixStream::connect(here.machine_dir("dev").join("docker.sock"))?;
     socket.set_read_timeout(Some(LIMIT))?;
@@ -153,7 +153,7 @@ fn clock_is_right(here: &Workstation) -> Result<()> {
     Ok(())
 }
 
-/// Returns the length of its reports at that moment.
+/// Waits until the machine sleeps, and returns the length of its reports at that moment.
 fn falls_asleep(here: &Workstation) -> Result<usize> {
     let mut seen = String::new();
     eventually("it sleeps", LIMIT, || {
@@ -175,7 +175,7 @@ fn reports(here: &Workstation) -> String {
     fs::read_to_string(here.machine_dir("dev").join("report.log")).unwrap_or_default()
 }
 
-/// Of the machine's own memory, without QEMU's.
+/// Returns the resident size of the guest's memory, without QEMU's own.
 fn resident_mebibytes(here: &Workstation) -> Result<u64> {
     let status = fs::read_to_string(format!("/proc/{}/status", here.qemu_pid("dev")?))?;
     let size = status.lines().find_map(|line| line.strip_prefix("RssShmem:")?.strip_suffix("kB"));

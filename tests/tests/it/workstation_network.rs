@@ -76,7 +76,7 @@ fn containers_reach_the_workstation_by_name_and_its_agent_when_allowed() -> Resu
     rmachine(&["ssh", "dev", &absent]).map(drop)
 }
 
-/// Ended when dropped.
+/// A background process, which is killed on drop.
 pub(crate) struct Background {
     pub(crate) child: Child,
 }
@@ -96,7 +96,7 @@ impl Drop for Background {
     }
 }
 
-/// Knows one name, `git.corp.test`, which is the workstation.
+/// Runs a name server that resolves only `git.corp.test`, to the workstation.
 pub(crate) fn serve_names(address: &str) -> Result<()> {
     const NAME: &[u8] = b"\x03git\x04corp\x04test\0";
     let socket = UdpSocket::bind((address, 53))?;

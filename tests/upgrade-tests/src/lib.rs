@@ -10,7 +10,7 @@ use fleet_testbed::{call, eventually};
 use nix::mount::{MsFlags, mount};
 use serde_json::Value;
 
-/// For anything that takes seconds.
+/// The timeout of any step that normally takes seconds.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Gives this thread, and all that it starts, their own network and mounts. Returns a directory to work in,
@@ -41,13 +41,13 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    /// Starts it with its output in `log`.
+    /// Starts the command with its output in `log`.
     pub fn start(command: &mut Command, log: PathBuf) -> Self {
         let daemon = test_kit::Daemon::spawn_with_log(command, log);
         Self { process: daemon.unwrap_or_else(|error| panic!("{command:?}: {error}; is it built?")) }
     }
 
-    /// Waits until it accepts connections.
+    /// Waits until the daemon accepts connections.
     pub fn listening_on(self, socket: &Path) -> Self {
         eventually(&format!("{} accepts", socket.display()), TIMEOUT, || UnixStream::connect(socket).is_ok());
         self
@@ -79,14 +79,14 @@ pub fn store_member(programs: &Path, data: &Path, number: usize, size: usize) ->
 
 /// A fleetd and its supervisor. Dropping it is a shutdown: its units stop.
 pub struct Machine {
-    /// Of fleet's API.
+    /// The socket of fleet's API.
     pub socket: PathBuf,
     _fleetd: Daemon,
     _supervisor: Daemon,
 }
 
 impl Machine {
-    /// Boots one with an empty `/run/ID`, as a client of a store of `store_size` members.
+    /// Boots a machine with an empty `/run/ID`, as a client of a store of `store_size` members.
     pub fn boot(programs: &Path, id: &str, metadata: &str, store_size: usize) -> Self {
         let dir = Path::new("/run").join(id);
         let _ = fs::remove_dir_all(&dir);

@@ -1,4 +1,4 @@
-//! A night with a cluster of three, in one tab that is never reloaded.
+//! Watches a cluster of three machines in one tab that is never reloaded.
 
 use std::time::{Duration, Instant};
 

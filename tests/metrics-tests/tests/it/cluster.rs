@@ -14,12 +14,12 @@ use crate::{SOCKET, fleetctl, write};
 
 const STORE: &str = "https://192.168.77.1:2379";
 
-/// A line of shell.
+/// Returns a shell command that runs `rmachine`.
 pub(crate) fn rmachine(arguments: &str) -> String {
     format!("'{}' -s $PWD/store {arguments}", built("rmachine").display())
 }
 
-/// The manager and the worker.
+/// Starts the manager and the worker.
 pub(crate) fn start() -> Option<[Node; 2]> {
     let lab = Lab::new()?;
     let is_unified = |path: &&str| Path::new(path).join("cgroup.controllers").exists();
@@ -85,7 +85,7 @@ fn certify(node: &Node, authority: &Authority, role: MemberRole) {
     write(node, "tls/identity.pem", &(cert + &key));
 }
 
-/// Its peer URL is not the one in the record, so rmachine knows it by its name alone.
+/// Starts the store's member. Its peer URL differs from the recorded one, so rmachine can identify it only by name.
 fn start_store(node: &Node) {
     write(node, "rules.json", include_str!("../../../../machine/machine-core/src/store-rules.json"));
     node.must(&format!(

@@ -12,7 +12,7 @@ use swarm_tests::{Node, built};
 /// Where the fleetd of a node listens.
 const SOCKET: &str = "/run/docker/swarm/fleet.sock";
 
-/// A line of shell.
+/// Returns a shell command that runs `fleetctl`.
 fn fleetctl(arguments: &str) -> String {
     format!("'{}' --endpoint unix://{SOCKET} --request-timeout 30 {arguments}", built("fleetctl").display())
 }

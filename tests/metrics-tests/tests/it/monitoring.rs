@@ -15,7 +15,7 @@ MachineID=22222222
 ";
 const COUNTER: &str =
     "#!/bin/sh\nprintf 'Content-Type: text/plain\\r\\n\\r\\nhits_total '; cut -d' ' -f1 /proc/uptime\n";
-/// With the certificate of Prometheus.
+/// A curl command that uses the certificate of Prometheus.
 const CURL: &str = "curl -s --cacert out/demo-ca.pem --cert out/demo-cert.pem --key out/demo-key.pem https://127.0.0.1:49153";
 
 #[test]

@@ -9,11 +9,11 @@ use swarm_tests::floating::{CURL, Home};
 use swarm_tests::{Lab, Node, machines};
 
 const CREATE: &str = "docker service create -d --no-resolve-image --restart-delay 100ms";
-/// Each task begins with a pull, which this name ends on the node itself.
+/// Tags the image with a registry on localhost, so that the pull before each task never leaves the node.
 const TAG: &str = "docker tag busybox localhost:1/busybox";
 const UPDATE: &str = "docker service update -d --no-resolve-image";
 const ERROR: &str = "docker service ps db --no-trunc -f desired-state=running --format '{{.Error}}'";
-/// Like the stock image, it creates an empty database if it finds none.
+/// The script that starts PostgreSQL. Like the stock image, it creates an empty database if it finds none.
 const POSTGRES: &str = "mkdir -p /data/pg; chown nobody /data/pg; chmod 1777 /tmp
 [ -e /data/pg/PG_VERSION ] || su -s /bin/sh nobody -c \"$BIN/initdb -N -A trust -D /data/pg\"
 echo 'host all all all trust' >/data/pg/pg_hba.conf
@@ -26,7 +26,7 @@ fn wait_until_on(manager: &Node, service: &str, nodes: &str) {
     manager.wait_for(&format!("{list} | grep 'Running Running' | cut -d' ' -f1 | xargs"), nodes);
 }
 
-/// Starts a service on one node, which nothing in its spec prefers afterwards.
+/// Starts a service on `node`, and leaves no preference for that node in its spec.
 fn create_on(manager: &Node, node: &Node, service: &str, replicas: usize, arguments: &str) {
     let constraint = format!("node.hostname=={}", node.name);
     manager.must(&format!(

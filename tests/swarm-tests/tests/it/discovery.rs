@@ -15,7 +15,7 @@ fn settings(nodes: &[Node], managers: usize, seconds: i64) -> Settings {
     settings
 }
 
-/// All nodes begin with the same machine id.
+/// Boots a node with these settings. All nodes begin with the same machine id.
 fn boot_with(node: &Node, settings: &Settings) {
     let file = json!({ "path": "/etc/discovery.json", "contents": { "source": data_url(&json!(settings).to_string()) } });
     let contents = "[Service]\nExecStart=/usr/bin/fleetctl discover /etc/discovery.json\n";

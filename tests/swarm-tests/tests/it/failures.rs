@@ -8,7 +8,7 @@ use test_kit::equal;
 
 const CONTAINERS: &str = "docker ps --format '{{.Names}}'";
 const TASKS: &str = "docker service ps web --no-trunc -f desired-state=running --format '{{.Name}}.{{.ID}}'";
-/// Longer than it takes to give a node up.
+/// The length of an outage: longer than it takes to declare a node lost.
 const OUTAGE: Duration = Duration::from_secs(9);
 
 fn start_web(manager: &Node) {

@@ -14,7 +14,7 @@ fn reboot(node: &Node) {
     boot(node);
 }
 
-/// A node that has only just started is refused.
+/// Repeats a command until it is accepted, since a node that has only just started is refused.
 fn once_accepted(node: &Node, line: &str) {
     node.wait_for(&format!("{line} >/dev/null"), "");
 }

@@ -3,7 +3,7 @@
 use swarm_tests::{Lab, built};
 
 pub(crate) const STATE: &str = "docker info --format '{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}'";
-/// Ends at once when it is stopped.
+/// The arguments of an idle service that stops without delay.
 pub(crate) const IDLE: &str = "--no-resolve-image --stop-grace-period 0s busybox sleep 1000";
 pub(crate) const ROLES: &str =
     "docker node ls --format '{{.Hostname}} {{.Status}}{{if .ManagerStatus}} manager{{end}}' | sort";

@@ -24,7 +24,7 @@ fn answers(host: &str) -> String {
     )
 }
 
-/// The same from the container `client`.
+/// Returns a command that prints the distinct answers to requests from the container `client`.
 fn client_answers(host: &str) -> String {
     format!("docker exec client {}", answers(host))
 }
@@ -357,7 +357,7 @@ fn names_of_a_bridge_network_outlive_the_engine() {
 #[test]
 fn no_request_fails_during_a_start_first_update() {
     const CLIENTS: usize = 8;
-    /// Of each client: 200 requests a second together.
+    /// The interval between each client's requests. Together the clients send 200 a second.
     const INTERVAL: Duration = Duration::from_millis(40);
     let Some(lab) = Lab::new() else { return };
     let [manager, worker] = lab.swarm();

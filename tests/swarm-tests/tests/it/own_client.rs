@@ -9,7 +9,7 @@ use swarm_tests::{Lab, Node, built};
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/own_client");
 const CLIENTS: [&str; 2] = ["docker-current", "ours"];
 
-/// A swarm of one with both clients, and what the files call external.
+/// Starts a one-node swarm with both clients, and with the objects that the stack files declare as external.
 fn manager(lab: &Lab) -> Node {
     let [node] = lab.swarm();
     std::fs::create_dir_all(node.dir().join("bin")).unwrap();

@@ -64,7 +64,7 @@ fn get(node: &Node, path: &str) -> Value {
     serde_json::from_str(&node.must(&format!("curl -fsS --unix-socket sock http://engine/{path}"))).unwrap()
 }
 
-/// Fields that a later release adds are no fault.
+/// Asserts that `found` contains all of `recorded`. A later release may add fields.
 fn assert_contains(found: &Value, recorded: &Value, path: &str) {
     let Some(fields) = recorded.as_object() else { return assert_eq!(found, recorded, "{path}") };
     fields.iter().for_each(|(key, value)| assert_contains(&found[key], value, &format!("{path}.{key}")));

@@ -1,8 +1,8 @@
 //! Three managers with units and services under random faults: each kind once, or for `SOAK_MINUTES`.
 //! `SOAK_SEED` chooses the order and the victims.
 //!
-//! Each workload appends its own id to a file that all nodes share, so two writers show as an id that returns. A machine
-//! that others cannot reach keeps its workloads, as in Docker and fleet: only then may one that can move run twice.
+//! Each workload appends its own id to a file that all nodes share, so two writers show as a recurring id. As in Docker
+//! and fleet, an unreachable machine keeps its workloads. Only then may a movable workload run twice.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -21,9 +21,10 @@ use swarm_tests::{Lab, Node, built, eventually};
 const VOTERS: &str = "set -a; . /etc/environment; etcdctl member list | grep -c 'started.*false'";
 const WRITER: &str = r#"trap 'sleep 0.5; echo $id >>$1; exit' TERM
 id=$(cat /proc/sys/kernel/random/uuid); while :; do echo $id >>$1; sleep 0.2; done"#;
-/// `pinned` is a service that is bound to one node, as one with a local volume is.
+/// The names of the workloads. `pinned` is a service that is bound to one node, as if it had a local volume.
 const WORKLOADS: [&str; 3] = ["pinned", "service", "unit"];
-/// By default the store keeps an hour of history and 20,000 entries of its log. Usage can level off only after that.
+/// Shortens the store's history. By default it keeps an hour of history and 20,000 log entries, and usage levels off
+/// only after that.
 const SHORT_HISTORY: &str = "printf 'ETCD_%s\\n' AUTO_COMPACTION_RETENTION=20s SNAPSHOT_COUNT=100 SNAPSHOT_CATCHUP_ENTRIES=100 \
                              >>etc/kv.env";
 const OBEYED_WITHIN: Duration = Duration::from_secs(10);
@@ -242,7 +243,7 @@ impl Soak {
         start.elapsed()
     }
 
-    /// Of all daemons, and of all disks without the logs of this test, in KiB.
+    /// Returns the memory of all daemons, and the disk usage without this test's logs, in KiB.
     fn usage(&self) -> [u64; 2] {
         let memory = "busybox awk '/^Name/ {ours = $2 ~ /^(engined|fleetd|kvd)$/} ours && /^RssAnon/ {sum += $2} END {print sum}'";
         let memory = format!("cat /proc/[0-9]*/status 2>/dev/null | {memory}");

@@ -1,9 +1,10 @@
-//! A container that holds data gets its own signal and its time, and has ended before another takes its place.
+//! A container that holds data gets its stop signal and grace period, and exits before its replacement starts.
 
 use swarm_tests::machines::cluster;
 use swarm_tests::{Lab, Node};
 
-/// Notes its start and its end in the file `writers` of a node's directory. It takes its time after SIGINT only.
+/// Describes a container that logs its start and end to `writers` in the node's directory. It shuts down slowly only
+/// after SIGINT.
 fn database(node: &Node, seconds: u32) -> String {
     let script = format!(
         "trap 'sleep {seconds}; echo stop >>/data/writers; exit' INT; echo start >>/data/writers; while :; do sleep 0.2; done"

@@ -1,4 +1,4 @@
-//! What a worker's certificate opens, tried with etcd's own client.
+//! Checks with etcd's own client what a worker's certificate gives access to.
 
 use swarm_tests::{Lab, installed};
 

@@ -36,7 +36,7 @@ fn a_machine_runs_containers_builds_shares_a_directory_and_stops() -> Result<()>
     Ok(())
 }
 
-/// Only the default profile keeps a container from creating a user namespace.
+/// Checks that the default profile applies. Nothing else keeps a container from creating a user namespace.
 fn is_confined(here: &Workstation, image: &str) -> Result<()> {
     let script = "grep Seccomp: /proc/self/status; unshare -U true 2>&1 && echo allowed; true";
     let run = |flags: &str| on(here, "m", &format!("docker run --rm {flags} {image} sh -c '{script}'"));
@@ -58,7 +58,8 @@ fn builds(here: &Workstation) -> Result<()> {
     Ok(())
 }
 
-/// arm64's `O_LARGEFILE`, which every `open` has, is x86's `O_NOFOLLOW`, and its `O_DIRECT` is x86's `O_DIRECTORY`.
+/// Checks shared directories across architectures. arm64's `O_LARGEFILE`, which every `open` sets, is x86's
+/// `O_NOFOLLOW`, and its `O_DIRECT` is x86's `O_DIRECTORY`.
 fn shares(here: &Workstation) -> Result<()> {
     let script = "cd /site; cat page; echo second >> page; mkdir made; ln -s ../page made/link; \
                   dd if=made/link of=made/copy iflag=direct bs=4096 status=none; ls made";
@@ -68,7 +69,7 @@ fn shares(here: &Workstation) -> Result<()> {
     Ok(())
 }
 
-/// A container hears of the shutdown, and the machine turns itself off.
+/// Checks that a container is notified of the shutdown, and that the machine powers itself off.
 fn stops_cleanly(here: &Workstation) -> Result<()> {
     let script = r#"trap "echo > /site/stopped; exit" TERM; echo > /site/started; sleep 1d & wait"#;
     on(here, "m", &format!("docker run -d -v ~/site:/site box sh -c '{script}'"))?;

@@ -14,7 +14,7 @@ use test_kit::{Authority, Daemon};
 use super::{create_with_vm_image, refused, run};
 
 const START_TIMEOUT: Duration = Duration::from_secs(90);
-/// The one that fakebmc insists on.
+/// The only password that fakebmc accepts.
 const PASSWORD: &str = "password";
 const SYSTEM: &str = "/redfish/v1/Systems/27946b59-9e44-4fa7-8e91-f3527a1ef094";
 

@@ -97,7 +97,7 @@ fn power(lan: &Lan, here: &Workstation, computer: &mut Computer) -> Result<()> {
     start.succeed()
 }
 
-/// The first attempt is killed when it prints `line`.
+/// Reinstalls the computer, killing the first attempt when it prints `line`.
 fn reinstall(here: &Workstation, flags: &str, line: &str) -> Result<()> {
     run(here, "ssh a docker volume create old")?;
     refused(here, "reinstall a", "was not reinstalled")?;

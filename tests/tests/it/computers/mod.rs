@@ -17,7 +17,7 @@ use anyhow::{Result, ensure};
 use system_tests::lan::{Boot, Lan};
 use system_tests::{Config, Console, Release, Workstation, eventually, ran, stock_client};
 
-/// For anything that includes a boot of emulated computers.
+/// The timeout of any step that boots emulated computers.
 const TIMEOUT: Duration = Duration::from_secs(2400);
 
 #[test]
@@ -50,7 +50,7 @@ fn an_empty_computer_becomes_a_cluster_by_network_boot() -> Result<()> {
     Ok(())
 }
 
-/// That image is smaller than `metal`, and has drivers for the rig's devices.
+/// Returns a `create` command for the `vm` image, which is smaller than `metal` and has drivers for the test's devices.
 fn create_with_vm_image() -> Result<String> {
     Ok(format!("create -d metal --metal-interface eth0 --metal-image {}", Release::find()?.dir().display()))
 }
@@ -62,7 +62,7 @@ fn motd(here: &Workstation, text: &str) -> Result<String> {
     Ok(path.display().to_string())
 }
 
-/// The first MiB of its first disk.
+/// Reads the first MiB of the computer's first disk.
 fn head(computer: &system_tests::lan::Computer) -> Result<Vec<u8>> {
     let mut bytes = vec![0; 1 << 20];
     std::io::Read::read_exact(&mut std::fs::File::open(computer.disk(0))?, &mut bytes)?;

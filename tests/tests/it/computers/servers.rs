@@ -15,7 +15,7 @@ use super::run;
 
 pub(super) const LIMIT: Duration = Duration::from_secs(400);
 pub(super) const FILESYSTEM_ERROR: &str = "echo test | sudo tee /sys/fs/ext4/vda/trigger_fs_error";
-/// With `kernel.panic=0`, only the watchdog ends a panic.
+/// The command that hangs the kernel. With `kernel.panic=0`, only the watchdog ends a panic.
 pub(super) const HANG: &str =
     "sudo sysctl kernel.panic=0 && sudo systemd-run sh -c 'sleep 3; echo c > /proc/sysrq-trigger'";
 
@@ -52,7 +52,7 @@ impl Site {
         self.lan.computer(boot)?.with(&["-device", "i6300esb"]).root_drive()
     }
 
-    /// Makes a computer that is on a member, with the image of the web service.
+    /// Adopts a running computer as a member, and gives it the web service's image.
     pub(super) fn adopt(&self, name: &str, computer: &Computer) -> Result<()> {
         computer.wait_for("] ready", LIMIT)?;
         let address = computer.address();
@@ -103,7 +103,7 @@ pub(super) fn curl() -> Command {
     curl
 }
 
-/// How often it has booted since it was switched on.
+/// Counts the computer's boots since it was switched on.
 pub(super) fn boots(computer: &Computer) -> usize {
     computer.console().matches("] ready").count()
 }

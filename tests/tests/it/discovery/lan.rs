@@ -130,7 +130,7 @@ fn boot(lan: &Lan, config: &str) -> Result<Computer> {
     Ok(computer)
 }
 
-/// Waits until its console says that it is a member.
+/// Waits until the computer's console reports that it is a member, and returns its name.
 fn name_of(computer: &Computer) -> Result<String> {
     let text = format!(" ({}) is in cluster home", computer.address());
     computer.wait_for(&text, LIMIT)?;

@@ -10,7 +10,7 @@ use system_tests::{Config, Workstation};
 
 use crate::updates::bare::{Computer, DISK};
 
-/// `x86-64-v2-AES`, which has no RDRAND, and no virtio-rng.
+/// Proxmox's default hardware: an `x86-64-v2-AES` CPU without RDRAND, and no virtio-rng.
 const PROXMOX: &str = "-machine pc -cpu qemu64,+aes,+popcnt,+pni,+sse4.1,+sse4.2,+ssse3 -device pci-bridge,chassis_nr=1 \
                        -device vmgenid -device piix3-usb-uhci -device usb-tablet -device virtio-balloon-pci \
                        -device virtio-blk-pci,drive=disk";

@@ -14,7 +14,7 @@ const ALL_ARE_UPGRADED: &str =
 /// The story's own network namespace gets this address, at which both machines and rmachine reach the bucket.
 const S3_ADDRESS: &str = "192.0.2.10";
 const START_S3: &str = include_str!("../../../../machine/rmachine/tests/it/drivers/moto/s3.sh");
-/// None of this is in the files, so only the backup can bring it back.
+/// Adds state that is not in the files, so that only the backup can restore it.
 const ADD_BY_HAND: &str = r"set -e
 rmachine kvctl put greeting hello
 printf '[Service]\nExecStart=/bin/sleep 1d\n' > extra.service
@@ -61,13 +61,13 @@ fn publish_next_release(here: &Workstation) -> Result<()> {
     ran(&mut copy)?.stdout_if_ok("cp").map(drop)
 }
 
-/// The directory of a SeaweedFS, which ends with it.
+/// The directory of a SeaweedFS server, which is killed on drop.
 struct Bucket {
     dir: tempfile::TempDir,
 }
 
 impl Bucket {
-    /// Only in the story's network namespace.
+    /// Starts the server. Call this only in the story's network namespace.
     fn start(&self) -> Result<()> {
         ran(Command::new("ip").args(["address", "add", S3_ADDRESS, "dev", "lo"]))?.stdout_if_ok("ip")?;
         let mut start = Command::new("sh");

@@ -12,7 +12,7 @@ use system_tests::{Registry, busybox, debian_root, ran};
 use test_kit::Authority;
 
 const HOST: &str = "registry-1.docker.io";
-/// The root of the shop has nginx, and other tests have built it already.
+/// The shop's packages. They include nginx, and other tests have built that root already.
 const PACKAGES: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/shop/packages.txt"));
 
 /// Serves the image `nginx` until it is dropped.

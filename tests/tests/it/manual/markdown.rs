@@ -9,13 +9,13 @@ use anyhow::{Context, Result, bail};
 
 /// An `sh` block.
 pub(super) struct Block {
-    /// The nearest heading above it.
+    /// The nearest heading above the block.
     pub(super) section: String,
     pub(super) line: usize,
     pub(super) script: String,
-    /// What the page shows of its output.
+    /// The output that the page shows for the block.
     pub(super) shown: String,
-    /// The page's reason.
+    /// The page's reason for not running the block.
     pub(super) not_run: Option<String>,
 }
 
@@ -54,7 +54,7 @@ fn parse(page: &str) -> Result<Vec<Block>> {
     Ok(blocks)
 }
 
-/// The first line that is shown, but was not printed after those before it.
+/// Returns the first line of `shown` that does not appear in `printed` in the right order.
 pub(super) fn missing_line<'a>(shown: &'a str, printed: &str) -> Option<&'a str> {
     let single_spaced = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
     let mut printed = printed.lines().map(single_spaced);

@@ -13,7 +13,7 @@ pub(super) const FIRST_HOUR: &str = "docs/start/getting-started.md";
 pub(super) const APPLY: &str = "docs/guides/apply.md";
 const SECONDS_PER_BLOCK: &str = "1200";
 
-/// Sections of a page that need nothing from its others.
+/// A group of sections that do not depend on the rest of their page.
 pub(super) struct Story {
     pub(super) page: &'static str,
     sections: &'static [&'static str],

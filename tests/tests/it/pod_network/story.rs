@@ -66,7 +66,7 @@ fn all_are_connected(rig: &Rig, stage: &str) {
     }
 }
 
-/// It has every kind of condition, so the image has the modules for them.
+/// Applies a policy with every kind of condition, to show that the image has the necessary modules.
 fn a_policy_applies(rig: &Rig, server: &ApiServer) {
     let [a1, a2, b1, c1] = &rig.pods;
     let pod = |host: &Host| {
@@ -86,7 +86,7 @@ fn a_policy_applies(rig: &Rig, server: &ApiServer) {
     server.replace("NetworkPolicy", Vec::new());
 }
 
-/// This thread's namespace is the nodes' switch and router.
+/// Filters the traffic between nodes, in this thread's namespace, which is their switch and router.
 fn filter_between_nodes(rules: &str) {
     let rules = iptables_rules::parse(&format!("*filter\n{rules}\nCOMMIT\n"), false, &|name| name.to_owned());
     engine_net::dual_stack::load_host_firewall(&rules.unwrap()).unwrap();

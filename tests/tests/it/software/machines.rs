@@ -11,7 +11,7 @@ use super::{NODES, Site};
 
 /// Machines of the image under test.
 pub struct Machines {
-    /// For what only rmachine can do.
+    /// The cluster, for operations that only rmachine can perform.
     pub cluster: Cluster,
     dir: tempfile::TempDir,
     slowdown: u32,
@@ -66,7 +66,7 @@ impl Site for Machines {
         Ok(self.cluster.here.as_root(node, script)?.trim_end().to_owned())
     }
 
-    /// Over plain HTTP, since TLS is slow on an emulated machine.
+    /// Imports the image over plain HTTP, since TLS is slow on an emulated machine.
     fn import(&self, node: &str, archive: &Path, image: &str) -> Result<()> {
         let web = Web::serve_files([("/image.tar".to_owned(), std::fs::read(archive)?)].into())?;
         self.sh(node, &format!("docker import {} {image}", web.from_machine("/image.tar"))).map(drop)

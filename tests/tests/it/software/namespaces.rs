@@ -12,9 +12,9 @@ use super::{NODES, Site};
 
 /// Nodes that share this computer's kernel. They need root.
 pub struct Namespaces {
-    /// At first those of [`NODES`].
+    /// The nodes, initially those named in [`NODES`].
     pub nodes: Vec<Node>,
-    /// For further nodes.
+    /// The lab, for adding further nodes.
     pub lab: Lab,
     /// Whether kvd and fleetd are services of a supervisor, as on a machine.
     is_supervised: bool,

@@ -11,7 +11,7 @@ use test_kit::{Observation, Wait};
 
 /// The host names of a new site's nodes.
 pub const NODES: [&str; 3] = ["node1", "node2", "node3"];
-/// Of each wait. Real programs start slowly on emulated machines.
+/// The timeout of each wait. Real programs start slowly on emulated machines.
 pub const TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Polls and timeouts of the examples: the file, the setting, its seconds, and the most that a slow site gets.
@@ -98,7 +98,7 @@ pub trait Site: Sync {
         self.sh(node, &format!("docker import '{}' {image}", archive.display())).map(drop)
     }
 
-    /// Repeats [`Site::sh`] until the script succeeds and prints this.
+    /// Repeats [`Site::sh`] until the script succeeds and prints `expected`.
     fn wait_for(&self, node: &str, script: &str, expected: &str) -> Result<()> {
         until(&format!("`{script}` prints {expected:?}"), || {
             let printed = self.sh(node, script)?;

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use system_tests::{Cluster, Workstation, busybox, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// The image's registry is a closed port of the machine, so that nothing is pulled.
+/// The stack file. Its image's registry is a closed port of the machine, so that nothing is pulled.
 const STACK: &str = "
 services:
   web:

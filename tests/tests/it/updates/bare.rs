@@ -8,23 +8,23 @@ use anyhow::Result;
 
 use super::{Process, read_log, wait_for_line};
 
-/// The file of its disk, which is QEMU's drive `disk`.
+/// The file of the computer's disk, which is QEMU's drive `disk`.
 pub(crate) const DISK: &str = "disk.raw";
 
-/// Dropping it cuts the power.
+/// A running computer. Dropping it cuts the power.
 pub(crate) struct Computer<'a> {
     qemu: Process,
     dir: &'a Path,
 }
 
 impl<'a> Computer<'a> {
-    /// Turns it on in `dir`, with `hardware` as further arguments of QEMU.
+    /// Starts a computer in `dir`, with `hardware` as further arguments of QEMU.
     pub(crate) fn start(dir: &'a Path, hardware: &str) -> Result<Self> {
         let board = "-machine q35,sata=off -cpu max,erms=off,fsrm=off -device virtio-rng-pci";
         Self::start_on(Command::new("qemu-system-x86_64"), dir, &format!("{board} {hardware}"))
     }
 
-    /// The same on this QEMU, and `hardware` has the machine type and the CPU too.
+    /// Starts a computer on the given QEMU. `hardware` must include the machine type and the CPU.
     pub(crate) fn start_on(mut qemu: Command, dir: &'a Path, hardware: &str) -> Result<Self> {
         fs::write(dir.join("console"), "")?;
         let arguments = format!(

@@ -6,7 +6,7 @@ use system_tests::{Console, Workstation};
 use super::variant;
 
 const ESCAPE: &str = "\x1b";
-/// GRUB takes this for the arrow key, whose own bytes it would misread right behind Esc.
+/// The key that GRUB treats as arrow down. GRUB would misread the real arrow key right after Esc.
 const DOWN: &str = "v";
 
 #[test]

@@ -49,7 +49,7 @@ fn one_machine_tries_a_bad_release_and_all_take_a_good_one_in_turn() -> Result<(
     the_lock_protects_the_quorum(here)
 }
 
-/// The story above with three disks, UEFI and no command.
+/// Three machines with UEFI boot disks update in turn without any command.
 #[test]
 fn three_machines_take_turns_by_themselves() -> Result<()> {
     let source = Source::start()?;

@@ -72,7 +72,7 @@ fn a_rolling_upgrade_loses_no_write_and_no_unit() {
     println!("{} acknowledged writes are on every member", acknowledged.len());
 }
 
-/// The directory with its programs; `None` if the test must be skipped.
+/// Returns the directory with the previous release's programs, or `None` if the test must be skipped.
 fn previous_release() -> Option<PathBuf> {
     let programs = std::env::var_os("PREVIOUS_RELEASE").map(PathBuf::from);
     if programs.is_none() {

@@ -17,7 +17,7 @@ const SSH: &str = "ssh -F /dev/null -o BatchMode=yes -o StrictHostKeyChecking=no
 struct Team {
     manager: Node,
     worker: Node,
-    /// Where the users work. It is not in the cluster.
+    /// The node outside the cluster where the users work.
     desk: Node,
 }
 
@@ -45,7 +45,7 @@ impl Team {
         Some(team)
     }
 
-    /// It logs to systemd's journal, which stays in the node's own `/run`.
+    /// Starts OpenSSH's server. It logs to systemd's journal, which stays in the node's own `/run`.
     fn start_openssh(&self) {
         self.worker.must(
             "mkdir -p /etc/systemd; printf '%s\\n' [Journal] Storage=volatile ReadKMsg=no Audit= ForwardToWall=no >/etc/systemd/journald.conf; \

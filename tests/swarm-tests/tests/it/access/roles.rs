@@ -1,4 +1,4 @@
-//! The guide's day: each role does its work, is refused beyond it, and appears in the audit log.
+//! Follows the guide: each role does its work, is refused anything more, and appears in the audit log.
 
 use swarm_tests::users::User;
 

@@ -1,4 +1,4 @@
-//! One capacity for plain containers, tasks and units.
+//! Plain containers, tasks and units share one machine's capacity.
 
 use swarm_tests::{Lab, eventually};
 

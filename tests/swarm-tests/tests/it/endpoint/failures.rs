@@ -1,4 +1,4 @@
-//! Two managers: names stay unique between them, and one goes on when the other, and with it the quorum, is lost.
+//! With two managers, names stay unique, and one manager keeps serving after losing the other and the quorum.
 
 use swarm_tests::Lab;
 

@@ -7,7 +7,7 @@ mod manage;
 
 use swarm_tests::Node;
 
-/// The image and command of a container that stays, and stops at once.
+/// The image and command of a container that keeps running, and stops without delay.
 const IDLE: &str = "--stop-signal KILL busybox sleep 600";
 
 /// A shell on a node, whose clients are pointed to an endpoint.
@@ -17,7 +17,7 @@ struct Client<'a> {
 }
 
 impl<'a> Client<'a> {
-    /// With the node's own certificate, to the port of `server`.
+    /// Creates a client that connects to `server` with the certificate of `node`.
     fn new(node: &'a Node, server: &Node) -> Self {
         node.must(
             "mkdir -p keys; cd keys; t=/run/docker/swarm/tls; cp $t/ca.pem .; \

@@ -85,7 +85,7 @@ fn begin_until(server: &Server, create: &str, line: &str) -> Result<Console> {
     Ok(command)
 }
 
-/// Ctrl-C saves the minutes for which the command would wait.
+/// Interrupts the command, which would otherwise wait for minutes, and checks its closing note.
 fn give_up(mut command: Console, note: &str) -> Result<()> {
     command.answer("\x03", note)?;
     command.expect("the same command continues")

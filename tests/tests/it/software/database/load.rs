@@ -19,7 +19,7 @@ pub struct Load {
 /// What a load has seen.
 #[derive(Debug)]
 pub struct Report {
-    /// Committed, and all still there.
+    /// The number of committed rows, all of which still exist.
     pub rows: usize,
     /// The longest time without a commit through the proxy.
     pub longest_pause: Duration,
@@ -32,7 +32,7 @@ struct Commit {
     is_proxied: bool,
     began: f64,
     ended: f64,
-    /// Each promotion begins a higher one.
+    /// PostgreSQL's timeline, which increases with each promotion.
     timeline: u32,
     server: String,
 }
@@ -95,7 +95,7 @@ impl Load {
     }
 }
 
-/// In the order of their acknowledgements.
+/// Parses the commits, in the order of their acknowledgements.
 fn parse(log: &str) -> Result<Vec<Commit>> {
     let mut commits = Vec::new();
     for line in log.split_inclusive('\n').filter(|line| line.ends_with('\n')) {

@@ -34,7 +34,7 @@ pub(super) fn move_leader(site: &dyn Site, port: u16, node: &str) -> Result<()> 
     until("the store's leader moves", || try_to_move_leader(site, port, node))
 }
 
-/// Fails during an election, which busy emulated machines may hold at any time.
+/// Tries once to move the leadership. This fails during an election, which busy emulated machines may hold at any time.
 fn try_to_move_leader(site: &dyn Site, port: u16, node: &str) -> Result<()> {
     let status = site.as_root(node, &format!("{} endpoint status -w json", etcdctl(&loopback(port))))?;
     let status = &serde_json::from_str::<Value>(&status)?[0]["Status"];
@@ -45,7 +45,8 @@ fn try_to_move_leader(site: &dyn Site, port: u16, node: &str) -> Result<()> {
     Ok(())
 }
 
-/// With a node's own certificate, and without the variables of a machine, which conflict with flags.
+/// Returns an etcdctl command with the node's certificate, and without the machine's variables, which conflict with
+/// flags.
 fn etcdctl(endpoints: &str) -> String {
     let files = "--cacert ca.pem --cert cert.pem --key key.pem --dial-timeout 30s --command-timeout 30s";
     format!("cd /var/lib/fleet/tls && env -i PATH=\"$PATH\" etcdctl {files} --endpoints {endpoints}")
@@ -138,7 +139,7 @@ impl Operator for InNamespaces<'_> {
         if self.etcd.is_some() { ETCD_PORT } else { KVD_PORT }
     }
 
-    /// Packets to a wrong hardware address are lost without an error.
+    /// Cuts or restores a link. A wrong MAC address makes packets vanish without an error.
     fn link(&self, node: &str, up: bool) -> Result<()> {
         let others = NODES.into_iter().filter(|other| *other != node);
         for (from, to) in others.flat_map(|other| [(node, other), (other, node)]) {

@@ -13,14 +13,14 @@ use crate::software::{NODES, Site, TIMEOUT};
 /// Where Patroni keeps its keys.
 pub const PREFIX: &str = "/service/db/";
 pub(super) const PROXY_PORT: u16 = 5432;
-/// Of `direct.yml`.
+/// The port that `direct.yml` publishes.
 pub(super) const DIRECT_PORT: u16 = 5433;
 
 const PASSWORD: &str = "correct horse";
-/// Those of the example's Dockerfile, without large dependencies.
+/// The packages of the example's Dockerfile, without large dependencies.
 const PACKAGES: &str =
     "postgresql-17 patroni python3-etcd haproxy libllvm19- locales- perl- libjson-perl- python3-consul-";
-/// An emulated machine imports only a few megabytes a second.
+/// The files to leave out of the image, since an emulated machine imports only a few megabytes a second.
 const UNUSED: &str = "llvmjit* bitcode gconv perl* man apt* libapt* libdb-* libsqlite* sqv test tests pydoc_data ./var/cache \
     ./var/lib/dpkg ./var/lib/postgresql/17";
 /// The first wait covers `initdb` and two copies of its data. Each attempt costs the primary a login.
@@ -68,7 +68,8 @@ pub fn check(site: &dyn Site) -> Result<()> {
     query(site, &format!("do $$ begin assert ({standbys}) = 2; end $$")).map(drop)
 }
 
-/// A manager's own certificate in the format of `cluster cert issue`, for stores that know no application's.
+/// Returns a manager's own certificate in the format of `cluster cert issue`, for stores that do not support
+/// application certificates.
 pub fn node_credentials(site: &dyn Site) -> Result<String> {
     let files = site.as_root(NODES[0], "cd /var/lib/fleet/tls && cat cert.pem ca.pem key.pem")?;
     Ok(format!("Endpoints: {}\n{files}\n", endpoints(site, 2379)?))

@@ -9,7 +9,7 @@ use test_kit::installed;
 
 use crate::software::Site;
 
-/// Ends when it is dropped, which closes the script's input.
+/// The running load. Dropping it closes the script's input, which stops the script.
 pub struct Load {
     script: Child,
     output: BufReader<ChildStdout>,

@@ -75,7 +75,7 @@ fn failed_requests(platform: &Platform<'_>, nodes: &[&str], steps: &[(&str, Step
     Ok(failed)
 }
 
-/// Of both applications at once, one of them with a new config.
+/// Updates both applications at once, one of them with a new config.
 fn update(platform: &Platform<'_>) -> Result<()> {
     platform.sh("sed -i s/Welcome/Hello/ index.html")?;
     platform.deploy(2)?;

@@ -10,7 +10,8 @@ use system_tests::ran;
 use super::{CLUSTER, Workload, create, expiry};
 use crate::software::{Machines, NODES, Site as _, until};
 
-/// The first step takes no room on the workstation, the others take what it leaves.
+/// The script that fills a machine's disk. Its first step uses no space on the workstation, and the other steps fill
+/// the remainder.
 const FILL_DISK: &str = "fallocate -l $(df -k /var | awk 'NR == 2 { print $4 - 4096 }')K /var/filler
     dd if=/dev/zero of=/var/filler2 bs=1M; dd if=/dev/zero of=/var/filler3 bs=1K; true";
 
@@ -24,7 +25,7 @@ pub(super) fn upgrade(site: &Machines, _: &dyn Workload) -> Result<()> {
     Ok(())
 }
 
-/// All but an engine's certificate are renewed without the operator.
+/// Expires the certificates. All except an engine's are renewed without the operator.
 pub(super) fn expire_certificates(site: &Machines, _: &dyn Workload) -> Result<()> {
     let here = &site.cluster.here;
     NODES.iter().try_for_each(|node| expiry::of_member(site, node))?;
@@ -60,7 +61,7 @@ pub(super) fn replace_machine(site: &Machines, workload: &dyn Workload) -> Resul
     site.wait_until_ready()
 }
 
-/// The disk of kv's leader, which then has to hand over.
+/// Fills the disk of kv's leader, which must then hand over the leadership.
 pub(super) fn fill_disk(site: &Machines, _: &dyn Workload) -> Result<()> {
     let leader = status(site)?["Leader"].as_str().unwrap_or(NODES[0]).to_owned();
     site.as_root(&leader, FILL_DISK)?;
@@ -76,7 +77,7 @@ pub(super) fn fill_disk(site: &Machines, _: &dyn Workload) -> Result<()> {
     site.as_root(&leader, "rm -f /var/filler*").map(drop)
 }
 
-/// It lasts until an engine's certificate has expired.
+/// Cuts the power until an engine's certificate has expired.
 pub(super) fn cut_power(site: &Machines, _: &dyn Workload) -> Result<()> {
     expiry::of_engine(site, NODES[2])?;
     NODES.iter().try_for_each(|node| site.cluster.pull_the_plug(node))?;
@@ -84,7 +85,7 @@ pub(super) fn cut_power(site: &Machines, _: &dyn Workload) -> Result<()> {
     rmachine(site, &["cluster", "start", "--timeout=300", CLUSTER])
 }
 
-/// Local machines are lost with it, and return with the copy of its storage path.
+/// Loses the workstation and its local machines, and restores them from a copy of the storage path.
 pub(super) fn lose_workstation(site: &Machines, _: &dyn Workload) -> Result<()> {
     let (store, backup) = (site.cluster.here.store(), site.dir().join("backup"));
     rmachine(site, &["cluster", "stop", CLUSTER])?;
@@ -106,7 +107,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     ran(Command::new("cp").args(["-a", "--sparse=always"]).args([from, to]))?.stdout_if_ok("cp").map(drop)
 }
 
-/// Those that machines get from their swarm do, unlike those from rmachine.
+/// Waits until the machines have 90-day certificates, which come from their swarm and not from rmachine.
 fn until_certificates_last_90_days(site: &Machines) -> Result<()> {
     until("all machines have new certificates", || {
         let days = column(site, "CertificateDays")?;

@@ -11,7 +11,7 @@ use time::{Duration, OffsetDateTime};
 use super::CLUSTER;
 use crate::software::{Machines, NODES, Site as _};
 
-/// That of a machine's kvd and fleetd.
+/// Expires the certificate of a machine's kvd and fleetd.
 pub(super) fn of_member(site: &Machines, node: &str) -> Result<()> {
     let ca = authority(&cluster_dir(site))?;
     let id = site.as_root(node, "cat /etc/machine-id")?;
@@ -33,7 +33,7 @@ pub(super) fn of_member(site: &Machines, node: &str) -> Result<()> {
     site.as_root(node, &script).map(drop)
 }
 
-/// An engine reads it at its next start.
+/// Expires an engine's certificate, which the engine reads at its next start.
 pub(super) fn of_engine(site: &Machines, node: &str) -> Result<()> {
     let (ca, dir) =
         (authority(&site.cluster.here.store().join("certs"))?, site.cluster.here.machine_dir(node));
@@ -47,7 +47,7 @@ pub(super) fn of_engine(site: &Machines, node: &str) -> Result<()> {
     site.as_root(node, &script).map(drop)
 }
 
-/// The operator's own, for the cluster and for the engines.
+/// Expires the operator's certificates for the cluster and for the engines.
 pub(super) fn of_workstation(site: &Machines) -> Result<()> {
     let expire = |ca: &Path, dir: &Path| {
         let pair = machine_pki::client(&authority(ca)?, "test", issued(CERTIFICATE_LIFE))?;

@@ -39,7 +39,7 @@ trait Workload {
     /// Gives a new machine the images.
     fn import_images(&self, site: &Machines, node: &str) -> Result<()>;
 
-    /// Gets what it needs from the cluster's present CA.
+    /// Gets new certificates for the workload from the cluster's current CA.
     fn renew_certificates(&self, _site: &Machines) -> Result<()> {
         Ok(())
     }

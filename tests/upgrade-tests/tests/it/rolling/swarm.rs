@@ -1,4 +1,5 @@
-//! The same for three managers with services. While the releases are mixed, each changes the role of a node of the other.
+//! Upgrades three managers with services, one after another. While the releases are mixed, each release changes the
+//! role of a node that runs the other.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
