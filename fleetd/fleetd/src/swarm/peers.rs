@@ -28,7 +28,7 @@ use crate::api::reply::{Reply, empty, json, with_body};
 
 /// The path prefix of calls between nodes.
 pub(crate) const PEER_PATH: &str = "/swarm-node/";
-/// How long a call waits for this node to be ready. It is shorter than the caller's timeout.
+/// How long a call waits for a node to be ready. It is shorter than the caller's timeout.
 const READY_TIMEOUT: Duration = Duration::from_secs(4);
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -41,7 +41,7 @@ impl Node {
     }
 
     /// Handles the tasks at shutdown, after the agent has ended. Other nodes must not start tasks that still run here,
-    /// so either the tasks stop or the node stays registered. It never stays registered when its machine shuts down.
+    /// so the node either stops its tasks or keeps its claim on them. It always stops them when its machine shuts down.
     pub(super) async fn depart(&self, tasks_stay: bool) {
         if self.lacks_engine() {
             return;
