@@ -13,14 +13,14 @@ pub use hostos_translate::{Format, Parsed};
 /// Parses the contents of the config at `path`, and checks that a machine supports it.
 ///
 /// # Errors
-/// What is wrong with it or its local files.
+/// Returns the errors in the config or its local files.
 pub fn parse(source: &[u8], path: &Path, files_dir: Option<&Path>) -> Result<Parsed, Rejected> {
     let parsed = hostos_translate::parse(source, &path.display().to_string(), &*files_of(path, files_dir))?;
     parsed.check_support()?;
     Ok(parsed)
 }
 
-/// The local files of the config at `path`. One that comes through a pipe has no directory of its own.
+/// Returns the source of local files for the config at `path`. A config from a pipe has no directory of its own.
 #[must_use]
 pub fn files_of(path: &Path, files_dir: Option<&Path>) -> Box<dyn Files> {
     let is_stream = path == Path::new("-") || path == Path::new("/dev/stdin") || path.starts_with("/dev/fd");
@@ -36,7 +36,7 @@ struct Directory {
 }
 
 impl Directory {
-    /// As in Butane, an absolute path starts at the directory too.
+    /// Resolves a path within the directory. As in Butane, even an absolute path starts at the directory.
     fn resolve(&self, path: &str) -> io::Result<PathBuf> {
         let within = |directory: &Path, error: io::Error| {
             io::Error::new(error.kind(), format!("{error}, in {}", directory.display()))

@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use unit_file::glob;
 
-/// Bytes of the largest configuration file.
+/// The maximum size of a configuration file, in bytes.
 const LARGEST: u64 = 1 << 20;
 
 /// Text files by absolute path.

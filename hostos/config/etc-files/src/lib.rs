@@ -17,9 +17,9 @@ pub use files::{Disk, Files};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Problem {
-    /// The file.
+    /// The path of the file with the problem.
     pub path: String,
-    /// From 1; 0 for the whole file.
+    /// The line number, counted from 1, or 0 for the whole file.
     pub line: usize,
     /// What is wrong, and what follows from it.
     pub message: String,
@@ -40,7 +40,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// The problems of all these files, at their usual paths.
+/// Checks all supported files at their usual paths, and returns their problems.
 pub fn problems(files: &dyn Files) -> Vec<Problem> {
     let sshd = sshd::Config::read(files, sshd::PATH).problems;
     let tmpfiles = tmpfiles::read(files, &tmpfiles::paths(files)).1;

@@ -14,22 +14,22 @@ const DROP_INS: &str = "/etc/systemd/system.conf.d/*.conf";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Watchdog {
-    /// Never.
+    /// The watchdog is disabled.
     #[default]
     Off,
-    /// After the time that the device is set to.
+    /// The watchdog uses the device's own timeout.
     DeviceDefault,
-    /// After this time.
+    /// The watchdog uses this timeout.
     After(Duration),
 }
 
-/// The settings of the file and its drop-ins.
+/// The settings of `system.conf` and its drop-ins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Config {
-    /// `RuntimeWatchdogSec=`.
+    /// The value of `RuntimeWatchdogSec=`.
     pub watchdog: Watchdog,
-    /// `WatchdogDevice=`.
+    /// The value of `WatchdogDevice=`.
     pub watchdog_device: Option<String>,
     /// The lines that have no effect.
     pub problems: Vec<Problem>,

@@ -7,7 +7,7 @@ use unit_file::{TimeSpan, parse_span, split_words};
 
 use crate::{Files, Problem};
 
-/// Of several files with one name, the first directory's counts.
+/// The directories to read. If several files have the same name, the first directory wins.
 pub const DIRECTORIES: [&str; 4] =
     ["/etc/tmpfiles.d", "/run/tmpfiles.d", "/usr/local/lib/tmpfiles.d", "/usr/lib/tmpfiles.d"];
 
@@ -15,33 +15,33 @@ pub const DIRECTORIES: [&str; 4] =
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Line {
-    /// `FILE:LINE`.
+    /// The line's location, as `FILE:LINE`.
     pub place: String,
-    /// One of `fwdDepLcbCxXrRzZ`. Subvolumes are plain directories.
+    /// The line's type, one of `fwdDepLcbCxXrRzZ`. Subvolumes are treated as plain directories.
     pub kind: char,
-    /// Those of `+!-=` that follow it.
+    /// The modifiers after the type, out of `+!-=`.
     pub modifiers: String,
-    /// What it is about.
+    /// The path that the line applies to.
     pub path: String,
     /// The permissions.
     pub mode: Option<u32>,
-    /// `~`: a kind of permission that the file lacks altogether is not added.
+    /// Whether the mode starts with `~`, so that a kind of permission that the file entirely lacks is not added.
     pub masked: bool,
     /// The owner's name or number.
     pub user: Option<String>,
     /// The group's name or number.
     pub group: Option<String>,
-    /// `:` before the mode, the user and the group: it is set only on what is new.
+    /// Whether the mode, the user and the group each start with `:`, which applies them only to new files.
     pub only_new: [bool; 3],
     /// How long unused entries stay.
     pub age: Option<Duration>,
-    /// `~`: the entries directly in the directory stay.
+    /// Whether the age starts with `~`, which keeps the directory's immediate entries.
     pub keep_first_level: bool,
     /// The content, target or source.
     pub argument: Option<String>,
 }
 
-/// The files that count, in the order in which to read them.
+/// Returns the effective files, in reading order.
 pub fn paths(files: &dyn Files) -> Vec<String> {
     let mut by_name = BTreeMap::new();
     for directory in DIRECTORIES {
@@ -52,7 +52,7 @@ pub fn paths(files: &dyn Files) -> Vec<String> {
     by_name.into_values().collect()
 }
 
-/// The lines of these files that can be obeyed, and the others.
+/// Parses these files, and returns the supported lines and the problems.
 pub fn read(files: &dyn Files, paths: &[String]) -> (Vec<Line>, Vec<Problem>) {
     let (mut lines, mut problems) = (Vec::<Line>::new(), Vec::new());
     for path in paths {

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
-/// Padding is needed; bits beyond the last byte may be set.
+/// A decoder that requires padding but accepts non-zero trailing bits.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new()
@@ -15,22 +15,22 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 /// Why a data URL cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DataUrlError {
-    /// Another scheme.
+    /// The URL's scheme is not `data`.
     #[error("it does not begin with `data:`")]
     NotData,
-    /// No comma.
+    /// The comma before the data is missing.
     #[error("it has no comma, which separates the type from the content")]
     NoComma,
-    /// A type that is none.
+    /// The media type is invalid.
     #[error("`{0}` is not a valid media type")]
     MediaType(String),
     /// A character that a URL cannot hold.
     #[error("it holds the character `{0}`, which a URL must escape")]
     Character(char),
-    /// `%` without two digits.
+    /// A `%` is not followed by two hex digits.
     #[error("it has a `%` without two hexadecimal digits")]
     Escape,
-    /// Broken base64.
+    /// The data is not valid base64.
     #[error("its base64 is broken")]
     Base64(#[source] base64::DecodeError),
 }
@@ -38,7 +38,7 @@ pub enum DataUrlError {
 /// The bytes that a data URL holds.
 ///
 /// # Errors
-/// It is none, or its content cannot be read.
+/// Fails if `url` is not a data URL, or its content cannot be decoded.
 pub fn decode(url: &str) -> Result<Vec<u8>, DataUrlError> {
     let rest = url.strip_prefix("data:").ok_or(DataUrlError::NotData)?;
     let (head, content) = rest.split_once(',').ok_or(DataUrlError::NoComma)?;
@@ -53,7 +53,7 @@ pub fn decode(url: &str) -> Result<Vec<u8>, DataUrlError> {
     }
 }
 
-/// `type/subtype;key=value;…`, every part of it optional.
+/// Checks a media type of the form `type/subtype;key=value;…`, in which every part is optional.
 fn check_media_type(head: &str) -> Result<(), DataUrlError> {
     let bad = || DataUrlError::MediaType(head.into());
     let mut parts = head.split(';');
@@ -77,7 +77,7 @@ fn is_base64(character: char) -> bool {
     character.is_ascii_alphanumeric() || matches!(character, '+' | '/' | '=')
 }
 
-/// What RFC 2396 lets stand in a URL unescaped.
+/// Returns whether RFC 2396 allows a character unescaped in a URL.
 fn is_plain(character: char) -> bool {
     character.is_ascii_alphanumeric() || ";/?:@&=+$,-_.!~*'()".contains(character)
 }

@@ -1,7 +1,7 @@
-//! From a tree with positions to typed values, by the schema of one minor version.
+//! Decodes a JSON tree with positions into typed values, using the schema of one minor version.
 //!
-//! Keys that the schema does not have become warnings, `null` is the same as absent, and numbers must
-//! be integers. A wrong type ends the decoding with its place.
+//! Unknown keys become warnings, `null` counts as absent, and numbers must be integers. A wrong type is an error with a
+//! position.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -14,7 +14,7 @@ use crate::diagnostic::Diagnostic;
 use crate::json::{Member, Position, Spanned, Value};
 use crate::schema;
 
-/// The value of a tree, and what in it the schema of `3.minor` does not have.
+/// Decodes a tree, and reports the keys that the schema of `3.minor` lacks.
 pub(crate) fn decode<'de, T: Deserialize<'de>>(
     tree: &'de Spanned,
     minor: u32,
@@ -156,7 +156,7 @@ impl<'de> Deserializer<'de> for Node<'_, 'de> {
     }
 }
 
-/// The members that the schema has, under their proper names; a warning for each other one.
+/// Returns the members that the schema has, with canonical names, and warns about all other members.
 fn known_members<'de>(
     context: &Context,
     type_name: &str,

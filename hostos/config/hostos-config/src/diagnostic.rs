@@ -1,15 +1,15 @@
-//! What is wrong with a config, and where: the one form in which this crate speaks to people.
+//! Errors and warnings about a config, with their positions. All of this crate's messages for users have this form.
 
 use std::fmt;
 
 use crate::json::Position;
 
-/// Whether a config can be used in spite of it.
+/// Whether a diagnostic prevents the use of a config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// It can.
+    /// The config can still be used.
     Warning,
-    /// It cannot.
+    /// The config cannot be used.
     Error,
 }
 
@@ -18,15 +18,15 @@ pub enum Severity {
 /// Displayed as `FILE:LINE:COLUMN: MESSAGE (at PATH)`, on one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// Whether the config can be used in spite of it.
+    /// Whether this is a warning or an error.
     pub severity: Severity,
     /// Name of the config, as the caller gave it.
     pub file: String,
-    /// From 1; 0 if the place is not known, as in a merged config.
+    /// The line, counted from 1. It is 0 if unknown, as in a merged config.
     pub line: u32,
-    /// From 1, in characters; 0 if the place is not known.
+    /// The column in characters, counted from 1. It is 0 if unknown.
     pub column: u32,
-    /// Where in the config, as `$.storage.files.0.mode`; empty if nowhere in particular.
+    /// The JSON path in the config, such as `$.storage.files.0.mode`. Empty if no particular value is concerned.
     pub path: String,
     /// What is wrong, in one sentence without a full stop.
     pub message: String,
@@ -63,7 +63,7 @@ impl Diagnostic {
         self
     }
 
-    /// Whether the config cannot be used because of it.
+    /// Returns whether this diagnostic makes the config unusable.
     #[must_use]
     pub fn is_error(&self) -> bool {
         self.severity == Severity::Error
@@ -90,7 +90,7 @@ impl fmt::Display for Diagnostic {
 /// A config that cannot be used. Displays its first error; the rest is in `diagnostics`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejected {
-    /// At least one error, and the warnings beside, in the order of the text.
+    /// The errors and warnings, in source order. There is at least one error.
     pub diagnostics: Vec<Diagnostic>,
 }
 
@@ -106,7 +106,7 @@ impl Rejected {
         self.errors().next()
     }
 
-    /// The errors alone.
+    /// Returns the errors without the warnings.
     pub fn errors(&self) -> impl Iterator<Item = &Diagnostic> {
         self.diagnostics.iter().filter(|diagnostic| diagnostic.is_error())
     }

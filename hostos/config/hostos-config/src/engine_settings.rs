@@ -5,16 +5,17 @@
 
 use serde_json::{Map, Value};
 
-/// The engine's file.
+/// The path of the engine's settings.
 pub const PATH: &str = "/etc/docker/daemon.json";
 
-/// If a config writes this file, the machine joins what arrives at [`PATH`] to it.
+/// The path of the machine's own settings. If a config writes this file, the machine merges the file delivered to
+/// [`PATH`] into these settings.
 pub const BASE: &str = "/etc/docker/daemon.base.json";
 
-/// Where the machine keeps what arrived, for when rmachine writes [`PATH`] again.
+/// The path of a copy of the delivered settings, which rmachine needs when it rewrites [`PATH`].
 pub const DELIVERED: &str = "/etc/docker/daemon.ignition.json";
 
-/// Settings that a machine cannot do without: who may connect to its engine, and how that proves itself.
+/// The settings that a user cannot override, because they authenticate the engine and its clients.
 pub const FIXED: [&str; 5] = ["tls", "tlsverify", "tlscacert", "tlscert", "tlskey"];
 
 /// Adds the user's settings to the machine's. Lists and maps are joined, [`FIXED`] stays, and the rest is replaced.
@@ -34,10 +35,10 @@ pub fn join(own: &mut Map<String, Value>, user: &Map<String, Value>) {
     }
 }
 
-/// The settings of such a file. Objects that were appended to each other are joined.
+/// Parses a `daemon.json`. Concatenated objects are merged.
 ///
 /// # Errors
-/// Why it is not valid, as a message.
+/// Returns a message that explains why the file is invalid.
 pub fn parse(bytes: &[u8]) -> Result<Map<String, Value>, String> {
     let text = text_input::decode(bytes).map_err(|error| error.to_string())?;
     let mut settings = Map::new();

@@ -1,9 +1,10 @@
-//! What the kernel command line would have to be.
+//! Computes the kernel command line that a config requires.
 
 use crate::types::KernelArguments;
 
 impl KernelArguments {
-    /// The command line with what must be there and without what must not; nothing if it is right already.
+    /// Adds the required arguments to a command line and removes the forbidden arguments. Returns `None` if nothing
+    /// changes.
     #[must_use]
     pub fn change(&self, command_line: &str) -> Option<String> {
         let mut words: Vec<&str> = command_line.split_whitespace().collect();

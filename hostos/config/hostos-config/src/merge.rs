@@ -1,12 +1,12 @@
-//! A child config laid over its parent, by Ignition's rules.
+//! Merges a child config into its parent, by Ignition's rules.
 //!
-//! What the child sets, it replaces; lists with keys merge the entries of equal key and append the rest;
-//! lists without keys are joined; files, directories and links share one space of paths. The result of
-//! two valid configs may be invalid: validate it again.
+//! The child's values replace the parent's. Keyed lists merge entries with equal keys and append the rest, and other
+//! lists are concatenated. Files, directories and links share one namespace of paths. Merging two valid configs may
+//! give an invalid config, so validate the result.
 
 use crate::types::*;
 
-/// The parent as the child changes it.
+/// Returns the parent config with the child merged into it.
 #[must_use]
 pub fn merge(parent: &Config, child: &Config) -> Config {
     parent.merged(child)
@@ -178,7 +178,7 @@ enum NodeList {
 }
 
 impl Storage {
-    /// Whether another list than that one has the path.
+    /// Returns whether a list other than `except` has the path.
     fn declares(&self, path: &str, except: NodeList) -> bool {
         except != NodeList::Directories && self.directories.iter().any(|directory| directory.path == path)
             || except != NodeList::Files && self.files.iter().any(|file| file.path == path)
@@ -204,28 +204,28 @@ fn inner<T: Merge>(parent: &T, child: &T) -> T {
     parent.merged(child)
 }
 
-/// The child's value, which is the same as the parent's where it is the key.
+/// Returns the child's value. For a key field, it equals the parent's.
 fn take<T: Clone>(_: &T, child: &T) -> T {
     child.clone()
 }
 
-/// Both lists, one after the other.
+/// Concatenates both lists.
 fn join<T: Clone>(parent: &[T], child: &[T]) -> Vec<T> {
     [parent, child].concat()
 }
 
-/// Both lists, each entry once.
+/// Concatenates both lists without duplicates.
 fn union(parent: &[String], child: &[String]) -> Vec<String> {
     let new = child.iter().filter(|entry| !parent.contains(entry));
     parent.iter().chain(new).cloned().collect()
 }
 
-/// Entries of the same key merged in the parent's place, the rest of the child's behind them.
+/// Merges entries with equal keys at the parent's position, and appends the child's other entries.
 fn keyed<T: Keyed>(parent: &[T], child: &[T]) -> Vec<T> {
     keyed_without(parent, child, |_| false)
 }
 
-/// The same, less the parent's entries whose key is `gone`.
+/// Merges keyed lists, omitting the parent's entries for whose key `gone` is true.
 fn keyed_without<T: Keyed>(parent: &[T], child: &[T], gone: impl Fn(&str) -> bool) -> Vec<T> {
     let same = |list: &[T], key: &str| list.iter().rfind(|entry| entry.key() == key).cloned();
     let mut result: Vec<T> = Vec::new();
@@ -241,7 +241,7 @@ fn keyed_without<T: Keyed>(parent: &[T], child: &[T], gone: impl Fn(&str) -> boo
     result
 }
 
-/// Headers by name; one without a value takes the parent's away.
+/// Merges headers by name. A child's header without a value removes the parent's header.
 fn headers(parent: &[HttpHeader], child: &[HttpHeader]) -> Vec<HttpHeader> {
     let removed =
         |header: &HttpHeader| child.iter().any(|over| over.name == header.name && over.value.is_none());

@@ -1,4 +1,4 @@
-//! From bytes to a config that may be applied: read, decode, translate, validate, each with its place.
+//! Parses, decodes, translates and validates a config, recording the position of each problem.
 
 use text_input::DecodeError;
 
@@ -11,7 +11,7 @@ use crate::{decode, validate, version};
 /// Reads a config of spec 3.0 to 3.6. `name` is what diagnostics call it.
 ///
 /// # Errors
-/// Everything that is wrong with it, with line, column and JSON path.
+/// Returns all problems of an invalid config, with line, column and JSON path.
 pub fn parse(source: &[u8], name: &str) -> Result<(Config, Vec<Diagnostic>), Rejected> {
     let reject = |diagnostic: Diagnostic| Rejected::new(vec![diagnostic.in_file(name)]);
     let decoded = match text_input::decode(source) {
@@ -43,7 +43,7 @@ pub fn parse(source: &[u8], name: &str) -> Result<(Config, Vec<Diagnostic>), Rej
     Ok((config, Rejected::new(diagnostics).diagnostics))
 }
 
-/// Gives a diagnostic the place of its path, or of the nearest value above.
+/// Sets a diagnostic's position to that of its path, or of the nearest enclosing value.
 fn with_position(diagnostic: Diagnostic, tree: &Spanned) -> Diagnostic {
     let at = position(tree, &diagnostic.path);
     diagnostic.at(at)

@@ -4,14 +4,14 @@ use std::fmt;
 
 use crate::types::{Config, Disk, Filesystem, Owner, Resource, Unit};
 
-/// One step.
+/// One step in applying a config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
     /// What is done, one word: `fetch`, `partition`, `format`, `group`, `user`, `directory`, …
     pub verb: &'static str,
-    /// To what.
+    /// The object that the step acts on.
     pub object: String,
-    /// How.
+    /// The step's parameters, as text.
     pub detail: String,
 }
 
@@ -22,7 +22,7 @@ impl fmt::Display for Step {
     }
 }
 
-/// The steps of a config, whose parents are fetched and merged before.
+/// Lists the steps of a config. The configs that it references must already be fetched and merged.
 #[must_use]
 pub fn plan(config: &Config) -> Vec<Step> {
     let mut steps = Vec::new();
@@ -40,7 +40,7 @@ fn step(verb: &'static str, object: impl Into<String>, detail: impl Into<String>
     Step { verb, object: object.into(), detail: detail.into() }
 }
 
-/// A URL that something must be fetched from.
+/// Returns a resource's URL, if the resource has to be fetched.
 fn remote(resource: &Resource) -> Option<&str> {
     let source = resource.source.as_deref().filter(|source| !source.is_empty())?;
     let inline = source.get(..5).is_some_and(|scheme| scheme.eq_ignore_ascii_case("data:"));

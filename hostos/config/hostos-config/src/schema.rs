@@ -1,14 +1,14 @@
-//! Which key came with which minor version: an older config is read by the schema of its own minor,
-//! so a key from a later one is unknown to it, as it is to Ignition.
+//! Records which minor version introduced each key. As in Ignition, a config is read with the schema of its own
+//! version, so later keys count as unknown.
 
-/// The newest minor of spec 3 that is understood.
+/// The newest supported minor version of spec 3.
 pub(crate) const NEWEST_MINOR: u32 = 6;
 
 /// The setuid, setgid and sticky bits of a mode, and the first minor that applies them.
 pub(crate) const SPECIAL_BITS: i64 = 0o7000;
 pub(crate) const SPECIAL_BITS_SINCE: u32 = 6;
 
-/// Type, key, and the first minor that has it. A key that is not listed has always been there.
+/// The type, name and first minor version of each newer key. Unlisted keys exist in all versions.
 const SINCE: &[(&str, &str, u32)] = &[
     ("Ignition", "proxy", 1),
     ("Resource", "httpHeaders", 1),
@@ -29,7 +29,7 @@ pub(crate) fn knows(minor: u32, type_name: &str, key: &str, path: &str) -> bool 
     since(type_name, key, path) <= minor
 }
 
-/// The first minor that has the key.
+/// Returns the first minor version that has the key.
 pub(crate) fn since(type_name: &str, key: &str, path: &str) -> u32 {
     let of_a_file = !path.starts_with("$.ignition");
     if type_name == "Resource" && key == "compression" {

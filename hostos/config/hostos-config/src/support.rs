@@ -1,5 +1,5 @@
-//! What a valid config may request that machines of this release cannot do. They refuse it before they
-//! touch anything, and `rmachine` can refuse it before there is a machine.
+//! Finds valid settings that this release's machines do not support. A machine refuses them before it changes anything,
+//! and `rmachine` can refuse them before it creates the machine.
 
 use crate::diagnostic::Diagnostic;
 use crate::types::{Config, Filesystem, Resource};

@@ -1,4 +1,4 @@
-//! Which schema reads a config: its version, and a clear word for what is not an Ignition 3 config at all.
+//! Determines a config's spec version, and explains clearly if a text is not an Ignition 3 config.
 
 use crate::diagnostic::Diagnostic;
 use crate::json::{Spanned, Value};
@@ -6,7 +6,7 @@ use crate::schema::NEWEST_MINOR;
 
 const VERSION: &str = "$.ignition.version";
 
-/// The minor of the spec 3 version that the config states.
+/// Returns the minor number of the config's spec 3 version.
 pub(crate) fn minor_of(tree: &Spanned) -> Result<u32, Diagnostic> {
     if tree.members().is_none() {
         let message = format!("a config is a JSON object, this is {}", tree.value.kind());
@@ -52,13 +52,13 @@ fn minor_of_text(text: &str) -> Result<u32, Diagnostic> {
     }
 }
 
-/// A number of a version; leading zeros are let through, as Ignition does.
+/// Parses one component of a version. Leading zeros are accepted, as in Ignition.
 fn number(part: &str) -> Option<u64> {
     let digits = !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     digits.then(|| part.parse().ok()).flatten()
 }
 
-/// Says more of a text that is not JSON, if it looks like something else we know.
+/// Returns a hint for a text that is not JSON but resembles another known format.
 pub(crate) fn hint_for_other_text(source: &[u8]) -> &'static str {
     let text = String::from_utf8_lossy(source);
     let text = text.trim_start();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::platform::Platform;
 use crate::service::{MetadataError, Service};
 
-/// Names, and their paths below the platform's base.
+/// Attribute names, each with its path below the platform's base URL.
 type Table = &'static [(&'static str, &'static str)];
 
 const EC2: Table = &[
@@ -40,7 +40,7 @@ impl Service {
     /// The attributes that have a value, such as `AWS_IPV4_LOCAL`.
     ///
     /// # Errors
-    /// No response, or an invalid one.
+    /// Fails if the service does not respond, or its response is invalid.
     pub fn attributes(&self) -> Result<BTreeMap<String, String>, MetadataError> {
         let mut all = match self.platform {
             Platform::DigitalOcean => self.droplet_attributes()?,

@@ -4,8 +4,8 @@
 //! - **DigitalOcean**: `/metadata/v1/user-data`, and everything else as `/metadata/v1.json`
 //! - **EC2**: a session token first (IMDSv2), then `/latest/user-data` and `/latest/meta-data/…`
 //!
-//! Which cloud it is follows from `ignition.platform.id=` on the kernel command line, or from what the
-//! firmware says it was made by. Nothing is asked on a machine that is in no cloud.
+//! The cloud is identified by `ignition.platform.id=` on the kernel command line, or by the firmware's vendor. A
+//! machine outside a cloud sends no request.
 
 mod attributes;
 mod network;

@@ -8,14 +8,14 @@ use yaml_rust2::{Yaml, YamlLoader};
 use crate::platform::Platform;
 use crate::service::{MetadataError, Service};
 
-/// In version 1 of cloud-init's format.
+/// The path of Hetzner's network config, which has version 1 of cloud-init's format.
 const HETZNER: &str = "/hetzner/v1/metadata/network-config";
 
 impl Service {
     /// OpenStack's `network_data.json`, if the cloud has one.
     ///
     /// # Errors
-    /// No response, or an invalid one.
+    /// Fails if the service does not respond, or its response is invalid.
     pub fn network_data(&self) -> Result<Option<String>, MetadataError> {
         if self.platform != Platform::OpenStack {
             return Ok(None);
@@ -26,7 +26,7 @@ impl Service {
     /// A `.network` file for the public link, if DHCP alone does not configure it.
     ///
     /// # Errors
-    /// No response, or an invalid one.
+    /// Fails if the service does not respond, or its response is invalid.
     pub fn network_file(&self) -> Result<Option<String>, MetadataError> {
         if self.platform != Platform::Hetzner {
             return Ok(None);
@@ -42,7 +42,8 @@ impl Service {
     }
 }
 
-/// DHCP stays on even if the server has no public IPv4 address, because the metadata service is reached over IPv4.
+/// Builds a link's `.network` file. DHCP stays on even without a public IPv4 address, because the metadata service is
+/// reached over IPv4.
 fn network_file(link: &Yaml, subnet: &Yaml) -> Option<String> {
     let mac =
         link["mac_address"].as_str().filter(|mac| mac.chars().all(|c| c == ':' || c.is_ascii_hexdigit()))?;

@@ -1,4 +1,4 @@
-//! Which cloud a machine is in. Only text.
+//! Detects a machine's cloud from its kernel command line and firmware strings.
 
 use std::fs;
 use std::path::Path;
@@ -22,19 +22,19 @@ pub enum Platform {
     Hetzner,
 }
 
-/// What the firmware says of the machine, as the kernel shows it.
+/// The firmware's description of the machine, from sysfs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Firmware {
-    /// `sys_vendor`
+    /// The value of `sys_vendor`.
     pub vendor: String,
-    /// `board_asset_tag`; EC2's newer instances show their id here.
+    /// The value of `board_asset_tag`, which is the instance id on newer EC2 instances.
     pub asset: String,
-    /// `bios_version`; EC2's older instances are recognised by it.
+    /// The value of `bios_version`, which identifies older EC2 instances.
     pub bios: String,
 }
 
 impl Firmware {
-    /// Of this machine.
+    /// Reads this machine's firmware strings below `sys`.
     #[must_use]
     pub fn read(sys: &Path) -> Self {
         let line = |name| dmi(sys, name);
@@ -47,7 +47,7 @@ fn dmi(sys: &Path, name: &str) -> String {
 }
 
 impl Platform {
-    /// As [`Self::detect`], with all that the firmware shows below the directory `sys`.
+    /// Detects the cloud like [`Self::detect`], using all firmware strings below the directory `sys`.
     #[must_use]
     pub fn of_machine(command_line: &str, sys: &Path) -> Option<Self> {
         let detected = Self::detect(command_line, &Firmware::read(sys));
@@ -58,7 +58,7 @@ impl Platform {
         names.iter().any(|name| OPENSTACK.contains(&name.as_str())).then_some(Self::OpenStack)
     }
 
-    /// The one that the kernel command line names, or else the firmware.
+    /// Detects the cloud from the kernel command line, or else from the firmware.
     #[must_use]
     pub fn detect(command_line: &str, firmware: &Firmware) -> Option<Self> {
         let words = command_line.split_whitespace();
@@ -84,7 +84,7 @@ impl Platform {
         }
     }
 
-    /// Its name, as on the kernel command line.
+    /// Returns the platform's name, as used on the kernel command line.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

@@ -1,5 +1,5 @@
-//! Queries the metadata service, with retries while it is not there yet, since a machine may be faster than
-//! its cloud's network.
+//! Queries the metadata service. Requests are retried, since a machine may boot faster than its cloud's network comes
+//! up.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::platform::Platform;
 
-/// The same in every cloud.
+/// The metadata service's address, which is the same in every cloud.
 const ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::new(169, 254, 169, 254)), 80);
 const TOKEN: &str = "X-aws-ec2-metadata-token";
 const TOKEN_LIFE: (&str, &str) = ("X-aws-ec2-metadata-token-ttl-seconds", "300");
@@ -19,42 +19,42 @@ const MAX_KEYS: usize = 64;
 const MAX_RESPONSE: u64 = 4 << 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a machine does not learn about itself.
+/// Why the metadata could not be fetched.
 #[derive(Debug, thiserror::Error)]
 pub enum MetadataError {
-    /// No answer in time.
+    /// The service did not respond in time.
     #[error("the metadata service of {platform} did not answer within {} s", limit.as_secs())]
     Silent {
-        /// Which cloud.
+        /// The cloud's name.
         platform: &'static str,
-        /// How long was waited.
+        /// The timeout that expired.
         limit: Duration,
-        /// What happened last.
+        /// The error of the last attempt.
         #[source]
         source: io::Error,
     },
     /// An invalid response.
     #[error("the metadata service of {platform} answered {path} with {what}")]
     Answer {
-        /// Which cloud.
+        /// The cloud's name.
         platform: &'static str,
-        /// What was asked for.
+        /// The requested path.
         path: String,
-        /// A status or what is wrong.
+        /// The response's status, or a description of the problem.
         what: String,
     },
 }
 
-/// What a cloud says of a machine.
+/// A cloud's metadata about a machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Metadata {
-    /// Its number or id there.
+    /// The machine's instance id in the cloud.
     pub instance: String,
-    /// Its name.
+    /// The machine's host name.
     pub hostname: String,
     /// Keys whose owners may log in, one `authorized_keys` line each.
     pub ssh_keys: Vec<String>,
-    /// Address from outside.
+    /// The machine's public address.
     pub public_ipv4: Option<IpAddr>,
     /// Address within the cloud.
     pub private_ipv4: Option<IpAddr>,
@@ -74,13 +74,13 @@ struct Response {
 }
 
 impl Service {
-    /// At its usual address; waited for up to `limit`.
+    /// Creates a client for the service's standard address, which waits up to `limit` for the service.
     #[must_use]
     pub fn new(platform: Platform, limit: Duration) -> Self {
         Self { platform, address: ADDRESS, limit }
     }
 
-    /// The same at another address, for tests.
+    /// Overrides the service's address, for tests.
     #[must_use]
     pub fn at(mut self, address: SocketAddr) -> Self {
         self.address = address;
@@ -90,7 +90,7 @@ impl Service {
     /// The machine's user data, if it was given any.
     ///
     /// # Errors
-    /// No response, or an invalid one.
+    /// Fails if the service does not respond, or its response is invalid.
     pub fn user_data(&self) -> Result<Option<Vec<u8>>, MetadataError> {
         let path = match self.platform {
             Platform::DigitalOcean => "/metadata/v1/user-data",
@@ -102,10 +102,10 @@ impl Service {
         Ok(self.get(path, token.as_deref())?.filter(|data| !data.is_empty()))
     }
 
-    /// Names, addresses and keys.
+    /// Fetches the machine's names, addresses and ssh keys.
     ///
     /// # Errors
-    /// No response, or an invalid one.
+    /// Fails if the service does not respond, or its response is invalid.
     pub fn metadata(&self) -> Result<Metadata, MetadataError> {
         match self.platform {
             Platform::DigitalOcean => self.digitalocean(),
@@ -159,7 +159,7 @@ impl Service {
         })
     }
 
-    /// The response is a YAML list with one `ip:` for each network.
+    /// Fetches a Hetzner server's private addresses. The response is a YAML list with one `ip:` per network.
     pub(crate) fn hetzner_private_addresses(&self) -> Result<Vec<IpAddr>, MetadataError> {
         let text = self.text("/hetzner/v1/metadata/private-networks", None)?;
         let values = text.lines().filter_map(|line| line.trim_start_matches(['-', ' ']).strip_prefix("ip:"));
@@ -187,7 +187,7 @@ impl Service {
         })
     }
 
-    /// EC2's session token; nothing where the service does not know of such.
+    /// Fetches EC2's session token. Returns `None` if the service does not use tokens.
     pub(crate) fn token(&self) -> Result<Option<String>, MetadataError> {
         if self.platform != Platform::Ec2 {
             return Ok(None);
@@ -201,7 +201,7 @@ impl Service {
         }
     }
 
-    /// Empty where there is no value.
+    /// Fetches a value as text. A missing value gives an empty string.
     pub(crate) fn text(&self, path: &str, token: Option<&str>) -> Result<String, MetadataError> {
         Ok(String::from_utf8_lossy(&self.get(path, token)?.unwrap_or_default()).trim().to_owned())
     }
@@ -211,7 +211,7 @@ impl Service {
         serde_json::from_slice(&text).map_err(|error| self.wrong(path, format!("invalid JSON: {error}")))
     }
 
-    /// A value; nothing where there is none.
+    /// Fetches a value. Returns `None` if it does not exist.
     fn get(&self, path: &str, token: Option<&str>) -> Result<Option<Vec<u8>>, MetadataError> {
         let headers: Vec<(&str, &str)> = token.map(|token| (TOKEN, token)).into_iter().collect();
         let answer = self.request("GET", path, &headers)?;

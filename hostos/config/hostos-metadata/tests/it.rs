@@ -1,4 +1,4 @@
-//! Against metadata services on loopback, with the moods of real ones.
+//! Tests against mock metadata services on loopback, which fail as real services do.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};

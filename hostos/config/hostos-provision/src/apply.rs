@@ -1,10 +1,10 @@
-//! From a config to a root that is as the config says, or an error and nothing claimed.
+//! Applies a config to a root directory. A failed run is never recorded as done.
 //!
 //! First everything is fetched and verified; only then is the root written. The record at
 //! [`RESULT_FILE`] is written last, after everything else is on the disk, so its presence means success.
 //! A run that was interrupted can be repeated.
 //!
-//! Presets have a mark of their own, so that a power cut between the two does not lose them.
+//! Presets have a separate marker, so that they are still applied if the power fails right after the record is written.
 
 use std::io;
 use std::path::Path;
@@ -25,18 +25,18 @@ pub const RESULT_FILE: &str = "/etc/.ignition-result.json";
 
 const SECONDS_A_DAY: u64 = 86_400;
 
-/// What a run did.
+/// A summary of an applied config.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// How many files, directories and links are as the config says.
+    /// The number of files, directories and links that were applied.
     pub nodes: usize,
-    /// How many units.
+    /// The number of units that were applied.
     pub units: usize,
     /// Names of the users of the config.
     pub users: Vec<String>,
 }
 
-/// Why a root is not as the config says.
+/// Why a config could not be applied.
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
     /// Something that machines of this release cannot do; nothing was written.
@@ -47,43 +47,43 @@ pub enum ApplyError {
         "the config wants other kernelArguments than this kernel runs with; start the machine with `{wanted}`"
     )]
     KernelArguments {
-        /// The whole command line that would be right.
+        /// The whole kernel command line that the config requires.
         wanted: String,
-        /// What the config says of it.
+        /// The config's `kernelArguments` section.
         arguments: Box<KernelArguments>,
     },
-    /// The disks.
+    /// The disks could not be set up.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// An authority that cannot be had; nothing was written.
+    /// A CA could not be fetched. Nothing was written.
     #[error(transparent)]
     Fetch(#[from] FetchError),
-    /// Content that is not to be had; nothing was written.
+    /// A file's content could not be fetched. Nothing was written.
     #[error(transparent)]
     Prepare(#[from] PrepareError),
-    /// A user or group; nothing was written.
+    /// A user or group could not be applied. Nothing was written.
     #[error(transparent)]
     Account(#[from] AccountError),
-    /// A file, directory, link or unit.
+    /// A file, directory, link or unit could not be written.
     #[error(transparent)]
     Node(#[from] NodeError),
-    /// Something of the target that is not a node of the config.
+    /// An operation failed on a part of the target that the config does not list.
     #[error("cannot {what}")]
     Target {
-        /// What was attempted.
+        /// The operation that failed.
         what: String,
-        /// Why it did not work.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
 }
 
-/// Makes the root as the config says. The config must be whole, its parents merged.
+/// Applies a config to a root. The configs that it references must already be merged into it.
 ///
-/// Blocks while it fetches; it needs no async runtime and may be called from inside one's blocking pool.
+/// Blocks while fetching. This function needs no async runtime, and may run in a runtime's blocking pool.
 ///
 /// # Errors
-/// The first thing that cannot be done.
+/// Returns the error of the first step that fails.
 pub fn apply(config: &Config, root: &Root) -> Result<Report, ApplyError> {
     let refused = unsupported(config);
     if !refused.is_empty() {
@@ -134,11 +134,10 @@ pub fn apply(config: &Config, root: &Root) -> Result<Report, ApplyError> {
     })
 }
 
-/// Whether a kernel that runs with these arguments is the one the config wants. Nothing in a machine can
-/// change them: they come from what starts it.
+/// Checks that the running kernel's arguments satisfy the config. Only a restart can change them.
 ///
 /// # Errors
-/// The arguments that it should be started with.
+/// If the arguments differ, the error has the command line that the kernel needs.
 pub fn check_kernel_arguments(config: &Config, running: &str) -> Result<(), ApplyError> {
     match config.kernel_arguments.change(running) {
         None => Ok(()),
@@ -149,8 +148,8 @@ pub fn check_kernel_arguments(config: &Config, running: &str) -> Result<(), Appl
     }
 }
 
-/// Notes that the run is done. All that it wrote is safe already, so a power cut leaves either no record,
-/// and the run is repeated, or a record of a whole one.
+/// Records that the run has finished. Everything else is already synced, so a record always means a complete run.
+/// Without a record, the run is repeated.
 fn record(root: &Root) -> io::Result<()> {
     let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let record = serde_json::json!({

@@ -73,7 +73,7 @@ struct Input {
 }
 
 impl Input {
-    /// Prints the warnings, and returns the config's name too.
+    /// Parses the config and prints its warnings. Returns the config and its name.
     fn parse(&self) -> Result<(Parsed, String), Failed> {
         let (bytes, name) = read(&self.file)?;
         let files = config_file::files_of(&self.file, self.files_dir.as_deref());
@@ -136,7 +136,7 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Everything is said already.
+/// A failure whose message has already been printed.
 struct Failed;
 
 fn show_plan(input: &Input, format: Format) -> Result<(), Failed> {

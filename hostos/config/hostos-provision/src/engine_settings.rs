@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::root::{Access, Root};
 
-/// After the config's files and links are written.
+/// Merges the delivered `daemon.json` into the machine's settings. Runs after the config's files and links are written.
 pub(crate) fn join_delivered(root: &Root) -> io::Result<()> {
     let Some(base) = root.read(BASE)? else { return Ok(()) };
     let arrived =

@@ -1,4 +1,4 @@
-//! Home directories: made from the skeleton, moved, and given the ssh keys of the config.
+//! Creates and moves home directories, and installs the config's ssh keys.
 
 use std::io;
 
@@ -7,10 +7,10 @@ use hostos_config::PasswdUser;
 use crate::accounts::{Accounts, NewHome, User};
 use crate::root::{Access, Kind, OpenedPath, Root};
 
-/// Where the keys of the config go; keys that others manage keep their own files.
+/// The file for the config's ssh keys. Keys from other sources have their own files.
 const KEYS: &str = ".ssh/authorized_keys.d/ignition";
 
-/// Makes or moves a home, complete or not at all.
+/// Creates or moves a home directory, either completely or not at all.
 pub(crate) fn settle(root: &Root, accounts: &Accounts, home: &NewHome) -> io::Result<()> {
     match home {
         NewHome::Make { user } => match accounts.user(user) {
@@ -83,7 +83,7 @@ fn copy_below(from: &OpenedPath, to: &OpenedPath, user: &User) -> io::Result<()>
     Ok(())
 }
 
-/// Changes the owner of what belonged to the old numbers, there and below.
+/// Recursively gives the files that the old uid and gid own to the new ids.
 fn hand_over(opened_path: &OpenedPath, old: (u32, u32), new: (u32, u32)) -> io::Result<()> {
     if opened_path.kind()? == Some(Kind::Directory) {
         for name in opened_path.names()? {

@@ -14,7 +14,7 @@ use crate::offline::needs_network;
 use crate::root::Root;
 use crate::sources::{CONFIG_DRIVES, Source, SourceError, USER_DATA, passed_in, read_files};
 
-/// For each download of vendor data. The machine admits no login meanwhile.
+/// The timeout for each download of vendor data, during which the machine allows no login.
 const VENDOR_TIMEOUT_SECONDS: i64 = 60;
 
 const CIDATA: [&str; 2] = ["/dev/disk/by-label/cidata", "/dev/disk/by-label/CIDATA"];
@@ -33,7 +33,7 @@ impl Drive {
     /// Reads the machine's drive, if it has one.
     ///
     /// # Errors
-    /// There is one and it cannot be read.
+    /// Fails if a drive exists but cannot be read.
     pub fn find() -> Result<Option<Self>, SourceError> {
         let paths = [USER_DATA, "openstack/latest/meta_data.json", "openstack/latest/network_data.json"];
         if let Some([user_data, meta_data, network_data]) = read_drive(CONFIG_DRIVES, paths)? {
@@ -44,17 +44,18 @@ impl Drive {
         Ok(Some(Self { meta_data, network_config, network_data: None, vendor_data, user_data }))
     }
 
-    /// Whether its user data replaces the config of a boot disk. A cloud-config does not: hypervisors generate one
-    /// for every machine.
+    /// Returns whether the drive's user data replaces a boot disk's config. A cloud-config does not, because
+    /// hypervisors generate one for every machine.
     #[must_use]
     pub fn has_whole_config(&self) -> bool {
         self.user_data.as_ref().is_some_and(|data| Format::of(&data.bytes) != Format::CloudConfig)
     }
 
-    /// Its layers, with the config of the boot disk below the user data. `None` if there are none.
+    /// Returns the drive's layers, with the boot disk's config below the user data. Returns `None` if there are no
+    /// layers.
     ///
     /// # Errors
-    /// None: invalid metadata becomes a warning of [`Layers::load`].
+    /// Never fails. Invalid metadata becomes a warning of [`Layers::load`].
     pub fn with(self, boot_disk: Option<Source>) -> Result<Option<Layers>, LoadError> {
         Ok(self.layers(boot_disk))
     }
@@ -88,8 +89,8 @@ impl Drive {
     }
 }
 
-/// The files of the first of these devices that exists. A blank file counts as missing, and so does an unreadable
-/// one other than the first, which is the user data.
+/// Reads files from the first device that exists. Blank and unreadable files count as missing, except that it is an
+/// error if the first file, the user data, is unreadable.
 fn read_drive<const N: usize>(
     devices: [&str; 2],
     paths: [&str; N],
@@ -127,14 +128,14 @@ fn skip(source: &Source, reason: &str) -> Diagnostic {
     }
 }
 
-/// Configs of which each is merged over those before it.
+/// A stack of configs, in which later configs override earlier configs.
 #[derive(Clone, Debug)]
 pub struct Layers {
     name: String,
     meta_data: Option<Parsed>,
     network: Option<Parsed>,
     sources: Vec<Source>,
-    /// Which of the sources is vendor data.
+    /// The index of the source with the vendor data.
     vendor_index: Option<usize>,
     skipped: Vec<Diagnostic>,
 }
@@ -156,15 +157,15 @@ impl Layers {
     /// The config of the kernel command line, else of fw_cfg. Blocks while it fetches.
     ///
     /// # Errors
-    /// There is one and it cannot be read.
+    /// Fails if a config exists but cannot be read.
     pub fn passed_in(command_line: &str) -> Result<Option<Self>, SourceError> {
         Ok(passed_in(command_line)?.map(Self::from))
     }
 
-    /// Nothing but OpenStack's `network_data.json`.
+    /// Creates layers from OpenStack's `network_data.json` alone.
     ///
     /// # Errors
-    /// It is invalid.
+    /// Fails if the network data is invalid.
     pub fn of_network_data(source: Source) -> Result<Self, Rejected> {
         let network = Some(parse_network_data(&source.bytes, &source.name)?);
         for warning in network.iter().flat_map(|parsed| &parsed.warnings) {
@@ -173,7 +174,7 @@ impl Layers {
         Ok(Self { network, sources: Vec::new(), ..source.into() })
     }
 
-    /// The layers to use instead, if what the vendor data names cannot be fetched soon. Blocks while it fetches.
+    /// Returns the layers without the vendor data, if its resources cannot be fetched soon. Blocks while fetching.
     #[must_use]
     pub fn without_unavailable_vendor_data(&self) -> Option<Self> {
         let source = &self.sources[self.vendor_index?];
@@ -188,7 +189,8 @@ impl Layers {
         self.without_vendor_data(&error_causes::with_causes(&*fetch().err()?))
     }
 
-    /// The layers to try after these have failed for `reason`. `None` if they have no vendor data.
+    /// Returns the layers without the vendor data, for a retry after a failure for `reason`. Returns `None` if there is
+    /// no vendor data.
     #[must_use]
     pub fn without_vendor_data(&self, reason: &str) -> Option<Self> {
         let index = self.vendor_index?;
@@ -205,7 +207,7 @@ impl Layers {
         sources.any(|(index, source)| Some(index) != self.vendor_index && needs_network(&source.bytes))
     }
 
-    /// That of the top layer.
+    /// Returns the name of the top layer.
     #[must_use]
     pub fn name(&self) -> String {
         self.name.clone()
@@ -217,10 +219,10 @@ impl Layers {
         self.sources.iter().any(|source| needs_network(&source.bytes))
     }
 
-    /// Writes the drive's `.network` files ahead of the rest, which may only be reachable with them.
+    /// Writes the drive's `.network` files first, since fetching the rest of the config may depend on them.
     ///
     /// # Errors
-    /// One cannot be written.
+    /// Fails if a file cannot be written.
     pub fn prepare_network(&self, root: &Root) -> Result<(), NodeError> {
         for file in self.network.iter().flat_map(|network| &network.config.storage.files) {
             // They are inline, and files below /etc/systemd are never compressed.
@@ -231,10 +233,10 @@ impl Layers {
         Ok(())
     }
 
-    /// Loads and merges them. Blocks while it fetches.
+    /// Loads and merges the layers. Blocks while fetching.
     ///
     /// # Errors
-    /// As [`load`].
+    /// Returns the errors of [`load`].
     pub fn load(&self) -> Result<Loaded, LoadError> {
         let mut whole = Loaded { config: Config::default(), warnings: self.skipped.clone() };
         for parsed in self.meta_data.iter().chain(&self.network) {

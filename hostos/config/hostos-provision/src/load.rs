@@ -1,46 +1,46 @@
-//! From the bytes that a machine was given to one whole config: its parents fetched, merged and checked.
+//! Loads a complete config: parses it, fetches and merges the configs that it references, and validates the result.
 
 use hostos_config::{Config, Diagnostic, Rejected, Resource, merge, validate};
 use hostos_translate::{Files, NoFiles, Parsed, parse};
 
 use crate::fetch::{FetchError, Fetcher, UnpackError};
 
-/// Deeper than any sane chain of configs, and an end to one that names itself.
+/// The maximum nesting of configs. It exceeds any real chain, and stops a config that references itself.
 const MAX_DEPTH: usize = 16;
 
-/// A config with nothing left to fetch but content.
+/// A fully merged config. Only the contents of its files remain to be fetched.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loaded {
-    /// What is to be done.
+    /// The merged config.
     pub config: Config,
-    /// What its authors should know.
+    /// The warnings for the config's authors.
     pub warnings: Vec<Diagnostic>,
 }
 
-/// Why there is no config.
+/// Why a config could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// One of the configs cannot be used.
     #[error(transparent)]
     Rejected(#[from] Rejected),
-    /// One that another names cannot be had.
+    /// A referenced config could not be fetched.
     #[error("cannot get the config that {name} names")]
     Fetch {
-        /// Which one names it.
+        /// The name of the config that has the reference.
         name: String,
-        /// Why.
+        /// The cause of the failure.
         #[source]
         source: FetchError,
     },
-    /// A chain without end.
+    /// The configs are nested too deeply.
     #[error("{0} is the end of a chain of more than {MAX_DEPTH} configs; does one name itself?")]
     Depth(String),
-    /// Each is valid, all together are not.
+    /// Each config is valid, but the merged result is not.
     #[error("the configs merged into {name} contradict each other: {rejected}")]
     Merged {
-        /// Into which one.
+        /// The name of the config into which the others were merged.
         name: String,
-        /// What is wrong.
+        /// The errors in the merged config.
         rejected: Rejected,
     },
 }
@@ -48,7 +48,7 @@ pub enum LoadError {
 /// Reads a config in any format, and all that it merges or is replaced by. Blocks while it fetches.
 ///
 /// # Errors
-/// The first config that cannot be had or used.
+/// Fails at the first config that cannot be fetched or is invalid.
 pub fn load(source: &[u8], name: &str) -> Result<Loaded, LoadError> {
     load_with(source, name, &NoFiles)
 }
@@ -70,7 +70,7 @@ pub(crate) fn load_with(source: &[u8], name: &str, files: &dyn Files) -> Result<
     }
 }
 
-/// A config with its children; `settings` is what those above it say of how to fetch.
+/// Merges a config with its children. `settings` has the fetch settings inherited from the enclosing configs.
 fn render(
     parsed: &Parsed,
     name: &str,

@@ -1,5 +1,5 @@
-//! The program `hostos`, for workstations; in the image hostbox carries it as an applet. Under the name of another
-//! of this crate's programs it is that one.
+//! The program `hostos` for workstations. In the image, it is an applet of hostbox. When invoked by the name of another
+//! of this crate's programs, it runs that program.
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -56,7 +56,8 @@ pub(crate) fn run(command: Command) -> Result<(), Error> {
     }
 }
 
-/// Outside a cloud the files hold the machine's own address, so that units that require them run anywhere.
+/// Writes the attribute files. Outside a cloud they hold the machine's own address, so that units that require them run
+/// anywhere.
 fn write_attributes(service: Option<&Service>, root: &Path) -> Result<(), Error> {
     let environment = fs::read_to_string(root.join("etc/environment")).unwrap_or_default();
     let metadata = service.map(Service::metadata).transpose()?.unwrap_or_default();
@@ -78,7 +79,8 @@ fn write_attributes(service: Option<&Service>, root: &Path) -> Result<(), Error>
     Ok(())
 }
 
-/// Shells source these files, so a value with other characters is left out.
+/// Formats attributes as variable assignments. Values with unsafe characters are omitted, because shells source these
+/// files.
 fn variables(all: &BTreeMap<String, String>, prefix: &str) -> String {
     let plain = all.iter().filter(|(name, value)| {
         let is_plain = is_plain(value, "-._:/");
@@ -94,13 +96,13 @@ fn is_plain(value: &str, punctuation: &str) -> bool {
     value.chars().all(|it| it.is_ascii_alphanumeric() || punctuation.contains(it))
 }
 
-/// A key that was removed at the provider is removed here too.
+/// Replaces the provider's ssh keys, so that a key removed at the provider is removed here too.
 fn write_ssh_keys(metadata: &Metadata, home: &Path) -> Result<(), Error> {
     let text: String = metadata.ssh_keys.iter().map(|key| format!("{key}\n")).collect();
     replace(&home.join(".ssh/authorized_keys.d/coreos-metadata"), &text, 0o600, 0o700)
 }
 
-/// Returns the name, if the provider has a valid one.
+/// Writes and returns the provider's host name, if it is valid.
 fn write_hostname(metadata: &Metadata, root: &Path) -> Result<Option<String>, Error> {
     let full = metadata.hostname.as_str();
     // The kernel's limit.

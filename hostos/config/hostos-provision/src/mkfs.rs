@@ -1,4 +1,4 @@
-//! `mkfs.ext4` and `mkswap`: the formatters of configs, for scripts.
+//! The programs `mkfs.ext4` and `mkswap`, which offer scripts the same formatters that configs use.
 
 use std::ffi::OsString;
 use std::fs::OpenOptions;
@@ -43,7 +43,7 @@ pub fn mkswap(args: Vec<OsString>) -> ExitCode {
     run("mkswap", args, |call| format(&call, Format::Swap).map_err(|problem| (1, problem)))
 }
 
-/// Parses a command line and does its work, which fails with an exit code and a message.
+/// Parses a command line and runs the command. A failure has an exit code and a message.
 pub(crate) fn run<C: Parser>(
     program: &str,
     args: Vec<OsString>,

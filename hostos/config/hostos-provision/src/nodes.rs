@@ -1,4 +1,4 @@
-//! Files, directories and links of a config, written shallow paths first, hard links last.
+//! Writes a config's files, directories and links. Shallow paths come first, and hard links last.
 
 use std::io;
 
@@ -12,49 +12,49 @@ use crate::root::{Access, Kind, OpenedPath, Root};
 const FILE_MODE: u32 = 0o644;
 const DIRECTORY_MODE: u32 = 0o755;
 
-/// Why a file, directory or link cannot be as the config wants it.
+/// Why a file, directory or link could not be written.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// The system refused.
+    /// A filesystem operation failed.
     #[error("cannot write {path}")]
     Write {
-        /// Which.
+        /// The path that could not be written.
         path: String,
-        /// Why.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// Something is there that the config does not allow to replace.
+    /// The path exists, and the config does not allow overwriting it.
     #[error("{path} is {what} already, and the config does not say `overwrite`")]
     Exists {
-        /// Which.
+        /// The path that already exists.
         path: String,
-        /// What is there.
+        /// The kind of file that is at the path.
         what: &'static str,
     },
-    /// A name that the target does not know.
+    /// The owning user or group does not exist in the target.
     #[error("{path} should belong to {kind} `{name}`, which the target does not have")]
     NoOwner {
-        /// Which.
+        /// The path whose owner is unknown.
         path: String,
-        /// `user` or `group`.
+        /// The kind of owner: `user` or `group`.
         kind: &'static str,
-        /// Which.
+        /// The unknown user or group name.
         name: String,
     },
-    /// A number that cannot be an owner.
+    /// The owner's id is out of range.
     #[error("{path} cannot belong to number {id}")]
     BadOwner {
-        /// Which.
+        /// The path whose owner is invalid.
         path: String,
-        /// Which.
+        /// The invalid user or group id.
         id: i64,
     },
 }
 
 type Result<T> = std::result::Result<T, NodeError>;
 
-/// What writes nodes into one target.
+/// Writes files, directories and links into one target.
 pub(crate) struct Writer<'r> {
     pub(crate) root: &'r Root,
     pub(crate) accounts: &'r Accounts,
@@ -75,7 +75,7 @@ impl Node<'_> {
         }
     }
 
-    /// Depth, hard links behind everything.
+    /// Returns the sort key: by depth, with hard links last.
     fn order(&self) -> (bool, usize) {
         let hard = matches!(self, Node::Link(Link { hard: Some(true), .. }));
         (hard, self.path().split('/').filter(|component| !component.is_empty()).count())
@@ -83,7 +83,7 @@ impl Node<'_> {
 }
 
 impl Writer<'_> {
-    /// Writes all of them. `contents` are those of `files`, in the same order.
+    /// Writes all files, directories and links. `contents` must have the same order as `files`.
     pub(crate) fn write_all(
         &self,
         directories: &[Directory],
@@ -98,7 +98,7 @@ impl Writer<'_> {
         nodes.iter().try_for_each(|node| self.write(node))
     }
 
-    /// Whether all owners are known, before anything is written.
+    /// Checks that all owners exist, before anything is written.
     pub(crate) fn check_owners(&self, storage: &Storage) -> Result<()> {
         let unset = Access { uid: 0, gid: 0, mode: 0 };
         let directories = storage.directories.iter().map(|node| (&node.path, &node.user, &node.group));
@@ -222,7 +222,7 @@ impl Writer<'_> {
     }
 }
 
-/// What the file will be made of: its base and what is appended, or what is there already and the rest.
+/// Returns the parts of a file: the configured or else the existing contents, followed by the appended parts.
 fn parts(contents: &FileContents, kept: Option<&[u8]>) -> Vec<Content> {
     let mut parts: Vec<Content> = Vec::new();
     match (&contents.base, kept) {

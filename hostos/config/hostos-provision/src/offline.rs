@@ -1,12 +1,12 @@
-//! Whether a config can be applied before there is a network. If it can, it also decides what the network
-//! is to be.
+//! Decides whether a config can be applied before the network is up. Such a config determines the network settings from
+//! the start.
 
 use hostos_config::{Config, data_url, resources};
 use hostos_translate::{NoFiles, parse};
 
 use crate::sources::URL;
 
-/// As deep as configs in configs are looked into; deeper ones are taken to need a network.
+/// How deeply nested configs are examined. Deeper configs are assumed to need the network.
 const MAX_DEPTH: usize = 16;
 
 /// Whether the kernel command line names a config that has to be fetched.
@@ -18,8 +18,8 @@ pub fn source_needs_network(command_line: &str) -> bool {
     values.next_back().is_some_and(|url| !url.is_empty() && !is_data(url))
 }
 
-/// Whether a config names anything that has to be fetched, in itself or in the configs that it holds. One
-/// that is broken needs no network to be refused.
+/// Returns whether a config or its inline configs have anything to fetch. An invalid config can be refused without a
+/// network.
 #[must_use]
 pub fn needs_network(source: &[u8]) -> bool {
     bytes_need_network(source, 0)

@@ -6,16 +6,16 @@ use hostos_config::{Config, File, Resource};
 
 use crate::fetch::{Content, FetchError, Fetcher};
 
-/// What a file is made of.
+/// The fetched contents of a file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FileContents {
-    /// The whole content, before anything is appended; nothing keeps what is there.
+    /// The content before anything is appended. `None` keeps the existing content.
     pub(crate) base: Option<Content>,
     pub(crate) append: Vec<Content>,
 }
 
 impl FileContents {
-    /// Whether all of it in one piece would be those bytes.
+    /// Returns whether the concatenated parts equal `bytes`.
     pub(crate) fn is(&self, bytes: &[u8]) -> io::Result<bool> {
         let mut rest = bytes;
         for part in self.base.iter().chain(&self.append) {
@@ -29,13 +29,13 @@ impl FileContents {
     }
 }
 
-/// Why content is not to be had.
+/// Why a file's content could not be fetched.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot get the content of {path}")]
 pub struct PrepareError {
-    /// Of which file.
+    /// The file's path.
     pub path: String,
-    /// Why.
+    /// The cause of the failure.
     #[source]
     pub source: FetchError,
 }

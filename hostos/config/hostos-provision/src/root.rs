@@ -1,7 +1,8 @@
-//! The tree a config is applied to: paths of the config are resolved inside it, whatever links it holds.
+//! Access to the directory tree that a config is applied to. Paths never resolve outside the tree, whatever links it
+//! holds.
 //!
-//! A path's last component is acted on itself, never followed; the ones before it are followed, but
-//! never out of the root (`openat2` with `RESOLVE_IN_ROOT`).
+//! A symbolic link in a path's last component is never followed. Links in earlier components are followed within the
+//! root (`openat2` with `RESOLVE_IN_ROOT`).
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -17,7 +18,7 @@ use nix::fcntl::{AtFlags, OFlag, OpenHow, ResolveFlag, openat, openat2, readlink
 use nix::sys::stat::{FileStat, Mode, SFlag, fchmod, fstatat, mkdirat};
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, fchownat, linkat, symlinkat, syncfs, unlinkat};
 
-/// Mode of the directories that are made on the way to a path.
+/// The mode of implicitly created parent directories.
 const PARENT_MODE: u32 = 0o755;
 
 /// The tree a config is applied to.
@@ -25,7 +26,7 @@ const PARENT_MODE: u32 = 0o755;
 pub struct Root {
     directory: OwnedFd,
     path: PathBuf,
-    /// A directory of each filesystem that a place was on, by device: a root has more than one.
+    /// An open directory on each filesystem that was accessed, by device. A root may span several filesystems.
     filesystems: Mutex<BTreeMap<u64, OwnedFd>>,
 }
 
@@ -37,14 +38,14 @@ pub(crate) struct Access {
     pub(crate) mode: u32,
 }
 
-/// A name in a directory of the tree; what it names need not exist.
+/// An open directory of the tree and a name in it. The named entry need not exist.
 #[derive(Debug)]
 pub(crate) struct OpenedPath {
     directory: OwnedFd,
     name: OsString,
 }
 
-/// What there is at a place.
+/// The type of a directory entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     File,
@@ -54,10 +55,10 @@ pub(crate) enum Kind {
 }
 
 impl Root {
-    /// The tree below that directory, which must exist.
+    /// Opens an existing directory as the root.
     ///
     /// # Errors
-    /// It cannot be opened as a directory.
+    /// Fails if `path` cannot be opened as a directory.
     pub fn open(path: impl AsRef<Path>) -> io::Result<Self> {
         let path = path.as_ref().to_owned();
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
@@ -65,13 +66,13 @@ impl Root {
         Ok(Self { directory, path, filesystems: Mutex::default() })
     }
 
-    /// The directory it was opened as.
+    /// Returns the path with which the root was opened.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The place of an absolute path, with its parents made where they are missing.
+    /// Opens the parent directory of an absolute path, creating missing parents.
     pub(crate) fn open_parent(&self, path: &str) -> io::Result<OpenedPath> {
         let opened_path = self.resolve(path, true)?;
         let device = nix::sys::stat::fstat(&opened_path.directory)?.st_dev;
@@ -82,7 +83,7 @@ impl Root {
         Ok(opened_path)
     }
 
-    /// The place of an absolute path, if its parents exist.
+    /// Opens the parent directory of an absolute path. Returns `None` if a parent is missing.
     pub(crate) fn find(&self, path: &str) -> io::Result<Option<OpenedPath>> {
         match self.resolve(path, false) {
             Ok(opened_path) => Ok(Some(opened_path)),
@@ -93,7 +94,7 @@ impl Root {
         }
     }
 
-    /// The content of a file, links followed inside the root; nothing if there is none.
+    /// Reads a file, following links within the root. Returns `None` if the file does not exist.
     pub(crate) fn read(&self, path: &str) -> io::Result<Option<Vec<u8>>> {
         let how =
             OpenHow::new().flags(OFlag::O_RDONLY | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_IN_ROOT);
@@ -108,15 +109,15 @@ impl Root {
         }
     }
 
-    /// Waits until everything written so far is on its disk, whichever of the root's filesystems it is on:
-    /// the root itself may be read-only, with /etc and /var elsewhere.
+    /// Syncs every filesystem that has been written to. The root itself may be read-only, with /etc and /var on other
+    /// filesystems.
     pub(crate) fn sync(&self) -> io::Result<()> {
         syncfs(&self.directory)?;
         let filesystems = self.filesystems.lock().unwrap_or_else(PoisonError::into_inner);
         filesystems.values().try_for_each(|directory| Ok(syncfs(directory)?))
     }
 
-    /// Forgets filesystems that are about to be unmounted: an open directory would keep them.
+    /// Closes the directories that are held for syncing, which would prevent unmounting their filesystems.
     pub(crate) fn let_go(&self) {
         self.filesystems.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
@@ -155,7 +156,7 @@ fn chmod_path(directory: &OwnedFd, mode: u32) -> nix::Result<()> {
 }
 
 impl OpenedPath {
-    /// What is there, links not followed.
+    /// Returns the entry's type, without following a link.
     pub(crate) fn kind(&self) -> io::Result<Option<Kind>> {
         Ok(self.stat()?.map(|stat| match SFlag::from_bits_truncate(stat.st_mode & SFlag::S_IFMT.bits()) {
             SFlag::S_IFREG => Kind::File,
@@ -165,7 +166,7 @@ impl OpenedPath {
         }))
     }
 
-    /// Owner and permissions of what is there.
+    /// Returns the entry's owner and permissions.
     pub(crate) fn access(&self) -> io::Result<Option<Access>> {
         Ok(self.stat()?.map(|stat| Access {
             uid: stat.st_uid,
@@ -174,7 +175,7 @@ impl OpenedPath {
         }))
     }
 
-    /// Device and inode of what is there.
+    /// Returns the entry's device and inode numbers.
     pub(crate) fn inode(&self) -> io::Result<Option<(u64, u64)>> {
         Ok(self.stat()?.map(|stat| (stat.st_dev, stat.st_ino)))
     }
@@ -187,7 +188,7 @@ impl OpenedPath {
         }
     }
 
-    /// The content of the regular file there.
+    /// Reads the regular file at this path.
     pub(crate) fn read(&self) -> io::Result<Vec<u8>> {
         let flags = OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC | OFlag::O_NONBLOCK;
         let mut file = File::from(openat(&self.directory, self.name.as_os_str(), flags, Mode::empty())?);
@@ -196,8 +197,8 @@ impl OpenedPath {
         Ok(content)
     }
 
-    /// Puts a file there in one step: readers see the old one or the whole new one, and so does the boot
-    /// after a power cut. A run that is repeated then finds no half file that it would have to refuse.
+    /// Writes the file atomically, even across a power cut. So a repeated run never finds a partial file that it would
+    /// have to refuse.
     pub(crate) fn write(
         &self,
         access: Access,
@@ -234,19 +235,19 @@ impl OpenedPath {
         name
     }
 
-    /// Makes a directory there.
+    /// Creates a directory at this path.
     pub(crate) fn make_directory(&self) -> io::Result<()> {
         Ok(mkdirat(&self.directory, self.name.as_os_str(), Mode::from_bits_truncate(0o700))?)
     }
 
-    /// Sets owner and permissions of the file or directory there.
+    /// Sets the owner and permissions of the file or directory.
     pub(crate) fn set_access(&self, access: Access) -> io::Result<()> {
         let flags = OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC | OFlag::O_NONBLOCK;
         let file = openat(&self.directory, self.name.as_os_str(), flags, Mode::empty())?;
         set_access(&file, access)
     }
 
-    /// Sets the owner of what is there, a link itself.
+    /// Sets the entry's owner, without following a link.
     pub(crate) fn own(&self, uid: u32, gid: u32) -> io::Result<()> {
         let (uid, gid) = (Uid::from_raw(uid), Gid::from_raw(gid));
         Ok(fchownat(
@@ -258,7 +259,7 @@ impl OpenedPath {
         )?)
     }
 
-    /// Makes a symbolic link there.
+    /// Creates a symbolic link at this path.
     pub(crate) fn symlink(&self, target: &str, uid: u32, gid: u32) -> io::Result<()> {
         symlinkat(target, &self.directory, self.name.as_os_str())?;
         let (uid, gid) = (Uid::from_raw(uid), Gid::from_raw(gid));
@@ -271,30 +272,30 @@ impl OpenedPath {
         )?)
     }
 
-    /// Where the symbolic link there points.
+    /// Returns the target of the symbolic link at this path.
     pub(crate) fn link_target(&self) -> io::Result<OsString> {
         Ok(readlinkat(&self.directory, self.name.as_os_str())?)
     }
 
-    /// Gives the file of another place a second name here.
+    /// Creates a hard link at this path to the file `to`.
     pub(crate) fn hard_link(&self, to: &OpenedPath) -> io::Result<()> {
         let (from, here) = (to.name.as_os_str(), self.name.as_os_str());
         Ok(linkat(&to.directory, from, &self.directory, here, AtFlags::empty())?)
     }
 
-    /// Gives what is there another name, in the place of what has that name.
+    /// Renames the entry to `to`, replacing any existing entry.
     pub(crate) fn rename_to(&self, to: &OpenedPath) -> io::Result<()> {
         Ok(renameat(&self.directory, self.name.as_os_str(), &to.directory, to.name.as_os_str())?)
     }
 
-    /// The names in the directory there, sorted.
+    /// Returns the sorted names in this directory.
     pub(crate) fn names(&self) -> io::Result<Vec<OsString>> {
         let mut names = list(&self.open_directory()?)?;
         names.sort();
         Ok(names)
     }
 
-    /// A place in the directory there.
+    /// Returns the path of `name` within this directory.
     pub(crate) fn child(&self, name: &OsStr) -> io::Result<OpenedPath> {
         Ok(OpenedPath { directory: self.open_directory()?, name: name.to_owned() })
     }
@@ -304,7 +305,7 @@ impl OpenedPath {
         openat(&self.directory, self.name.as_os_str(), flags, Mode::empty())
     }
 
-    /// Removes what is there, with all that is below it; nothing there is fine too.
+    /// Removes the entry recursively. A missing entry is not an error.
     pub(crate) fn remove(&self) -> io::Result<()> {
         match self.kind()? {
             None => Ok(()),
@@ -331,7 +332,7 @@ fn list(directory: &OwnedFd) -> io::Result<Vec<OsString>> {
     Ok(names)
 }
 
-/// Owner first: changing it clears the set-id bits.
+/// Sets a file's owner and then its mode, because changing the owner clears the set-id bits.
 fn set_access(file: &impl std::os::fd::AsFd, access: Access) -> io::Result<()> {
     fchown(file.as_fd(), Some(Uid::from_raw(access.uid)), Some(Gid::from_raw(access.gid)))?;
     Ok(fchmod(file.as_fd(), Mode::from_bits_truncate(access.mode))?)

@@ -12,7 +12,7 @@ use crate::fetch::{FetchError, Fetcher};
 use crate::filesystem::probe;
 use crate::root::Root;
 
-/// Where the kernel shows what QEMU passes on.
+/// The directory in which the kernel exposes QEMU's fw_cfg entries.
 const FW_CFG: &str = "/sys/firmware/qemu_fw_cfg/by_name";
 /// Fedora CoreOS's name for the config, and Flatcar's.
 const FW_CFG_NAMES: [&str; 2] = ["opt/com.coreos/config", "opt/org.flatcar-linux/config"];
@@ -22,55 +22,55 @@ const PATH: &str = "ignition.config.path";
 pub(crate) const CONFIG_DRIVES: [&str; 2] = ["/dev/disk/by-label/config-2", "/dev/disk/by-label/CONFIG-2"];
 pub(crate) const USER_DATA: &str = "openstack/latest/user_data";
 
-/// A config as it was found.
+/// An unparsed config and its origin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Source {
-    /// Its text.
+    /// The config's text.
     pub bytes: Vec<u8>,
-    /// What to call it in front of people.
+    /// The config's name in messages.
     pub name: String,
 }
 
-/// Why a place that should have a config has none to give.
+/// Why a config could not be read from its source.
 #[derive(Debug, thiserror::Error)]
 pub enum SourceError {
-    /// fw_cfg.
+    /// Reading QEMU's fw_cfg failed.
     #[error("cannot read the config that QEMU passes on")]
     Firmware(#[source] io::Error),
-    /// The kernel command line is contradictory.
+    /// The kernel command line has only one of two arguments that belong together.
     #[error("the kernel command line has {has} but not {lacks}; give both or neither")]
     Half {
-        /// What it has.
+        /// The argument that is present.
         has: &'static str,
-        /// What it lacks.
+        /// The argument that is missing.
         lacks: &'static str,
     },
-    /// Two places at once. This crate does not return it: of both, the URL counts, as in Ignition.
+    /// Both a URL and a device are given. This crate never returns this error: the URL wins, as in Ignition.
     #[error("the kernel command line has both {URL} and {DEVICE}; give one")]
     Both,
-    /// Fetching.
+    /// The config could not be fetched.
     #[error("cannot get the config of the kernel command line")]
     Fetch(#[source] FetchError),
-    /// The device.
+    /// The config's device could not be found.
     #[error("cannot find the device of the config")]
     Device(#[source] DiskError),
-    /// Reading from the device.
+    /// The config could not be read from its device.
     #[error("cannot read {path} from {device}")]
     Read {
-        /// What.
+        /// The config's path on the device.
         path: String,
-        /// From where.
+        /// The device's name.
         device: String,
-        /// Why.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
 }
 
-/// The config of this machine: of the command line, else of fw_cfg, else of a config drive.
+/// Finds this machine's config, trying the kernel command line, fw_cfg and a config drive in that order.
 ///
 /// # Errors
-/// The first place that should have a config and cannot give it.
+/// Fails at the first source that should have a config but cannot be read.
 pub fn find_source(command_line: &str) -> Result<Option<Source>, SourceError> {
     match passed_in(command_line)? {
         Some(found) => Ok(Some(found)),
@@ -78,7 +78,7 @@ pub fn find_source(command_line: &str) -> Result<Option<Source>, SourceError> {
     }
 }
 
-/// The config of the command line, else of fw_cfg.
+/// Returns the config from the kernel command line, or else from fw_cfg.
 pub(crate) fn passed_in(command_line: &str) -> Result<Option<Source>, SourceError> {
     match from_command_line(command_line)? {
         Some(found) => Ok(Some(found)),
@@ -95,11 +95,10 @@ fn from_fw_cfg_directory(directory: &Path) -> Result<Option<Source>, SourceError
     Ok(None)
 }
 
-/// The config that QEMU passes on (`-fw_cfg name=opt/com.coreos/config,file=…`), from the file where the
-/// kernel shows it.
+/// Reads the config that QEMU passes with `-fw_cfg name=opt/com.coreos/config,file=…`. `file` is that entry in sysfs.
 ///
 /// # Errors
-/// It is there and cannot be read.
+/// Fails if the file exists but cannot be read.
 pub fn from_fw_cfg(file: &Path) -> Result<Option<Source>, SourceError> {
     match fs::read(file) {
         Ok(bytes) => Ok(some(bytes, "fw_cfg opt/com.coreos/config")),
@@ -108,12 +107,11 @@ pub fn from_fw_cfg(file: &Path) -> Result<Option<Source>, SourceError> {
     }
 }
 
-/// The config that the kernel command line names by `ignition.config.url`, or by
-/// `ignition.config.device` and `ignition.config.path`. Of both, the URL counts, as in Ignition. Blocks while it
-/// fetches.
+/// Fetches the config that the kernel command line names with `ignition.config.url`, or with `ignition.config.device`
+/// and `ignition.config.path`. If both are given, the URL wins, as in Ignition. Blocks while fetching.
 ///
 /// # Errors
-/// It names one that cannot be had.
+/// Fails if the named config cannot be fetched or read.
 pub fn from_command_line(command_line: &str) -> Result<Option<Source>, SourceError> {
     let value = |key: &str| {
         let words = command_line.split_whitespace().map(|word| word.trim_matches('"'));
@@ -142,7 +140,7 @@ pub fn from_command_line(command_line: &str) -> Result<Option<Source>, SourceErr
 /// The user data of a config drive: a disk labelled `config-2`, as OpenStack attaches one.
 ///
 /// # Errors
-/// There is such a disk and it cannot be read.
+/// Fails if a config drive exists but cannot be read.
 pub fn from_config_drive() -> Result<Option<Source>, SourceError> {
     match CONFIG_DRIVES.into_iter().find_map(|name| find_device(name).ok()) {
         Some(device) => from_device(&device, USER_DATA),
@@ -154,7 +152,7 @@ fn from_device(device: &Path, path: &str) -> Result<Option<Source>, SourceError>
     Ok(read_files(device, &[path])?.pop().flatten())
 }
 
-/// Files on a device, which is mounted for as long as it takes to read them.
+/// Mounts a device temporarily and reads files from it.
 pub(crate) fn read_files(device: &Path, paths: &[&str]) -> Result<Vec<Option<Source>>, SourceError> {
     let shown = device.display().to_string();
     let failed = |path: &str, source| SourceError::Read { path: path.into(), device: shown.clone(), source };

@@ -1,6 +1,6 @@
 //! Units of a config: unit files, drop-ins, masks, and one preset file that says which are enabled.
 //!
-//! What a preset means is for the supervisor to know, which applies presets on the first boot.
+//! The supervisor interprets and applies the presets on the first boot.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,7 +14,7 @@ const UNITS: &str = "/etc/systemd/system";
 const PRESETS: &str = "/etc/systemd/system-preset/20-ignition.preset";
 const ACCESS: Access = Access { uid: 0, gid: 0, mode: 0o644 };
 
-/// Writes all of them.
+/// Writes the config's unit files, drop-ins, masks and presets.
 pub(crate) fn write_all(root: &Root, systemd: &Systemd) -> Result<(), NodeError> {
     for unit in &systemd.units {
         write(root, unit)?;
@@ -52,7 +52,7 @@ fn mask(root: &Root, path: &str) -> io::Result<()> {
     opened_path.symlink("/dev/null", 0, 0)
 }
 
-/// Removes the link that a mask is; anything else there is the unit itself.
+/// Removes a unit's mask link. Any other file at the path is the unit itself, and is kept.
 fn unmask(root: &Root, path: &str) -> io::Result<()> {
     let Some(opened_path) = root.find(path)? else { return Ok(()) };
     match opened_path.kind()? {
@@ -61,7 +61,7 @@ fn unmask(root: &Root, path: &str) -> io::Result<()> {
     }
 }
 
-/// The preset file: one line a unit, the instances of a template on one line.
+/// Builds the preset file, with one line per unit. A template's instances share a line.
 fn presets(units: &[Unit]) -> String {
     let mut lines: Vec<String> = Vec::new();
     let mut templates: BTreeMap<(String, bool), usize> = BTreeMap::new();
@@ -82,7 +82,7 @@ fn presets(units: &[Unit]) -> String {
     lines.iter().map(|line| format!("{line}\n")).collect()
 }
 
-/// The template and the instance that a unit name consists of.
+/// Splits a unit name into its template and instance.
 fn instance(name: &str) -> Option<(String, &str)> {
     let (prefix, rest) = name.split_once('@')?;
     let (instance, suffix) = rest.rsplit_once('.')?;

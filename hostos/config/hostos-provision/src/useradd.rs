@@ -1,4 +1,5 @@
-//! `useradd`, `usermod`, `userdel` and the same for groups: the changes that a config makes to accounts, for scripts.
+//! The programs `useradd`, `usermod`, `userdel` and their equivalents for groups. They offer scripts the same account
+//! changes that configs make.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -224,7 +225,8 @@ pub fn userdel(args: Vec<OsString>) -> ExitCode {
     })
 }
 
-/// A container's processes do not count: they have another root, and other accounts.
+/// Finds a process of this user. Processes in containers do not count, because containers have their own root and
+/// accounts.
 fn process_of(uid: u32) -> Option<u32> {
     let identity = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
     let processes = std::fs::read_dir("/proc").ok()?.flatten();
@@ -316,7 +318,7 @@ impl Target {
     }
 }
 
-/// `is_wanted` chooses among the changes that a config would make to the home directory.
+/// Applies a change to a user. `is_wanted` selects which of the resulting changes to the home directory are made.
 fn ensure_user(
     root: &Root,
     accounts: &mut Accounts,

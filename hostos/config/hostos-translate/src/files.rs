@@ -7,13 +7,13 @@ pub trait Files {
     /// The contents of a regular file.
     ///
     /// # Errors
-    /// It cannot be read, or has more than `limit` bytes.
+    /// Fails if the file cannot be read or has more than `limit` bytes.
     fn read(&self, path: &str, limit: usize) -> io::Result<Vec<u8>>;
 
     /// The names and kinds of a directory's entries, in any order.
     ///
     /// # Errors
-    /// It cannot be read, or holds something that is not an [`Entry`].
+    /// Fails if the directory cannot be read or holds something that is not an [`Entry`].
     fn list(&self, path: &str) -> io::Result<Vec<(String, Entry)>>;
 }
 
@@ -25,13 +25,13 @@ pub enum Entry {
     Directory,
     /// A regular file without execute permission.
     File,
-    /// A regular file with it.
+    /// A regular file with execute permission.
     Executable,
     /// A symbolic link with this target.
     Link(String),
 }
 
-/// For a config that did not come from a directory, such as user data.
+/// A source without local files, for a config that has no directory, such as user data.
 #[derive(Clone, Copy, Debug)]
 pub struct NoFiles;
 

@@ -4,7 +4,7 @@
 
 use hostos_config::Diagnostic;
 
-/// The text with the lines indented that `error` is about. `None` if it is another error.
+/// Indents the lines that `error` refers to. Returns `None` if the error is not about indentation.
 pub(crate) fn repair(text: &str, error: &Diagnostic) -> Option<String> {
     let (line, column) =
         (usize::try_from(error.line).ok()?.checked_sub(1)?, usize::try_from(error.column).ok()?);

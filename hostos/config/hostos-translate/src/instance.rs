@@ -7,10 +7,10 @@ use crate::cloud_config::{MINOR, set_host_name, valid_host_name};
 use crate::output::Output;
 use crate::parse::{Format, Parsed, translate};
 
-/// A config with the host name and the ssh keys. The other keys describe the instance and request nothing.
+/// Translates the metadata's host name and ssh keys into a config. The other keys only describe the instance.
 ///
 /// # Errors
-/// It is not valid.
+/// Fails if the metadata is invalid.
 pub fn parse_meta_data(source: &[u8], name: &str) -> Result<Parsed, Rejected> {
     translate(source, name, Format::CloudConfig, |root| {
         let mut out = Output::new(MINOR);

@@ -11,7 +11,7 @@ use crate::output::Output;
 use crate::parse::{Format, Parsed, translate};
 use crate::yaml::{Node, Result};
 
-/// Declared routes win over leased ones, whose metrics are above 100.
+/// The metric of the first link's declared routes. They win over routes from DHCP, whose metrics are above 100.
 const FIRST_METRIC: usize = 10;
 
 /// The keys of netplan's `dhcp4-overrides`, each with networkd's name.
@@ -30,7 +30,7 @@ const DHCP_OVERRIDES: [(&str, &str); 9] = [
 /// A config with one `.network` file for each link.
 ///
 /// # Errors
-/// It is not valid, or has bonds, bridges or VLANs.
+/// Fails if the network config is invalid, or has bonds, bridges or VLANs.
 pub fn parse_network_config(source: &[u8], name: &str) -> std::result::Result<Parsed, Rejected> {
     translate(source, name, Format::CloudConfig, |root| {
         let root = root.get("network").unwrap_or(&root);
@@ -69,7 +69,7 @@ struct Link {
 }
 
 impl Link {
-    /// `position` is its place among the links, and ranks the routes that have no metric.
+    /// Renders the `.network` file. `position` is the link's index, which ranks the routes that have no metric.
     fn text(&self, position: usize) -> String {
         let dhcp = match (self.dhcp4, self.dhcp6) {
             (true, true) => "yes",
@@ -91,7 +91,8 @@ impl Link {
         text
     }
 
-    /// The gateway may lie outside the link's subnet, as with the single addresses that hosting providers assign.
+    /// Adds a route. The gateway may be outside the link's subnet, as with the single addresses that hosting providers
+    /// assign.
     fn route(
         &mut self,
         destination: Option<&str>,
@@ -162,7 +163,7 @@ fn subnet(out: &mut Output, link: &mut Link, node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// The address at `key`, with the `netmask` next to it as a prefix length.
+/// Returns the address at `key`, with the sibling key `netmask` converted to a prefix length.
 fn with_prefix(node: &Node, key: &str) -> Result<String> {
     let address = word(node.require(key)?)?;
     if address.contains('/') {
@@ -245,7 +246,7 @@ fn list<'n>(node: &'n Node, key: &str) -> Vec<&'n Node> {
     node.get(key).map(Node::one_or_more).unwrap_or_default()
 }
 
-/// `setting=value` for each value.
+/// Formats a line `setting=value` for each value.
 fn lines(setting: &str, values: Option<&Node>) -> Result<String> {
     let values = values.map(Node::one_or_more).unwrap_or_default();
     values.into_iter().map(|value| Ok(format!("{setting}={}\n", word(value)?))).collect()

@@ -15,7 +15,7 @@ pub(crate) const UNITS: &str = "$.systemd.units";
 pub(crate) const USERS: &str = "$.passwd.users";
 pub(crate) const GROUPS: &str = "$.passwd.groups";
 
-/// Values are addressed by paths as in diagnostics: `$.storage.files.0.mode`.
+/// The Ignition config under construction. Values are addressed by JSON paths such as `$.storage.files.0.mode`.
 #[derive(Debug)]
 pub(crate) struct Output {
     pub(crate) json: Value,
@@ -96,7 +96,8 @@ impl Output {
         self.set(&format!("{resource}.source"), url, origin);
     }
 
-    /// Files are compressed to fit into user data, except the engine's, which rmachine reads on the workstation.
+    /// Returns whether a resource may be compressed to fit into user data. The engine's settings may not, because
+    /// rmachine reads them on the workstation.
     fn may_compress(&self, resource: &str) -> bool {
         let index = resource.strip_prefix(FILES).and_then(|rest| rest.split('.').nth(1));
         let path = index.and_then(|index| self.get(&format!("{FILES}.{index}.path"))?.as_str());
@@ -110,7 +111,7 @@ impl Output {
         self.warnings.push(hint(warning, meant.unwrap_or_default()));
     }
 
-    /// Creates the objects on the way. Indexes must come from [`Output::push`].
+    /// Returns the value at `path`, creating missing parent objects. Indexes must come from [`Output::push`].
     fn slot(&mut self, path: &str) -> &mut Value {
         path.split('.').skip(1).fold(&mut self.json, |value, step| match step.parse::<usize>() {
             Ok(index) => &mut value[index],
@@ -119,7 +120,7 @@ impl Output {
     }
 }
 
-/// Places in the original, by the paths of the translation.
+/// Maps JSON paths in the translation to positions in the original.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Origins {
     by_path: BTreeMap<String, Place>,

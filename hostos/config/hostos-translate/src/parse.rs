@@ -7,7 +7,7 @@ use crate::output::{Origins, Output};
 use crate::yaml::{self, Node, Place};
 use crate::{butane, cloud_config, content};
 
-/// The most bytes of a YAML config, and of all the local files that it includes together.
+/// The maximum size of a YAML config in bytes, and the maximum total size of the local files that it includes.
 pub const MAX_SIZE: usize = 32 << 20;
 
 /// The language that a config is written in.
@@ -25,11 +25,11 @@ pub enum Format {
 /// A valid config.
 #[derive(Clone, Debug)]
 pub struct Parsed {
-    /// As Ignition.
+    /// The config, translated to Ignition.
     pub config: Config,
     /// The language of the original.
     pub format: Format,
-    /// Those of parsing; [`Parsed::ineffective`] has more.
+    /// The warnings from parsing. [`Parsed::ineffective`] finds more.
     pub warnings: Vec<Diagnostic>,
     name: String,
     origins: Option<Origins>,
@@ -38,7 +38,7 @@ pub struct Parsed {
 /// Reads a config in any [`Format`], which may be compressed with gzip. `name` is what diagnostics call it.
 ///
 /// # Errors
-/// What is wrong with it, with line and column.
+/// Returns the problems of an invalid config, with line and column.
 pub fn parse(source: &[u8], name: &str, files: &dyn Files) -> Result<Parsed, Rejected> {
     parse_with(source, name, &butane::Includes::new(files))
 }
@@ -100,13 +100,13 @@ fn reject(error: Diagnostic, name: &str) -> Rejected {
     Rejected { diagnostics: vec![in_file(error, name)] }
 }
 
-/// A diagnostic of an included config has its file already.
+/// Sets a diagnostic's file name, unless it already has the name of an included config.
 fn in_file(diagnostic: Diagnostic, name: &str) -> Diagnostic {
     if diagnostic.file.is_empty() { Diagnostic { file: name.into(), ..diagnostic } } else { diagnostic }
 }
 
 impl Format {
-    /// Text that looks like no YAML config counts as Ignition, whose parser explains what is wrong with it.
+    /// Detects a config's format. Unrecognised text counts as Ignition, whose parser explains what is wrong.
     #[must_use]
     pub fn of(source: &[u8]) -> Self {
         let text = text_input::decode(source).unwrap_or_else(|_| String::from_utf8_lossy(source));
@@ -140,7 +140,8 @@ impl Format {
 }
 
 impl Parsed {
-    /// Gives a diagnostic about [`Parsed::config`] the name of the original and, if that is YAML, the place in it.
+    /// Adds the original's file name to a diagnostic about [`Parsed::config`]. For YAML, also adds the position in the
+    /// original.
     #[must_use]
     pub fn locate(&self, diagnostic: Diagnostic) -> Diagnostic {
         let diagnostic = Diagnostic { file: self.name.clone(), ..diagnostic };
@@ -150,23 +151,23 @@ impl Parsed {
         }
     }
 
-    /// The config as Ignition JSON: the `original` itself if it is that already.
+    /// Returns the config as Ignition JSON. An `original` that is already Ignition is returned unchanged.
     #[must_use]
     pub fn to_ignition(&self, original: String) -> String {
         if self.format == Format::Ignition { original } else { self.config.to_json() }
     }
 
-    /// See [`hostos_config::ineffective`].
+    /// Returns warnings about settings without effect; see [`hostos_config::ineffective`].
     #[must_use]
     pub fn ineffective(&self) -> Vec<Diagnostic> {
         hostos_config::ineffective(&self.config, &self.name).into_iter().map(|it| self.locate(it)).collect()
     }
 
-    /// Checks a translated config for what machines refuse, while its lines are still known. An Ignition config
-    /// passes, as does one whose merged configs may override the settings: the machine checks those.
+    /// Checks a translated config for unsupported settings, while their lines are still known. The check is left to the
+    /// machine for an Ignition config, and for a config whose merged configs may override the settings.
     ///
     /// # Errors
-    /// See [`hostos_config::unsupported`].
+    /// Returns the errors of [`hostos_config::unsupported`].
     pub fn check_support(&self) -> Result<(), Rejected> {
         let children = &self.config.ignition.config;
         if self.origins.is_none() || !children.merge.is_empty() || children.replace.source.is_some() {

@@ -1,4 +1,4 @@
-//! A YAML document as a tree whose nodes know their place, with aliases and merge keys (`<<`) expanded.
+//! Parses YAML into a tree with positions, expanding aliases and merge keys (`<<`).
 //!
 //! Scalars stay text: as in Butane, the key decides whether `0644` or `no` is a string, a number or a boolean.
 
@@ -11,12 +11,12 @@ use yaml_rust2::scanner::{Marker, TScalarStyle};
 
 use crate::indentation;
 
-/// Bytes that are parsed again after repairs of the indentation.
+/// The maximum number of bytes that are parsed again after repairs of the indentation.
 const MAX_REPARSED: usize = 8 << 20;
 const MAX_DEPTH: usize = 32;
-/// What a document may take in memory with its aliases expanded.
+/// The maximum memory of a document with its aliases expanded.
 const MAX_EXPANDED: usize = 64 << 20;
-/// About what a node takes besides its text.
+/// The approximate memory of a node, without its text.
 const NODE_SIZE: usize = 256;
 
 pub type Result<T> = std::result::Result<T, Diagnostic>;
@@ -29,7 +29,7 @@ pub struct Place {
     pub(crate) path: String,
 }
 
-/// A value. That of a mapping entry has the position of its key.
+/// A YAML value with its position. The value of a mapping entry has the position of its key.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub at: Place,
@@ -94,7 +94,7 @@ pub(crate) const SYNTAX_ERROR_PREFIX: &str = "invalid YAML: ";
 
 struct Reader<'t> {
     parser: Parser<std::str::Chars<'t>>,
-    /// Each with its expanded size.
+    /// The anchored nodes by id, each with its expanded size.
     anchors: BTreeMap<usize, (Node, usize)>,
     size: usize,
 }
@@ -230,7 +230,7 @@ impl Node {
         self.entries().ok()?.find(|(name, _)| *name == key).map(|(_, node)| node)
     }
 
-    /// As [`Node::get`], for a key that must be there.
+    /// Returns the value of a required key.
     pub fn require(&self, key: &str) -> Result<&Node> {
         let found = self.entries()?.find(|(name, _)| *name == key).map(|(_, node)| node);
         found.ok_or_else(|| self.at.error(format!("`{key}` is missing")))
@@ -281,7 +281,7 @@ impl Node {
         }
     }
 
-    /// Also the spellings of YAML 1.1.
+    /// Reads a boolean, accepting the spellings of YAML 1.1 too.
     pub fn boolean(&self) -> Result<bool> {
         match self.text().map(str::to_ascii_lowercase).as_deref() {
             Ok("true" | "yes" | "y" | "on") => Ok(true),
@@ -290,7 +290,7 @@ impl Node {
         }
     }
 
-    /// A leading zero means octal, as in YAML 1.1.
+    /// Reads an integer. A leading zero means octal, as in YAML 1.1.
     pub(crate) fn integer(&self) -> Result<i64> {
         let Value::Scalar(text, Style::Plain) = &self.value else {
             return Err(hint(self.mismatch("an integer"), "write the number without quotes"));
@@ -323,7 +323,7 @@ impl Node {
         }
     }
 
-    /// Does not show the value, which may be a secret.
+    /// Creates the error for a value of the wrong type. The message omits the value, which may be a secret.
     fn mismatch(&self, expected: &str) -> Diagnostic {
         let found = match self.value {
             Value::Null => "nothing",
@@ -336,7 +336,7 @@ impl Node {
         self.at.error(format!("expected {expected}, found {found}"))
     }
 
-    /// The entries that `<<` adds; of two with one key the first counts.
+    /// Returns the entries that the merge key `<<` adds. If two entries have the same key, the first wins.
     fn into_merged(self) -> Result<Vec<(String, Node)>> {
         match self.value {
             Value::Map(entries) => Ok(entries),
@@ -381,7 +381,7 @@ impl Place {
         Self { line: number(marker.line()), column: number(marker.col() + 1), path: String::new() }
     }
 
-    /// Without a file name, which [`crate::parse`] adds.
+    /// Creates an error at this position. [`crate::parse`] adds the file name later.
     pub fn error(&self, message: impl Into<String>) -> Diagnostic {
         Diagnostic {
             severity: Severity::Error,
@@ -399,7 +399,7 @@ impl Place {
     }
 }
 
-/// Adds what the user can do next.
+/// Adds a hint to a diagnostic, which tells the user what to do next.
 pub fn hint(diagnostic: Diagnostic, hint: impl Into<String>) -> Diagnostic {
     Diagnostic { hint: hint.into(), ..diagnostic }
 }

@@ -1,16 +1,17 @@
-//! Which invalid lines can be skipped. Skipping must never admit more than the author meant to, so a line that may be
-//! an access rule, even a misspelt one, is not among them.
+//! Decides which invalid lines can be skipped. Skipping must never grant more access than intended, so a line that may
+//! be an access rule, even a misspelt rule, is never skipped.
 
 use super::keywords::{self, Value};
 
-/// Keywords that are obeyed, and without which nobody gains access or rights.
+/// Supported keywords that can be skipped without granting any access or rights.
 const NOT_RESTRICTING: &str = "AcceptEnv Banner ClientAliveCountMax ClientAliveInterval LoginGraceTime MaxStartups \
                                PerSourceMaxStartups SetEnv TrustedUserCAKeys";
 
-/// Words that decide, or seem to decide, whom other lines apply to.
+/// Words that select, or seem to select, the clients to which other lines apply.
 const STRUCTURE: [&str; 6] = ["Match", "Include", "Host", "User", "Group", "Address"];
 
-/// How keywords of the ssh client and of other builds of OpenSSH begin. A capital letter alone may begin a user's name.
+/// The prefixes of keywords of the ssh client and of other OpenSSH builds. A capital letter does not identify a
+/// keyword, since a user's name may start with one.
 const KEYWORD_PREFIXES: &str = "Connect Control Forward Hash Identity Send Server Show Strict Use Visual";
 
 /// Parts of words that suggest an access rule.

@@ -1,11 +1,11 @@
-//! Every keyword of OpenSSH up to 10.0 and of its distributions: what it takes, and what becomes of it here.
+//! The keywords of OpenSSH up to 10.0 and of its distributions, with their arguments and whether they are supported.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use super::patterns::has_valid_networks;
 
-/// What a keyword takes.
+/// The type of a keyword's arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Value {
     Choice(&'static str),
@@ -19,7 +19,7 @@ pub(super) enum Value {
     Assignments,
     Word,
     Words,
-    /// The rest of the line, as it is.
+    /// The rest of the line, verbatim.
     Line,
     /// The keyword is not read. With one of these values it describes what the server does anyway.
     Fixed(&'static str),
@@ -30,7 +30,7 @@ pub(super) enum Value {
 pub(super) enum InMatch {
     Obeyed,
     Ignored,
-    /// OpenSSH does not start.
+    /// The keyword is an error in a `Match` block, and OpenSSH would not start.
     Invalid,
 }
 
@@ -106,7 +106,7 @@ const KEYWORDS: &[(&str, Value, InMatch)] = &[
     ),
 ];
 
-/// The algorithms that the server offers by default, and those that it offers where they are named.
+/// The algorithms that the server offers by default, and the algorithms that it offers only on request.
 pub(super) const ALGORITHMS: [(&str, &str, &str); 3] = [
     (
         "Ciphers",
@@ -123,12 +123,12 @@ pub(super) const ALGORITHMS: [(&str, &str, &str); 3] = [
     ("MACs", "hmac-sha2-512-etm@openssh.com hmac-sha2-256-etm@openssh.com hmac-sha2-512 hmac-sha2-256", ""),
 ];
 
-/// Every keyword, with what it takes.
+/// Returns every keyword with the type of its arguments.
 pub(super) fn all() -> impl Iterator<Item = (&'static str, Value)> {
     KEYWORDS.iter().flat_map(|(names, value, _)| names.split_whitespace().map(|name| (name, *value)))
 }
 
-/// A keyword in any case, with its proper spelling.
+/// Looks up a keyword, ignoring case. The result has the canonical spelling.
 pub(super) fn find(word: &str) -> Option<(&'static str, Value, InMatch)> {
     let word = match word.to_lowercase().as_str() {
         "pubkeyacceptedkeytypes" => "PubkeyAcceptedAlgorithms",

@@ -19,7 +19,7 @@ pub use patterns::{is_like, matches_address, matches_list};
 
 use crate::{Files, Problem};
 
-/// Where it is. The directory of the same name with `.d` is read first, unless the file includes it itself.
+/// The path of the main file. The directory `sshd_config.d` is read first, unless the main file includes it explicitly.
 pub const PATH: &str = "/etc/ssh/sshd_config";
 
 /// The main file with all that it includes.
@@ -28,16 +28,16 @@ pub struct Config {
     directives: Vec<Directive>,
     /// Every line that is not obeyed as it is written.
     pub problems: Vec<Problem>,
-    /// The first of them that makes the whole configuration unusable.
+    /// The first problem that makes the whole configuration unusable.
     pub error: Option<Problem>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Directive {
-    /// As the manual spells it.
+    /// The keyword, as the manual spells it.
     keyword: &'static str,
     arguments: Vec<String>,
-    /// The criteria of the `Match` blocks around it; `None` outside of any.
+    /// The criteria of the enclosing `Match` blocks, or `None` for a global directive.
     criteria: Option<Vec<(Criterion, String)>>,
 }
 
@@ -54,15 +54,15 @@ enum Criterion {
 /// An attempt to log in.
 #[derive(Clone, Copy, Debug)]
 pub struct Client<'a> {
-    /// The account.
+    /// The account's name.
     pub user: &'a str,
-    /// Its id.
+    /// The account's user id.
     pub uid: u32,
-    /// The names of all its groups.
+    /// The names of all the account's groups.
     pub groups: &'a [String],
-    /// Where it comes from. This is also its host name, as with `UseDNS no`.
+    /// The client's address, which also serves as its host name, as with `UseDNS no`.
     pub address: IpAddr,
-    /// What it connected to.
+    /// The server address that the client connected to.
     pub server: SocketAddr,
 }
 
@@ -97,7 +97,7 @@ impl Config {
         Settings { directives: global.chain(matched.iter().copied().cloned()).collect() }
     }
 
-    /// Where to listen; `None` if the files leave that open.
+    /// Returns the addresses to listen on, or `None` if the files specify none.
     #[must_use]
     pub fn listen(&self) -> Option<Vec<SocketAddr>> {
         let global = self.global();
@@ -148,7 +148,7 @@ impl Settings {
         lines.flat_map(|directive| &directive.arguments).map(String::as_str)
     }
 
-    /// The value of a keyword that takes one; `none` is none.
+    /// Returns the single value of a keyword. The value `none` gives `None`.
     #[must_use]
     pub fn word(&self, keyword: &str) -> Option<&str> {
         self.first(keyword)?.first().map(String::as_str).filter(|word| !word.eq_ignore_ascii_case("none"))
@@ -188,7 +188,7 @@ impl Settings {
         })
     }
 
-    /// The keyword that keeps this client out whatever its key is.
+    /// Returns the keyword that denies this client access, whatever the client's key is.
     #[must_use]
     pub fn refusal(&self, client: &Client<'_>) -> Option<&'static str> {
         let is_user = |pattern: &str| match pattern.rsplit_once('@') {

@@ -1,4 +1,4 @@
-//! From the lines of `sshd_config` and its included files to directives.
+//! Parses `sshd_config` and its included files into directives.
 
 use std::io;
 
@@ -8,17 +8,17 @@ use super::patterns::{has_valid_networks, is_like};
 use super::{Config, Criterion, Directive, Settings};
 use crate::{Files, Problem};
 
-/// Of includes, as in OpenSSH.
+/// The maximum nesting of includes, as in OpenSSH.
 const MAX_DEPTH: usize = 16;
 
-/// Of files read, since includes can multiply.
+/// The maximum number of files to read, since includes can multiply.
 const MAX_FILES: usize = 1024;
 
 type Criteria = Option<Vec<(Criterion, String)>>;
 
 struct Parser<'a> {
     files: &'a dyn Files,
-    /// What relative includes start from.
+    /// The directory against which relative includes are resolved.
     directory: &'a str,
     read: Vec<String>,
     config: Config,
@@ -47,7 +47,8 @@ pub(super) fn read(files: &dyn Files, path: &str) -> Config {
 }
 
 impl Parser<'_> {
-    /// A `Match` block ends with its file, and holds only inside the block around the `Include`.
+    /// Parses one file. A `Match` block ends with its file, and applies only within the block that encloses the
+    /// `Include`.
     fn file(&mut self, path: &str, outer: &Criteria, depth: usize) {
         self.read.push(path.to_owned());
         let text = match self.files.read(path) {
@@ -106,7 +107,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Returns a warning, if the line deserves one.
+    /// Parses one directive, and returns a warning if the line needs one.
     fn directive(
         &mut self,
         word: &str,
@@ -190,7 +191,7 @@ fn parse_match(arguments: &[String]) -> Result<Vec<(Criterion, String)>, String>
     Ok(criteria)
 }
 
-/// Words with quotes and backslashes, up to one that begins with `#`.
+/// Splits a line into words, handling quotes and backslashes. A word that begins with `#` ends the line.
 fn split(text: &str) -> Result<Vec<String>, String> {
     let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
     let mut characters = text.chars().peekable();

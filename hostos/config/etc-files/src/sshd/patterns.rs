@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-/// `*` stands for any text, `?` for one character.
+/// Matches a wildcard pattern, where `*` is any text and `?` is one character.
 #[must_use]
 pub fn is_like(pattern: &str, text: &str) -> bool {
     unit_file::glob::matches(&pattern.replace('[', "[[]").replace('\\', "[\\]"), text)
@@ -14,7 +14,7 @@ pub fn matches_list(list: &str, texts: &[impl AsRef<str>]) -> bool {
     decide(list, |pattern| texts.iter().any(|text| is_like(pattern, text.as_ref())))
 }
 
-/// The same for a list of patterns and networks. Names never match, as with `UseDNS no`.
+/// Matches an address against a list of patterns and networks. Host names never match, as with `UseDNS no`.
 #[must_use]
 pub fn matches_address(list: &str, address: IpAddr) -> bool {
     decide(list, |pattern| match network(pattern) {
@@ -39,7 +39,7 @@ fn decide(list: &str, matches: impl Fn(&str) -> bool) -> bool {
     !excluded.iter().any(|pattern| matches(&pattern[1..])) && included.into_iter().any(matches)
 }
 
-/// The address, and the number of bits that are left to hosts.
+/// Parses a network into its address and its number of host bits.
 fn network(text: &str) -> Option<(IpAddr, u32)> {
     let (address, prefix) = text.split_once('/').map_or((text, None), |(it, prefix)| (it, Some(prefix)));
     let address: IpAddr = address.parse().ok()?;

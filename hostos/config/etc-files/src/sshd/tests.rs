@@ -1,4 +1,4 @@
-//! Who gets in under which `sshd_config`, and which lines are named.
+//! Tests which logins an `sshd_config` allows, and which lines are reported.
 
 use super::*;
 use crate::files::of;

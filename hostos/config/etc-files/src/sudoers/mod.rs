@@ -1,7 +1,7 @@
 //! `sudoers` and `sudoers.d`: who may run which command as whom, with the semantics of sudoers(5).
 //!
-//! The last rule that matches decides. No account can prove itself by password, so only `NOPASSWD` rules grant anything;
-//! the administrators are exempt from passwords. What is not supported never grants, and denies where it is negated.
+//! The last matching rule decides. Passwords are never checked, so only `NOPASSWD` rules grant anything; administrators
+//! need no password. An unsupported construct never grants access, and denies access where it is negated.
 
 mod parse;
 #[cfg(test)]
@@ -16,16 +16,16 @@ use crate::{Files, Problem};
 /// Members of these groups may run everything, unless a later rule says otherwise.
 const ADMINISTRATORS: [&str; 3] = ["core", "sudo", "wheel"];
 
-/// Of aliases within aliases.
+/// The maximum nesting of aliases.
 const MAX_DEPTH: usize = 8;
 
 /// All rules of a machine.
 #[derive(Clone, Debug, Default)]
 pub struct Policy {
     rules: Vec<Rule>,
-    /// By their kind, such as `User`, and name.
+    /// The aliases, keyed by kind (such as `User`) and name.
     aliases: BTreeMap<(&'static str, String), Vec<Item>>,
-    /// Each with the users that it is limited to.
+    /// The `Defaults` settings, each with the users that it is limited to.
     defaults: Vec<(Option<Vec<Item>>, Setting)>,
     /// Every line that is not obeyed as it is written.
     pub problems: Vec<Problem>,
@@ -35,11 +35,11 @@ pub struct Policy {
 struct Rule {
     users: Vec<Item>,
     hosts: Vec<Item>,
-    /// Root only if `None`, the caller only if empty.
+    /// The allowed target users. `None` allows only root, and an empty list allows only the caller.
     run_as: Option<Vec<Item>>,
     password: Option<bool>,
     set_environment: Option<bool>,
-    /// It has a restriction that cannot be enforced.
+    /// Whether the rule has a restriction that cannot be enforced.
     unsupported: bool,
     command: Item,
 }
@@ -57,18 +57,18 @@ enum Setting {
     SetEnvironment(bool),
     NoExec(bool),
     SecurePath(Option<String>),
-    /// The operator (`=`, `+` or `-`) and the variables.
+    /// A change to the list of kept variables: the operator (`=`, `+` or `-`) and the variables.
     Keep(char, Vec<String>),
 }
 
-/// A user.
+/// A user and the user's groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
-    /// Its name.
+    /// The user's name.
     pub name: String,
-    /// Its uid.
+    /// The user's uid.
     pub id: u32,
-    /// The name and id of each of its groups.
+    /// The name and id of each of the user's groups.
     pub groups: Vec<(String, u32)>,
 }
 
@@ -79,25 +79,25 @@ pub struct Request<'a> {
     pub user: &'a Identity,
     /// The name of this machine.
     pub host: &'a str,
-    /// Whom the command is to run as.
+    /// The user that the command should run as.
     pub target: &'a Identity,
     /// The program, with the symbolic links of its directory resolved.
     pub program: &'a str,
-    /// Its arguments.
+    /// The program's arguments.
     pub arguments: &'a [String],
 }
 
 /// The answer to a [`Request`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It may run.
+    /// The command may run.
     Allowed {
         /// Whether the caller may pass any variable.
         set_environment: bool,
     },
-    /// A rule allows it after a password.
+    /// A rule allows the command, but only with a password.
     NeedsPassword,
-    /// No rule allows it.
+    /// No rule allows the command.
     Denied,
 }
 
@@ -105,7 +105,7 @@ pub enum Verdict {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Defaults {
-    /// Replaces `PATH`.
+    /// The value that replaces `PATH`.
     pub secure_path: Option<String>,
     /// Patterns of further variables that a command keeps.
     pub keep: Vec<String>,
@@ -140,7 +140,7 @@ impl Policy {
         defaults
     }
 
-    /// `resolve` returns the path of a directory without symbolic links, since `/bin` is `/usr/bin`.
+    /// Decides a request. `resolve` must resolve the symbolic links in a directory's path, since `/bin` is `/usr/bin`.
     pub fn decide(&self, request: &Request<'_>, resolve: &dyn Fn(&str) -> String) -> Verdict {
         let defaults = self.defaults(request.user);
         let is_administrator = is_administrator(request.user);
@@ -208,7 +208,7 @@ impl Policy {
         self.last_match(items, kind, &matches) == Some(true)
     }
 
-    /// Whether the last item that matches includes or excludes.
+    /// Returns true if the last matching item includes, false if it excludes, and `None` if no item matches.
     fn last_match(&self, items: &[Item], kind: &'static str, matches: &dyn Fn(&str) -> bool) -> Option<bool> {
         self.search(items, kind, matches, (0, false))
     }
@@ -236,7 +236,8 @@ fn is_administrator(user: &Identity) -> bool {
     user.id == 0 || user.groups.iter().any(|(name, _)| ADMINISTRATORS.contains(&name.as_str()))
 }
 
-/// `text` is a program or a directory, then optionally a pattern for all arguments, or `""` for none.
+/// Matches a request against a rule's command. `text` is a program or directory, optionally followed by a pattern for
+/// the arguments, or by `""` to allow no arguments.
 fn is_command(text: &str, request: &Request<'_>, resolve: &dyn Fn(&str) -> String) -> bool {
     let (path, arguments) = text.split_once(' ').map_or((text, None), |(path, rest)| (path, Some(rest)));
     let (Some((directory, name)), Some((given_directory, given_name))) =

@@ -7,10 +7,10 @@ use crate::{Files, Problem};
 
 const DIRECTORY: &str = "/etc/sudoers.d";
 
-/// Of files read.
+/// The maximum number of files to read.
 const MAX_FILES: usize = 1024;
 
-/// `Defaults` that describe what happens anyway.
+/// The `Defaults` settings that match the built-in behaviour.
 const IMPLIED: &str =
     "env_reset !requiretty !visiblepw !lecture always_set_home set_home !fqdn !use_pty !mail_badpass";
 
@@ -132,7 +132,7 @@ impl Parser<'_> {
     }
 }
 
-/// `#` begins a comment, except in `#include` and before a numeric id.
+/// Strips a line's comment. `#` begins a comment, except in `#include` and before a numeric id.
 fn without_comment(line: &str) -> &str {
     let line = line.trim();
     let is_include = ["#include ", "#includedir "].iter().any(|word| line.starts_with(word));
@@ -149,7 +149,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// `HOSTS = [(USERS[:GROUPS])] [TAG:]… COMMAND, …`; target users and tags carry over to the next command.
+    /// Parses `HOSTS = [(USERS[:GROUPS])] [TAG:]… COMMAND, …`. Target users and tags carry over to the next command.
     fn rules(&mut self, users: &[Item]) -> Result<Vec<Rule>, String> {
         let mut rule = Rule { users: users.to_vec(), hosts: self.list("Host")?, ..Rule::default() };
         self.expect('=')?;
@@ -260,7 +260,7 @@ impl Reader<'_> {
         Ok(Item { negated, text, unsupported })
     }
 
-    /// With single blanks between its words.
+    /// Parses a command, and joins its words with single spaces.
     fn command(&mut self) -> Result<String, String> {
         let mut escaped = false;
         let end = self.rest.find(|c| {

@@ -1,4 +1,4 @@
-//! What a `sudoers` file lets a user run, and which lines are named.
+//! Tests what a `sudoers` file lets a user run, and which lines are reported.
 
 use super::*;
 use crate::files::of;
@@ -11,7 +11,7 @@ fn policy(text: &str) -> Policy {
     Policy::read(&of(&[("/etc/sudoers.d/rules", text)]))
 }
 
-/// `line` is the target user and the command.
+/// Decides a request. `line` has the target user and the command.
 fn decide(policy: &Policy, caller: &Identity, line: &str) -> Verdict {
     let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
     let target = user(&words[0], if words[0] == "root" { 0 } else { 7 }, "other");

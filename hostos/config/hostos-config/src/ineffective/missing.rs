@@ -6,10 +6,10 @@ use super::{exists, is_listed, table, text, why_missing};
 use crate::diagnostic::Diagnostic;
 use crate::types::Config;
 
-/// The names in the image's /usr/bin. A test of hostbox compares it with its table.
+/// The programs in the image's /usr/bin. A test in hostbox compares this list with hostbox's table.
 const PROGRAMS: &str = include_str!("programs.txt");
 
-/// These are read-only, so a config cannot add to them.
+/// The read-only program directories, to which a config cannot add.
 const DIRECTORIES: &str = "/usr/bin /usr/sbin /bin /sbin";
 const EMPTY_DIRECTORIES: &str =
     "/usr/libexec/* /usr/lib/systemd/* /lib/systemd/* /usr/lib/coreos/* /usr/lib/flatcar/*";
@@ -38,7 +38,7 @@ pub(super) fn check(config: &Config, is_whole: bool) -> Vec<Diagnostic> {
     found
 }
 
-/// The place in the config, the name and the text of each unit, with its drop-ins.
+/// Returns each unit's JSON path, name, and text including drop-ins.
 fn unit_texts(config: &Config) -> Vec<(String, &str, String)> {
     let units = config.systemd.units.iter().enumerate();
     let units = units.filter(|(_, unit)| unit.mask != Some(true) && exists(config, &unit.name)).map(
@@ -81,7 +81,7 @@ fn programs(config: &Config, unit: &UnitFile) -> Vec<String> {
     reasons.collect()
 }
 
-/// Why a program is not there, if that is certain.
+/// Explains why a program is missing, if it certainly is.
 fn absence(config: &Config, program: &str) -> Option<&'static str> {
     let (directory, name) = program.rsplit_once('/').unwrap_or(("", program));
     let known =

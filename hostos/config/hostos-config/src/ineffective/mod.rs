@@ -1,4 +1,4 @@
-//! What a config declares that other systems obey and a machine does not. It is written all the same, and named.
+//! Warns about settings that work on other systems but have no effect on a machine. They are still written.
 
 mod missing;
 mod table;
@@ -12,12 +12,12 @@ use unit_file::glob;
 use crate::diagnostic::Diagnostic;
 use crate::types::{Config, File, Resource, Unit};
 
-/// Of configs within configs. The machine examines deeper ones.
+/// How deeply nested configs are examined here. The machine examines deeper configs.
 const MAX_DEPTH: usize = 2;
 
-/// [`ineffective_entries`], and the lines without effect in those of `sshd_config`, `sudoers` and `tmpfiles.d` that
-/// the config holds inline, also in the configs that it merges. It also names the programs, units and
-/// partitions that the config needs and no machine has. `name` is what the warnings call the config.
+/// Returns all warnings about settings without effect, including those in merged configs. They cover
+/// [`ineffective_entries`], the lines of inline `sshd_config`, `sudoers` and `tmpfiles.d` files, and the programs,
+/// units and partitions that no machine has. `name` is the config's name in the warnings.
 #[must_use]
 pub fn ineffective(config: &Config, name: &str) -> Vec<Diagnostic> {
     let mut is_whole = true;
@@ -56,7 +56,7 @@ pub(crate) fn firewall_unit(path: &str) -> Option<&'static str> {
     }
 }
 
-/// By its entry, or by a link.
+/// Returns whether the config enables a unit, by the unit's entry or by a link.
 pub(crate) fn is_enabled(config: &Config, unit: &str) -> bool {
     config.systemd.units.iter().any(|it| it.name == unit && it.enabled == Some(true) && it.mask != Some(true))
         || config.storage.links.iter().any(|link| link.path.ends_with(&format!(".wants/{unit}")))
@@ -169,7 +169,7 @@ fn is_listed(patterns: &str, text: &str) -> bool {
     patterns.split_whitespace().any(|pattern| glob::matches(pattern, text))
 }
 
-/// What the config does with a unit that must exist for it.
+/// Describes how the config uses a unit, if that use requires the unit to exist.
 fn use_of(unit: &Unit) -> Option<&'static str> {
     match unit.enabled {
         _ if unit.mask == Some(true) => None,
@@ -207,7 +207,7 @@ fn exists(config: &Config, unit: &str) -> bool {
             .any(|it| it == unit || Some(it) == template.as_deref())
 }
 
-/// `None` if a part has to be fetched.
+/// Returns a file's text, or `None` if a part has to be fetched.
 pub(crate) fn text(file: &File) -> Option<String> {
     let parts = [&file.contents].into_iter().chain(&file.append).filter(|part| part.source.is_some());
     let bytes = parts.map(Resource::inline_bytes).collect::<Option<Vec<_>>>()?.concat();

@@ -9,7 +9,8 @@ const UPDATES: &str = "updates are configured in /etc/rmachine/update.conf";
 const NETWORK: &str = "the network is configured by .network and .netdev files in /etc/systemd/network";
 const RESOLVER: &str = "there is no local resolver; set DNS= in a .network file";
 
-/// Patterns, and why such a file has no effect. The first match counts; an empty reason means that it is obeyed.
+/// Path patterns, each with the reason why such a file has no effect. The first match wins. An empty reason marks a
+/// supported file.
 pub(super) const PATHS: &[(&str, &str)] = &[
     (
         "/etc/ssh/sshd_config.d/*.conf /etc/tmpfiles.d/*.conf /etc/sysctl.d/*.conf /etc/modules-load.d/*.conf \
@@ -86,7 +87,7 @@ pub(super) const PATHS: &[(&str, &str)] = &[
     ("/etc/default/grub /boot/grub* /oem/grub.cfg /usr/share/oem/grub.cfg", "use kernelArguments"),
 ];
 
-/// The units of the image and of the supervisor. A test compares it with the image's recipes.
+/// The units of the image and of the supervisor. A test compares this list with the image's recipes.
 pub(super) const UNITS: &str = "*.target *.slice *.device -.mount init.scope directories.service docker.service \
      afterburn.service coreos-metadata.service coreos-metadata-hostname.service coreos-metadata-sshkeys@*.service \
      getty@*.service serial-getty@*.service docker.socket systemd-networkd-wait-online.service \

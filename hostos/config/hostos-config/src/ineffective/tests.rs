@@ -1,4 +1,4 @@
-//! Which parts of a config are named, and which are not.
+//! Tests which parts of a config are reported as having no effect.
 
 use std::io::Write as _;
 

@@ -1,4 +1,4 @@
-//! JSON with positions: a small parser whose tree remembers where every value and key stands.
+//! A small JSON parser that records the position of every value and key.
 //!
 //! It accepts what Go's `encoding/json` accepts, since that is what every Ignition author has tested
 //! against: duplicate keys (the last one wins, objects are merged), lone surrogates (replaced), but no
@@ -9,21 +9,21 @@ mod text;
 
 pub(crate) use parser::parse;
 
-/// A place in the source: line and column, both from 1, columns in characters.
+/// A line and column in the source, both counted from 1. Columns count characters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {
     pub(crate) line: u32,
     pub(crate) column: u32,
 }
 
-/// A value and the place of its first character.
+/// A value and the position of its first character.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Spanned {
     pub(crate) at: Position,
     pub(crate) value: Value,
 }
 
-/// What a JSON text can hold. Numbers stay text: only the reader knows which kind it wants.
+/// A JSON value. Numbers stay text, because only the consumer knows which numeric type it needs.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Value {
     Null,
@@ -72,7 +72,7 @@ impl Spanned {
         }
     }
 
-    /// The member of that name: the exact one, else one that differs only in case, as Go matches them.
+    /// Looks up a member as Go does: by its exact name first, then ignoring case.
     pub(crate) fn member(&self, key: &str) -> Option<&Member> {
         let members = self.members()?;
         members

@@ -3,10 +3,10 @@
 use super::text::Text;
 use super::{Member, Position, Spanned, SyntaxError, Value};
 
-/// Deeper nesting than any config has, shallow enough for every stack.
+/// The maximum nesting, which exceeds that of any real config and fits on every stack.
 const MAX_DEPTH: usize = 200;
 
-/// The tree of a whole document.
+/// Parses a whole document.
 pub(crate) fn parse(source: &[u8]) -> Result<Spanned, SyntaxError> {
     let mut parser = Parser { text: Text::new(source), depth: 0 };
     parser.text.skip_space();
@@ -229,7 +229,7 @@ impl Parser {
     }
 }
 
-/// Adds a member; a key seen before takes the new value, and two objects become one.
+/// Adds a member. A repeated key gets the new value, except that two objects are merged.
 fn insert(members: &mut Vec<Member>, new: Member) {
     let Some(old) = members.iter_mut().find(|member| member.key == new.key) else {
         members.push(new);
@@ -264,7 +264,7 @@ fn is_number(text: &str) -> bool {
         && exponent.is_none_or(|exponent| digits(exponent.strip_prefix(['+', '-']).unwrap_or(exponent)))
 }
 
-/// A character as a person would name it.
+/// Names a character for an error message.
 fn name(character: char) -> String {
     match character {
         '\u{feff}' => "a byte order mark".into(),

@@ -1,4 +1,4 @@
-//! The characters of a source and where they stand. Invalid UTF-8 reads as U+FFFD, as Go reads it.
+//! Reads a source's characters with their positions. Invalid UTF-8 becomes U+FFFD, as in Go.
 
 use super::Position;
 

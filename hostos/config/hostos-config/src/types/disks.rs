@@ -7,33 +7,33 @@ section! {
     pub struct Disk {
         /// Path of the device.
         pub device: String,
-        /// What the table must hold.
+        /// The desired partitions.
         pub partitions: Vec<Partition>,
         /// Start from an empty table.
         pub wipe_table: Option<bool>,
     }
 
-    /// An entry of a GPT.
+    /// A partition in a GUID partition table.
     pub struct Partition {
-        /// Unique id of the entry.
+        /// The partition's unique GUID.
         pub guid: Option<String>,
-        /// At most 36 characters.
+        /// The partition's label, of at most 36 characters.
         pub label: Option<String>,
-        /// From 1; 0 is the next free one.
+        /// The partition's number, counted from 1. 0 selects the next free number.
         pub number: i64,
-        /// Grow the entry if it is otherwise right (3.2).
+        /// Whether to grow a partition that otherwise matches (since spec 3.2).
         pub resize: Option<bool>,
-        /// Make it, or see that it is gone.
+        /// Whether the partition should exist. If false, it is deleted.
         pub should_exist: Option<bool>,
-        /// 0 is all that is free there.
+        /// The size in MiB. 0 takes all free space at that position.
         #[serde(rename = "sizeMiB")]
         pub size_mib: Option<i64>,
-        /// 0 is the start of the largest gap.
+        /// The start in MiB. 0 selects the start of the largest gap.
         #[serde(rename = "startMiB")]
         pub start_mib: Option<i64>,
-        /// Linux data unless set.
+        /// The partition's type GUID. The default is Linux data.
         pub type_guid: Option<String>,
-        /// Replace an entry that does not match.
+        /// Whether to replace an existing partition that does not match.
         pub wipe_partition_entry: Option<bool>,
     }
 
@@ -41,71 +41,71 @@ section! {
     pub struct Filesystem {
         /// Path of the device.
         pub device: String,
-        /// ext4, btrfs, xfs, vfat, swap, or none (3.3).
+        /// The format: `ext4`, `btrfs`, `xfs`, `vfat`, `swap` or, since spec 3.3, `none`.
         pub format: Option<String>,
         /// Label of the filesystem.
         pub label: Option<String>,
-        /// For the mount while the config is applied (3.1).
+        /// The mount options to use while the config is applied (since spec 3.1).
         pub mount_options: Vec<String>,
         /// Extra arguments of mkfs.
         pub options: Vec<String>,
-        /// Where it is mounted while the config is applied.
+        /// The filesystem's mount point while the config is applied.
         pub path: Option<String>,
         /// Id of the filesystem.
         pub uuid: Option<String>,
-        /// Make it anew even if it matches.
+        /// Whether to recreate the filesystem even if the existing one matches.
         pub wipe_filesystem: Option<bool>,
     }
 
-    /// A software array.
+    /// A software RAID array.
     pub struct Raid {
-        /// Its members.
+        /// The array's member devices.
         pub devices: Vec<String>,
-        /// As mdadm names it.
+        /// The RAID level, as mdadm names it.
         pub level: Option<String>,
         /// Name of the array.
         pub name: String,
         /// Extra arguments of mdadm.
         pub options: Vec<String>,
-        /// How many members stand by.
+        /// The number of spare members.
         pub spares: Option<i64>,
     }
 
-    /// An encrypted volume (3.2).
+    /// An encrypted volume (since spec 3.2).
     pub struct Luks {
-        /// Keys kept by an IBM Z crypto card (3.5).
+        /// The settings for keys in an IBM Z crypto card (since spec 3.5).
         pub cex: Cex,
-        /// Automatic unlocking.
+        /// The settings for automatic unlocking.
         pub clevis: Clevis,
         /// Path of the device.
         pub device: Option<String>,
-        /// Pass discards through (3.4).
+        /// Whether to pass discards to the device (since spec 3.4).
         pub discard: Option<bool>,
-        /// The key.
+        /// The source of the volume's key.
         pub key_file: Resource,
         /// Label of the volume.
         pub label: Option<String>,
         /// Name of the opened volume.
         pub name: String,
-        /// Options kept for opening (3.4).
+        /// The stored options for opening the volume (since spec 3.4).
         pub open_options: Vec<String>,
         /// Extra arguments of cryptsetup.
         pub options: Vec<String>,
         /// Id of the volume.
         pub uuid: Option<String>,
-        /// Make it anew even if it matches.
+        /// Whether to recreate the volume even if the existing one matches.
         pub wipe_volume: Option<bool>,
     }
 
     /// Keys kept by an IBM Z crypto card.
     pub struct Cex {
-        /// Use it.
+        /// Whether to use the crypto card.
         pub enabled: Option<bool>,
     }
 
-    /// Automatic unlocking.
+    /// The settings for unlocking a volume automatically with Clevis.
     pub struct Clevis {
-        /// A pin of one's own; excludes the others.
+        /// A custom Clevis pin, which excludes all other pins.
         pub custom: ClevisCustom,
         /// Servers that hold a share of the key.
         pub tang: Vec<Tang>,
@@ -115,23 +115,23 @@ section! {
         pub tpm2: Option<bool>,
     }
 
-    /// A pin of one's own.
+    /// A custom Clevis pin.
     pub struct ClevisCustom {
-        /// Its config, as clevis wants it.
+        /// The pin's configuration, in Clevis' format.
         pub config: Option<String>,
-        /// Whether it needs the network.
+        /// Whether the pin needs the network.
         pub needs_network: Option<bool>,
-        /// Its name.
+        /// The pin's name.
         pub pin: Option<String>,
     }
 
     /// A server that holds a share of the key.
     pub struct Tang {
-        /// Its signed keys, for binding offline (3.4).
+        /// The server's signed keys, for offline binding (since spec 3.4).
         pub advertisement: Option<String>,
         /// Thumbprint of a trusted key.
         pub thumbprint: Option<String>,
-        /// Address.
+        /// The Tang server's URL.
         pub url: String,
     }
 }

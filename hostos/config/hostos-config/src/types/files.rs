@@ -3,77 +3,77 @@
 use super::{Disk, Filesystem, Luks, Raid, Resource, section};
 
 section! {
-    /// Disks, filesystems, files.
+    /// The config's section for disks, filesystems and files.
     pub struct Storage {
-        /// Directories.
+        /// The directories to create.
         pub directories: Vec<Directory>,
-        /// Partition tables.
+        /// The disks to partition.
         pub disks: Vec<Disk>,
-        /// Files.
+        /// The files to write.
         pub files: Vec<File>,
-        /// Filesystems.
+        /// The filesystems to create.
         pub filesystems: Vec<Filesystem>,
         /// Symbolic and hard links.
         pub links: Vec<Link>,
-        /// Encrypted volumes (3.2).
+        /// The encrypted volumes to create (since spec 3.2).
         pub luks: Vec<Luks>,
-        /// Software arrays.
+        /// The software RAID arrays to create.
         pub raid: Vec<Raid>,
     }
 
     /// A directory.
     pub struct Directory {
-        /// Root unless set.
+        /// The directory's group. The default is root.
         pub group: Owner,
-        /// Remove what is there first.
+        /// Whether to first remove whatever exists at the path.
         pub overwrite: Option<bool>,
-        /// Absolute path.
+        /// The directory's absolute path.
         pub path: String,
-        /// Root unless set.
+        /// The directory's owner. The default is root.
         pub user: Owner,
-        /// 0755 unless set.
+        /// The directory's permissions. The default is 0755.
         pub mode: Option<i64>,
     }
 
     /// A regular file.
     pub struct File {
-        /// Root unless set.
+        /// The file's group. The default is root.
         pub group: Owner,
-        /// Replace what is there; refuse otherwise.
+        /// Whether to replace whatever exists at the path, instead of failing.
         pub overwrite: Option<bool>,
-        /// Absolute path.
+        /// The file's absolute path.
         pub path: String,
-        /// Root unless set.
+        /// The file's owner. The default is root.
         pub user: Owner,
-        /// Added to the end, in their order.
+        /// The contents to append to the file, in order.
         pub append: Vec<Resource>,
-        /// The whole content; an empty file without it, or what is there already.
+        /// The file's contents. If unset, an existing file is kept, and a new file is empty.
         pub contents: Resource,
-        /// 0644 unless set.
+        /// The file's permissions. The default is 0644.
         pub mode: Option<i64>,
     }
 
     /// A symbolic or hard link.
     pub struct Link {
-        /// Root unless set.
+        /// The link's group. The default is root.
         pub group: Owner,
-        /// Remove what is there first.
+        /// Whether to first remove whatever exists at the path.
         pub overwrite: Option<bool>,
-        /// Absolute path.
+        /// The link's absolute path.
         pub path: String,
-        /// Root unless set.
+        /// The link's owner. The default is root.
         pub user: Owner,
-        /// A hard link.
+        /// Whether to create a hard link instead of a symbolic link.
         pub hard: Option<bool>,
-        /// What it points at.
+        /// The path that the link points to.
         pub target: Option<String>,
     }
 
     /// A user or group, by number or by name.
     pub struct Owner {
-        /// Number.
+        /// The numeric user or group id.
         pub id: Option<i64>,
-        /// Name, looked up in the target's own files.
+        /// The user or group name, which is looked up in the target's account files.
         pub name: Option<String>,
     }
 }

@@ -1,7 +1,7 @@
 //! The Ignition config as Rust values: spec 3.6, into which every older 3.x config is translated.
 //!
-//! They serialise to plain Ignition JSON: what is not set is not written, the order of keys is fixed,
-//! so equal configs give equal bytes. Nothing here checks a value; see [`crate::validate`].
+//! These types serialise to plain Ignition JSON. Unset values are omitted and the order of keys is fixed, so equal
+//! configs give equal bytes. Nothing here checks a value; see [`crate::validate`].
 
 mod disks;
 mod files;
@@ -21,7 +21,7 @@ pub const VERSION: &str = "3.5.0";
 /// The newest spec version. It has the same keys as [`VERSION`], and applies setuid, setgid and sticky bits.
 pub const NEWEST_VERSION: &str = "3.6.0";
 
-/// Declares a section: every key may be absent, and is left out when it is.
+/// Declares a section in which every key is optional, and is omitted when unset.
 macro_rules! section {
     ($($(#[$meta:meta])* pub struct $name:ident { $($(#[$field_meta:meta])* pub $field:ident: $type:ty,)* })*) => {
         $(
@@ -40,7 +40,7 @@ macro_rules! section {
 }
 pub(crate) use section;
 
-/// Whether a key holds nothing that would need writing.
+/// Returns whether a value is its type's default, which is not serialised.
 pub(crate) fn is_unset<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
@@ -49,7 +49,7 @@ pub(crate) fn is_unset<T: Default + PartialEq>(value: &T) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Config {
-    /// The config about itself: version, parents, how to fetch.
+    /// The config's metadata: its version, referenced configs and fetch settings.
     pub ignition: Ignition,
     /// What the kernel command line must and must not hold.
     #[serde(skip_serializing_if = "is_unset")]
@@ -57,28 +57,28 @@ pub struct Config {
     /// Users and groups.
     #[serde(skip_serializing_if = "is_unset")]
     pub passwd: Passwd,
-    /// Disks, filesystems, files.
+    /// The disks, filesystems and files to create.
     #[serde(skip_serializing_if = "is_unset")]
     pub storage: Storage,
-    /// Units.
+    /// The systemd units to configure.
     #[serde(skip_serializing_if = "is_unset")]
     pub systemd: Systemd,
 }
 
-/// The config about itself.
+/// A config's metadata and fetch settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Ignition {
     /// Other configs to fetch.
     #[serde(skip_serializing_if = "is_unset")]
     pub config: IgnitionConfig,
-    /// How to reach HTTP servers.
+    /// The HTTP proxies for fetching.
     #[serde(skip_serializing_if = "is_unset")]
     pub proxy: Proxy,
-    /// Whom to trust.
+    /// The TLS trust settings for fetching.
     #[serde(skip_serializing_if = "is_unset")]
     pub security: Security,
-    /// How long to wait.
+    /// The timeouts for fetching.
     #[serde(skip_serializing_if = "is_unset")]
     pub timeouts: Timeouts,
     /// Spec version; [`VERSION`] after parsing.
@@ -106,17 +106,17 @@ section! {
         pub replace: Resource,
     }
 
-    /// HTTP proxies, while the config is applied only.
+    /// The HTTP proxies, which are used only while the config is applied.
     pub struct Proxy {
-        /// For `http://`.
+        /// The proxy for `http://` URLs.
         pub http_proxy: Option<String>,
-        /// For `https://`.
+        /// The proxy for `https://` URLs.
         pub https_proxy: Option<String>,
-        /// Hosts, domains, addresses and networks that are reached without one.
+        /// The hosts, domains, addresses and networks that are reached without a proxy.
         pub no_proxy: Vec<String>,
     }
 
-    /// Whom to trust.
+    /// The trust settings for fetching resources.
     pub struct Security {
         /// TLS settings.
         pub tls: Tls,
@@ -128,47 +128,47 @@ section! {
         pub certificate_authorities: Vec<Resource>,
     }
 
-    /// Bounds on waiting, in seconds; 0 is none.
+    /// The timeouts for fetching, in seconds. 0 means no timeout.
     pub struct Timeouts {
-        /// For the headers of a response; 10 unless set.
+        /// The timeout for a response's headers. The default is 10 seconds.
         pub http_response_headers: Option<i64>,
-        /// For a whole fetch with its retries; none unless set.
+        /// The timeout for a whole fetch, including retries. Unset by default.
         pub http_total: Option<i64>,
     }
 
     /// What the kernel command line must and must not hold.
     pub struct KernelArguments {
-        /// Added if absent.
+        /// The kernel arguments to add if they are absent.
         pub should_exist: Vec<String>,
-        /// Removed if present.
+        /// The kernel arguments to remove if they are present.
         pub should_not_exist: Vec<String>,
     }
 
-    /// Units.
+    /// The config's section for systemd units.
     pub struct Systemd {
-        /// Each with its own name.
+        /// The units, whose names must be unique.
         pub units: Vec<Unit>,
     }
 
     /// A unit file, its drop-ins, and whether it starts.
     pub struct Unit {
-        /// The unit file; nothing is written without it.
+        /// The text of the unit file. If unset, no file is written.
         pub contents: Option<String>,
         /// Drop-ins in `NAME.d`.
         pub dropins: Vec<Dropin>,
-        /// Enable, disable, or leave as the image's presets say.
+        /// Whether to enable or disable the unit. If unset, the image's presets decide.
         pub enabled: Option<bool>,
         /// Link the unit to `/dev/null`, or remove such a link.
         pub mask: Option<bool>,
-        /// With its suffix.
+        /// The unit's name, including its suffix.
         pub name: String,
     }
 
     /// A drop-in of a unit.
     pub struct Dropin {
-        /// Nothing is written without it.
+        /// The text of the drop-in. If unset, no file is written.
         pub contents: Option<String>,
-        /// Ends in `.conf`.
+        /// The drop-in's file name, which ends in `.conf`.
         pub name: String,
     }
 }

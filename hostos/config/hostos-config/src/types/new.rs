@@ -1,4 +1,4 @@
-//! Short ways to build a config in code, for the programs that write them.
+//! Convenience constructors for programs that generate configs.
 
 use std::borrow::Cow;
 
@@ -25,13 +25,13 @@ impl Config {
 }
 
 impl Resource {
-    /// A `data:` URL that holds the bytes.
+    /// Creates a resource that holds the bytes in a `data:` URL.
     #[must_use]
     pub fn inline(bytes: impl AsRef<[u8]>) -> Self {
         Self { source: Some(format!("data:;base64,{}", STANDARD.encode(bytes))), ..Self::default() }
     }
 
-    /// A URL to fetch.
+    /// Creates a resource that is fetched from a URL.
     #[must_use]
     pub fn url(url: impl Into<String>) -> Self {
         Self { source: Some(url.into()), ..Self::default() }
@@ -39,7 +39,7 @@ impl Resource {
 }
 
 impl File {
-    /// A file of root with that mode and content, in the place of what is there.
+    /// Declares a file that is owned by root and overwrites whatever exists at `path`.
     #[must_use]
     pub fn inline(path: impl Into<String>, mode: u16, content: impl AsRef<[u8]>) -> Self {
         Self {
@@ -53,7 +53,7 @@ impl File {
 }
 
 impl Link {
-    /// A symbolic link of root, in the place of what is there.
+    /// Declares a symbolic link that is owned by root and overwrites whatever exists at `path`.
     #[must_use]
     pub fn symbolic(path: impl Into<String>, target: impl Into<String>) -> Self {
         Self { path: path.into(), target: Some(target.into()), overwrite: Some(true), ..Self::default() }
@@ -61,13 +61,13 @@ impl Link {
 }
 
 impl Unit {
-    /// An enabled unit with that text.
+    /// Declares an enabled unit with these contents.
     #[must_use]
     pub fn enabled(name: impl Into<String>, contents: impl Into<String>) -> Self {
         Self { name: name.into(), contents: Some(contents.into()), enabled: Some(true), ..Self::default() }
     }
 
-    /// The same unit with one drop-in more.
+    /// Adds a drop-in to the unit.
     #[must_use]
     pub fn dropin(mut self, name: impl Into<String>, contents: impl Into<String>) -> Self {
         self.dropins.push(Dropin { name: name.into(), contents: Some(contents.into()) });

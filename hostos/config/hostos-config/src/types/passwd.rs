@@ -5,55 +5,55 @@ use super::section;
 section! {
     /// Users and groups.
     pub struct Passwd {
-        /// Groups, made before users.
+        /// The groups, which are created before the users.
         pub groups: Vec<PasswdGroup>,
-        /// Users.
+        /// The users to create, change or delete.
         pub users: Vec<PasswdUser>,
     }
 
-    /// A group.
+    /// A group to create, change or delete.
     pub struct PasswdGroup {
-        /// Number; the next free one unless set.
+        /// The group id. The default is the next free id.
         pub gid: Option<i64>,
-        /// Name.
+        /// The group's name.
         pub name: String,
-        /// As in /etc/gshadow.
+        /// The group's password hash, as in /etc/gshadow.
         pub password_hash: Option<String>,
-        /// Make it, or see that it is gone (3.2).
+        /// Whether the group should exist. If false, it is deleted (since spec 3.2).
         pub should_exist: Option<bool>,
-        /// Number from the system range.
+        /// Whether to take the group id from the system range.
         pub system: Option<bool>,
     }
 
-    /// A user.
+    /// A user to create, change or delete.
     pub struct PasswdUser {
-        /// Comment field.
+        /// The account's comment field.
         pub gecos: Option<String>,
-        /// Groups besides the primary one.
+        /// The user's supplementary groups.
         pub groups: Vec<String>,
-        /// `/home/NAME` unless set.
+        /// The home directory. The default is `/home/NAME`.
         pub home_dir: Option<String>,
-        /// Name.
+        /// The user's login name.
         pub name: String,
-        /// Leave the home directory out.
+        /// Whether to skip creating the home directory.
         pub no_create_home: Option<bool>,
         /// Leave lastlog and faillog alone.
         pub no_log_init: Option<bool>,
-        /// Make no group of the same name.
+        /// Whether to skip creating a group with the user's name.
         pub no_user_group: Option<bool>,
-        /// As in /etc/shadow; logins by password are off unless set.
+        /// The password hash, as in /etc/shadow. If unset, password logins are disabled.
         pub password_hash: Option<String>,
         /// Name or number of the primary group.
         pub primary_group: Option<String>,
-        /// Public keys, one a line in `authorized_keys.d/ignition`.
+        /// The public keys to write to `authorized_keys.d/ignition`, one per line.
         pub ssh_authorized_keys: Vec<String>,
         /// Login shell.
         pub shell: Option<String>,
-        /// Make it, or see that it is gone (3.2).
+        /// Whether the user should exist. If false, the user is deleted (since spec 3.2).
         pub should_exist: Option<bool>,
-        /// Number from the system range, no home.
+        /// Whether this is a system account, with an id from the system range and no home.
         pub system: Option<bool>,
-        /// Number; the next free one unless set.
+        /// The user id. The default is the next free id.
         pub uid: Option<i64>,
     }
 }

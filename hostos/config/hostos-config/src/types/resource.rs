@@ -1,33 +1,33 @@
-//! Bytes from somewhere: what a config says of content that it does not hold itself.
+//! Resources, by which a config refers to content at a URL.
 
 use std::io::Read as _;
 
 use super::section;
 
 section! {
-    /// Bytes to fetch.
+    /// A reference to content that has to be fetched or decoded.
     pub struct Resource {
-        /// `gzip`, or nothing.
+        /// The content's compression: `gzip`, or unset.
         pub compression: Option<String>,
-        /// Sent with an HTTP request (3.1).
+        /// The extra headers of the HTTP request (since spec 3.1).
         pub http_headers: Vec<HttpHeader>,
-        /// A URL.
+        /// The content's URL.
         pub source: Option<String>,
-        /// What the bytes must be.
+        /// The content's expected hash.
         pub verification: Verification,
     }
 
     /// One header of a request.
     pub struct HttpHeader {
-        /// Name.
+        /// The header's name.
         pub name: String,
-        /// Value; without it, the header of a parent config is removed.
+        /// The header's value. If unset, a parent config's header of this name is removed.
         pub value: Option<String>,
     }
 
-    /// What the bytes must be.
+    /// The expected hash of a resource.
     pub struct Verification {
-        /// `sha512-HEX`, or `sha256-HEX` (3.1), of the bytes as they are stored.
+        /// The hash of the bytes as they are stored: `sha512-HEX` or, since spec 3.1, `sha256-HEX`.
         pub hash: Option<String>,
     }
 }

@@ -1,4 +1,4 @@
-//! Disks, filesystems and arrays.
+//! Validates disks, filesystems and RAID arrays.
 
 use super::Findings;
 use crate::types::{Disk, Filesystem, Partition, Raid, Storage};
@@ -88,7 +88,7 @@ fn collisions(findings: &mut Findings, at: &str, wanted: &Partition, earlier: &[
     }
 }
 
-/// First and last MiB of a partition that says both.
+/// Returns a partition's first and last MiB, if its start and size are given.
 fn extent(partition: &Partition) -> Option<(i64, i64)> {
     let start = partition.start_mib.filter(|start| *start != 0)?;
     let size = partition.size_mib?;

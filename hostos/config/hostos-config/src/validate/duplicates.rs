@@ -1,4 +1,4 @@
-//! Lists whose entries have a key: the same key twice is an error, since only one could be meant.
+//! Rejects duplicate keys in lists, since only one of the entries could apply.
 
 use super::Findings;
 use crate::types::{Config, File, Resource, Storage};
@@ -94,7 +94,7 @@ fn storage(findings: &mut Findings, storage: &Storage) {
     }
 }
 
-/// Files, directories and links share their paths.
+/// Checks that no path occurs twice among files, directories and links.
 fn nodes(findings: &mut Findings, storage: &Storage) {
     let directories = storage.directories.iter().map(|directory| directory.path.as_str());
     let files = storage.files.iter().map(|file| file.path.as_str());

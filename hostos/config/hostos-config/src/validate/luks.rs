@@ -1,4 +1,4 @@
-//! Encrypted volumes.
+//! Validates encrypted volumes.
 
 use super::{Findings, resources};
 use crate::types::{Clevis, Luks};

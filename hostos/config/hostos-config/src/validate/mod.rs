@@ -1,4 +1,4 @@
-//! The rules that a config of the right shape must still keep, one file for each section.
+//! The rules that a well-formed config must also satisfy, with one file per section.
 //!
 //! The rules are those of Ignition's validator; where releases of it differ, the newest counts.
 
@@ -18,7 +18,7 @@ use crate::diagnostic::Diagnostic;
 use crate::schema::NEWEST_MINOR;
 use crate::types::Config;
 
-/// Checks a config that was built or merged rather than parsed; places are not known.
+/// Checks a config that was built or merged rather than parsed. The diagnostics have no positions.
 #[must_use]
 pub fn validate(config: &Config) -> Vec<Diagnostic> {
     check(config, NEWEST_MINOR)
@@ -37,7 +37,7 @@ pub(crate) fn check(config: &Config, minor: u32) -> Vec<Diagnostic> {
     findings.found
 }
 
-/// What has been found so far.
+/// The diagnostics collected so far.
 struct Findings {
     minor: u32,
     found: Vec<Diagnostic>,
@@ -56,7 +56,7 @@ impl Findings {
         self.found.push(Diagnostic::warning(path, message));
     }
 
-    /// A path that must be absolute and in its simplest form.
+    /// Checks that a path is absolute and normalised.
     fn path(&mut self, at: &str, path: &str) {
         if path.is_empty() {
             self.error(at, "the path is missing");
@@ -68,7 +68,7 @@ impl Findings {
         }
     }
 
-    /// Names that may not come twice; `at` gives the path of the one at an index.
+    /// Checks that no name occurs twice. `at` returns the JSON path for an index.
     fn unique<'n>(
         &mut self,
         names: impl IntoIterator<Item = &'n str>,
@@ -84,12 +84,12 @@ impl Findings {
     }
 }
 
-/// Whether an absolute path is what cleaning it would give.
+/// Returns whether an absolute path is already normalised.
 fn is_clean(path: &str) -> bool {
     path == "/" || path.split('/').skip(1).all(|component| !matches!(component, "" | "." | ".."))
 }
 
-/// An absolute path in its simplest form.
+/// Normalises an absolute path.
 fn clean(path: &str) -> String {
     let mut components: Vec<&str> = Vec::new();
     for component in path.split('/') {

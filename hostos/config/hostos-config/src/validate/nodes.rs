@@ -1,4 +1,4 @@
-//! Files, directories and links: their paths, owners, modes, and how they stand to each other.
+//! Validates the paths, owners and modes of files, directories and links, and finds conflicts between them.
 
 use std::collections::BTreeSet;
 
@@ -87,7 +87,7 @@ fn link(findings: &mut Findings, at: &str, link: &Link, storage: &Storage) {
     }
 }
 
-/// A path can be written as a file or as a unit, not both.
+/// Checks that no path is written both as a file and as a unit.
 fn against_units(findings: &mut Findings, config: &Config) {
     let mut taken: BTreeSet<String> = BTreeSet::new();
     for unit in &config.systemd.units {

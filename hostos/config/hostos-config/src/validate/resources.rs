@@ -1,4 +1,4 @@
-//! What is fetched, and how: resources, proxies, authorities.
+//! Validates resources, proxies and CAs.
 
 use super::{Findings, url};
 use crate::types::{Ignition, Resource};
@@ -30,7 +30,7 @@ fn proxy(findings: &mut Findings, at: &str, proxy: Option<&str>, plain_is_fine: 
     }
 }
 
-/// A resource that must say where it is.
+/// Checks a resource that must have a source.
 fn required(findings: &mut Findings, at: &str, wanted: &Resource) {
     if wanted.source.as_deref().unwrap_or_default().is_empty() {
         findings.error(at, "the source is missing");
@@ -38,7 +38,7 @@ fn required(findings: &mut Findings, at: &str, wanted: &Resource) {
     resource(findings, at, wanted);
 }
 
-/// A resource that may be absent.
+/// Checks an optional resource.
 pub(super) fn resource(findings: &mut Findings, at: &str, resource: &Resource) {
     let minor = findings.minor;
     if let Some(compression) = resource.compression.as_deref().filter(|name| !matches!(*name, "" | "gzip")) {

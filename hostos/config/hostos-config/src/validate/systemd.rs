@@ -1,4 +1,4 @@
-//! Units and drop-ins: names, and texts that a unit parser can read.
+//! Validates the names and syntax of units and drop-ins.
 
 use super::Findings;
 use super::unit_text::{self, Outline};
@@ -49,7 +49,7 @@ fn unit(findings: &mut Findings, at: &str, unit: &Unit) {
     }
 }
 
-/// What is in a unit text; nothing if there is no text or it cannot be read.
+/// Checks a unit's text, and returns its outline. Returns `None` if the text is absent or invalid.
 fn text(findings: &mut Findings, at: &str, contents: Option<&str>) -> Option<Outline> {
     let contents = contents.filter(|contents| !contents.is_empty())?;
     match unit_text::outline(contents) {

@@ -1,6 +1,6 @@
 //! Just enough of unit syntax to see whether a text can be read, and which sections have options.
 //!
-//! Which texts are refused is Ignition's decision: it skips all that stands before the first section.
+//! The same texts are refused as in Ignition, which skips everything before the first section.
 
 /// Why a text is not a unit.
 pub(super) struct Fault {
@@ -8,7 +8,7 @@ pub(super) struct Fault {
     pub(super) message: String,
 }
 
-/// What a readable text holds.
+/// The structure of a valid unit text.
 #[derive(Default)]
 pub(super) struct Outline {
     /// The sections with at least one option, once for each option.

@@ -1,4 +1,4 @@
-//! URLs of a config: which schemes a version has, and the slips that Go's parser refuses.
+//! Validates a config's URLs: the schemes that each version allows, and the mistakes that Go's parser refuses.
 
 use crate::data_url;
 
@@ -74,7 +74,7 @@ fn escapes_are_whole(text: &str) -> bool {
     })
 }
 
-/// A version that is requested has to be named.
+/// Checks that an S3 URL does not request an empty version.
 fn s3_fault(url: &str) -> Option<String> {
     let query = url.split('#').next()?.split_once('?')?.1;
     let mut versions = query.split('&').filter_map(|pair| pair.strip_prefix("versionId"));

@@ -1,5 +1,5 @@
-//! Verdicts over the corpus: ours against what is written down, and what is written down for Ignition
-//! against Ignition itself where it is installed (`ignition-validate`, Debian's package `ignition`).
+//! Compares our verdicts on the corpus with the recorded verdicts. Also checks the verdicts recorded for Ignition
+//! against `ignition-validate` (Debian's package `ignition`), if it is installed.
 //!
 //! A case is `=== NAME`, lines `reference: VERDICT`, `why: …` where the two differ, `ours: VERDICT [PATH]`,
 //! and after `---` the config, byte for byte but for its last line break. `BLESS=1` writes our verdicts

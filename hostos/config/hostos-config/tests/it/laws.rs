@@ -1,4 +1,4 @@
-//! Laws of merging, over configs drawn at random from few names so that keys meet.
+//! Property tests of merging. The random configs use few names, so that keys collide.
 
 use hostos_config::{
     Config, Directory, Disk, Dropin, File, HttpHeader, Link, Owner, Partition, PasswdUser, Resource, Unit,
@@ -28,7 +28,7 @@ fn resource() -> impl Strategy<Value = Resource> {
     )
 }
 
-/// A list whose keys differ, as in a valid config.
+/// Generates a list with unique keys, as in a valid config.
 fn unique<T: std::fmt::Debug + Clone>(
     item: impl Strategy<Value = T>,
     max_items: usize,
@@ -140,13 +140,13 @@ fn config() -> impl Strategy<Value = Config> {
         })
 }
 
-/// Lists that are joined grow with every merge; the law of sameness holds without them.
+/// Clears the concatenated lists. They grow with every merge, so merging is idempotent only without them.
 fn without_joined_lists(mut config: Config) -> Config {
     config.storage.files.iter_mut().for_each(|file| file.append.clear());
     config
 }
 
-/// A header without a value is spent when it meets the one it takes away.
+/// Drops headers without a value. Such a header disappears in the merge in which it removes another header.
 fn without_removed_headers(mut config: Config) -> Config {
     for file in &mut config.storage.files {
         file.contents.http_headers.retain(|header| header.value.is_some());

@@ -1,4 +1,4 @@
-//! What a cut or damaged text does: an error with a place, never a panic.
+//! Tests that a truncated or damaged text gives an error with a position, and never a panic.
 
 use hostos_config::parse;
 use proptest::prelude::*;

@@ -11,18 +11,18 @@ pub(crate) struct Defaults {
     pub(crate) system_gids: RangeInclusive<u32>,
     /// Whether a user has a group of its own.
     pub(crate) own_groups: bool,
-    /// The primary group where no group of the user's own is wanted.
+    /// The primary group of users who get no group of their own.
     pub(crate) group: String,
     pub(crate) home: String,
     pub(crate) shell: String,
     pub(crate) skeleton: String,
     pub(crate) home_mode: u32,
-    /// Days before a password may change, must change, and warning, as shadow(5) has them.
+    /// A password's minimum age, maximum age and warning period in days, as in shadow(5).
     pub(crate) password_days: [String; 3],
 }
 
 impl Defaults {
-    /// From the texts of the two files; either may be empty.
+    /// Parses `/etc/login.defs` and `/etc/default/useradd`. Either text may be empty.
     pub(crate) fn parse(login_defs: &str, useradd: &str) -> Self {
         let login = |key: &str| value(login_defs, key, char::is_whitespace);
         let add = |key: &str| value(useradd, key, |character| character == '=');
@@ -56,7 +56,7 @@ impl Defaults {
     }
 }
 
-/// Decimal, octal after a leading zero, or hexadecimal after `0x`, as strtoul has it.
+/// Parses a number as strtoul does: decimal, octal after a leading zero, or hexadecimal after `0x`.
 fn parse_number(text: &str) -> Option<u32> {
     if let Some(digits) = text.strip_prefix("0x") {
         u32::from_str_radix(digits, 16).ok()

@@ -8,7 +8,7 @@ use super::table::column;
 use super::{AccountError, Accounts, check_field, check_id, check_name, next_id};
 
 impl Accounts {
-    /// Makes the group as the config wants it.
+    /// Creates, changes or deletes a group to match the config.
     pub(crate) fn ensure_group(&mut self, wanted: &PasswdGroup) -> Result<(), AccountError> {
         let name = &wanted.name;
         if wanted.should_exist == Some(false) {
@@ -37,7 +37,7 @@ impl Accounts {
         Ok(())
     }
 
-    /// Follows a group to its new number, for the users whose primary group it is.
+    /// Changes every user's primary group id from `old` to `new`.
     pub(crate) fn move_members(&mut self, old: u32, new: u32) {
         let members = self.passwd.lines().filter(|line| line.number(column::PRIMARY_GID) == Some(old));
         for name in members.map(|line| line.name().to_owned()).collect::<Vec<_>>() {
@@ -79,7 +79,7 @@ impl Accounts {
         self.group.lines().filter_map(|line| line.number(column::GID)).collect()
     }
 
-    /// The number of a group given by name or number.
+    /// Returns the id of an existing group, given its name or id.
     pub(super) fn known_group(&self, name: &str, group: &str) -> Result<u32, AccountError> {
         let by_number = || group.parse().ok().filter(|gid| self.gids().contains(gid));
         self.group_id(group)
@@ -88,7 +88,7 @@ impl Accounts {
     }
 }
 
-/// Without a password the entry is locked.
+/// Returns the hash, or `*` to lock an entry that has no password.
 fn locked_if_empty(hash: &str) -> String {
     if hash.is_empty() { "*".into() } else { hash.into() }
 }

@@ -26,7 +26,7 @@ pub(crate) struct Accounts {
     shadow: Table,
     gshadow: Table,
     pub(crate) defaults: Defaults,
-    /// Days since 1970, for the last change of a password.
+    /// Today's date in days since 1970, which is recorded when a password changes.
     today: u64,
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct User {
     pub(crate) home: String,
 }
 
-/// Why a user or group cannot be as the config wants it.
+/// Why a user or group could not be created, changed or deleted.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum AccountError {
     /// A name that the account files cannot hold.
@@ -48,63 +48,63 @@ pub enum AccountError {
     /// A field with a colon or a line break.
     #[error("{what} of `{name}` holds a colon or a line break, which the account files cannot hold")]
     BadField {
-        /// Whose.
+        /// The name of the user or group.
         name: String,
-        /// Which.
+        /// The field that is invalid.
         what: &'static str,
     },
-    /// A number outside of 0 to 2^32 - 2.
+    /// An id is outside the range 0 to 2^32 - 2.
     #[error("{id} cannot be the number of `{name}`")]
     BadId {
-        /// Whose.
+        /// The name of the user or group.
         name: String,
-        /// Which.
+        /// The invalid id.
         id: i64,
     },
-    /// A number that is already in use.
+    /// An id is already in use.
     #[error("the number {id} wanted for `{name}` belongs to `{other}`")]
     IdTaken {
-        /// Who wants it.
+        /// The user or group that requests the id.
         name: String,
-        /// Which.
+        /// The requested id.
         id: u32,
-        /// Who has it.
+        /// The user or group that already has the id.
         other: String,
     },
-    /// No number is left.
+    /// No free id is left for this user or group.
     #[error("no number is left for `{0}` in the range of the target's /etc/login.defs")]
     NoIdLeft(String),
-    /// A group that is not there.
+    /// A referenced group does not exist.
     #[error("there is no group `{group}`, which `{name}` wants")]
     NoGroup {
-        /// Who wants it.
+        /// The user that refers to the group.
         name: String,
-        /// Which.
+        /// The missing group.
         group: String,
     },
-    /// A group cannot go while it is a user's primary one.
+    /// A group cannot be deleted while it is a user's primary group.
     #[error("group `{group}` cannot be removed: it is the primary group of user `{user}`")]
     GroupInUse {
-        /// Which.
+        /// The group to be deleted.
         group: String,
-        /// Whose.
+        /// The user who has it as the primary group.
         user: String,
     },
-    /// A user that is not there.
+    /// The named user does not exist.
     #[error("there is no user `{0}` in the target")]
     NoUser(String),
     /// A home that is not an absolute path.
     #[error("the home directory `{home}` of `{name}` is not an absolute path")]
     BadHome {
-        /// Whose.
+        /// The user's name.
         name: String,
-        /// Which.
+        /// The invalid home directory.
         home: String,
     },
 }
 
 impl Accounts {
-    /// Reads the files of a target; a missing one is empty.
+    /// Reads the target's account files. A missing file counts as empty.
     pub(crate) fn read(root: &Root, today: u64) -> io::Result<Self> {
         let text = |path: &str| Ok::<_, io::Error>(root.read(path)?.unwrap_or_default());
         let string = |path: &str| Ok::<_, io::Error>(String::from_utf8_lossy(&text(path)?).into_owned());
@@ -135,7 +135,7 @@ impl Accounts {
         Ok(())
     }
 
-    /// The user of that name.
+    /// Looks up a user by name.
     pub(crate) fn user(&self, name: &str) -> Option<User> {
         let line = self.passwd.line(name)?;
         Some(User {
@@ -146,7 +146,7 @@ impl Accounts {
         })
     }
 
-    /// The number of the group of that name.
+    /// Looks up a group's id by name.
     pub(crate) fn group_id(&self, name: &str) -> Option<u32> {
         self.group.line(name)?.number(column::GID)
     }
@@ -177,8 +177,8 @@ fn check_id(name: &str, id: i64) -> Result<u32, AccountError> {
         .ok_or_else(|| AccountError::BadId { name: name.into(), id })
 }
 
-/// The next number of a range: one above the highest in use, else the lowest gap; for system accounts
-/// the highest gap.
+/// Picks a free id in a range: one above the highest id in use, or else the lowest free id. System accounts get the
+/// highest free id.
 fn next_id(
     range: &std::ops::RangeInclusive<u32>,
     system: bool,

@@ -1,4 +1,4 @@
-//! One of the four account files: lines of fields between colons. Lines that are none are kept as they are.
+//! Edits one of the four account files, whose lines have colon-separated fields. Other lines are kept unchanged.
 
 /// The positions of the fields in a line. The name is always at position 0.
 pub(super) mod column {
@@ -38,7 +38,7 @@ impl Table {
         self.lines.iter().map(|line| line.join(":") + "\n").collect()
     }
 
-    /// The line of that name.
+    /// Returns the line for `name`.
     pub(crate) fn line(&self, name: &str) -> Option<Line<'_>> {
         self.lines().find(|line| line.name() == name)
     }
@@ -47,7 +47,7 @@ impl Table {
         self.lines.iter().filter(|line| line.len() > 1).map(|fields| Line { fields })
     }
 
-    /// Sets a field of the line of that name.
+    /// Sets a field in the line for `name`.
     pub(crate) fn set(&mut self, name: &str, index: usize, value: String) {
         if let Some(line) = self.lines.iter_mut().find(|line| line.len() > 1 && line[0] == name) {
             if line.len() <= index {
@@ -65,7 +65,7 @@ impl Table {
         self.lines.retain(|line| line.len() < 2 || line[0] != name);
     }
 
-    /// Puts a name into the list that the field of a line holds, if it is not there.
+    /// Adds `name` to the comma-separated list in a line's field, unless it is already listed.
     pub(crate) fn add_to_list(&mut self, line: &str, index: usize, name: &str) {
         let Some(list) = self.line(line).map(|line| line.field(index).to_owned()) else { return };
         if !list.split(',').any(|member| member == name) {
@@ -74,7 +74,7 @@ impl Table {
         }
     }
 
-    /// Takes a name out of the lists that a field of every line holds.
+    /// Removes `name` from the list in field `index` of every line.
     pub(crate) fn remove_from_lists(&mut self, index: usize, name: &str) {
         for line in &mut self.lines {
             if let Some(list) = line.get_mut(index)
@@ -97,7 +97,7 @@ impl<'t> Line<'t> {
         self.field(0)
     }
 
-    /// A field, or nothing if the line is too short.
+    /// Returns a field, or an empty string if the line is too short.
     pub(crate) fn field(&self, index: usize) -> &'t str {
         self.fields.get(index).map_or("", String::as_str)
     }

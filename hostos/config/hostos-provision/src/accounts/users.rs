@@ -5,39 +5,39 @@ use hostos_config::PasswdUser;
 use super::table::column;
 use super::{AccountError, Accounts, check_field, check_id, check_name, next_id};
 
-/// A home directory that a new or changed user needs.
+/// The change to a home directory that follows from a change to its user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum NewHome {
-    /// Made from the skeleton.
+    /// Create the home from the skeleton directory.
     Make {
-        /// For whom.
+        /// The user who gets the home.
         user: String,
     },
-    /// Given to the user's new numbers, where the old ones owned.
+    /// Give the files that the user's old ids own to the new ids.
     Own {
-        /// Whose.
+        /// The user whose ids changed.
         user: String,
-        /// Numbers before.
+        /// The previous uid and gid.
         old: (u32, u32),
     },
-    /// Removed with all that is in it, if it is its user's.
+    /// Remove the home recursively, if the deleted user owns it.
     Remove {
-        /// Where.
+        /// The path of the home.
         home: String,
-        /// Number of the user who is gone.
+        /// The uid of the deleted user.
         uid: u32,
     },
-    /// Moved from an older path, if that exists.
+    /// Move the home from its previous path, if that exists.
     Move {
-        /// From where.
+        /// The previous path of the home.
         from: String,
-        /// For whom.
+        /// The user whose home moves.
         user: String,
     },
 }
 
 impl Accounts {
-    /// Makes the user as the config wants it; says what has to happen to its home.
+    /// Creates, changes or deletes a user to match the config. Returns the changes that the user's home needs.
     pub(crate) fn ensure_user(&mut self, wanted: &PasswdUser) -> Result<Vec<NewHome>, AccountError> {
         if wanted.should_exist == Some(false) {
             return Ok(self.remove_user(&wanted.name).into_iter().collect());
@@ -100,8 +100,8 @@ impl Accounts {
         self.shadow.add([name, hash, self.today.to_string(), min, max, warn, empty(), empty(), empty()]);
     }
 
-    /// The image brings the groups of some daemons without their users. Other groups give rights, which a user must
-    /// not get by its name.
+    /// Returns whether a new user may adopt an existing group of the same name. The image has some daemons' groups
+    /// without their users. Other groups grant rights, which a user must not gain through a name.
     fn is_unused_group(&self, name: &str, gid: u32) -> bool {
         const DAEMONS: [&str; 2] = ["etcd", "fleet"];
         DAEMONS.contains(&name)
@@ -125,7 +125,7 @@ impl Accounts {
         }
     }
 
-    /// A free number; for a user with a group of its own name, one that is free there too.
+    /// Finds a free uid. If the user gets a group of the same name, the number must be free as a gid too.
     fn free_uid(&self, name: &str, system: bool) -> Result<u32, AccountError> {
         let range = if system { &self.defaults.system_uids } else { &self.defaults.uids };
         let taken = self.passwd.lines().filter_map(|line| line.number(column::UID)).collect();
@@ -202,7 +202,7 @@ impl Accounts {
         named.or_else(numbered).map(|line| line.name().to_owned())
     }
 
-    /// Takes the user out of every file; its home is to go too.
+    /// Removes a user from all account files, and returns the request to remove the home.
     fn remove_user(&mut self, name: &str) -> Option<NewHome> {
         let user = self.user(name)?;
         self.passwd.remove(name);
@@ -235,7 +235,7 @@ fn check_fields(wanted: &PasswdUser) -> Result<(), AccountError> {
     }
 }
 
-/// What `/etc/shadow` holds: without a hash, password login is disabled.
+/// Returns the password field for `/etc/shadow`. Without a hash, password login is disabled.
 fn password(hash: Option<&str>) -> String {
     match hash {
         None | Some("") => "*".into(),

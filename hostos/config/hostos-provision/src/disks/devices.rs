@@ -8,12 +8,12 @@ use super::DiskError;
 const APPEARS_WITHIN: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The device of that name, which must be there.
+/// Finds a device that must already exist.
 pub(super) fn find(name: &str) -> Result<PathBuf, DiskError> {
     block_devices::find(name).ok_or_else(|| DiskError::NoDevice(name.into()))
 }
 
-/// The device of that name, which a new partition table may only now bring.
+/// Waits for a device, which may appear late after a new partition table.
 pub(super) fn wait_for(name: &str) -> Result<PathBuf, DiskError> {
     let until = Instant::now() + APPEARS_WITHIN;
     loop {

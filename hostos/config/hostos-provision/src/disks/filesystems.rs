@@ -1,4 +1,4 @@
-//! Filesystems of a config: kept when they match, made when the config allows it.
+//! Keeps existing filesystems that match a config, and creates new filesystems where the config allows it.
 
 use std::path::Path;
 
@@ -15,7 +15,7 @@ pub(super) enum Verdict {
     Wipe,
 }
 
-/// What is to be done, or why nothing can be.
+/// Decides whether to keep or format a device. Fails if neither is allowed.
 pub(super) fn evaluate(wanted: &Filesystem, device: &Path) -> Result<Verdict, DiskError> {
     let format = wanted.format.as_deref().unwrap_or_default();
     if format.is_empty() {
@@ -62,7 +62,7 @@ fn matches(wanted: &Filesystem, found: &Found) -> bool {
         && same(wanted.uuid.as_deref(), &found.uuid, true)
 }
 
-/// Makes the filesystem if it is not there as wanted.
+/// Creates the filesystem, unless a matching filesystem exists.
 pub(super) fn make(wanted: &Filesystem, device: &Path) -> Result<(), DiskError> {
     match evaluate(wanted, device)? {
         Verdict::Keep => Ok(()),

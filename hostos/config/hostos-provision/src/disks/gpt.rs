@@ -1,4 +1,4 @@
-//! Partition tables of disks and image files: planned from what is there, written, and read by the kernel.
+//! Plans and writes the partition tables of disks and image files, and makes the kernel reread them.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -13,17 +13,17 @@ use super::partitions::arrange;
 use super::{DiskError, failed};
 use crate::filesystem::{probe, size_of, wipe_signatures};
 
-/// A table to write.
+/// A planned change to a partition table.
 #[derive(Debug)]
 pub(super) struct Change {
     device: PathBuf,
-    /// Nothing if the table is as wanted.
+    /// The new table, or `None` if the existing table matches.
     gpt: Option<Gpt>,
-    /// Whether what is on the disk now is to be forgotten.
+    /// Whether to discard the disk's current contents.
     wipe: bool,
 }
 
-/// What is to be done to a disk.
+/// Plans the changes to a disk's partition table.
 pub(super) fn plan(disk: &Disk, device: &Path) -> Result<Change, DiskError> {
     let mut file = File::open(device).map_err(failed("open", device))?;
     let sector = sector_size(device);
@@ -45,7 +45,7 @@ pub(super) fn plan(disk: &Disk, device: &Path) -> Result<Change, DiskError> {
     Ok(Change { device: device.into(), gpt: changed.then_some(gpt), wipe })
 }
 
-/// A disk without a table of ours may still hold valuable data.
+/// Refuses a disk that has no GPT but may still hold valuable data.
 fn refuse_to_overwrite(device: &Path) -> Result<(), DiskError> {
     let found = probe(device).map_err(failed("read", device))?.format;
     let mbr = gpt_format::has_mbr_partitions(device).map_err(failed("read", device))?;

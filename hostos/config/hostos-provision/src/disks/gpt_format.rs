@@ -17,7 +17,7 @@ use super::partitions::{Entry, Room, Table};
 
 const MIB: u64 = 1 << 20;
 
-/// A whole table.
+/// A GUID partition table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Gpt {
     pub(super) table: Table,
@@ -26,12 +26,12 @@ pub(super) struct Gpt {
     sector: u64,
 }
 
-/// Why there is no table to use.
+/// Why a partition table could not be read.
 #[derive(Debug)]
 pub(super) enum ReadError {
-    /// There is none.
+    /// The disk has no GPT.
     None,
-    /// There is one that we should not touch.
+    /// The disk has an unusual GPT, which must not be changed.
     Unusual(&'static str),
     Io(io::Error),
 }
@@ -43,12 +43,12 @@ impl From<io::Error> for ReadError {
 }
 
 impl Gpt {
-    /// An empty table for a disk of so many sectors of that size.
+    /// Creates an empty table for a disk with `sectors` sectors of `sector` bytes.
     pub(super) fn new(sectors: u64, sector: u64) -> Self {
         Self { table: Table::new(), guid: Uuid::new_v4(), sectors, sector }
     }
 
-    /// Reads the first good copy.
+    /// Reads the first valid copy of the table.
     pub(super) fn read(file: &File, sectors: u64, sector: u64) -> Result<Self, ReadError> {
         match Self::read_copy(file, 1, sectors, sector) {
             Err(ReadError::None) if sectors > 1 => Self::read_copy(file, sectors - 1, sectors, sector),
@@ -85,13 +85,13 @@ impl Gpt {
         Ok(Self { table, guid: guid_of(&header[56..72]), sectors, sector })
     }
 
-    /// The sectors between the two copies.
+    /// Returns the usable sectors between the table's two copies.
     pub(super) fn room(&self) -> Room {
         let first = 2 + ENTRIES_BYTES as u64 / self.sector;
         Room { first, last: self.sectors.saturating_sub(first), per_mib: MIB / self.sector }
     }
 
-    /// Writes both copies, the second first, so that one of them is whole at any time.
+    /// Writes the backup and then the primary table, so that one copy is always intact.
     pub(super) fn write(&self, file: &File, with_mbr: bool) -> io::Result<()> {
         let mut entries = vec![0; ENTRIES_BYTES];
         for (number, entry) in &self.table {

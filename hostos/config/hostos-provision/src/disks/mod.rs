@@ -17,54 +17,54 @@ use crate::filesystem::FilesystemError;
 pub(crate) use mounts::Mounts;
 pub(crate) use raid::list_arrays;
 
-/// Why the disks are not as the config wants them.
+/// Why a config's disks could not be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
     /// No such device.
     #[error("there is no device {0}")]
     NoDevice(String),
-    /// The system refused.
+    /// An operation on a device failed.
     #[error("cannot {what} {device}")]
     Device {
-        /// What was attempted.
+        /// The operation that failed.
         what: &'static str,
-        /// On which.
+        /// The device's name.
         device: String,
-        /// Why.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// The table.
+    /// An operation on a partition table failed.
     #[error("cannot {what} the partition table of {device}: {why}")]
     Table {
-        /// What was attempted.
+        /// The operation that failed.
         what: &'static str,
-        /// On which.
+        /// The disk's name.
         device: String,
-        /// Why.
+        /// The reason for the failure.
         why: String,
     },
-    /// A partition that cannot be as it should.
+    /// A partition cannot be made to match the config.
     #[error("partition {partition} of {device}: {why}")]
     Partition {
-        /// Which.
+        /// The partition that is at fault.
         partition: String,
-        /// On which.
+        /// The name of the partition's disk.
         device: String,
-        /// Why.
+        /// The reason for the failure.
         why: String,
     },
-    /// Something else is there.
+    /// The device already holds a different filesystem.
     #[error("{device} holds {found} already, the config wants {wanted}; set wipeFilesystem to replace it")]
     OtherFilesystem {
-        /// On which.
+        /// The device's name.
         device: String,
-        /// What is there.
+        /// A description of the existing filesystem.
         found: String,
-        /// What is wanted.
+        /// A description of the requested filesystem.
         wanted: String,
     },
-    /// Making it.
+    /// A filesystem could not be created.
     #[error(transparent)]
     Make(#[from] FilesystemError),
 }
@@ -127,7 +127,7 @@ fn failed(what: &'static str, device: &std::path::Path) -> impl FnOnce(io::Error
     move |source| DiskError::Device { what, device, source }
 }
 
-/// The device of that name, which may be one below `/dev/disk/by-label` and the like.
+/// Finds a device by its name, which may be below `/dev/disk/by-label` or a similar directory.
 pub(crate) fn find_device(name: &str) -> Result<PathBuf, DiskError> {
     devices::find(name)
 }

@@ -13,7 +13,7 @@ pub(crate) struct Mounts {
     targets: Vec<PathBuf>,
 }
 
-/// Whether a filesystem has a place in the tree.
+/// Returns whether the config gives a filesystem a mount point.
 pub(super) fn is_mounted(filesystem: &Filesystem) -> bool {
     let given = |value: &Option<String>| value.as_deref().is_some_and(|value| !value.is_empty());
     let format = filesystem.format.as_deref().unwrap_or_default();
@@ -33,7 +33,7 @@ impl Mounts {
         Ok(())
     }
 
-    /// Unmounts all of them; the first failure is returned, the others are tried all the same.
+    /// Unmounts all filesystems. Continues after a failure, and returns the first error.
     pub(crate) fn close(mut self) -> std::io::Result<()> {
         self.unmount_all()
     }

@@ -1,13 +1,13 @@
 //! The new partition table of a disk: a pure function of the old one and the config.
 //!
-//! A partition that is as wanted stays; one that differs stops everything unless the config says that it
-//! may be resized or wiped. Positions are sectors; new partitions start at whole MiB.
+//! A matching partition is kept. A partition that differs is an error, unless the config allows resizing or wiping it.
+//! Positions are in sectors, and new partitions are aligned to 1 MiB.
 
 use std::collections::BTreeMap;
 
 use hostos_config::Partition;
 
-/// Type of a partition unless the config names one: Linux data.
+/// The default partition type: Linux data.
 const LINUX_DATA: &str = "0FC63DAF-8483-4772-8E79-3D69D8477DE4";
 const MAX_PARTITIONS: u32 = 128;
 
@@ -19,7 +19,7 @@ pub(super) struct Entry {
     pub(super) flags: u64,
     pub(super) label: String,
     pub(super) type_guid: String,
-    /// Drawn at random when empty.
+    /// The partition's GUID. If empty, a random GUID is generated.
     pub(super) guid: String,
 }
 
@@ -59,7 +59,8 @@ pub(super) fn arrange(old: &Table, partitions: &[Partition], room: Room) -> Resu
     Ok(disk.table)
 }
 
-/// The number of a desired partition, found by its label if it has none; 0 if no partition is meant yet.
+/// Returns a desired partition's number, looking it up by label if the config gives none. Returns 0 if no partition
+/// matches.
 fn existing(old: &Table, desired: &Partition) -> u32 {
     if desired.number > 0 {
         return u32::try_from(desired.number).unwrap_or(u32::MAX);
@@ -74,7 +75,7 @@ struct Arrangement {
     room: Room,
 }
 
-/// In what an entry is not as wanted.
+/// The ways in which an existing partition differs from the config.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Difference {
     what: &'static str,
@@ -82,7 +83,7 @@ struct Difference {
 }
 
 impl Arrangement {
-    /// Takes away what should not be there, and what has to be made anew.
+    /// Removes a partition if it should not exist or has to be recreated.
     fn remove(&mut self, number: u32, desired: &Partition) -> Result<(), Fault> {
         let Some(entry) = self.table.get(&number).cloned() else { return Ok(()) };
         let wipe = desired.wipe_partition_entry == Some(true);
@@ -133,13 +134,13 @@ impl Arrangement {
         if size_differs { differs("size", true) } else { None }
     }
 
-    /// A requested size or offset in sectors; nothing if it is 0 or not there.
+    /// Converts a size or offset from MiB to sectors. Returns `None` if it is 0 or unset.
     fn mib(&self, mib: Option<i64>) -> Option<u64> {
         let mib = mib.and_then(|mib| u64::try_from(mib).ok()).filter(|mib| *mib > 0)?;
         Some(mib.saturating_mul(self.room.per_mib))
     }
 
-    /// The last sector that a partition starting there could have, others left as they are.
+    /// Returns the last sector that a partition starting at `first` can have without overlapping another partition.
     fn end_of_gap(&self, number: u32, first: u64) -> u64 {
         let others = self.table.iter().filter(|(other, _)| **other != number).map(|(_, entry)| entry.first);
         others.filter(|start| *start > first).min().map_or(self.room.last, |start| start - 1)
@@ -201,7 +202,7 @@ impl Arrangement {
         Ok((first, last))
     }
 
-    /// What is free, from the first whole MiB of each gap on.
+    /// Returns the free ranges, with their starts aligned to 1 MiB.
     fn gaps(&self) -> Vec<(u64, u64)> {
         let mut taken: Vec<(u64, u64)> = self.table.values().map(|entry| (entry.first, entry.last)).collect();
         taken.sort_unstable();

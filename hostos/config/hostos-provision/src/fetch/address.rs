@@ -1,15 +1,15 @@
 //! The parts of an http, https or tftp URL, and where a redirect leads.
 
-/// Where a URL points.
+/// The parts of a URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Address {
     pub(super) scheme: String,
-    /// `USER:PASSWORD`, unescaped.
+    /// The credentials as `USER:PASSWORD`, unescaped.
     pub(super) user: Option<String>,
-    /// Without brackets.
+    /// The host, without the brackets of an IPv6 address.
     pub(super) host: String,
     pub(super) port: u16,
-    /// With its query; begins with a slash.
+    /// The path and query, starting with a slash.
     pub(super) path: String,
 }
 
@@ -34,7 +34,7 @@ impl Address {
         (!host.is_empty()).then(|| Self { scheme, user, host: host.into(), port, path })
     }
 
-    /// Where the `Location` of a redirect leads from here.
+    /// Resolves a redirect's `Location` against this URL.
     pub(super) fn join(&self, location: &str) -> Option<Self> {
         if location.contains("://") {
             return Self::parse(location);
@@ -53,7 +53,7 @@ impl Address {
         Some(Self { path: escape(path), ..self.clone() })
     }
 
-    /// `HOST` or `HOST:PORT`, as a Host header has it.
+    /// Returns `HOST` or `HOST:PORT` for the `Host` header.
     pub(super) fn authority(&self) -> String {
         let host = if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.clone() };
         match default_port(&self.scheme) {
@@ -95,7 +95,7 @@ fn split_port(authority: &str) -> Option<(&str, Option<u16>)> {
     }
 }
 
-/// Escapes what cannot stand in a request line.
+/// Escapes the characters that a request line cannot contain.
 fn escape(path: &str) -> String {
     let mut escaped = String::with_capacity(path.len());
     for byte in path.bytes() {

@@ -1,4 +1,5 @@
-//! Verified bytes that wait to be written: small ones in memory, large ones in an unnamed file.
+//! Holds verified content until it is written. Small content stays in memory, and large content goes to an unnamed
+//! file.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -6,7 +7,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// What stays in memory.
+/// The maximum size of content that stays in memory.
 const IN_MEMORY: usize = 256 * 1024;
 
 /// Verified bytes.
@@ -28,12 +29,12 @@ impl From<Vec<u8>> for Content {
 }
 
 impl Content {
-    /// Reads it from its begin.
+    /// Returns a reader that starts at the beginning of the content.
     pub(crate) fn reader(&self) -> Reader<'_> {
         Reader { content: &self.storage, at: 0 }
     }
 
-    /// All of it in memory.
+    /// Reads the whole content into memory.
     pub(crate) fn bytes(&self) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         self.reader().read_to_end(&mut bytes)?;
@@ -41,7 +42,7 @@ impl Content {
     }
 }
 
-/// Reads content from its begin.
+/// A sequential reader of verified content.
 pub(crate) struct Reader<'c> {
     content: &'c Storage,
     at: u64,
@@ -66,7 +67,7 @@ impl Read for Reader<'_> {
     }
 }
 
-/// Takes bytes, and moves them to a file when they grow large.
+/// A buffer that moves its bytes to a file when it grows large.
 pub(super) struct Spool {
     directory: PathBuf,
     memory: Vec<u8>,
@@ -74,7 +75,7 @@ pub(super) struct Spool {
 }
 
 impl Spool {
-    /// Files go to that directory, without a name.
+    /// Creates a spool that puts its unnamed file in `directory`.
     pub(super) fn new(directory: PathBuf) -> Self {
         Self { directory, memory: Vec::new(), file: None }
     }

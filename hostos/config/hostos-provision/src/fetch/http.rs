@@ -15,56 +15,56 @@ use super::stream::Connection;
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 const MAX_REDIRECTS: u32 = 10;
-/// A certificate that is not accepted may be so for a clock that is about to be set, not for long.
+/// The number of attempts with a rejected certificate. A few retries help if the clock is about to be set.
 const TRUST_TRIES: u32 = 4;
 
-/// Why nothing came.
+/// Why an HTTP download failed.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     /// A URL without a host or with a broken port.
     #[error("the URL has no valid host")]
     Url,
-    /// The server said no.
+    /// The server responded with an error status.
     #[error("the server answered {status}{}", meaning(*status))]
     Status {
-        /// What it said.
+        /// The server's HTTP status code.
         status: u16,
     },
-    /// In circles, or to nowhere.
+    /// The redirects form a loop or have no valid target.
     #[error("the server redirects without end or to nowhere")]
     Redirects,
-    /// The proxy said no.
+    /// The proxy refused the request.
     #[error("the proxy {proxy} answered {status}")]
     Proxy {
-        /// Which.
+        /// The proxy's address.
         proxy: String,
-        /// What it said.
+        /// The proxy's HTTP status code.
         status: u16,
     },
-    /// A certificate that no trusted authority has signed, or that is not of this host or this time.
+    /// The server's certificate is not from a trusted CA, not for this host, or not valid now.
     #[error("the server's certificate is not accepted")]
     Trust(#[source] io::Error),
-    /// The connection.
+    /// The connection failed.
     #[error("no answer from {authority}")]
     Connection {
-        /// The server.
+        /// The server's host and port.
         authority: String,
-        /// Why.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// Too long.
+    /// No attempt succeeded before the timeout.
     #[error("gave up after {attempts} attempts in {seconds} s")]
     GaveUp {
-        /// How often it was tried.
+        /// The number of attempts.
         attempts: u32,
-        /// For how long.
+        /// The time spent on all attempts.
         seconds: u64,
         /// Why the last attempt failed.
         #[source]
         last: Box<HttpError>,
     },
-    /// Where it should go cannot take it.
+    /// The body could not be unpacked or stored.
     #[error(transparent)]
     Receive(super::unpack::UnpackError),
 }
@@ -96,12 +96,12 @@ pub(super) struct Request<'r> {
     pub(super) url: &'r str,
     pub(super) headers: &'r [HttpHeader],
     pub(super) settings: &'r Settings,
-    /// The longest time to try, where the config sets none.
+    /// How long to keep trying if the config sets no timeout.
     pub(super) timeout: Duration,
 }
 
 impl Request<'_> {
-    /// Hands the body to `receive`, again for every attempt.
+    /// Downloads the resource, passing the body of each attempt to `receive`.
     pub(super) fn get<T>(
         &self,
         mut receive: impl FnMut(Response<Connection>) -> Result<T, super::unpack::UnpackError>,
@@ -179,7 +179,7 @@ impl Request<'_> {
         Ok(response)
     }
 
-    /// A connection to an address, with TLS if its scheme says so for the server at the other end.
+    /// Connects to `to`, using TLS if the scheme of `server` requires it.
     fn connect(&self, to: &Address, server: &Address, deadline: Instant) -> Result<Connection, HttpError> {
         let stream =
             TcpConnection::connect(&to.host, to.port, deadline).map_err(|source| failed(to, source))?;
@@ -194,7 +194,7 @@ impl Request<'_> {
             .map_err(|source| failed(server, source))
     }
 
-    /// A connection through a proxy that passes bytes on.
+    /// Opens a tunnel to `address` through a proxy.
     fn tunnel(&self, proxy: &Address, address: &Address, deadline: Instant) -> Result<Connection, HttpError> {
         let stream = TcpConnection::connect(&proxy.host, proxy.port, deadline)
             .map_err(|source| failed(proxy, source))?;

@@ -24,46 +24,46 @@ use settings::Settings;
 pub use tftp::TftpError;
 pub use unpack::UnpackError;
 
-/// How long a server may stay silent where the config sets no bound.
+/// How long a server may stay silent if the config sets no timeout.
 const TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const TFTP_LIMIT: usize = 256 << 20;
 
-/// Why a resource cannot be had.
+/// Why a resource could not be fetched.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
-    /// No scheme that we know.
+    /// The URL's scheme is not supported.
     #[error("`{0}` is not a source that this machine can fetch from: use http, https, tftp or data")]
     Scheme(String),
-    /// A data URL that is none.
+    /// The data URL is invalid.
     #[error("the data URL cannot be read")]
     Data(#[source] data_url::DataUrlError),
-    /// What came is not what was promised.
+    /// The content could not be unpacked or verified.
     #[error(transparent)]
     Unpack(#[from] UnpackError),
-    /// HTTP or HTTPS.
+    /// An HTTP or HTTPS download failed.
     #[error("cannot fetch {url}")]
     Http {
-        /// From where.
+        /// The resource's URL.
         url: String,
-        /// Why.
+        /// The cause of the failure.
         #[source]
         source: HttpError,
     },
-    /// TFTP.
+    /// A TFTP download failed.
     #[error("cannot fetch {url}")]
     Tftp {
-        /// From where.
+        /// The resource's URL.
         url: String,
-        /// Why.
+        /// The cause of the failure.
         #[source]
         source: TftpError,
     },
-    /// An authority of the config.
+    /// One of the config's CA bundles is unusable.
     #[error("the certificate authority {url} cannot be used")]
     Authority {
-        /// From where.
+        /// The CA bundle's URL.
         url: String,
-        /// Why.
+        /// What is wrong with the bundle.
         #[source]
         source: AuthorityError,
     },
@@ -78,10 +78,10 @@ pub struct Fetcher {
 }
 
 impl Fetcher {
-    /// A fetcher with the time-outs and proxies of a config, and its authorities, which are fetched now.
+    /// Creates a fetcher with a config's timeouts, proxies and CAs. The CAs are fetched now.
     ///
     /// # Errors
-    /// An authority cannot be had or is none.
+    /// Fails if a CA cannot be fetched or is invalid.
     pub fn new(config: &Config) -> Result<Self, FetchError> {
         let plain = |source| FetchError::Authority { url: "of the image".into(), source };
         let mut fetcher = Self {
@@ -104,7 +104,7 @@ impl Fetcher {
         Ok(fetcher)
     }
 
-    /// The same, with another bound on how long a server may stay silent where the config sets none.
+    /// Sets how long a server may stay silent if the config sets no timeout.
     #[must_use]
     pub fn with_idle_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
@@ -118,7 +118,7 @@ impl Fetcher {
         self.with_idle_timeout(timeout)
     }
 
-    /// The same, with another directory for large content that waits to be written.
+    /// Sets the directory that holds large content until it is written.
     #[must_use]
     pub fn with_spool(mut self, directory: impl Into<PathBuf>) -> Self {
         self.spool = directory.into();
@@ -162,7 +162,7 @@ impl Fetcher {
     }
 }
 
-/// A source as people may see it: no password, and not all of a data URL.
+/// Formats a source for messages, removing any password and shortening a data URL.
 fn shown(resource: &Resource) -> String {
     let source = resource.source.as_deref().unwrap_or_default();
     match Address::parse(source) {

@@ -1,4 +1,4 @@
-//! How to fetch: the time-outs, proxies and authorities of a config, made ready for use.
+//! Prepares a config's timeouts, proxies and CAs for fetching.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use super::address::Address;
 
 const HEADERS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How to fetch.
+/// The timeouts, proxies and CAs for fetching.
 #[derive(Clone, Debug)]
 pub(super) struct Settings {
-    /// For the headers of a response.
+    /// The timeout for a response's headers.
     pub(super) headers: Option<Duration>,
-    /// For everything, retries included.
+    /// The timeout for a whole fetch, including retries.
     pub(super) total: Option<Duration>,
     http_proxy: Option<String>,
     https_proxy: Option<String>,
@@ -27,22 +27,22 @@ pub(super) struct Settings {
     pub(super) tls: Arc<ClientConfig>,
 }
 
-/// Authorities that cannot be used.
+/// Why a CA bundle cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
-    /// No PEM.
+    /// The bundle is not valid PEM.
     #[error("it is not a PEM bundle of certificates")]
     Pem(#[source] rustls::pki_types::pem::Error),
-    /// Nothing in it.
+    /// The bundle has no certificates.
     #[error("it holds no certificate")]
     Empty,
-    /// No certificate.
+    /// An entry of the bundle is not a valid certificate.
     #[error("it holds something that is not a certificate")]
     Certificate(#[source] rustls::Error),
 }
 
 impl Settings {
-    /// The settings of a config, and of the bundles that its authorities were fetched from.
+    /// Builds the settings from a config and its fetched CA bundles.
     pub(super) fn new(config: &Config, bundles: &[Vec<u8>]) -> Result<Self, AuthorityError> {
         let timeouts = &config.ignition.timeouts;
         let seconds = |value: Option<i64>, default: Option<Duration>| match value {
@@ -89,8 +89,8 @@ fn is_local(host: &str) -> bool {
         || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
-/// Whether an entry of noProxy (host, domain, address, network, each with a port or not, or `*`) covers an
-/// address.
+/// Returns whether an entry of `noProxy` covers an address. An entry is `*`, or a host, domain, address or network with
+/// an optional port.
 fn covers(exempt: &str, address: &Address) -> bool {
     let exempt = exempt.trim().to_ascii_lowercase();
     if exempt == "*" {

@@ -12,7 +12,7 @@ const ACKNOWLEDGE: u16 = 4;
 const ERROR: u16 = 5;
 const OPTIONS: u16 = 6;
 
-/// Fits one Ethernet frame.
+/// The requested block size, which fits into one Ethernet frame.
 const BLOCK_SIZE: usize = 1428;
 const PLAIN_BLOCK_SIZE: usize = 512;
 const RESEND_AFTER: Duration = Duration::from_secs(2);
@@ -21,18 +21,18 @@ const RESENDS: u32 = 5;
 /// Why a transfer ended early.
 #[derive(Debug, thiserror::Error)]
 pub enum TftpError {
-    /// The server said no.
+    /// The server sent this error message.
     #[error("the TFTP server refused: {0}")]
     Refused(String),
-    /// Larger than what we take.
+    /// The file exceeds the size limit.
     #[error("the file is larger than {0} bytes")]
     TooLarge(usize),
-    /// The network.
+    /// A network operation failed.
     #[error("the TFTP transfer failed")]
     Transfer(#[source] io::Error),
 }
 
-/// The bytes of the file at that address.
+/// Downloads the file at `address`.
 pub(super) fn read(address: &Address, limit: usize, deadline: Instant) -> Result<Vec<u8>, TftpError> {
     let hosts = hostos_names::lookup(&address.host, deadline).map_err(TftpError::Transfer)?;
     let mut last = TftpError::Transfer(io::ErrorKind::NotFound.into());
@@ -81,11 +81,11 @@ struct Transfer {
 }
 
 enum Step {
-    /// Send this next.
+    /// Send this packet and continue.
     Send(Vec<u8>),
-    /// Send this and be done.
+    /// Send this packet and finish.
     Done(Vec<u8>),
-    /// Nothing of ours.
+    /// Ignore an unrelated packet and keep waiting.
     Wait,
 }
 
@@ -118,7 +118,7 @@ impl Transfer {
         self.socket.send_to(packet, self.peer).map(|_| ()).map_err(TftpError::Transfer)
     }
 
-    /// Waits for the next packet that moves the transfer on; nothing if none comes in time.
+    /// Waits for the next packet that advances the transfer. Returns `None` on a timeout.
     fn next_step(&mut self, limit: usize, deadline: Instant) -> Result<Option<Step>, TftpError> {
         let until = deadline.min(Instant::now() + RESEND_AFTER);
         let mut buffer = [0; 4 + BLOCK_SIZE + 512];

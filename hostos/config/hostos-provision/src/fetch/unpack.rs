@@ -1,4 +1,4 @@
-//! From the bytes that come to the bytes that are stored: decompressed, and checked against their hash.
+//! Decompresses downloaded content and verifies its hash.
 
 use std::io::{self, Read, Write};
 
@@ -8,36 +8,36 @@ use sha2::{Digest as _, Sha256, Sha512};
 
 use super::content::{Content, Spool};
 
-/// The largest content that is taken: more than any config needs, less than any disk has.
+/// The maximum size of unpacked content: more than any config needs, and less than any disk has.
 pub(super) const MAX_UNPACKED: u64 = 4 << 30;
 
-/// Why what came cannot be used.
+/// Why downloaded content cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum UnpackError {
-    /// Broken gzip.
+    /// The content is not valid gzip.
     #[error("the content is not valid gzip")]
     Gzip(#[source] io::Error),
-    /// Broken off.
+    /// The download was interrupted.
     #[error("the content came in part only")]
     Read(#[source] io::Error),
-    /// Nowhere to keep it.
+    /// The content could not be stored.
     #[error("the content cannot be kept until it is written")]
     Keep(#[source] io::Error),
-    /// Too much of it.
+    /// The content exceeds the size limit.
     #[error("the content is larger than {MAX_UNPACKED} bytes")]
     TooLarge,
     /// A compression that the spec does not have.
     #[error("`{0}` is not a compression that the spec has")]
     Compression(String),
-    /// Not what was promised.
+    /// The content does not match its hash.
     #[error("the content has the hash {found}, not {wanted}")]
     Hash {
-        /// What came.
+        /// The content's actual hash.
         found: String,
-        /// What the config promises.
+        /// The hash in the config.
         wanted: String,
     },
-    /// A hash that is none.
+    /// The hash in the config is malformed.
     #[error("`{0}` is not a valid hash: it needs sha256- or sha512- and hexadecimal digits")]
     BadHash(String),
 }
@@ -49,7 +49,7 @@ impl UnpackError {
     }
 }
 
-/// Decompresses and verifies.
+/// Decompresses a resource's content into `spool`, and verifies its hash.
 pub(super) fn unpack(mut raw: impl Read, resource: &Resource, spool: Spool) -> Result<Content, UnpackError> {
     let mut sink = Sink { hasher: Hasher::of(resource)?, spool, length: 0 };
     match resource.compression.as_deref() {
@@ -61,7 +61,8 @@ pub(super) fn unpack(mut raw: impl Read, resource: &Resource, spool: Spool) -> R
     Ok(sink.spool.finish())
 }
 
-/// Errors of the source pass through the decoder marked, so that they can be distinguished from broken gzip.
+/// Decompresses gzip. The source's errors are marked before they pass through the decoder, to distinguish them from
+/// invalid gzip.
 fn gunzip(raw: impl Read, sink: &mut Sink) -> Result<(), UnpackError> {
     let mut source = Marked { inner: raw, error: None };
     let result = copy(&mut MultiGzDecoder::new(&mut source), sink, UnpackError::Gzip);

@@ -1,4 +1,4 @@
-//! ext4, by the crate `ext4-format`.
+//! Creates ext4 filesystems with the crate `ext4-format`.
 
 use std::fs::File;
 use std::time::{SystemTime, UNIX_EPOCH};

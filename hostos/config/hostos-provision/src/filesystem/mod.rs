@@ -1,4 +1,4 @@
-//! Filesystems on block devices or image files: made and recognised, without any program of the host.
+//! Creates and recognises filesystems on block devices and image files, without external programs.
 //!
 //! ext4 is written by the crate `ext4-format`, vfat by the crate `fatfs`, swap by [`swap`]. Others are recognised, so
 //! that nothing is overwritten by mistake, and refused.
@@ -14,10 +14,10 @@ use std::path::Path;
 pub use block_devices::{Found, probe};
 use uuid::Uuid;
 
-/// What to make.
+/// A filesystem format that can be created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// With a journal and metadata checksums.
+    /// ext4 with a journal and metadata checksums.
     Ext4,
     /// FAT12, FAT16 or FAT32, as the size requires.
     Vfat,
@@ -25,57 +25,57 @@ pub enum Format {
     Swap,
 }
 
-/// How a filesystem is marked.
+/// The label and UUID of a new filesystem.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Marks<'m> {
-    /// Label, or none.
+    /// The filesystem's label, if any.
     pub label: Option<&'m str>,
-    /// UUID, for vfat an id such as `12AB-34CD`; drawn at random unless given.
+    /// The UUID, or for vfat an id such as `12AB-34CD`. The default is random.
     pub uuid: Option<&'m str>,
 }
 
 /// Why a filesystem cannot be made or read.
 #[derive(Debug, thiserror::Error)]
 pub enum FilesystemError {
-    /// The device.
+    /// The device could not be accessed.
     #[error("cannot access {device}")]
     Device {
-        /// Which.
+        /// The device's name.
         device: String,
-        /// Why.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// Not enough room.
+    /// The device is too small for the format.
     #[error("{device} has {size} bytes, too few for {format}")]
     TooSmall {
-        /// Which.
+        /// The device's name.
         device: String,
-        /// How large it is.
+        /// The device's size in bytes.
         size: u64,
-        /// What for.
+        /// The requested filesystem format.
         format: &'static str,
     },
-    /// A UUID that is none.
+    /// The UUID is invalid for the format.
     #[error("`{uuid}` is not a valid UUID for {format}")]
     BadUuid {
-        /// Which.
+        /// The invalid UUID.
         uuid: String,
-        /// What for.
+        /// The requested filesystem format.
         format: &'static str,
     },
     /// A label that does not fit.
     #[error("the label `{label}` is too long for {format}")]
     BadLabel {
-        /// Which.
+        /// The rejected label.
         label: String,
-        /// What for.
+        /// The requested filesystem format.
         format: &'static str,
     },
 }
 
 impl Format {
-    /// The format of that name.
+    /// Looks up a format by its name in a config.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         match name {
@@ -86,7 +86,7 @@ impl Format {
         }
     }
 
-    /// Its name in a config.
+    /// Returns the format's name in a config.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -100,7 +100,7 @@ impl Format {
 /// Makes a filesystem that fills the device or file, and waits until it is on the disk.
 ///
 /// # Errors
-/// The device cannot be opened or written, is too small, or the marks do not fit.
+/// Fails if the device cannot be opened or written or is too small, or if the label or UUID is invalid.
 pub fn make_filesystem(device: &Path, format: Format, marks: &Marks<'_>) -> Result<(), FilesystemError> {
     let shown = device.display().to_string();
     let failed = |source| FilesystemError::Device { device: shown.clone(), source };
@@ -115,7 +115,7 @@ pub fn make_filesystem(device: &Path, format: Format, marks: &Marks<'_>) -> Resu
     file.sync_all().map_err(failed)
 }
 
-/// Removes what other tools would take for a filesystem: the first and last places where signatures are.
+/// Erases the signatures at both ends of a device, so that other tools detect no old filesystem.
 pub(crate) fn wipe_signatures(file: &File, size: u64) -> io::Result<()> {
     const ENDS: u64 = 128 * 1024;
     let zeros = vec![0; usize::try_from(ENDS.min(size)).unwrap_or_default()];

@@ -1,11 +1,11 @@
-//! Swap space: one page that says so.
+//! Formats swap space by writing its header page.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 
 use super::{FilesystemError, Marks, label_of, uuid_of};
 
-/// That of the image's kernel, on both architectures.
+/// The page size of the image's kernel, on both architectures.
 const PAGE: usize = 4096;
 const MAGIC: &[u8] = b"SWAPSPACE2";
 const MIN_PAGES: u64 = 10;

@@ -1,4 +1,4 @@
-//! vfat, by the crate `fatfs`.
+//! Creates vfat filesystems with the crate `fatfs`.
 
 use std::fs::File;
 use std::io;
@@ -20,7 +20,7 @@ pub(super) fn make(file: &File, device: &str, marks: &Marks<'_>) -> Result<(), F
     io::Write::flush(&mut buffered).map_err(failed)
 }
 
-/// fatfs reads and writes fields one by one; they are buffered here.
+/// Wraps a file in a buffer, because fatfs reads and writes fields one by one.
 fn fscommon_buffer(file: &File) -> io::Result<Buffered> {
     Ok(Buffered { inner: io::BufWriter::with_capacity(64 * 1024, file.try_clone()?) })
 }

@@ -11,7 +11,7 @@ use crate::server::{Reply, Server, reply, tftp};
 const HI: &[u8] = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x03\xcb\xc8\x04\x00\xac*\x93\xd8\x02\x00\x00\x00";
 const HI_SHA256: &str = "sha256-8f434346648f6b96df89dda901c5176b10a6d83961dd3c1ac88b59b2dc327aa4";
 
-/// Fetches a resource by way of a file of a config.
+/// Fetches a resource by applying a config that has it as a file's contents.
 fn fetch(resource: Resource, change: impl FnOnce(&mut Config)) -> Result<Vec<u8>, String> {
     let mut config = Config::default();
     config.storage.files.push(File { path: "/fetched".into(), contents: resource, ..File::default() });

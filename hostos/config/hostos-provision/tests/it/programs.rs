@@ -1,4 +1,4 @@
-//! `useradd` beside the recorded results of shadow-utils, and what the other programs for scripts refuse.
+//! Compares `useradd` with the recorded results of shadow-utils, and tests what the other programs refuse.
 
 #[path = "../../../../userland/hostos-sed/tests/it/transcript.rs"]
 mod transcript;

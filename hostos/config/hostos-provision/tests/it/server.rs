@@ -1,4 +1,4 @@
-//! Small servers on loopback that answer as a test wants: one reply a connection, in their order.
+//! Small scripted servers on loopback, which send one reply per connection, in order.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -11,13 +11,13 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 /// What is sent back on a connection before it is closed.
 pub(crate) enum Reply {
-    /// These bytes.
+    /// Send these bytes.
     Bytes(Vec<u8>),
-    /// Nothing, for so long.
+    /// Stay silent for this duration.
     Silence(Duration),
 }
 
-/// A reply of that status with that body.
+/// Builds an HTTP response.
 pub(crate) fn reply(status: &str, headers: &str, body: &[u8]) -> Reply {
     let mut bytes =
         format!("HTTP/1.1 {status}\r\n{headers}Content-Length: {}\r\n\r\n", body.len()).into_bytes();
@@ -36,7 +36,7 @@ impl Server {
         Self::start_with(replies, None)
     }
 
-    /// Over TLS, with a certificate for 127.0.0.1; gives the certificate too.
+    /// Starts a TLS server, and returns it with its certificate for 127.0.0.1.
     pub(crate) fn start_tls(replies: Vec<Reply>) -> (Self, String) {
         let names = ["127.0.0.1".to_owned(), "example.test".to_owned()];
         let signed = rcgen::generate_simple_self_signed(names).expect("a certificate");

@@ -1,9 +1,8 @@
-//! Trees that a config leaves behind: ours against what is written down, which comes from Ignition, and
-//! Ignition against it again where it is installed (Debian's package `ignition`, and busybox for its `id`).
+//! Compares the directory trees that configs produce with trees recorded from Ignition. Also checks the recordings
+//! against Ignition, if Debian's package `ignition` and busybox (for `id`) are installed.
 //!
-//! A case is `=== NAME`, the config, `---`, and the lines of what changed below the root, or `error`. A line
-//! `ours:` begins what we leave where we mean to differ; the line `why:` before it says why.
-//! `BLESS=1` runs Ignition and writes down what it leaves.
+//! A case is `=== NAME`, the config, `---`, and either the changes below the root or `error`. Where we differ on
+//! purpose, `why:` gives the reason and `ours:` starts our result. `BLESS=1` runs Ignition and records its results.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,7 +13,7 @@ use std::process::Command;
 use hostos_provision::{Root, apply, load};
 use nix::unistd::geteuid;
 
-/// Below the `usr` of whatever directory the package was unpacked to.
+/// The path of Ignition below `usr` in its unpacked package.
 const REFERENCE: &str = "lib/dracut/modules.d/30ignition/ignition";
 const CASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/trees/trees.txt");
 
@@ -22,7 +21,7 @@ struct Case {
     name: String,
     config: String,
     reference: String,
-    /// Why we differ, and what we leave.
+    /// The reason for a deliberate difference, and our expected result.
     ours: Option<(String, String)>,
 }
 
@@ -106,7 +105,7 @@ fn run(config: &str, root: &Path) -> Result<(), String> {
     apply(&loaded.config, &root).map(|_| ()).map_err(|error| error.to_string())
 }
 
-/// Ignition, of the same package as a program in PATH.
+/// Finds Ignition through another program of its package in `PATH`.
 fn reference() -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path)
@@ -216,7 +215,7 @@ fn fixture() -> tempfile::TempDir {
     root
 }
 
-/// Every path with what is there.
+/// Describes every path below `root`.
 fn tree(root: &Path) -> BTreeMap<PathBuf, String> {
     let mut found = BTreeMap::new();
     let mut rest = vec![root.to_owned()];
@@ -237,7 +236,7 @@ fn tree(root: &Path) -> BTreeMap<PathBuf, String> {
     found
 }
 
-/// What belongs to a run, or to a helper, rather than to the config.
+/// Returns whether a path is a by-product of the run or of a helper program, rather than a result of the config.
 fn is_noise(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let kept_by_helpers = [
@@ -268,7 +267,7 @@ fn describe(path: &Path, shown: &Path, metadata: &fs::Metadata) -> String {
     format!("file {mode:04o} {owner}{names} {:?}", plain(shown, &text))
 }
 
-/// A text without the date of today and without the order that Ignition draws at random.
+/// Normalises a text by removing today's date and Ignition's random ordering.
 fn plain(path: &Path, text: &str) -> String {
     if path.ends_with("20-ignition.preset") {
         let mut lines: Vec<&str> = text.lines().collect();

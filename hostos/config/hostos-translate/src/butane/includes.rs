@@ -11,10 +11,10 @@ use crate::parse::{Format, parse_with};
 use crate::yaml::{Node, Place, Result, hint};
 
 const MAX_ENTRIES: usize = 5000;
-/// Also ends a config that merges itself.
+/// The maximum number of included configs. It also stops a config that merges itself.
 const MAX_CONFIGS: usize = 32;
 
-/// The local files, and how much a config and those that it merges have included so far.
+/// The source of local files, and the amount that a config and its merged configs have included so far.
 pub(crate) struct Includes<'f> {
     files: &'f dyn Files,
     bytes: Cell<usize>,
@@ -33,7 +33,7 @@ impl<'f> Includes<'f> {
         Ok(bytes)
     }
 
-    /// Sorted by name.
+    /// Lists a local directory, sorted by name.
     pub(super) fn list(&self, path: &str, at: &Place) -> Result<Vec<(String, Entry)>> {
         let mut entries = self.files.list(path).map_err(|error| unreadable(path, &error, at))?;
         if !add(&self.entries, entries.len(), MAX_ENTRIES) {
@@ -58,7 +58,7 @@ impl<'f> Includes<'f> {
     }
 }
 
-/// Returns whether the sum is within the limit.
+/// Adds `amount` to `counter`, and returns whether the sum is within the limit.
 fn add(counter: &Cell<usize>, amount: usize, limit: usize) -> bool {
     counter.set(counter.get() + amount);
     counter.get() <= limit
@@ -69,7 +69,7 @@ fn unreadable(path: &str, error: &dyn std::error::Error, at: &Place) -> Diagnost
 }
 
 impl Translator<'_> {
-    /// `inline` or `local` of the resource at `path`.
+    /// Translates the key `inline` or `local` of the resource at `path`.
     pub(super) fn resource(&mut self, key: &str, node: &Node, path: &str) -> Result<()> {
         if self.out.get(&format!("{path}.source")).is_some() {
             return Err(node.at.error("only one of `source`, `inline` and `local` may be given"));
@@ -90,7 +90,7 @@ impl Translator<'_> {
         Ok(())
     }
 
-    /// Checks a config that is merged, and translates it here, where its own local files are.
+    /// Checks and translates a merged config now, while its local files are available.
     fn child_config(&mut self, bytes: Vec<u8>, name: &str, at: &Place) -> Result<Vec<u8>> {
         if !add(&self.includes.configs, 1, MAX_CONFIGS) {
             return Err(
@@ -109,7 +109,7 @@ impl Translator<'_> {
         Ok(json.into_bytes())
     }
 
-    /// `contents_local` of the unit or drop-in at `path`.
+    /// Translates `contents_local` of the unit or drop-in at `path`.
     pub(super) fn unit_contents(&mut self, node: &Node, path: &str) -> Result<()> {
         let contents = format!("{path}.contents");
         if self.out.get(&contents).is_some() {
@@ -119,7 +119,7 @@ impl Translator<'_> {
         Ok(())
     }
 
-    /// An item of `ssh_authorized_keys_local` of the user at `path`.
+    /// Translates an item of `ssh_authorized_keys_local` of the user at `path`.
     pub(super) fn ssh_keys(&mut self, file: &Node, path: &str) -> Result<()> {
         let text = self.includes.text(file)?;
         if text.contains("PRIVATE KEY-----") {

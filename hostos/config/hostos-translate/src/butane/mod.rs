@@ -30,7 +30,7 @@ pub(crate) fn translate(root: &Node, includes: &Includes<'_>) -> Result<Output> 
     Ok(translator.out)
 }
 
-/// The variant, and the minor of the Ignition spec.
+/// Returns the config's variant, and the minor version of the Ignition spec that it translates to.
 fn version(root: &Node) -> Result<(&str, u32)> {
     let header = "begin a Butane config with `variant: flatcar` and `version: 1.1.0`; the older Container Linux \
                   Config is not supported";

@@ -6,7 +6,7 @@ use unit_file::escape_path;
 use crate::output::{Output, UNITS};
 use crate::yaml::{Place, Result};
 
-/// Adds the unit for the filesystem at `path`. What the config says of a unit of that name takes precedence.
+/// Adds the unit for the filesystem at `path`. The config's own settings for that unit take precedence.
 pub(super) fn add(out: &mut Output, path: &str, at: &Place) -> Result<()> {
     let filesystem = out.get(path).cloned().unwrap_or_default();
     let required = |key: &str| {
@@ -39,7 +39,7 @@ pub(super) fn add(out: &mut Output, path: &str, at: &Place) -> Result<()> {
     Ok(())
 }
 
-/// In a unit, `%` begins a specifier.
+/// Escapes `%`, which begins a specifier in a unit.
 fn literal(text: &str) -> String {
     text.replace('%', "%%")
 }

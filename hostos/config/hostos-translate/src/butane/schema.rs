@@ -4,7 +4,7 @@
 
 use Kind::{Bool, Integer, List, Mode, Object, Resource, Sugar, Text};
 
-/// Variant, version, and Ignition minor.
+/// Each supported Butane variant and version, with its minor version of the Ignition spec.
 pub(super) const VERSIONS: &[(&str, &str, u32)] = &[
     ("fcos", "1.0.0", 0),
     ("fcos", "1.1.0", 1),
@@ -18,7 +18,7 @@ pub(super) const VERSIONS: &[(&str, &str, u32)] = &[
     ("flatcar", "1.1.0", 4),
 ];
 
-/// A key, its value, and the first minor that has it.
+/// A key, the kind of its value, and the first minor version that has the key.
 pub(super) type Field = (&'static str, Kind, u32);
 
 #[derive(Clone, Copy)]
@@ -31,7 +31,7 @@ pub(super) enum Kind {
     /// An object with the fields of [`RESOURCE`].
     Resource,
     List(&'static Kind),
-    /// Ignition has no such key; it is expanded once the others are translated.
+    /// A shorthand that Ignition lacks. It is expanded after the other keys are translated.
     Sugar,
 }
 

@@ -33,7 +33,7 @@ impl Translator<'_> {
         self.directory(&tree, node.require("local")?.text()?, target.trim_end_matches('/'), 0)
     }
 
-    /// `target` has no slash at its end, so the root is empty.
+    /// Translates a local directory. `target` has no trailing slash, so it is empty for the root.
     fn directory(&mut self, tree: &Tree<'_>, local: &str, target: &str, depth: usize) -> Result<()> {
         let at = &tree.node.at;
         if depth > MAX_DEPTH {
@@ -65,7 +65,7 @@ impl Translator<'_> {
         Ok(())
     }
 
-    /// The entry for a path, which must not have its `content` yet.
+    /// Finds or creates the entry for a path. Fails if the entry already has the key `content`.
     fn claim(&mut self, tree: &Tree<'_>, list: &str, target: &str, content: &str) -> Result<String> {
         let entry = self.out.entry(list, "path", target, &tree.node.at);
         if self.out.get(&format!("{entry}.{content}")).is_some() {

@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::output::{FILES, LINKS, Output};
 use crate::yaml::{Node, Place, Result, hint};
 
-/// The spec that keeps the setuid, setgid and sticky bits of `permissions`.
+/// The minor spec version that keeps the setuid, setgid and sticky bits of `permissions`.
 pub(crate) const MINOR: u32 = 6;
 
 const SUPPORTED: [&str; 13] = [
@@ -108,7 +108,7 @@ pub(crate) fn valid_host_name(node: &Node) -> Result<&str> {
     if is_valid { Ok(name) } else { Err(node.at.error(format!("{name:?} is not a valid host name"))) }
 }
 
-/// Unless `write_files` has the file.
+/// Adds the host name's file, unless `write_files` already has it.
 pub(crate) fn set_host_name(out: &mut Output, name: &str, at: &Place) {
     if out.find(FILES, "path", "/etc/hostname").is_none() {
         out.add_file("/etc/hostname", 0o644, format!("{name}\n").as_bytes(), at);

@@ -1,4 +1,4 @@
-//! What becomes units: `coreos.units`, `bootcmd`, `runcmd`, and CoreOS's `$private_ipv4` and `$public_ipv4`.
+//! Translates `coreos.units`, `bootcmd`, `runcmd`, and CoreOS's `$private_ipv4` and `$public_ipv4` into units.
 
 use serde_json::json;
 
@@ -47,7 +47,7 @@ fn coreos(out: &mut Output, coreos: &Node) -> Result<()> {
     Ok(())
 }
 
-/// `runtime` makes no difference: CoreOS wrote such a unit again at every boot.
+/// Translates an item of `coreos.units`. `runtime` makes no difference, since CoreOS rewrote such a unit at every boot.
 fn unit(out: &mut Output, node: &Node) -> Result<()> {
     check_keys(out, node, &["name", "content", "command", "enable", "mask", "runtime", "drop_ins"])?;
     let name = node.require("name")?.text()?;
@@ -135,8 +135,8 @@ fn add_service(out: &mut Output, name: &str, contents: &str, at: &Place) {
     );
 }
 
-/// The addresses are only known on the machine, so a unit fills them in there before other units start. Without a
-/// `coreos` section the config may be meant for cloud-init, where they are ordinary shell variables.
+/// Adds a unit that substitutes `$private_ipv4` and `$public_ipv4` before other units start, since only the machine
+/// knows its addresses. This needs a `coreos` section: in a config for cloud-init, they are ordinary shell variables.
 fn addresses(out: &mut Output, root: &Node) -> Result<()> {
     let has_placeholder =
         |node: &&Node| node.text().is_ok_and(|text| PLACEHOLDERS.iter().any(|it| text.contains(it)));

@@ -1,4 +1,4 @@
-//! `users`, `user`, `groups` and `ssh_authorized_keys`. The default user is `core`.
+//! Translates `users`, `user`, `groups` and `ssh_authorized_keys`. The default user is `core`.
 
 use super::{check_keys, flag};
 use crate::output::{GROUPS, Output, USERS};
@@ -125,7 +125,7 @@ fn groups(out: &mut Output, node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// Missing groups are created, as by cloud-init.
+/// Adds a user to a group. A missing group is created, as in cloud-init.
 fn join(out: &mut Output, name: &str, group: &str, at: &Place) {
     let list = format!("{}.groups", out.entry(USERS, "name", name, at));
     // Ignition replaces the groups of an existing user.
@@ -145,7 +145,8 @@ pub(crate) fn authorize(out: &mut Output, name: &str, keys: &Node) -> Result<()>
     Ok(())
 }
 
-/// A user cannot get a new group of its own name if the config creates that group, so it gets that one.
+/// Gives each user the group of the same name, if the config creates such a group. A second group of that name could
+/// not be created.
 fn adopt_own_groups(out: &mut Output, at: &Place) {
     let users = out.get(USERS).and_then(|users| users.as_array()).cloned().unwrap_or_default();
     for (index, name) in users.iter().filter_map(|user| user["name"].as_str()).enumerate() {

@@ -1,4 +1,4 @@
-//! `write_files`.
+//! Translates the key `write_files`.
 
 use serde_json::json;
 
@@ -7,7 +7,7 @@ use crate::content::{base64, gunzip, is_gzip, is_usual_mode};
 use crate::output::{FILES, Output};
 use crate::yaml::{Node, Result, hint};
 
-/// `defer` waits for users to exist, which they always do before files are written.
+/// The supported keys. `defer` needs no handling, because users are always created before files.
 const KEYS: [&str; 8] = ["path", "content", "encoding", "owner", "permissions", "append", "defer", "source"];
 
 pub(super) fn add(out: &mut Output, entry: &Node) -> Result<()> {
@@ -54,7 +54,8 @@ pub(super) fn add(out: &mut Output, entry: &Node) -> Result<()> {
     Ok(())
 }
 
-/// The bytes, and whether they are still compressed: large contents are only checked.
+/// Decodes a file's content, and returns whether it is still compressed. Large contents are checked but left
+/// compressed.
 fn decode(content: &Node, encoding: Option<&Node>) -> Result<(Vec<u8>, bool)> {
     let (bytes, at) = (content.bytes()?, &content.at);
     let Some(encoding) = encoding else { return Ok((bytes, false)) };
@@ -73,7 +74,7 @@ fn decode(content: &Node, encoding: Option<&Node>) -> Result<(Vec<u8>, bool)> {
     Ok(if plain.len() > 64 << 10 { (packed, true) } else { (plain, false) })
 }
 
-/// Octal, except for the decimal numbers that YAML generators write, such as 420 for 0644.
+/// Parses a mode as octal, except for the decimal numbers that YAML generators write, such as 420 for 0644.
 fn mode(node: &Node) -> Result<i64> {
     let text = node.text()?;
     let octal = i64::from_str_radix(text.trim_start_matches("0o"), 8).ok();

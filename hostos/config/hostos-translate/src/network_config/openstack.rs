@@ -1,6 +1,6 @@
 //! OpenStack's `network_data.json` as `.network` files for Ethernet links.
 //!
-//! The cloud writes it, so keys that are not known here cause no warning.
+//! The cloud writes this file, so unknown keys cause no warning.
 
 use hostos_config::Rejected;
 
@@ -13,7 +13,7 @@ use crate::yaml::{Node, Result};
 /// A config with one `.network` file for each link that is in a network. Their names sort after those of a user's files.
 ///
 /// # Errors
-/// It is not JSON. An invalid link, a bond or a VLAN is only a warning.
+/// Fails if the source is not JSON. An invalid link, a bond or a VLAN is only a warning.
 pub fn parse_network_data(source: &[u8], name: &str) -> std::result::Result<Parsed, Rejected> {
     translate(source, name, Format::CloudConfig, |root| {
         let mut out = Output::new(MINOR);
@@ -86,7 +86,7 @@ fn add_network(link: &mut Link, network: &Node) -> Result<()> {
     Ok(())
 }
 
-/// The unspecified address stands for a destination on the link itself.
+/// Returns a route's gateway. The unspecified address means an on-link destination, which has no gateway.
 fn gateway(node: &Node) -> Option<&Node> {
     node.get("gateway").filter(|gateway| !matches!(gateway.text(), Ok("0.0.0.0" | "::")))
 }

@@ -1,4 +1,4 @@
-//! Translations and their diagnostics, by the cases in `tests/cases`, and the limits.
+//! Tests the size limits, and the translations and diagnostics of the cases in `tests/cases`.
 //!
 //! A case is `=== NAME`, a config, `--->`, and the result: diagnostics, then a line for each entry of the translation
 //! with its contents decoded. `UPDATE_GOLDEN=1` writes the results; read the difference.
@@ -152,7 +152,7 @@ fn path(file: &str) -> String {
     format!("{}/tests/cases/{file}.txt", env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Name, config and result.
+/// Returns the name, config and expected result of each case.
 fn cases(text: &str) -> impl Iterator<Item = (&str, &str, &str)> {
     text.split("=== ").skip(1).map(|case| {
         let (name, rest) = case.split_once('\n').unwrap();
