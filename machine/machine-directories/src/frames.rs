@@ -27,7 +27,7 @@ pub(crate) struct Frames<R> {
     start: usize,
     end: usize,
     in_session: bool,
-    /// Whether the stream has so far held only data outside a session.
+    /// Whether [`Frame::Unknown`] has been returned since the last session began.
     complained: bool,
 }
 

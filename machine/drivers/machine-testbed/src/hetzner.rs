@@ -201,7 +201,7 @@ impl HetznerMock {
         Response::ok(json!({ "action": self.describe(id) }))
     }
 
-    /// Describes the object with this id. An action has the same id as its server.
+    /// Describes the action with this id. An action has the same id as its server.
     fn describe(&self, id: u64) -> Value {
         let command = if id > APPLY_FIREWALL { "apply_firewall" } else { "change_server" };
         let has_failed = |server: &Value| {
