@@ -21,6 +21,8 @@ use crate::view::View;
 /// The TTL of the leader's lease, which is shorter than the minimum time left on a machine's lease. A dead leader is
 /// therefore replaced before its machine counts as lost, and an outage ends the leadership first.
 const LEAD_TTL: Duration = Duration::from_secs(3);
+/// The longest TTL that [`longer_lead_ttl`] chooses. No unit is scheduled for this long after a leader has died.
+const MAX_LEAD_TTL: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(500);
 /// The window in which changes are batched. A batch of units costs a machine little more than a single unit.
 const DEBOUNCE: Duration = Duration::from_millis(5);
@@ -62,8 +64,9 @@ async fn campaign(
     // their units. An outage that costs a machine its lease costs the shorter lead first, or the wait
     // for it; and a daemon that has just begun may have been part of the outage.
     let mut troubled = Instant::now();
+    let mut ttl = LEAD_TTL;
     loop {
-        match registry.lead(&machine, LEAD_TTL).await {
+        match registry.lead(&machine, ttl).await {
             Ok(lead) => {
                 tracing::info!(machine = %machine, fence = lead.fence(), "scheduler leads");
                 metrics.leads();
@@ -86,8 +89,17 @@ async fn campaign(
                 tracing::debug!(machine = %machine, error = &error as &dyn std::error::Error, "no lead yet");
             }
         }
+        ttl = longer_lead_ttl(ttl, grace);
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+/// Returns the TTL to use after a lead was lost. An overloaded machine cannot renew a short lease in time, and would
+/// never finish a pass. The lead must still expire before a machine's lease does, so the default `agent_ttl` allows
+/// no increase.
+fn longer_lead_ttl(ttl: Duration, agent_ttl: Duration) -> Duration {
+    let limit = Duration::from_secs(agent_ttl.as_secs() / 2).clamp(LEAD_TTL, MAX_LEAD_TTL);
+    limit.min(ttl * 2)
 }
 
 /// Schedules until the leadership is lost or an error invalidates the view. Absent machines keep their units during a
@@ -169,5 +181,18 @@ async fn tasks_are_due(swarm: Option<&mut Leader>) {
     match swarm {
         Some(swarm) => swarm.wait().await,
         None => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_lead_lengthens_the_next_only_as_far_as_agent_ttl_allows() {
+        for (ttl, agent_ttl, expected) in [(3, 5, 3), (3, 9, 4), (3, 30, 6), (12, 30, 15), (15, 120, 15)] {
+            let next = longer_lead_ttl(Duration::from_secs(ttl), Duration::from_secs(agent_ttl));
+            assert_eq!(next, Duration::from_secs(expected), "{ttl} s with an agent_ttl of {agent_ttl} s");
+        }
     }
 }
