@@ -342,7 +342,7 @@ impl PresetRule {
             && name.instance().is_some_and(own)
     }
 
-    /// The instances that the rule names.
+    /// Returns the instances that the rule names.
     fn named(&self) -> impl Iterator<Item = UnitName> {
         let template = self.pattern.parse::<UnitName>().ok().filter(UnitName::is_template);
         template

@@ -90,7 +90,7 @@ impl Plan {
         self.confinement = exec.confinement.needs_filter().then(|| exec.confinement.clone());
     }
 
-    /// Whether [`Plan::isolate`] has anything to do.
+    /// Returns whether [`Plan::isolate`] has anything to do.
     pub(crate) fn needs_setup_log(&self) -> bool {
         self.mounts.is_some() || !self.namespaces.is_empty() || !self.hand_over.is_empty()
     }

@@ -57,7 +57,7 @@ const SECOND: i64 = 1_000_000;
 const LAST_YEAR: i64 = 2199;
 
 impl fmt::Display for Calendar {
-    /// The normalized form, as `systemd-analyze calendar` prints it.
+    /// Writes the normalized form, as `systemd-analyze calendar` prints it.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.weekdays != 0 {
             write!(f, "{} ", weekday_text(self.weekdays))?;

@@ -46,7 +46,7 @@ impl UnitKind {
         Self::Scope,
     ];
 
-    /// The suffix, without its dot.
+    /// Returns the suffix, without its dot.
     #[must_use]
     pub const fn suffix(self) -> &'static str {
         match self {
@@ -117,13 +117,13 @@ impl UnitName {
         self.kind
     }
 
-    /// The whole name.
+    /// Returns the whole name.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.full
     }
 
-    /// The name without its suffix (`%N`, still escaped).
+    /// Returns the name without its suffix (`%N`, still escaped).
     #[must_use]
     pub fn stem(&self) -> &str {
         &self.full[..self.full.len() - self.kind.suffix().len() - 1]

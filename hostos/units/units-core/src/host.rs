@@ -27,7 +27,8 @@ pub trait Host: UnitFiles {
     fn now(&self) -> Moment;
     /// Returns the current time in microseconds since 1970.
     fn wall_clock(&self) -> u64;
-    /// The machine's time zone. After a change the host calls [`Units::rearm_timers`](crate::Units::rearm_timers).
+    /// Returns the machine's time zone. After a change the host calls
+    /// [`Units::rearm_timers`](crate::Units::rearm_timers).
     fn time_zone(&self) -> Zone {
         Zone::UTC
     }
@@ -68,7 +69,7 @@ pub trait UnitFiles {
     fn fragment(&self, name: &UnitName) -> Fragment;
     /// Lists a unit's drop-ins in the order in which they apply.
     fn drop_ins(&self, name: &UnitName) -> Vec<PathBuf>;
-    /// The units linked in `NAME.SUFFIX/`, such as `multi-user.target.wants/`.
+    /// Returns the units linked in `NAME.SUFFIX/`, such as `multi-user.target.wants/`.
     fn links(&self, name: &UnitName, suffix: &str) -> Vec<UnitName>;
     /// Returns the state of a unit file, such as `enabled` or `static`.
     fn file_state(&self, name: &UnitName, path: &Path, install: &InstallConfig) -> String;
@@ -78,7 +79,7 @@ pub trait UnitFiles {
     fn timer_stamp(&self, name: &UnitName) -> Option<u64>;
     /// Returns the total of a resource, for limits that are given as percentages.
     fn capacity(of: Capacity) -> Option<u64>;
-    /// Whether a `What=` names a block device rather than a file.
+    /// Returns whether a `What=` names a block device rather than a file.
     fn is_device_name(name: &str) -> bool;
 }
 

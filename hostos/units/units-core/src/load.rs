@@ -247,7 +247,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Whether a unit is down, with no job, process or cgroup left.
+    /// Returns whether a unit is down, with no job, process or cgroup left.
     pub(crate) fn has_ended(&self, id: UnitId) -> bool {
         let unit = self.unit(id);
         unit.job.is_none()

@@ -43,7 +43,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// The unit that started a process, or whose cgroup it is in.
+    /// Returns the unit that started a process, or whose cgroup it is in.
     pub fn unit_of_process(&self, pid: i32) -> Option<UnitId> {
         if let Some(id) = self.pids.get(&pid) {
             return Some(*id);

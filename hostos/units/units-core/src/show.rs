@@ -68,7 +68,7 @@ impl<H: Host> Units<H> {
         properties
     }
 
-    /// The file of a unit, if it has one, and its drop-ins.
+    /// Returns the file of a unit, if it has one, and its drop-ins.
     pub fn files(&self, id: UnitId) -> (Option<&PathBuf>, &[PathBuf]) {
         (self.unit(id).fragment.as_ref(), &self.unit(id).drop_ins)
     }

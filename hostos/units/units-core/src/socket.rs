@@ -66,7 +66,7 @@ impl<H: Host> Units<H> {
         self.set_state(id, ActiveState::Inactive, "dead");
     }
 
-    /// Whether the host accepts connections and reports each, instead of calling [`Units::socket_ready`].
+    /// Returns whether the host accepts connections and reports each, instead of calling [`Units::socket_ready`].
     pub fn accepts(&self, id: UnitId) -> bool {
         self.socket(id).config.accept
     }
@@ -106,7 +106,7 @@ impl<H: Host> Units<H> {
         Some(self.unit(service).name.clone())
     }
 
-    /// Whether the instance for a connection runs or is yet to start. Otherwise the connection can be closed.
+    /// Returns whether the instance for a connection runs or is yet to start. Otherwise the connection can be closed.
     pub fn needs_connection(&self, instance: &UnitName) -> bool {
         let unit = self.names.get(instance).map(|id| self.unit(*id));
         unit.is_some_and(|unit| unit.job.is_some() || !unit.active.is_down())
@@ -146,7 +146,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// The socket units of a service, each with the name of its descriptors.
+    /// Returns the socket units of a service, each with the name of its descriptors.
     pub(crate) fn sockets_of(&self, id: UnitId) -> Vec<(UnitId, String)> {
         let named = |trigger| {
             let unit = self.unit(trigger);

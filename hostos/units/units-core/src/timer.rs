@@ -250,7 +250,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// The active timers, the next to elapse first.
+    /// Returns the active timers, the next to elapse first.
     pub fn timer_states(&self) -> Vec<TimerState> {
         let mut found = Vec::new();
         for unit in &self.units {

@@ -78,7 +78,7 @@ impl<'a> Transaction<'a> {
         Ok(this)
     }
 
-    /// The jobs, by unit.
+    /// Returns the jobs, by unit.
     pub(crate) fn jobs(&self) -> Vec<(UnitId, JobKind)> {
         self.planned.iter().map(|(id, jobs)| (*id, jobs[0].kind)).collect()
     }

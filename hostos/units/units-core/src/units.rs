@@ -123,7 +123,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// The name of a unit.
+    /// Returns the name of a unit.
     pub fn name(&self, id: UnitId) -> &UnitName {
         &self.unit(id).name
     }

@@ -23,7 +23,7 @@ pub(crate) struct World {
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_hostos-units");
 
-/// The cgroup v2 of this host, if it can be written.
+/// Returns the cgroup v2 of this host, if it can be written.
 pub(crate) fn cgroup_root() -> Option<PathBuf> {
     let root = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"]
         .map(PathBuf::from)

@@ -95,7 +95,7 @@ directives! {
 }
 
 impl Confinement {
-    /// Whether any system call is restricted.
+    /// Returns whether any system call is restricted.
     pub fn needs_filter(&self) -> bool {
         *self != Self { stop: self.stop, ..Self::default() }
     }

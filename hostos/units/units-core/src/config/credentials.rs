@@ -39,7 +39,7 @@ impl Credentials {
         found
     }
 
-    /// Whether the service needs no directory of credentials.
+    /// Returns whether the service needs no directory of credentials.
     pub fn is_empty(&self) -> bool {
         self.files.is_empty() && self.texts.is_empty()
     }

@@ -253,7 +253,7 @@ directives! {
 }
 
 impl InstallConfig {
-    /// Whether enabling the unit would do nothing.
+    /// Returns whether enabling the unit would do nothing.
     pub fn is_empty(&self) -> bool {
         self.wanted_by.is_empty()
             && self.required_by.is_empty()

@@ -59,7 +59,7 @@ pub struct Section<'a> {
 }
 
 impl<'a> Section<'a> {
-    /// The section `name` in the file of `unit`.
+    /// Returns the section `name` in the file of `unit`.
     pub fn new(file: &'a UnitFile, name: &'a str, unit: &'a UnitName, host: &'a Specifiers) -> Self {
         Self {
             file,

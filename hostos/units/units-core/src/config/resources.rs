@@ -26,7 +26,7 @@ directives! {
 const PERIOD: u64 = 100_000;
 
 impl Resources {
-    /// The slice that the unit is in.
+    /// Returns the slice that the unit is in.
     pub fn slice(&self) -> &str {
         self.slice.as_deref().unwrap_or("system.slice")
     }

@@ -37,7 +37,7 @@ directives! {
 }
 
 impl Sandbox {
-    /// Whether the processes need their own mount namespace.
+    /// Returns whether the processes need their own mount namespace.
     pub fn needs_mounts(&self) -> bool {
         let without_mounts = Self {
             private_network: self.private_network,

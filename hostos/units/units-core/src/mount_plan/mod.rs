@@ -178,7 +178,7 @@ fn place(tree: &mut Tree<'_>, host: &Tree<'_>, path: &Path, mount: &Mount) -> Re
     Ok(true)
 }
 
-/// The paths at which the restriction differs from that of the parent directory.
+/// Returns the paths at which the restriction differs from that of the parent directory.
 fn restrictions(
     read_only: &BTreeMap<PathBuf, bool>,
     no_exec: &BTreeMap<PathBuf, bool>,

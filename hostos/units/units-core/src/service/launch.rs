@@ -38,12 +38,12 @@ pub struct Launch<'a> {
 }
 
 impl Launch<'_> {
-    /// Whether the host is to call [`Units::service_executed`] once `execve` has succeeded.
+    /// Returns whether the host is to call [`Units::service_executed`] once `execve` has succeeded.
     pub fn reports_exec(&self) -> bool {
         self.step == Step::Start && self.config.kind == ServiceType::Exec
     }
 
-    /// The environment variables that describe the state of the service.
+    /// Returns the environment variables that describe the state of the service.
     pub fn variables(&self) -> Vec<(&'static str, String)> {
         let (service, step) = (self.service, self.step);
         let mut variables = Vec::new();
@@ -150,7 +150,7 @@ impl<H: Host> Units<H> {
         })
     }
 
-    /// The slices above a service that have limits, outermost first.
+    /// Returns the slices above a service that have limits, outermost first.
     fn slice_limits(&mut self, id: UnitId) -> Vec<(String, Vec<Setting>)> {
         let slices = slices_above(self.service(id).config.resources.slice());
         let limits = |name: String| {
