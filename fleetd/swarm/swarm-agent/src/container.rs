@@ -70,7 +70,7 @@ impl Engine {
         self.list_tasks(request.with_filters(&[("label", &[label.as_str()])]), "").await
     }
 
-    /// The same of those that run and whose names begin with this.
+    /// Returns the ids of running containers whose names begin with `prefix`, by task id.
     pub(crate) async fn running_tasks(&self, prefix: &str) -> Result<BTreeMap<String, String>> {
         let name = format!("^/{prefix}");
         let request = Request::get("/containers/json");
@@ -101,7 +101,7 @@ impl Engine {
         found(self.client.with_timeout(timeout).call(&request).await).map(drop)
     }
 
-    /// With its anonymous volumes.
+    /// Removes a container with its anonymous volumes.
     pub(crate) async fn remove(&self, id: &str) -> Result<()> {
         let request = Request::new(Method::DELETE, format!("/containers/{id}")).with_query("force=1&v=1");
         found(self.client.call(&request).await).map(drop)

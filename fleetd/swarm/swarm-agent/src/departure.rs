@@ -1,5 +1,5 @@
-//! What keeps a task from running twice when its agent ends in an orderly way. Call these functions after
-//! [`run`](crate::run) was dropped. They do what they can without the store.
+//! Prevents a task from running twice when its agent shuts down cleanly. Call these functions after [`run`](crate::run)
+//! was dropped. If the store is unreachable, they do as much as they can.
 //!
 //! A stopped engine stops its tasks, and a restarted one keeps them. fleetd queries the service manager to tell
 //! which it is.
@@ -23,7 +23,7 @@ use crate::{DRAIN, presence};
 const NO_LEASE: i64 = 0;
 const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(10);
-/// For the drain, and the killing after the grace period.
+/// The extra lease time for the drain, and for killing tasks after their grace period.
 const LEASE_MARGIN: Duration = Duration::from_secs(30);
 
 /// Stops the machine's tasks, each with its own signal and grace period, and reports each as it ends, so that its

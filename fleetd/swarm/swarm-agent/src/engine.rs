@@ -10,7 +10,7 @@ use http::StatusCode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// For a call that does not stream.
+/// The timeout for a call that does not stream.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Why a call to the engine failed.

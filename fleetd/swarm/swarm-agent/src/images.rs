@@ -13,10 +13,10 @@ use crate::engine::{Engine, EngineError, Result, found, invalid};
 
 /// How long a pull may go without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
-/// A pull that began longer before a task needed it may have missed a push to the tag.
+/// How much earlier a pull may have begun for a task to share it. An older pull may have missed a push to the tag.
 const SAME_TIME: Duration = Duration::from_millis(250);
 
-/// With success: why the pull failed, if the image is one that the machine had before.
+/// The result of ensuring an image. `Ok(Some(error))` means that the pull failed but the machine already had the image.
 type Outcome = Result<Option<String>>;
 /// When the last pull began, and how it ended. Locked during a pull.
 type LastPull = tokio::sync::Mutex<Option<(Instant, Outcome)>>;
@@ -28,7 +28,8 @@ pub(crate) struct Images {
 }
 
 impl Images {
-    /// Succeeds if the image is there afterwards, even when the pull failed: it may have been built locally.
+    /// Pulls an image. Succeeds if the image exists afterwards, even when the pull failed, since it may have been built
+    /// locally.
     pub(crate) async fn ensure(&self, engine: &Engine, image: &str, auth: &str) -> Outcome {
         let (needed_at, shared) = (Instant::now(), self.shared(image, auth));
         let mut last = shared.lock().await;
@@ -66,7 +67,8 @@ async fn ensure(engine: &Engine, image: &str, auth: &str) -> Outcome {
     }
 }
 
-/// Says so if a container did not start because its image is for another architecture. The leader then tries other nodes.
+/// Returns an error message if a container did not start because its image is for another architecture. The leader then
+/// tries other nodes.
 pub(crate) async fn platform_mismatch(engine: &Engine, image: &str, error: &str) -> Option<String> {
     /// The text of `ENOEXEC`, as Docker's API reports it.
     const EXEC_FORMAT_ERROR: &str = "exec format error";

@@ -41,7 +41,7 @@ pub use network::encryption::{encrypts_by_default, has_wireguard};
 const RETRY: Duration = Duration::from_millis(250);
 /// Time for all machines to take a task out of their load balancers before it is stopped.
 const DRAIN: Duration = Duration::from_secs(2);
-/// Of the lease that makes the node count as ready.
+/// The default TTL of the lease that makes the node count as ready.
 const DEFAULT_TTL: Duration = Duration::from_secs(5);
 /// How many containers are created or started at a time.
 const PARALLEL_STARTS: usize = 8;
@@ -49,7 +49,7 @@ const PARALLEL_STARTS: usize = 8;
 /// A future that borrows nothing.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// Fetches the content of a secret or config from a manager, by the task's id and its own.
+/// Fetches the content of a secret or config from a manager, given the task's id and the secret's or config's id.
 pub type Secrets = Arc<dyn Fn(String, String) -> BoxFuture<Result<Bytes, String>> + Send + Sync>;
 
 /// What the agent must know of its machine.
@@ -57,7 +57,7 @@ pub type Secrets = Arc<dyn Fn(String, String) -> BoxFuture<Result<Bytes, String>
 pub struct Config {
     /// The machine's id.
     pub machine: String,
-    /// Where its engine serves the Docker API.
+    /// The socket on which the machine's engine serves the Docker API.
     pub engine_socket: PathBuf,
     /// The advertised address.
     pub address: IpAddr,
@@ -72,12 +72,12 @@ struct Agent {
     config: Config,
     ttl: Duration,
     engine: Engine,
-    /// Set while the stream of its events is broken.
+    /// Whether the engine's event stream is broken.
     engine_down: watch::Sender<bool>,
-    /// A container that the cluster endpoint placed may have changed.
+    /// Signals that a container placed by the cluster endpoint may have changed.
     placed_changed: Notify,
     store: MachineStore,
-    /// `None` until the store has answered.
+    /// This machine's assignments, or `None` until the store has answered.
     assignments: watch::Sender<Option<Assignments>>,
     networks: watch::Sender<network::Applied>,
     reports: reports::Reports,
@@ -85,12 +85,12 @@ struct Agent {
     starts: Semaphore,
 }
 
-/// Runs until it is dropped, which leaves all containers as they are.
+/// Runs the agent until the future is dropped, which leaves all containers as they are.
 pub async fn run(config: Config, client: kv_client::Client) {
     run_with_ttl(config, client, DEFAULT_TTL).await;
 }
 
-/// As [`run`]. The node counts as down once it has not reached the store for `ttl`.
+/// Runs the agent like [`run`]. The node counts as down once it has not reached the store for `ttl`.
 pub async fn run_with_ttl(config: Config, client: kv_client::Client, ttl: Duration) {
     let agent = Arc::new(Agent {
         ttl,
@@ -129,7 +129,7 @@ pub async fn is_registered(machine: &str, client: &kv_client::Client) -> kv_clie
 /// Removes the containers of all tasks and all swarm networks from the engine. Call it after [`run`] was dropped.
 /// It goes on past a failure and returns the first.
 pub async fn leave(engine_socket: &Path) -> Result<(), EngineError> {
-    /// Tasks that still run by now have been replaced.
+    /// The stop timeout. It is short because any task that still runs has already been replaced.
     const GRACE_SECONDS: u64 = 2;
     let engine = Engine::new(engine_socket);
     let mut removals = JoinSet::new();

@@ -22,7 +22,7 @@ use crate::{Agent, RETRY, reserved, retry};
 
 /// How often the description is read again: labels and the host name can change.
 const REFRESH: Duration = Duration::from_secs(10);
-/// The same while something is wrong.
+/// How often the description is read again while something is wrong.
 const RECHECK: Duration = Duration::from_secs(2);
 
 /// The part of `docker info` that describes a node.
@@ -50,7 +50,7 @@ struct SwarmInfo {
     error: String,
 }
 
-/// Never returns.
+/// Publishes the node's description and keeps its lease alive. Never returns.
 pub(crate) async fn keep(agent: &Agent, client: &Client) {
     // Counting first keeps a restart of the agent from freeing reservations for a moment.
     let (previous, counted) = tokio::join!(
@@ -150,7 +150,7 @@ async fn publish(
 }
 
 impl Info {
-    /// Empty if there is none.
+    /// Describes what is wrong with the node, or returns an empty string.
     fn problem(&self) -> String {
         let full = self.warnings.iter().flatten().filter(|warning| warning.starts_with(DISK_FULL));
         let full = full.map(|warning| warning.trim_start_matches("WARNING: "));

@@ -7,13 +7,13 @@ use swarm_api::TaskStatus;
 use swarm_store::MachineStore;
 use tokio::sync::watch;
 
-/// States that a task passes through faster than this are never written.
+/// The time over which reports are batched. A state that lasts less than this is never written.
 const BATCH: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(crate) struct Reports {
     pending: watch::Sender<BTreeMap<String, TaskStatus>>,
-    /// What the store should have of each task.
+    /// The latest status of each task, which the store should have.
     latest: watch::Sender<BTreeMap<String, TaskStatus>>,
     /// The tasks that have ended or are being stopped as unhealthy, whether or not the store knows it.
     pub(crate) ended: watch::Sender<BTreeSet<String>>,
@@ -27,19 +27,20 @@ impl Reports {
         self.pending.send_modify(|pending| drop(pending.insert(task.to_owned(), status)));
     }
 
-    /// For a task that the cluster has deleted.
+    /// Drops the status of a task that the cluster has deleted.
     pub(crate) fn forget(&self, task: &str) {
         self.pending.send_if_modified(|pending| pending.remove(task).is_some());
         self.latest.send_if_modified(|latest| latest.remove(task).is_some());
         self.ended.send_if_modified(|ended| ended.remove(task));
     }
 
-    /// Never returns.
+    /// Sends changed statuses to the store. Never returns.
     pub(crate) async fn send_to(&self, store: &MachineStore) {
         tokio::join!(self.send_pending(store), self.resend_lost(store));
     }
 
-    /// A restored store has older reports, or none. The leader deletes those of tasks that it does not know.
+    /// Resends the reports that a restored store has lost. The leader deletes the reports of tasks that it does not
+    /// know.
     async fn resend_lost(&self, store: &MachineStore) {
         let mut resumed = store.resumed();
         let mut earlier = crate::retry(|| store.reports()).await;

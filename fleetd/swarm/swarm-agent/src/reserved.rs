@@ -1,5 +1,6 @@
-//! Adds up what the containers that the cluster endpoint placed here reserve, so that services and units leave it
-//! alone. The engine is queried when its events begin and after an event of such a container, and never otherwise.
+//! Sums the reservations of containers that the cluster endpoint placed on this machine, so that services and units do
+//! not use that capacity. The engine is queried only when its event stream starts, and after an event of such a
+//! container.
 
 use engine_client::Request;
 use serde::Deserialize;

@@ -13,7 +13,7 @@ pub struct Presence {
     pub description: NodeDescription,
     /// The advertised IP address, without a port.
     pub addr: String,
-    /// Where VXLAN packets go; `addr` when empty.
+    /// The address for VXLAN packets. If it is empty, `addr` is used.
     pub data_path_addr: String,
     /// The engine does not answer: the node keeps its tasks, whose containers run on, but gets no new ones.
     pub engine_down: bool,
@@ -30,13 +30,14 @@ pub struct Assignment {
     pub name: String,
     /// `Ready` (create, do not start), `Running` or `Shutdown` (stop, keep the container).
     pub desired: TaskState,
-    /// With templates expanded, the `com.docker.swarm.*` labels added and the stop grace period set.
+    /// The container's spec, with templates expanded, the `com.docker.swarm.*` labels added and the stop grace period
+    /// set.
     pub container: ContainerSpec,
     pub resources: ResourceRequirements,
     pub log_driver: Option<Driver>,
     /// The value of `X-Registry-Auth` for the pull, or empty.
     pub registry_auth: String,
-    /// The ingress network comes first.
+    /// The task's interfaces, with the ingress network first.
     pub networks: Vec<Interface>,
     /// Ports published in host mode; a published port of 0 lets the engine choose.
     pub host_ports: Vec<PortConfig>,
@@ -44,13 +45,13 @@ pub struct Assignment {
     pub files: Vec<File>,
 }
 
-/// A task's place in one network.
+/// A task's attachment to one network.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Interface {
     /// The id of a [`Network`](crate::mesh::Network).
     pub network_id: String,
-    /// None in a network whose driver is not `overlay`.
+    /// The task's address, or `None` if the network's driver is not `overlay`.
     pub address: Option<Ipv4Addr>,
     pub aliases: Vec<String>,
     pub driver_options: Labels,
@@ -62,7 +63,7 @@ pub struct Interface {
 pub struct File {
     /// The id of the secret or config. A manager sends the content, with templates expanded, on request.
     pub id: String,
-    /// An absolute path.
+    /// The file's absolute path in the container.
     pub target: String,
     pub uid: u32,
     pub gid: u32,
@@ -77,7 +78,7 @@ pub struct AttachRequest {
     pub container_id: String,
     pub name: String,
     pub aliases: Vec<String>,
-    /// From `docker run --ip`.
+    /// The address requested with `docker run --ip`.
     pub address: Option<Ipv4Addr>,
 }
 

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::{ConfigReference, Labels, Nanos, SecretReference, is_zero};
 
-/// What to run, and how.
+/// The image and settings of a task's container.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ContainerSpec {
@@ -74,7 +74,7 @@ pub struct ContainerSpec {
 #[serde(default, rename_all = "PascalCase")]
 pub struct Privileges {
     pub credential_spec: Option<Labels>,
-    /// Stored and shown, without effect.
+    /// The SELinux context. It is stored and shown, but has no effect.
     #[serde(rename = "SELinuxContext")]
     pub selinux_context: Option<Value>,
     #[serde(skip_serializing_if = "is_zero")]
@@ -92,13 +92,13 @@ pub struct SecurityProfile {
     /// `default`, `unconfined`, `custom` or `disabled`.
     #[serde(skip_serializing_if = "is_zero")]
     pub mode: String,
-    /// Base64.
+    /// The profile, in base64.
     #[serde(skip_serializing_if = "is_zero")]
     pub profile: String,
 }
 
 keyword! {
-    /// What is mounted.
+    /// The type of a mount.
     MountType, "invalid MountType: {:?}": Bind = "bind", Volume = "volume", Tmpfs = "tmpfs", Image = "image"
 }
 

@@ -22,7 +22,8 @@ pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     })
 }
 
-/// Docker checks keywords after decoding, so their errors lack the decoder's frame.
+/// Extracts the error about an invalid keyword from the decoder's message, whose format is fixed by Go. Docker checks
+/// keywords after decoding, so it reports them without the decoder's prefix and suffix.
 fn invalid_keyword(message: &str) -> Option<&str> {
     let (reason, _field) = message.strip_prefix("json: ")?.rsplit_once(" in Go ")?;
     Some(reason)

@@ -15,22 +15,22 @@ pub struct ApiError {
 }
 
 impl ApiError {
-    /// Any status, with the message as given.
+    /// Creates an error with any status, and the message as given.
     pub fn new(status: u16, message: impl Display) -> Self {
         Self { status, message: message.to_string() }
     }
 
-    /// 400, found by Docker before it calls the cluster.
+    /// Creates a 400 error of the kind that Docker detects before it calls the cluster.
     pub fn bad_request(message: impl Display) -> Self {
         Self::new(400, message)
     }
 
-    /// 404 for an object of a kind such as `service`.
+    /// Creates a 404 error for an object of a kind such as `service`.
     pub fn not_found(kind: &str, name: &str) -> Self {
         Self::new(404, format!("{kind} {name} not found"))
     }
 
-    /// With the prefix that Docker's cluster errors carry; scripts match on it.
+    /// Creates an error with the prefix of Docker's cluster errors, which scripts match on.
     pub fn rpc(status: u16, code: &str, message: impl Display) -> Self {
         Self::new(status, format!("rpc error: code = {code} desc = {message}"))
     }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::is_zero;
 
-/// Grows with every change of an object; an update names the one it was made from.
+/// An object's version, which grows with every change. An update names the version that it is based on.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Version {

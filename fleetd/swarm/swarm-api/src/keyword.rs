@@ -1,7 +1,7 @@
-//! Enums that are a word on the wire.
+//! Enums that are serialised as a single word.
 
-/// Declares such an enum. The first variant is the default and also stands for the empty string; `$error` formats
-/// Docker's message for any other word.
+/// Declares an enum that is serialised as a single word. The first variant is the default and also stands for the empty
+/// string. `$error` formats Docker's message for an unknown word.
 macro_rules! keyword {
     ($(#[$doc:meta])* $name:ident, $error:literal: $first:ident = $first_word:literal $(, $variant:ident = $word:literal)*) => {
         $(#[$doc])*
@@ -13,7 +13,7 @@ macro_rules! keyword {
         }
 
         impl $name {
-            /// The word on the wire.
+            /// Returns the serialised name of the variant.
             pub fn as_str(self) -> &'static str {
                 match self {
                     Self::$first => $first_word,

@@ -36,7 +36,7 @@ pub use timestamp::{Nanos, SECOND, Timestamp};
 /// Labels, options and other maps of text.
 pub type Labels = std::collections::BTreeMap<String, String>;
 
-/// Go's `omitempty`.
+/// Whether a value is the default, which Go's `omitempty` omits.
 fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

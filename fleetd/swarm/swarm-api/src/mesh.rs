@@ -13,13 +13,14 @@ use crate::{NetworkSpec, PortConfig, Timestamp};
 pub struct Network {
     pub id: String,
     pub created_at: Timestamp,
-    /// For the driver `overlay`, each of `ipam.config` has its subnet and gateway. Other drivers are node-local.
+    /// The network's spec. For the driver `overlay`, each entry of `ipam.config` has its subnet and gateway. Other
+    /// drivers are node-local.
     pub spec: NetworkSpec,
     /// The VXLAN id of an overlay.
     pub vni: u32,
     /// The UDP port of VXLAN.
     pub data_path_port: u16,
-    /// Stands for each engine's own network of that name, `host` or `bridge`, and is not listed.
+    /// Whether this stands for each engine's own `host` or `bridge` network. Such networks are not listed.
     pub predefined: bool,
 }
 
@@ -29,7 +30,7 @@ pub struct Network {
 pub struct Frontend {
     pub service_id: String,
     pub name: String,
-    /// By network id.
+    /// The service's names and virtual IP in each network, by network id.
     pub networks: BTreeMap<String, FrontendNetwork>,
     /// Ingress ports with their allocated numbers.
     pub ports: Vec<PortConfig>,
@@ -39,7 +40,7 @@ pub struct Frontend {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FrontendNetwork {
-    /// None with `--endpoint-mode dnsrr`.
+    /// The virtual IP, or `None` with `--endpoint-mode dnsrr`.
     pub vip: Option<Ipv4Addr>,
     pub aliases: Vec<String>,
 }
@@ -50,15 +51,16 @@ pub struct Endpoint {
     pub network_id: String,
     pub address: Ipv4Addr,
     pub owner: Owner,
-    /// The id of the machine that has it.
+    /// The id of the machine that has the address.
     pub machine: String,
-    /// That machine's data path address.
+    /// The data path address of the endpoint's machine.
     pub host: String,
     /// The container's name.
     pub name: String,
     /// Further names of this one address: the short container id, a plain container's aliases.
     pub aliases: Vec<String>,
-    /// Whether it gets a service's traffic: running, healthy, not about to stop, and on a machine that is up.
+    /// Whether the endpoint gets a service's traffic: it is running, healthy, not about to stop, and on a machine that
+    /// is up.
     pub ready: bool,
 }
 
@@ -70,6 +72,7 @@ pub enum Owner {
     Task { service_id: String, task_id: String },
     /// A plain container, by the key of its request.
     Container { request: String },
-    /// The machine's load balancer: one in the ingress network, and one wherever it has another endpoint.
+    /// A machine's load balancer. Each machine has one in the ingress network, and one in every network where it has
+    /// another endpoint.
     Balancer,
 }

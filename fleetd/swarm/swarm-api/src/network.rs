@@ -38,7 +38,7 @@ keyword! {
 }
 
 keyword! {
-    /// Whether a port answers on every node or only beside its task.
+    /// Whether a port is published on every node, or only on its task's node.
     PublishMode, "invalid publish mode: {:?}": Ingress = "ingress", Host = "host"
 }
 
@@ -69,7 +69,7 @@ pub struct AllocatedSpec {
 pub struct VirtualIp {
     #[serde(rename = "NetworkID", skip_serializing_if = "is_zero")]
     pub network_id: String,
-    /// With the prefix length: `10.0.1.2/24`.
+    /// The address with its prefix length, such as `10.0.1.2/24`.
     #[serde(skip_serializing_if = "is_zero")]
     pub addr: String,
 }

@@ -20,7 +20,7 @@ pub struct Node {
     pub manager_status: Option<ManagerStatus>,
 }
 
-/// What the user sets of a node.
+/// The user's settings for a node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeSpec {
@@ -54,7 +54,7 @@ pub struct NodeDescription {
     pub tls_info: TlsInfo,
 }
 
-/// Processor and operating system.
+/// A CPU architecture and an operating system.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Platform {
@@ -145,7 +145,7 @@ keyword! {
     NodeState, "invalid node state: {:?}": Unknown = "unknown", Ready = "ready", Down = "down"
 }
 
-/// A manager's part in the store.
+/// A manager's status as a member of the store.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ManagerStatus {

@@ -16,14 +16,14 @@ pub struct Secret {
     pub spec: SecretSpec,
 }
 
-/// What the user sets of a secret or a config.
+/// The user's settings for a secret or a config.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SecretSpec {
     #[serde(skip_serializing_if = "is_zero")]
     pub name: String,
     pub labels: Labels,
-    /// Base64. Never in a response about a secret.
+    /// The content, in base64. Responses about secrets never include it.
     #[serde(skip_serializing_if = "is_zero")]
     pub data: String,
     #[serde(skip_serializing_if = "is_zero")]

@@ -28,7 +28,7 @@ pub struct Service {
     pub job_status: Option<JobStatus>,
 }
 
-/// What the user sets of a service.
+/// The user's settings for a service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceSpec {
@@ -41,14 +41,14 @@ pub struct ServiceSpec {
     pub update_config: Option<UpdateConfig>,
     #[serde(skip_serializing_if = "is_zero")]
     pub rollback_config: Option<UpdateConfig>,
-    /// Of older clients: counts when the template has none.
+    /// The networks as older clients specify them. They apply if the task template has none.
     #[serde(skip_serializing_if = "is_zero")]
     pub networks: Vec<NetworkAttachmentConfig>,
     #[serde(skip_serializing_if = "is_zero")]
     pub endpoint_spec: Option<EndpointSpec>,
 }
 
-/// Exactly one of these is set in a valid spec.
+/// The mode of a service. Exactly one field is set in a valid spec.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceMode {
@@ -88,7 +88,7 @@ pub struct ReplicatedJob {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct UpdateConfig {
-    /// 0 is all at once.
+    /// The number of tasks to update at a time. 0 means all at once.
     pub parallelism: u64,
     #[serde(skip_serializing_if = "is_zero")]
     pub delay: Nanos,

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Driver, Labels, Nanos, Timestamp, Version, is_zero};
 
-/// The response of `GET /swarm`; without tokens, `Swarm.Cluster` of `GET /info`.
+/// The response of `GET /swarm`. Without its tokens, it is also `Swarm.Cluster` in `GET /info`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Swarm {
@@ -32,7 +32,7 @@ pub struct JoinTokens {
     pub manager: String,
 }
 
-/// What the user sets of a swarm.
+/// The user's settings for a swarm.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SwarmSpec {
@@ -57,7 +57,7 @@ pub struct Orchestration {
     pub task_history_retention_limit: Option<i64>,
 }
 
-/// Stored and shown; the store has settings of its own.
+/// Docker's Raft settings. They are only stored and shown, since the store has its own settings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RaftConfig {
@@ -108,7 +108,7 @@ pub struct ExternalCa {
     pub ca_cert: String,
 }
 
-/// What tasks get where their service sets nothing.
+/// The defaults for task settings that a service leaves unset.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskDefaults {
@@ -123,17 +123,17 @@ pub struct EncryptionConfig {
     pub auto_lock_managers: bool,
 }
 
-/// The authority that a node or the swarm trusts.
+/// The CA that a node or the swarm trusts.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TlsInfo {
-    /// PEM.
+    /// The trusted CA certificate, in PEM.
     #[serde(skip_serializing_if = "is_zero")]
     pub trust_root: String,
-    /// DER in base64.
+    /// The issuer's subject, as DER in base64.
     #[serde(skip_serializing_if = "is_zero")]
     pub cert_issuer_subject: String,
-    /// DER in base64.
+    /// The issuer's public key, as DER in base64.
     #[serde(skip_serializing_if = "is_zero")]
     pub cert_issuer_public_key: String,
 }

@@ -55,7 +55,7 @@ pub struct TaskSpec {
     pub runtime: String,
 }
 
-/// Limits bind the container, reservations the scheduler.
+/// A task's resources: limits for its container, and reservations for the scheduler.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ResourceRequirements {
@@ -69,7 +69,7 @@ pub struct ResourceRequirements {
     pub memory_swappiness: Option<i64>,
 }
 
-/// The most that a container may use.
+/// The maximum resources that a container may use.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Limits {
@@ -94,7 +94,7 @@ pub struct RestartPolicy {
 }
 
 keyword! {
-    /// Which ends of a task lead to a new one.
+    /// The condition under which an ended task is replaced.
     RestartCondition, "invalid RestartCondition: {:?}": Any = "any", OnFailure = "on-failure", None = "none"
 }
 
@@ -119,7 +119,7 @@ pub struct Preference {
     pub spread: Option<Spread>,
 }
 
-/// Even shares for each value of a label.
+/// A preference to spread tasks evenly over the values of a label.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Spread {

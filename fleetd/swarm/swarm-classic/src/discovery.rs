@@ -1,5 +1,5 @@
-//! Where engines are listed. Docker's hosted token service is gone, so without another one a token is a directory of
-//! this host: one empty file for each entry, whose modification time is when it expires.
+//! The discovery backends that list engines. Docker's hosted token service is gone, so by default a token is a
+//! directory on this host. Each entry is an empty file whose modification time is its expiry.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -105,7 +105,8 @@ impl Discovery {
         }
     }
 
-    /// Lists an entry that [`split`] accepts. One in a file stays until it is deleted there.
+    /// Registers an entry that [`split`] accepts. An entry in a file does not expire, and must be deleted from the
+    /// file.
     pub(crate) async fn register(&self, entry: &str, ttl: Duration) -> Result<()> {
         let open = |path: &Path| {
             File::options()

@@ -32,7 +32,7 @@ impl Cluster for ListedEngines {
         })
     }
 
-    /// A malformed entry is a member too, so that `docker info` shows what is wrong with it.
+    /// Returns the listed engines. Malformed entries are included, so that `docker info` shows what is wrong with them.
     fn members(&self) -> Vec<Member> {
         let member =
             |entry: &String| Member::listed(entry, discovery::split(entry).map_or(entry, |(host, _)| host));

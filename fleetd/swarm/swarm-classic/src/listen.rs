@@ -40,7 +40,7 @@ impl Listener {
         Ok(Self::Tcp(listener, tls))
     }
 
-    /// Never returns.
+    /// Accepts and serves connections. Never returns.
     pub(crate) async fn serve(self, endpoint: Arc<Endpoint>) {
         connection_limit::raise_descriptor_limit();
         let limit = Limit::new("clients", CONNECTIONS);

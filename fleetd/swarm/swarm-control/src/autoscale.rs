@@ -13,7 +13,7 @@ use crate::{Control, Result, now};
 pub struct Replicas {
     /// The service's name.
     pub name: String,
-    /// How many its spec requests.
+    /// The number of replicas that the service's spec requests.
     pub count: u64,
     /// A rolling update or rollback is under way.
     pub updating: bool,
@@ -21,13 +21,13 @@ pub struct Replicas {
     pub tasks: Vec<Replica>,
 }
 
-/// A task.
+/// One task of a replicated service.
 pub struct Replica {
     /// The task's id.
     pub id: String,
-    /// As in `web.2`.
+    /// The replica's name, such as `web.2`.
     pub name: String,
-    /// Where it runs; `None` unless it does.
+    /// The machine that runs the task, or `None` if the task is not running.
     pub machine: Option<String>,
 }
 
@@ -41,7 +41,7 @@ impl Control {
         (mirror.revision > 0).then(|| labelled.map(|(id, settings)| (id.clone(), settings)).collect())
     }
 
-    /// As last seen; `None` unless the service exists and is replicated.
+    /// Returns a service's replicas as last seen, or `None` unless the service exists and is replicated.
     pub fn replicas(&self, id: &str) -> Option<Replicas> {
         let state = &self.mirror.borrow().state;
         let service = state.services.get(id)?;

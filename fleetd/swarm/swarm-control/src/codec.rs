@@ -13,7 +13,7 @@ use swarm_store::{Entry, encode};
 /// The prefix of [`swarm_core::homes`] below [`STATE`].
 pub(crate) const HOMES: &str = "home/";
 
-/// A put, or without a value a deletion.
+/// A write to the store: a put, or a deletion if there is no value.
 pub(crate) struct Write {
     key: String,
     value: Option<Vec<u8>>,
@@ -44,7 +44,8 @@ pub(crate) fn endpoint_key(network: &str, address: impl Display) -> String {
     format!("{MESH}endpoint/{network}/{address}")
 }
 
-/// The record itself and, where workers need a part of it, that part under a key they may read.
+/// Returns the writes for a change. If workers need part of the record, that part is also written under a key that they
+/// may read.
 pub(crate) fn writes(change: &Change) -> impl Iterator<Item = Write> + use<> {
     let key = |kind: &str, id: &str| format!("{STATE}{kind}/{id}");
     let record = match change {
@@ -80,7 +81,7 @@ pub(crate) fn writes(change: &Change) -> impl Iterator<Item = Write> + use<> {
     [record].into_iter().chain(for_workers)
 }
 
-/// None for an unknown key or an unreadable value.
+/// Decodes an entry of the store. Returns `None` for an unknown key or an unreadable value.
 pub(crate) fn change(entry: &Entry) -> Option<Change> {
     // A key that is not UTF-8 could never be deleted under the name that it has here.
     if entry.key.contains(char::REPLACEMENT_CHARACTER) {
@@ -113,7 +114,8 @@ pub(crate) fn change(entry: &Entry) -> Option<Change> {
     })
 }
 
-/// The leader copies parts of what a worker writes; no worker may make those writes too large to succeed.
+/// Whether a worker's record is too large. The leader copies parts of such records, and a worker must not be able to
+/// make those writes fail.
 pub(crate) fn is_oversized(entry: &Entry) -> bool {
     entry.key.len() > 1024 || entry.value.as_ref().is_some_and(|value| value.len() > 256 << 10)
 }

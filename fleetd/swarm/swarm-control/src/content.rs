@@ -26,7 +26,7 @@ impl Control {
         Ok(if is_template { self.expand(&task, id, content).await?.into() } else { content.into() })
     }
 
-    /// None when it has been removed.
+    /// Returns the content of a secret or config, or `None` if it has been removed.
     pub(crate) async fn content(&self, id: &str) -> Result<Option<Vec<u8>>> {
         let pair = self.client.get(keys::data(id)).await.map_err(store_error)?;
         pair.map(|pair| self.host.open(id, &pair.value)).transpose()
@@ -53,7 +53,7 @@ impl Control {
     }
 }
 
-/// The task, and whether the file is a template.
+/// Checks that `machine` may read the file `id` for `task`. Returns the task, and whether the file is a template.
 fn authorise(state: &State, machine: &str, task: &str, id: &str) -> Result<(Box<TaskRecord>, bool)> {
     let denied = || ApiError::new(403, format!("machine {machine} runs no task {task} that uses {id}"));
     let is_there = |task: &TaskRecord| {

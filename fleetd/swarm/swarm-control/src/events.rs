@@ -33,7 +33,7 @@ impl Log {
         self.end += 1;
     }
 
-    /// The kept events from a position on, which then moves to the end.
+    /// Returns the retained events from `position` on, and advances `position` to the end.
     pub(crate) fn read(&self, position: &mut usize) -> Vec<Event> {
         let unread = self.end - std::mem::replace(position, self.end);
         self.latest.iter().skip(self.latest.len().saturating_sub(unread)).cloned().collect()

@@ -1,9 +1,10 @@
 //! The leader's side: runs the orchestrator's passes and writes their plans.
 //!
-//! Each transaction holds only while this process leads and only directly after its previous transaction, so
-//! neither a deposed leader nor a delayed request of this one can change anything.
+//! A transaction succeeds only while this process is the leader, and only directly after its previous transaction. So
+//! neither a deposed leader nor a delayed request can change anything.
 //!
-//! A pass looks at all tasks and keeps no index that could go stale. It then rests twice as long as it planned.
+//! A pass looks at all tasks and keeps no index that could go stale. The leader then pauses for twice the time that
+//! planning took.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -43,7 +44,7 @@ pub struct Leader {
     written: Option<i64>,
     fleet: Fleet,
     reserved: Reservations,
-    /// The next pass is not due before this, whatever changes.
+    /// The earliest time for the next pass, even if something changes.
     rest_until: Instant,
     wake_at: Instant,
 }
@@ -62,14 +63,14 @@ enum PassError {
 #[derive(Default)]
 struct Batch {
     writes: Vec<Write>,
-    /// It takes an address, which a user's request might have taken too.
+    /// Whether the batch allocates an address, which a user's request might also have taken.
     allocates: bool,
-    /// It writes what users write too.
+    /// Whether the batch writes records that users also write.
     changes_specs: bool,
 }
 
 impl Leader {
-    /// For the winner of an election. No machine is given up during `patience`.
+    /// Starts a term for the winner of an election. No machine is declared down during `grace_period`.
     pub fn new(control: Control, ownership: Ownership, grace_period: Duration) -> Self {
         let epoch = now();
         let epoch_instant = Instant::now();
@@ -94,8 +95,8 @@ impl Leader {
         self.orchestrator.set_restarting(machines);
     }
 
-    /// Runs a pass if one is due, and returns what tasks and plain containers hold. A failed pass is logged and
-    /// repeated later.
+    /// Runs a pass if one is due, and returns the reservations of tasks and plain containers. A failed pass is logged
+    /// and repeated later.
     pub async fn pass(&mut self, fleet: Fleet) -> &Reservations {
         let is_due = fleet != self.fleet
             || self.wake_at <= Instant::now()

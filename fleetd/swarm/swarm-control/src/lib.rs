@@ -60,12 +60,12 @@ pub struct Control {
     mirror: watch::Sender<mirror::Mirror>,
     nodes_changed: watch::Sender<()>,
     events: watch::Sender<events::Log>,
-    /// Writers of one process take turns instead of invalidating each other's transactions.
+    /// The lock that serialises this process's writers, so that they do not invalidate each other's transactions.
     writing: Arc<Mutex<()>>,
 }
 
 impl Control {
-    /// Nothing is served unless [`Control::follow`] runs.
+    /// Creates a manager, which serves requests only while [`Control::follow`] runs.
     pub fn new(client: kv_client::Client, host: Arc<dyn Host>) -> Self {
         Self {
             client,
@@ -77,7 +77,7 @@ impl Control {
         }
     }
 
-    /// Why the tasks of a service run or do not, given what fleet's units hold.
+    /// Explains why a service's tasks are running or not, given the reservations of fleet's units.
     pub async fn why(&self, name: &str, units: &Reservations) -> Result<Explanation> {
         self.synchronise(swarm_store::keys::SERIAL).await?;
         let mirror = self.mirror.borrow();
@@ -95,7 +95,7 @@ impl Control {
         look(&self.mirror.borrow().state)
     }
 
-    /// What tasks and plain containers hold on each machine, as last seen.
+    /// Returns the reservations of tasks and plain containers on each machine, as last seen.
     pub fn reserved(&self) -> Reservations {
         let mirror = self.mirror.borrow();
         let tasks = Reservation::of_tasks(&mirror.state, mirror.state.tasks.values().map(Box::as_ref));

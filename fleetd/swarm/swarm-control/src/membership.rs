@@ -14,7 +14,7 @@ impl Control {
         self.configure_with(swarm, false).await
     }
 
-    /// The same, and says whether a new swarm encrypts its overlay networks by default.
+    /// Stores the swarm's settings. `encrypted` decides whether a new swarm encrypts its overlay networks by default.
     pub async fn configure_with(&self, mut swarm: Swarm, encrypted: bool) -> Result<()> {
         swarm.join_tokens = None;
         swarm.spec.ca_config.signing_ca_key.clear();
@@ -30,7 +30,8 @@ impl Control {
         .await
     }
 
-    /// Makes a machine a node, also one that was removed. A node that was registered before stays as it is.
+    /// Registers a machine as a node, even if it was removed earlier. A node that is already registered is left
+    /// unchanged.
     pub async fn register_node(
         &self,
         machine: &str,
@@ -83,7 +84,7 @@ impl Control {
             .collect())
     }
 
-    /// What a machine in contact reports as wrong with itself, as last seen: the cause, and what helps.
+    /// Returns the problem that a connected machine last reported about itself, with its cause and remedy.
     pub fn problem(&self, machine: &str) -> Option<String> {
         let mirror = self.mirror.borrow();
         mirror.problems.get(machine).cloned().or_else(|| encryption::problem(&mirror.state, machine))

@@ -32,7 +32,7 @@ impl Mirror {
     }
 }
 
-/// The machine that wrote this entry, if it is its record `name`.
+/// Returns the machine that wrote `entry`, if the entry is that machine's record called `name`.
 fn author<'a>(entry: &'a Entry, name: &str) -> Option<&'a str> {
     let (machine, record) = entry.key.strip_prefix("machine/")?.split_once('/')?;
     (record == name && !codec::is_oversized(entry)).then_some(machine)

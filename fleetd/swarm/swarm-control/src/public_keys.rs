@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use swarm_core::State;
 use swarm_store::Entry;
 
-/// 32 bytes in hexadecimal.
+/// The length of a public key: 32 bytes in hexadecimal.
 const KEY_LENGTH: usize = 64;
 
-/// By machine id.
+/// The announced and the published keys, by machine id.
 #[derive(Default)]
 pub(crate) struct PublicKeys {
     announced: BTreeMap<String, String>,
@@ -17,7 +17,7 @@ pub(crate) struct PublicKeys {
 }
 
 impl PublicKeys {
-    /// Takes in a change below `keys::STATE`.
+    /// Applies a changed entry below `keys::STATE`.
     pub(crate) fn absorb(&mut self, entry: &Entry) {
         let announcer = entry.key.strip_prefix("machine/").and_then(|rest| rest.strip_suffix("/key"));
         if let Some(machine) = announcer.filter(|machine| !machine.contains('/')) {

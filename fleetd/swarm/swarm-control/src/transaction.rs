@@ -29,7 +29,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long the lock of a node outlives a manager that fails.
 const LOCK_TTL: Duration = Duration::from_secs(10);
 
-/// Why a store refuses writes, and what helps.
+/// The message for a full store, with its cause and remedy.
 pub const NO_SPACE: &str = "The swarm cannot store changes: a manager's disk is full, or the store is over its quota. \
     \"docker info\" on the managers shows which. Free space there: \"docker service rm\", \"docker volume rm\" and \
     \"docker system prune\" still work.";
@@ -41,7 +41,7 @@ impl Control {
         look(&self.mirror.borrow().state)
     }
 
-    /// As [`Control::read`], with the homes of the same revision.
+    /// Reads the state like [`Control::read`], together with the homes of the same revision.
     pub(crate) async fn read_with_homes<T>(
         &self,
         look: impl FnOnce(&State, &Homes) -> Result<T>,
@@ -78,7 +78,7 @@ impl Control {
 
     /// Runs a transaction that was prepared with this random `mark`. Returns whether its conditions held.
     ///
-    /// It can succeed only once, so it is sent again if the answer is missing. The serial's value then shows
+    /// The transaction can succeed only once, so it is resent if no response arrives. The serial's value then shows
     /// whether an earlier attempt has succeeded.
     async fn commit(&self, txn: Txn, mark: &str) -> kv_client::Result<bool> {
         let unanswered = match self.client.txn(txn.clone()).await {
@@ -158,7 +158,7 @@ impl Control {
         .await
     }
 
-    /// `mark` becomes the value of the serial.
+    /// Builds the transaction for a user's changes. `mark` becomes the value of the serial.
     pub(crate) fn prepare(
         &self,
         decide: &mut dyn FnMut(&State) -> Result<Vec<Change>>,
@@ -176,7 +176,8 @@ impl Control {
     }
 }
 
-/// The leader allocates from the same subnets without touching the serial.
+/// Returns the conditions that a change's virtual IPs are free. The leader allocates from the same subnets without
+/// touching the serial.
 fn vips_are_free(change: &Change) -> Vec<Compare> {
     let Change::Service(_, Some(service)) = change else { return Vec::new() };
     let vips = service.endpoint.virtual_ips.iter();
@@ -186,7 +187,8 @@ fn vips_are_free(change: &Change) -> Vec<Compare> {
     .collect()
 }
 
-/// The leader may have admitted a container to a network that looks unused in a copy of this revision.
+/// Returns the condition that a network has gained no endpoint since `revision`. The leader may have attached a
+/// container to a network that looks unused in our copy.
 fn has_no_new_endpoint(change: &Change, revision: i64) -> Option<Compare> {
     let Change::Network(id, None) = change else { return None };
     let prefix = codec::endpoint_key(id, "");

@@ -15,7 +15,8 @@ pub(crate) struct Addresses<'a> {
 }
 
 impl<'a> Addresses<'a> {
-    /// Those of endpoints and virtual IPs. An endpoint is always stored before the task or grant that has it.
+    /// Collects the addresses of endpoints and virtual IPs. An endpoint is always stored before the task or grant that
+    /// uses it.
     pub(crate) fn in_use(state: &'a State) -> Self {
         let endpoints = state.endpoints.keys().map(|(network, address)| (network, *address));
         let vips = state.services.values().flat_map(|service| &service.endpoint.virtual_ips);
@@ -27,7 +28,7 @@ impl<'a> Addresses<'a> {
         Self { used }
     }
 
-    /// The next address after the highest in use, so that caches have time to forget a released one.
+    /// Allocates the address after the highest in use, so that caches have time to forget released addresses.
     pub(crate) fn allocate(&mut self, network: &'a Network) -> Result<Ipv4Addr, String> {
         let used = self.used.entry(&network.id).or_default();
         let address = network.spec.ipam.config.first().and_then(|config| {
@@ -78,7 +79,7 @@ pub(crate) fn subnets(network: &Network) -> impl Iterator<Item = Ipv4Net> {
     network.spec.ipam.config.iter().filter_map(|config| config.subnet.parse().ok())
 }
 
-/// `10.0.1.2/24`.
+/// Formats an address with its subnet's prefix length, as in `10.0.1.2/24`.
 pub(crate) fn with_prefix(network: &Network, address: Ipv4Addr) -> String {
     let length =
         subnets(network).find(|subnet| subnet.contains(&address)).map_or(32, |subnet| subnet.prefix_len());

@@ -1,4 +1,4 @@
-//! Turns a task into what its machine reads.
+//! Converts a task to the assignment that its machine reads.
 
 use std::collections::BTreeMap;
 

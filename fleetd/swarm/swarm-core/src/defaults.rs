@@ -1,4 +1,5 @@
-//! What holds where a spec is silent. Defaults are never stored: clients expect their spec back as they sent it.
+//! The defaults for unset fields of a spec. They are never stored, because clients expect their spec back as they sent
+//! it.
 
 use sha2::{Digest, Sha256};
 use swarm_api::{Nanos, RestartPolicy, SECOND, ServiceSpec, TaskSpec, UpdateConfig};
@@ -37,7 +38,8 @@ pub(crate) fn update_config(given: Option<&UpdateConfig>) -> UpdateConfig {
     UpdateConfig { monitor: if config.monitor == 0 { MONITOR } else { config.monitor }, ..config }
 }
 
-/// A digest of what tasks are made from. Spelling out a default, or reordering a set, does not change it.
+/// Returns a digest of the fields that determine a service's tasks. Spelling out a default, or reordering a set, does
+/// not change it.
 pub(crate) fn fingerprint(spec: &ServiceSpec) -> String {
     let mut template =
         TaskSpec { placement: None, networks: networks_of(spec).to_vec(), ..spec.task_template.clone() };

@@ -8,7 +8,7 @@ use swarm_api::{ApiError, NetworkSpec, NodeRole, Plugin};
 use crate::State;
 use crate::admit::Result;
 
-/// Follows a node's name.
+/// The message for a node that cannot encrypt. It follows the node's name.
 pub(crate) const UNABLE: &str =
     "cannot encrypt overlay traffic: it needs the kernel module wireguard and a current release";
 
@@ -19,7 +19,7 @@ pub fn problem(state: &State, machine: &str) -> Option<String> {
         .then(|| format!("This node serves no published ports, because it {UNABLE}"))
 }
 
-/// What a task in an encrypted network needs of its node.
+/// Returns the plugin that a node must have to run tasks in an encrypted network.
 pub(crate) fn plugin() -> Plugin {
     Plugin { kind: "Network".to_owned(), name: PLUGIN.to_owned() }
 }
@@ -42,7 +42,8 @@ pub(crate) fn decide(state: &State, spec: &mut NetworkSpec) -> Result<bool> {
     }
 }
 
-/// Networks follow `ingress`. So an upgrade changes nothing in a swarm whose firewalls may not pass WireGuard yet.
+/// Returns the default encryption option, which is that of `ingress`. So an upgrade changes nothing in a swarm whose
+/// firewalls may not pass WireGuard yet.
 fn default(state: &State) -> Option<&str> {
     if let Some(ingress) = state.ingress() {
         return ingress.spec.options.get(OPTION).map(String::as_str);
@@ -55,7 +56,8 @@ fn default(state: &State) -> Option<&str> {
     (nodes.clone().any(is_exposed) && nodes.all(can_encrypt)).then_some("")
 }
 
-/// Any manager may become the leader, and one of an older release does not distribute keys.
+/// Checks that all managers support encryption. Any manager may become the leader, and older releases do not distribute
+/// keys.
 fn check_managers(state: &State) -> Result<()> {
     let managers = state.nodes.iter().filter(|(_, node)| node.spec.role == NodeRole::Manager);
     match managers.filter_map(|(machine, _)| state.presence(machine)).find(|node| !can_encrypt(node)) {
@@ -68,7 +70,7 @@ fn can_encrypt(node: &Presence) -> bool {
     node.description.engine.plugins.iter().any(|plugin| plugin.name == PLUGIN)
 }
 
-/// As Go's `ParseBool`. An option without a value is on.
+/// Whether Go's `ParseBool` reads the value as false. An option without a value is on.
 fn is_false(value: &str) -> bool {
     ["0", "f", "F", "false", "False", "FALSE"].contains(&value)
 }

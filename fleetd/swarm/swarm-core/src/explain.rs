@@ -69,7 +69,8 @@ struct Report<'a> {
     candidates: Candidates<'a>,
     now: Timestamp,
     lines: Vec<String>,
-    /// The generation and bound machine of the last task whose obstacles were listed: its like have the same.
+    /// The generation and bound machine of the last task whose obstacles were listed. Tasks that share both have the
+    /// same obstacles.
     detailed: Option<(u64, Option<&'a str>)>,
 }
 

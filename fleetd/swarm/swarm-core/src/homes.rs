@@ -1,8 +1,9 @@
 //! Where the data of each replica is, and what it has left behind.
 //!
-//! A replica's home is the node on which it last ran with a local volume. Homes are records of their own, named after
-//! the slot, because volumes outlive the history of tasks, scaling to zero, and `stack rm`. They only follow what has
-//! happened: an older leader skips them, and the next newer one notices which replicas have moved meanwhile.
+//! A replica's home is the node on which it last ran with a local volume. Homes are separate records, named after the
+//! slot, because volumes outlive the task history, scaling to zero, and `stack rm`. Homes only record what has
+//! happened: a leader of an older release ignores them, and the next newer leader notices which replicas have moved
+//! meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,12 +16,12 @@ use crate::{State, TaskRecord, assignment, render};
 
 /// The label of a task in the API that says which data its slot has left behind.
 const LEFT_BEHIND_LABEL: &str = "rmachine.volumes.left-behind";
-/// How many homes are kept of slots that no longer exist.
+/// The maximum number of homes kept for slots that no longer exist.
 const MAX_UNUSED: usize = 1000;
 /// How many former homes of one slot are kept.
 const MAX_FORMER: usize = 8;
 
-/// By `SERVICE.SLOT`, with the name of the service.
+/// The homes by `SERVICE.SLOT`, where `SERVICE` is the service's name.
 pub type Homes = BTreeMap<String, Home>;
 /// Writes to [`Homes`], where `None` deletes.
 pub type HomeChanges = BTreeMap<String, Option<Home>>;
@@ -31,9 +32,9 @@ pub type HomeChanges = BTreeMap<String, Option<Home>>;
 #[non_exhaustive]
 pub struct Home {
     present: Location,
-    /// Oldest first.
+    /// The slot's former locations, oldest first.
     former: Vec<Location>,
-    /// The service that used it last, and since when.
+    /// The id of the service that last used this home.
     service_id: String,
     since: Timestamp,
 }
@@ -43,7 +44,7 @@ pub struct Home {
 #[serde(default)]
 pub(crate) struct Location {
     pub(crate) machine: String,
-    /// For messages, also after the node was removed.
+    /// The node's host name, which messages need even after the node was removed.
     pub(crate) hostname: String,
     /// The name of each volume or directory, by its source in the spec, which may be a template.
     volumes: BTreeMap<String, String>,
@@ -68,7 +69,7 @@ impl Location {
         policy(state, task).sources(&task.spec).any(|source| self.volumes.contains_key(source))
     }
 
-    /// `volume data`, or `volumes data, logs`.
+    /// Lists the volumes for a message: `volume data`, or `volumes data, logs`.
     pub(crate) fn volume_list(&self) -> String {
         let names: Vec<_> = self.volumes.values().map(String::as_str).collect();
         format!("{} {}", if names.len() == 1 { "volume" } else { "volumes" }, names.join(", "))
@@ -124,7 +125,7 @@ pub(crate) fn is_still_in_use(state: &State, location: &Location) -> bool {
         .any(|task| Policy::Return.sources(&task.spec).any(|name| location.volumes.contains_key(name)))
 }
 
-/// What to write so that the homes are where the tasks run.
+/// Returns the writes that move each home to the node where its task runs.
 pub(crate) fn changes(state: &State, homes: &Homes, date: Timestamp) -> HomeChanges {
     let mut tasks: Vec<_> = state.tasks.values().filter(|task| has_mounts(task)).collect();
     tasks.sort_by_key(|task| task.created_at);
@@ -181,7 +182,7 @@ fn updated(state: &State, known: Option<&Home>, task: &TaskRecord, date: Timesta
     Some(Home { present, former, service_id: task.service_id.clone(), since: date })
 }
 
-/// The data of a live task's slot that is on other nodes than the task. `service ps` shows only the first 30 characters.
+/// Describes the data that a live task's slot has left on other nodes. `service ps` shows only the first 30 characters.
 fn left_behind(state: &State, homes: &Homes, task: &TaskRecord) -> Option<String> {
     if !task.is_live() || !has_mounts(task) {
         return None;
@@ -195,7 +196,8 @@ fn left_behind(state: &State, homes: &Homes, task: &TaskRecord) -> Option<String
     (!parts.is_empty()).then(|| format!("data stayed {}", parts.join(" and ")))
 }
 
-/// As [`render::task`], with the data that it has left behind as a label and, unless it has another, as its error.
+/// Renders a task like [`render::task`]. Data left behind is reported in a label, and also as the task's error if it
+/// has no other error.
 pub fn render_task(state: &State, homes: &Homes, task: &TaskRecord) -> Task {
     let mut rendered = render::task(state, task);
     if let Some(note) = left_behind(state, homes, task) {
@@ -207,7 +209,7 @@ pub fn render_task(state: &State, homes: &Homes, task: &TaskRecord) -> Task {
     rendered
 }
 
-/// A sentence for each slot that has left data behind, or has data and no node. The keys are `SERVICE.SLOT`.
+/// Returns a message for each slot that has left data behind, or has data and no node. The keys are `SERVICE.SLOT`.
 pub fn notes(state: &State, homes: &Homes) -> BTreeMap<String, String> {
     let note = |task: &TaskRecord| {
         if is_waiting(state, homes, task) {
@@ -224,11 +226,11 @@ pub struct Report {
     notes: BTreeMap<String, String>,
     /// The slots that have data and no node.
     waiting: BTreeSet<String>,
-    /// By machine: what its drain would do to each replica whose data it has.
+    /// For each machine, the effect that a drain would have on each replica with data there.
     drains: BTreeMap<String, Vec<String>>,
 }
 
-/// The [`notes`], and what commands need to warn of.
+/// Returns the [`notes`], together with the facts that commands need for their warnings.
 pub fn report(state: &State, homes: &Homes) -> Report {
     let mut report = Report { notes: notes(state, homes), waiting: BTreeSet::new(), drains: BTreeMap::new() };
     for task in state.tasks.values().filter(|task| task.is_live()) {

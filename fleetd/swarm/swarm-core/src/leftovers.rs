@@ -9,7 +9,7 @@ use swarm_api::TaskState;
 
 use crate::{Mode, ServiceRecord, State, TaskRecord};
 
-/// By service name in lower case.
+/// The leftover tasks, by lower-case service name.
 pub(crate) struct Leftovers<'a> {
     by_name: BTreeMap<String, Vec<&'a TaskRecord>>,
 }
@@ -27,7 +27,8 @@ impl<'a> Leftovers<'a> {
         Self { by_name }
     }
 
-    /// One that a task of this service must wait for. Replicas that were given up hold up new slots only.
+    /// Returns a leftover task that a task of this service must wait for. Replicas removed by scaling down block only
+    /// new slots.
     pub(crate) fn ahead_of(&self, service: &ServiceRecord, is_new_slot: bool) -> Option<&'a TaskRecord> {
         let own_count = is_new_slot && matches!(service.mode(), Mode::Replicated(_));
         let tasks = self.by_name.get(&service.spec.name.to_ascii_lowercase())?;

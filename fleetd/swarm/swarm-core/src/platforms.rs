@@ -10,9 +10,11 @@ use swarm_api::{Platform, TaskSpec};
 
 use crate::{State, TaskRecord};
 
-/// Begins the error of a task whose node cannot execute its image.
+/// The prefix of a task's error if its node cannot execute its image. Docker's task status has no error kind, so agent
+/// and leader share this text.
 pub const UNSUPPORTED_PLATFORM: &str = "unsupported platform";
-/// In the error of a pull, in all releases and in Docker's.
+/// Part of a pull's error if the image lacks the node's platform. The text is the same in Docker and in all our
+/// releases.
 const NOT_IN_INDEX: &str = "no matching manifest for";
 
 /// The name that images use for an architecture. Nodes use the kernel's.
@@ -43,7 +45,7 @@ pub(crate) fn allows(state: &State, spec: &TaskSpec, machine: &str) -> bool {
 pub(crate) struct Mismatches<'a> {
     state: &'a State,
     tasks: BTreeSet<&'a str>,
-    /// By service id.
+    /// The machines that cannot run a service's image, by service id.
     pub(crate) machines: BTreeMap<&'a str, BTreeSet<&'a str>>,
 }
 
@@ -73,8 +75,8 @@ impl<'a> Mismatches<'a> {
         self.tasks.contains(task.id.as_str())
     }
 
-    /// Whether such a task only went to the wrong node: others have an architecture that has not failed. If not, it
-    /// counts as a failure, so that an update to an image that runs nowhere pauses or rolls back.
+    /// Whether a task failed only because of its node's architecture, and another architecture has not failed yet.
+    /// Otherwise the task counts as a failure, so that an update to an image that runs nowhere pauses or rolls back.
     pub(crate) fn is_misplaced(&self, task: &TaskRecord) -> bool {
         self.contains(task) && self.doubtful_machines(&task.service_id).len() < self.state.nodes.len()
     }

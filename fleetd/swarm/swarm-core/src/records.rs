@@ -24,22 +24,22 @@ pub struct ServiceRecord {
     pub previous_spec: Option<ServiceSpec>,
     pub previous_registry_auth: String,
     pub endpoint: ServiceEndpoint,
-    /// Counts updates; the iteration of a job.
+    /// A counter that grows with each update. For a job, it is the iteration.
     pub generation: u64,
-    /// A digest of what, when it changes, requires new tasks.
+    /// A digest of the fields whose change requires new tasks.
     pub fingerprint: String,
-    /// Set when this generation is a rollback: why.
+    /// The reason for the rollback, if this generation is one.
     pub rollback: Option<String>,
 }
 
 impl ServiceRecord {
-    /// Its mode, with defaults.
+    /// Returns the service's mode, with defaults applied.
     pub fn mode(&self) -> Mode {
         Mode::of(&self.spec)
     }
 }
 
-/// The networks that a spec names, in the template or, from older clients, beside it.
+/// Returns a spec's networks: those of the task template, or the top-level list that older clients send.
 pub(crate) fn networks_of(spec: &ServiceSpec) -> &[NetworkAttachmentConfig] {
     if spec.task_template.networks.is_empty() { &spec.networks } else { &spec.task_template.networks }
 }
@@ -78,7 +78,7 @@ impl Mode {
         matches!(self, Self::ReplicatedJob { .. } | Self::GlobalJob)
     }
 
-    /// As in `--mode`.
+    /// Returns the mode's name, as in `--mode`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Replicated(_) => "replicated",
@@ -95,7 +95,7 @@ impl Mode {
 pub struct Progress {
     pub generation: u64,
     pub status: UpdateStatus,
-    /// How many slots were outdated when it began: the base of the failure ratio.
+    /// The number of outdated slots when the update began, which is the denominator of the failure ratio.
     pub slots: usize,
 }
 
@@ -103,9 +103,9 @@ pub struct Progress {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Slot {
-    /// Replicas count from 1, the tasks of a job from 0.
+    /// A numbered slot. Replicas count from 1, and the tasks of a job from 0.
     Number(u64),
-    /// Of a global service or job.
+    /// The slot of a global service or job on this machine.
     Machine(String),
 }
 
@@ -131,51 +131,52 @@ pub struct TaskRecord {
     pub id: String,
     #[serde(skip)]
     pub version: Version,
-    /// Strictly increasing within a slot, whatever the leaders' clocks say.
+    /// The creation time. It increases strictly within a slot, whatever the leaders' clocks say.
     pub created_at: Timestamp,
     pub service_id: String,
     pub service_name: String,
-    /// As when the task was created; `docker stack ps` filters by them even after the service is gone.
+    /// The service's labels when the task was created. `docker stack ps` filters by them even after the service is
+    /// gone.
     pub service_labels: Labels,
     pub slot: Slot,
     pub generation: u64,
     pub fingerprint: String,
     pub spec: Box<TaskSpec>,
-    /// Ingress first.
+    /// The task's networks, with the ingress network first.
     pub networks: Vec<NetworkAttachmentConfig>,
     pub host_ports: Vec<PortConfig>,
     /// `Ready`, `Running`, `Shutdown` or `Remove`.
     pub desired: TaskState,
-    /// Holds until its machine reports: see [`State::status`](crate::State::status).
+    /// The status that applies until the task's machine reports: see [`State::status`](crate::State::status).
     pub status: TaskStatus,
-    /// Set once, on assignment.
+    /// The task's machine, which is set once, on assignment.
     pub machine: Option<String>,
     /// The expanded host name, if the spec sets one: it resolves in the task's networks.
     pub hostname: String,
-    /// By network id; emptied when the task has stopped.
+    /// The task's addresses by network id. They are removed when the task has stopped.
     pub addresses: BTreeMap<String, Ipv4Addr>,
     pub generic_resources: Vec<GenericResource>,
     /// The end of the restart delay, on the steady clock of the leader that wrote it.
     pub not_before: Timestamp,
     /// The restarts of this slot that count towards `MaxAttempts`.
     pub restarts: Vec<Timestamp>,
-    /// It was stopped because of its machine, and did not end by itself.
+    /// Whether the task was stopped because of its machine, rather than ending by itself.
     pub evicted: bool,
     pub trial: Option<Trial>,
 }
 
 impl TaskRecord {
-    /// `SERVICE.SLOT.ID`, also the name of its container.
+    /// Returns `SERVICE.SLOT.ID`, the name of the task and of its container.
     pub fn name(&self) -> String {
         format!("{}.{}.{}", self.service_name, self.slot, self.id)
     }
 
-    /// Whether it is meant to run, now or after a wait.
+    /// Whether the task is meant to run, now or after a wait.
     pub fn is_live(&self) -> bool {
         self.desired <= TaskState::Running
     }
 
-    /// The machine that it is assigned or, as a global task, bound to.
+    /// Returns the task's assigned machine or, for a global task, the machine of its slot.
     pub fn bound_machine(&self) -> Option<&str> {
         match &self.slot {
             Slot::Machine(machine) => Some(machine),
@@ -184,17 +185,17 @@ impl TaskRecord {
     }
 }
 
-/// How a task that a rolling update created has fared.
+/// The outcome of a task that a rolling update created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Trial {
-    /// When the leader first saw it running or ended.
+    /// When the leader first saw the task running or ended.
     pub settled_at: Option<Timestamp>,
-    /// It ended within the monitoring period.
+    /// Whether the task ended within the monitoring period.
     pub failed: bool,
 }
 
-/// What users set of a node.
+/// The user's settings for a node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeRecord {
@@ -203,7 +204,7 @@ pub struct NodeRecord {
     pub created_at: Timestamp,
     pub updated_at: Timestamp,
     pub spec: NodeSpec,
-    /// The leader assumed a worker because the machine appeared before it was registered.
+    /// Whether the machine appeared before it was registered, so that the leader assumed the worker role.
     pub provisional: bool,
 }
 
@@ -211,10 +212,10 @@ pub struct NodeRecord {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeHealth {
-    /// Outlives the machine's lease.
+    /// The machine's last presence, which is kept after its lease expires.
     pub last_presence: Presence,
     pub down: bool,
-    /// Drained through fleet, as before a host update.
+    /// Whether fleet is draining the machine, as before a host update.
     pub draining: bool,
 }
 
@@ -225,7 +226,7 @@ pub struct GrantRecord {
     pub grant: Grant,
 }
 
-/// Secrets and configs differ in little but their name.
+/// Whether a file is a secret or a config. The two differ in little but their name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileKind {
     Secret,

@@ -32,7 +32,8 @@ pub fn service(state: &State, service: &ServiceRecord) -> Service {
     }
 }
 
-/// Never that of an earlier update, which a waiting client would take for its own.
+/// Returns the status of the current update. An earlier update's status is never returned, since a waiting client would
+/// mistake it for its own.
 pub fn update_status(state: &State, service: &ServiceRecord) -> Option<UpdateStatus> {
     match state.progress.get(&service.id) {
         Some(progress) if progress.generation == service.generation => Some(progress.status.clone()),
@@ -133,7 +134,7 @@ pub fn task(state: &State, task: &TaskRecord) -> Task {
     }
 }
 
-/// Clients expect `complete` where a job's task is to run.
+/// Returns the desired state to show. Clients expect `complete` for a job's task that is meant to run.
 pub fn desired_state(state: &State, task: &TaskRecord) -> TaskState {
     if task.desired == TaskState::Running && is_of_job(state, task) {
         TaskState::Complete

@@ -10,7 +10,8 @@ use swarm_api::{Availability, Secret, Swarm, TaskStatus, Version};
 use crate::placement::{Attributes, Constraint};
 use crate::{FileKind, GrantRecord, NodeHealth, NodeRecord, Progress, ServiceRecord, TaskRecord};
 
-/// Everything but the content of secrets and configs. Nodes are keyed by machine id, objects by their own id.
+/// The swarm's whole state, except the content of secrets and configs. Nodes are keyed by machine id, other objects by
+/// their own id.
 #[derive(Clone, Debug, Default)]
 pub struct State {
     pub cluster: Option<Swarm>,
@@ -20,18 +21,19 @@ pub struct State {
     pub secrets: BTreeMap<String, Secret>,
     pub configs: BTreeMap<String, Secret>,
     pub networks: BTreeMap<String, Network>,
-    /// VXLAN ids are not reused soon: a removed network lingers on its machines while tasks stop.
+    /// The last allocated VXLAN id. Ids are not reused soon, because a removed network lingers on its machines while
+    /// tasks stop.
     pub last_vni: Option<u32>,
-    /// By network id and address.
+    /// The endpoints, by network id and address.
     pub endpoints: BTreeMap<(String, Ipv4Addr), Endpoint>,
     pub nodes: BTreeMap<String, NodeRecord>,
-    /// Machines that do not become nodes again by merely being present.
+    /// The removed machines, which do not become nodes again merely by being present.
     pub removed: BTreeSet<String>,
     pub health: BTreeMap<String, NodeHealth>,
     pub presences: BTreeMap<String, Presence>,
-    /// By machine, then task: a machine speaks only for its own tasks.
+    /// The reported statuses, by machine and then by task. A machine's reports count only for its own tasks.
     pub reports: BTreeMap<String, BTreeMap<String, TaskStatus>>,
-    /// By machine and key.
+    /// Plain containers' requests for addresses, by machine and key.
     pub attach_requests: BTreeMap<(String, String), AttachRequest>,
     pub grants: BTreeMap<(String, String), GrantRecord>,
 }
@@ -54,14 +56,14 @@ pub enum Change {
     Report((String, String), Option<TaskStatus>),
     AttachRequest((String, String), Option<AttachRequest>),
     Grant((String, String), Option<GrantRecord>),
-    /// By machine and task. Only that machine reads it.
+    /// An assignment, keyed by machine and task. Only that machine reads it.
     Assignment((String, String), Option<Box<Assignment>>),
     /// The sealed content of a secret or config, which is read on demand.
     Content(String, Option<Vec<u8>>),
 }
 
 impl State {
-    /// Takes in a change that the store made at a revision.
+    /// Applies a change that the store made at `revision`.
     pub fn apply(&mut self, mut change: Change, revision: u64) {
         if let Some(version) = change.version_mut() {
             version.index = revision;
@@ -103,7 +105,7 @@ impl State {
         self.networks.values().find(|network| network.spec.ingress)
     }
 
-    /// A task's status: the further of its machine's report and the leader's own.
+    /// Returns a task's status: the machine's report or the leader's record, whichever is further advanced.
     pub fn status<'a>(&'a self, task: &'a TaskRecord) -> &'a TaskStatus {
         let report = task.machine.as_ref().and_then(|machine| self.reports.get(machine)?.get(&task.id));
         report.filter(|report| report.state >= task.status.state).unwrap_or(&task.status)
@@ -119,7 +121,7 @@ impl State {
         self.presences.get(machine).is_some_and(|presence| !presence.engine_down)
     }
 
-    /// Whether the leader has given a machine up, or it was removed.
+    /// Whether the leader has declared a machine down, or the machine was removed.
     pub fn is_down(&self, machine: &str) -> bool {
         !self.nodes.contains_key(machine)
             || !self.presences.contains_key(machine)

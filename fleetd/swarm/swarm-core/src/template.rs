@@ -17,12 +17,12 @@ pub struct Context<'a> {
     task: &'a TaskRecord,
 
     node: Option<&'a NodeDescription>,
-    /// Built on first use: most tasks have no template.
+    /// The template data. It is built on first use, since most tasks have no template.
     value: OnceCell<Value>,
 }
 
 impl<'a> Context<'a> {
-    /// Of a task that has a machine.
+    /// Creates the context of a task that has a machine.
     pub fn of(state: &'a State, task: &'a TaskRecord) -> Self {
         let node = task.machine.as_ref().and_then(|machine| Some(&state.presence(machine)?.description));
         Self::new(task, node)
@@ -108,7 +108,7 @@ fn lookups_as_methods(mut rest: &str, lookups: &Value) -> Result<String, String>
     Ok(output)
 }
 
-/// The length of the comment, string, word or sign that the inside of an action begins with.
+/// Returns the length of the first token inside a template action: a comment, string, word or symbol.
 fn token_length(text: &str) -> usize {
     let is_word = |c: char| c.is_alphanumeric() || "_.$".contains(c);
     let end = match text.chars().next() {

@@ -6,7 +6,7 @@ use crate::Mode;
 
 /// The label of a service that chooses its [`Policy`].
 pub(crate) const LABEL: &str = "rmachine.volumes";
-/// The values of a volume's option `type` with which it keeps nothing on its node.
+/// The values of the volume option `type` that store no data on the node.
 const NOT_LOCAL: [&str; 9] = ["9p", "ceph", "cifs", "glusterfs", "nfs", "nfs4", "smb3", "tmpfs", "virtiofs"];
 
 /// How closely replicas follow their data.
@@ -14,14 +14,15 @@ const NOT_LOCAL: [&str; 9] = ["9p", "ceph", "cifs", "glusterfs", "nfs", "nfs4", 
 pub(crate) enum Policy {
     /// A replica returns to its node, unless that is lost, drained by an operator, or ruled out by the spec.
     Return,
-    /// A replica runs nowhere else. Bind mounts count as data too.
+    /// A replica runs only on the node that has its data. Bind mounts count as data too.
     Wait,
     /// Volumes have no influence on placement.
     Ignore,
 }
 
 impl Policy {
-    /// A value that only an older manager would have accepted counts as no label.
+    /// Reads the policy from a service's label. An invalid value, which only an older manager would have accepted, is
+    /// ignored.
     pub(crate) fn of(spec: &ServiceSpec) -> Self {
         match spec.labels.get(LABEL).map(String::as_str) {
             _ if !matches!(Mode::of(spec), Mode::Replicated(_)) => Self::Ignore,

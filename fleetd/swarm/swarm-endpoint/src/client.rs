@@ -34,7 +34,7 @@ pub(crate) async fn successful(response: Response) -> Result<Response> {
     Err(ApiError::new(status.as_u16(), message.unwrap_or_else(|| status.to_string())))
 }
 
-/// The whole body; null if it is empty.
+/// Reads the whole body as JSON. An empty body is null.
 pub(crate) async fn read_json(response: Response) -> Result<Value> {
     let text = read(response).await?;
     if text.is_empty() { Ok(Value::Null) } else { serde_json::from_slice(&text).map_err(broken) }
@@ -50,7 +50,7 @@ pub(crate) fn messages(response: Response) -> Messages {
     Messages::new(response.into_body(), LONGEST_DOCUMENT)
 }
 
-/// Skips lines that are not objects.
+/// Reads the next JSON object, skipping lines that are not objects.
 pub(crate) async fn next_object(messages: &mut Messages) -> Result<Option<Value>> {
     Ok(messages.next_valid().await.map_err(unreadable)?.map(Value::Object))
 }
@@ -67,13 +67,13 @@ pub(crate) fn fields<T: DeserializeOwned>(document: &Value) -> Result<T> {
     engine_api::lenient::from_value(document).map_err(broken)
 }
 
-/// The objects in a list; none for anything else.
+/// Returns the objects in a JSON array, or nothing if `list` is not an array.
 pub(crate) fn objects(list: Value) -> Vec<Value> {
     let Value::Array(items) = list else { return Vec::new() };
     items.into_iter().filter(Value::is_object).collect()
 }
 
-/// A text field; empty if there is none.
+/// Returns a string field, or an empty string if it is missing.
 pub(crate) fn text<'a>(document: &'a Value, field: &str) -> &'a str {
     document[field].as_str().unwrap_or_default()
 }

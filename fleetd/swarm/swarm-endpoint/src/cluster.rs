@@ -13,9 +13,9 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// A connection of a client, or to an engine.
 pub type Stream = net_transport::Stream;
 
-/// The source of an endpoint's machines. The endpoint sets all deadlines; errors are sentences for its users.
+/// The source of an endpoint's machines. The endpoint sets all deadlines, and shows the error messages to its users.
 pub trait Cluster: Send + Sync {
-    /// Reads members and settings anew.
+    /// Reloads the members and settings.
     fn refresh(&self) -> BoxFuture<'_, Result<(), String>>;
     /// The members as last known.
     fn members(&self) -> Vec<Member>;
@@ -33,7 +33,7 @@ pub trait Cluster: Send + Sync {
 pub enum Claim {
     /// The name is this endpoint's until it awaits or drops the future.
     Held(BoxFuture<'static, ()>),
-    /// Another endpoint is giving it to a container.
+    /// Another endpoint is assigning the name to a container.
     Taken,
     /// There are no other endpoints, or they cannot be reached.
     Unguarded,
@@ -42,24 +42,24 @@ pub enum Claim {
 /// A machine with an engine.
 #[derive(Clone, Debug, Default)]
 pub struct Member {
-    /// Unique in the cluster.
+    /// The machine's id, which is unique in the cluster.
     pub id: String,
-    /// Its name until its engine has answered.
+    /// The name to use until the machine's engine has reported its own.
     pub name: String,
-    /// Where its published ports are: an IP address or host name.
+    /// The IP address or host name at which the machine's published ports are reached.
     pub host: String,
-    /// Whether the endpoint runs on it.
+    /// Whether the endpoint runs on this machine.
     pub is_local: bool,
-    /// Whether the cluster has lost contact with it.
+    /// Whether the cluster has lost contact with this machine.
     pub is_absent: bool,
     /// Labels, availability and role. Only managers are trusted with requests of swarm mode.
     pub spec: NodeSpec,
-    /// What tasks and units hold on it.
+    /// The resources that tasks and units reserve on this machine.
     pub reserved: Reservation,
 }
 
 impl Member {
-    /// An engine of a discovery list, where all have the same rights.
+    /// Creates the member for an entry of a discovery list. All listed engines have the same rights.
     pub fn listed(entry: &str, host: &str) -> Self {
         let spec = NodeSpec { role: NodeRole::Manager, ..NodeSpec::default() };
         Self { id: entry.to_owned(), name: entry.to_owned(), host: host.to_owned(), spec, ..Self::default() }

@@ -1,5 +1,5 @@
-//! One engine and its health. A stop or a pull may take any time, so a request ends when the engine no longer
-//! answers the pings beside it.
+//! One engine and its health. A stop or a pull may take arbitrarily long, so a request fails only when the engine stops
+//! answering concurrent pings.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,12 +17,12 @@ use crate::inventory::Inventory;
 use crate::{Cluster, Member, Result, lock};
 
 const PING_INTERVAL: Duration = Duration::from_secs(1);
-/// Every so many pings, the engine's description is read instead.
+/// The number of pings after which the engine's description is read instead of a ping.
 const PINGS_PER_INFO: u32 = 30;
-/// For an engine that answers pings but not a query.
+/// The timeout of a query, for an engine that still answers pings.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
-/// How long a stream outlasts its engine's health: a short outage should not end a shell.
+/// How long a stream stays open after its engine goes down, so that a short outage does not end a shell.
 const STREAM_GRACE: Duration = Duration::from_secs(15);
 const POOL_SIZE: usize = 6;
 
@@ -33,7 +33,7 @@ pub(crate) enum Health {
     Down(String),
 }
 
-/// Of `GET /info`.
+/// The fields that we read from `GET /info`.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Info {
@@ -52,7 +52,7 @@ pub(crate) struct Info {
     pub(crate) driver: String,
     pub(crate) kernel_version: String,
     pub(crate) operating_system: String,
-    /// From the headers.
+    /// The API version from the response's headers.
     #[serde(skip)]
     pub(crate) api_version: Option<ApiVersion>,
 }
@@ -149,7 +149,7 @@ impl Engine {
         }
     }
 
-    /// Not `/_ping`, which waits for the state of the swarm.
+    /// Checks that the engine answers. It avoids `/_ping`, which waits for the state of the swarm.
     async fn probe(&self, with_info: bool) -> Result {
         let request = Request::get(if with_info { "/info" } else { "/version" });
         let response = client::successful(self.send(&request).await?).await?;
@@ -185,7 +185,8 @@ impl Engine {
         self.while_up(async { timeout(limit, exchange).await.map_err(|_| broken("its engine hangs"))? }).await
     }
 
-    /// Needs [`Engine::while_up`] around it. A read is repeated once, since an idle connection may have died.
+    /// Sends a request. Call it inside [`Engine::while_up`]. A read is retried once, since an idle connection may have
+    /// died.
     pub(crate) async fn send(&self, request: &Request) -> Result<Response> {
         match self.upload(request, client::full(request.body.clone())).await {
             Err(_) if request.method.is_safe() => {
@@ -195,7 +196,7 @@ impl Engine {
         }
     }
 
-    /// As [`Engine::send`], with a body that streams.
+    /// Sends a request like [`Engine::send`], with a streaming body.
     pub(crate) async fn upload(&self, request: &Request, body: Body) -> Result<Response> {
         let mut connection = match self.pool.take() {
             Some(connection) => connection,
@@ -249,7 +250,7 @@ impl Engine {
         }
     }
 
-    /// An error of this engine among those of others.
+    /// Adds this engine's name to an error, to distinguish it from other engines' errors.
     pub(crate) fn blame(&self, error: ApiError) -> ApiError {
         match error.status {
             UNREACHABLE => error,

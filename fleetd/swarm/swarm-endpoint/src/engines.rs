@@ -14,10 +14,10 @@ use crate::client::{Request, UNREACHABLE};
 use crate::engine::{Engine, Health};
 use crate::{BoxFuture, Claim, Cluster, Result, Settings, lock};
 
-/// How long a request waits for the store or the discovery service before it goes on without.
+/// How long a request waits for the store or the discovery service before it continues without them.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);
 const SLOW_CLUSTER_TIMEOUT: Duration = Duration::from_secs(12);
-/// While a machine is down, and the quorum may be lost with it.
+/// The shorter timeout for the store while a machine is down, since the quorum may be lost too.
 const DEGRADED_CLUSTER_TIMEOUT: Duration = Duration::from_secs(1);
 const MEMBERS_MAX_AGE: Duration = Duration::from_secs(1);
 
@@ -28,7 +28,7 @@ pub(crate) struct Engines {
     cluster: Arc<dyn Cluster>,
     monitored: Mutex<BTreeMap<String, (Arc<Engine>, AbortOnDropHandle<()>)>>,
     refreshed: Mutex<Option<Instant>>,
-    /// Runs while the cluster does not answer; requests do not wait for it.
+    /// The background task that runs while the cluster does not answer. Requests do not wait for it.
     recovery: Mutex<Option<AbortOnDropHandle<()>>>,
 }
 
@@ -50,7 +50,7 @@ impl Engines {
         engines
     }
 
-    /// All engines, by a recent list of members.
+    /// Returns all engines, according to a recent list of members.
     pub(crate) async fn all(&self) -> Vec<Arc<Engine>> {
         if lock(&self.refreshed).is_none_or(|at| at.elapsed() > MEMBERS_MAX_AGE) {
             return self.current().await;
@@ -58,7 +58,7 @@ impl Engines {
         self.known()
     }
 
-    /// All engines, by the list of members as it is now.
+    /// Returns all engines, according to a freshly read list of members.
     pub(crate) async fn current(&self) -> Vec<Arc<Engine>> {
         self.refresh().await;
         self.align_with_members();
@@ -71,14 +71,15 @@ impl Engines {
         self.known()
     }
 
-    /// The engines that answer; at least one.
+    /// Returns the engines that are up, or an error if there are none.
     pub(crate) async fn up(&self) -> Result<Vec<Arc<Engine>>> {
         let mut engines = self.all().await;
         engines.retain(|engine| engine.is_up());
         if engines.is_empty() { Err(no_engine()) } else { Ok(engines) }
     }
 
-    /// The engine for requests that concern no particular machine. Never a worker's: they may carry secrets.
+    /// Returns the engine for requests that concern no particular machine. It is never a worker's engine, since such
+    /// requests may carry secrets.
     pub(crate) async fn primary(&self) -> Result<Arc<Engine>> {
         let managers = self.up().await?.into_iter().filter(|it| it.is_manager());
         let best = managers.min_by_key(|engine| {
@@ -167,7 +168,7 @@ fn no_engine() -> ApiError {
     ApiError::new(503, "No healthy node available in the cluster: see `docker info`")
 }
 
-/// Does the same for all these engines at once.
+/// Runs the same operation on all these engines concurrently.
 pub(crate) fn each<'a, T: Send + 'a, F: Future<Output = T> + Send + 'a>(
     engines: &[Arc<Engine>],
     mut work: impl FnMut(Arc<Engine>) -> F,
@@ -176,7 +177,7 @@ pub(crate) fn each<'a, T: Send + 'a, F: Future<Output = T> + Send + 'a>(
     Box::pin(async move { engines.into_iter().zip(all.await).collect() })
 }
 
-/// The answers of the engines that have one. If none has, the most telling error.
+/// Queries all `engines` and returns the successful responses. If there are none, returns the most informative error.
 pub(crate) async fn query_all(engines: &[Arc<Engine>], request: &Request) -> Result<Answers<Value>> {
     successes(each(engines, |engine| async move { engine.query(request).await }).await)
 }
@@ -191,7 +192,7 @@ pub(crate) async fn change_all(engines: &[Arc<Engine>], request: &Request) -> Re
     refusal.map_or_else(|| successes(answers), Err)
 }
 
-/// Never empty.
+/// Returns the successful answers, or an error if there are none.
 pub(crate) fn successes<T>(answers: Answers<Result<T>>) -> Result<Answers<T>> {
     if answers.iter().any(|(_, answer)| answer.is_ok()) {
         return Ok(answers.into_iter().filter_map(|(engine, answer)| Some((engine, answer.ok()?))).collect());

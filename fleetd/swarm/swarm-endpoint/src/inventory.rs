@@ -27,13 +27,13 @@ pub(crate) struct Container {
 }
 
 impl Container {
-    /// Its own name; the other entries of `names` are links.
+    /// Returns the container's own name. The other entries of `names` are links.
     pub(crate) fn name(&self) -> &str {
         let mut names = self.names.iter().map(|name| name.trim_start_matches('/'));
         names.find(|name| !name.contains('/')).unwrap_or_default()
     }
 
-    /// Whether it holds its ports and reservations.
+    /// Whether the container holds its ports and reservations.
     pub(crate) fn is_active(&self) -> bool {
         swarm_core::placement::plain::is_active(&self.state)
     }
@@ -41,7 +41,7 @@ impl Container {
 
 pub(crate) type Containers = Arc<Vec<Container>>;
 
-/// What lists do not show of a container.
+/// The facts about a container that lists do not include.
 #[derive(Clone, Default)]
 pub(crate) struct Details {
     pub(crate) usage: Usage,
@@ -52,16 +52,17 @@ pub(crate) struct Details {
 #[derive(Default)]
 pub(crate) struct Inventory {
     pub(crate) containers: Containers,
-    /// By container id, so that each container is inspected once.
+    /// The cached details by container id, so that each container is inspected once.
     pub(crate) details: BTreeMap<String, Details>,
-    /// The repositories of images that users built or committed on it through this endpoint.
+    /// The repositories of images that users built or committed on the engine through this endpoint.
     pub(crate) built: BTreeSet<String>,
-    /// Removed by force while the engine was down, and to be removed from it when it returns.
+    /// The containers that were removed by force while the engine was down. They are removed from the engine when it
+    /// returns.
     abandoned: BTreeSet<String>,
 }
 
 impl Engine {
-    /// All its containers; as last seen if it does not answer.
+    /// Lists the engine's containers. If the engine does not answer, returns the last known list.
     pub(crate) async fn containers(self: Arc<Self>) -> Containers {
         if self.is_up()
             && let Ok(list) = self.query(&Request::get("/containers/json").with("all", "1")).await
@@ -115,7 +116,7 @@ impl Engine {
 }
 
 impl Engines {
-    /// The container with this id, name, `MACHINE/NAME` or id prefix. One that was seen before costs no request to
+    /// Finds a container by id, name, `MACHINE/NAME` or id prefix. A container that was seen before needs no request to
     /// other machines.
     pub(crate) async fn container(&self, reference: &str) -> Result<(Arc<Engine>, Container)> {
         let last: Answers<_> =

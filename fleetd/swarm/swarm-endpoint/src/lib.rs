@@ -1,8 +1,8 @@
 //! One Docker API for the engines of many machines, as classic swarm served it.
 //!
-//! An [`Endpoint`] stores nothing: it queries the engines for each request, and remembers their last answers only
-//! to route requests and to list the containers of a machine that is down. Which engines exist and how they are
-//! reached is the business of a [`Cluster`]; who may connect is the caller's.
+//! An [`Endpoint`] stores nothing: it queries the engines for each request, and remembers their last answers only to
+//! route requests and to list the containers of a machine that is down. A [`Cluster`] lists the engines and connects to
+//! them. The caller decides which clients may connect.
 //!
 //! | module | job |
 //! | --- | --- |
@@ -14,8 +14,8 @@
 //!
 //! The tests with real engines are in `tests/swarm-tests`.
 //!
-//! Because it stores nothing, every manager serves it, also without a quorum. It never copies an image between
-//! machines by itself, because a worker could then run code on a manager.
+//! Because the endpoint stores nothing, every manager serves it, even without a quorum. It never copies an image
+//! between machines by itself, because a worker could then run code on a manager.
 
 mod api;
 mod client;
@@ -39,7 +39,8 @@ type Result<T = ()> = std::result::Result<T, swarm_api::ApiError>;
 /// The Docker API of a cluster. It contacts no engine before its first request.
 pub struct Endpoint {
     engines: engines::Engines,
-    /// Held from looking at the containers until the new one exists, so that no name, port or memory is given twice.
+    /// The lock held from listing the containers until the new container exists, so that no name, port or memory is
+    /// assigned twice.
     placing: tokio::sync::Mutex<()>,
     /// The latest exec ids, each with its machine's id.
     execs: Mutex<VecDeque<(String, String)>>,

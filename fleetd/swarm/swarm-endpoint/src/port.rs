@@ -1,7 +1,7 @@
 //! Sharing a port with another HTTP API. The first request of a connection decides who serves all of it.
 //!
-//! A manager reaches the engine of another node through that node's port: it sends `CONNECT engine:0`, and after
-//! the answer 200 the connection is one to the engine's socket.
+//! A manager reaches another node's engine through that node's port. It sends `CONNECT engine:0`, and after a 200
+//! response the connection is a tunnel to the engine's socket.
 //!
 //! Because fleet's port is shared, existing clusters need no new firewall rule or certificate.
 
@@ -73,7 +73,7 @@ impl Handler for Rejection {
     }
 }
 
-/// Turns a connection to a node's port into one to its engine.
+/// Turns a connection to a node's port into a tunnel to its engine.
 ///
 /// # Errors
 /// The node refuses, or the connection broke.

@@ -8,7 +8,7 @@ use swarm_core::placement::Strategy;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Settings {
     pub(crate) strategy: Strategy,
-    /// By what share reservations may exceed a machine's memory and processors.
+    /// The fraction by which reservations may exceed a machine's memory and CPUs.
     pub(crate) overcommit: f64,
     /// An engine that does not answer a ping for this long is down.
     pub(crate) timeout: Duration,

@@ -15,7 +15,8 @@ pub struct Feed {
     client: Client,
     prefix: String,
     watcher: Option<Watcher>,
-    /// A task of its own, so that it makes progress however often [`Feed::next`] is cancelled.
+    /// The task that reads a snapshot. It is separate so that it makes progress however often [`Feed::next`] is
+    /// cancelled.
     reading: JoinSet<(Batch, Watcher)>,
 }
 
@@ -30,15 +31,15 @@ pub struct Batch {
 
 /// A key that was written or deleted.
 pub struct Entry {
-    /// Without the prefix.
+    /// The key, without the feed's prefix.
     pub key: String,
-    /// None when it was deleted.
+    /// The value, or `None` if the key was deleted.
     pub value: Option<Vec<u8>>,
     pub revision: i64,
 }
 
 impl Feed {
-    /// Reads nothing before the first [`Feed::next`].
+    /// Creates a feed, which reads nothing until the first [`Feed::next`].
     pub fn new(client: Client, prefix: impl Into<String>) -> Self {
         Self { client, prefix: prefix.into(), watcher: None, reading: JoinSet::new() }
     }
@@ -67,7 +68,7 @@ impl Feed {
     }
 }
 
-/// Tries until the store answers.
+/// Reads the whole prefix, retrying until the store answers.
 async fn snapshot(
     client: Client,
     prefix: String,
@@ -114,7 +115,7 @@ impl Entry {
         }
     }
 
-    /// The value; none when it was deleted or is unreadable, which is logged.
+    /// Decodes the value. Returns `None` if the key was deleted or the value is unreadable, and logs the latter.
     pub fn record<T: DeserializeOwned>(&self) -> Option<T> {
         serde_json::from_slice(self.value.as_ref()?)
             .inspect_err(|error| tracing::warn!(key = self.key, %error, "unreadable record skipped"))

@@ -18,17 +18,17 @@
 //!
 //! Managers keep `state/` in memory; the content of secrets is outside it.
 
-/// Everything of swarm mode.
+/// The prefix of all keys of swarm mode.
 pub const ROOT: &str = "/_rmachine/swarm/";
-/// What managers keep in memory.
+/// The prefix of the records that managers keep in memory.
 pub const STATE: &str = "/_rmachine/swarm/state/";
-/// The swarm's settings.
+/// The key of the swarm's settings.
 pub const CLUSTER: &str = "/_rmachine/swarm/state/cluster";
-/// Written with every change of what users set.
+/// The key that is written with every change that a user makes.
 pub const SERIAL: &str = "/_rmachine/swarm/state/serial";
-/// Written with every transaction of the leader.
+/// The key that is written with every transaction of the leader.
 pub const PASS: &str = "/_rmachine/swarm/state/pass";
-/// What every machine follows.
+/// The prefix of the records that every machine watches.
 pub const MESH: &str = "/_rmachine/swarm/state/mesh/";
 
 /// The prefix, outside [`ROOT`], of the ids of a pushed image: one key for each architecture. `None` for a name with a digest.
@@ -46,17 +46,17 @@ pub fn assigned_to(machine: &str) -> String {
     format!("{ROOT}assign/{machine}/")
 }
 
-/// One task of a machine.
+/// Returns the key of a task's assignment to a machine.
 pub fn assignment(machine: &str, task: &str) -> String {
     format!("{}task/{task}", assigned_to(machine))
 }
 
-/// The response to [`attach_request`].
+/// Returns the key of the response to an [`attach_request`].
 pub fn grant(machine: &str, request: &str) -> String {
     format!("{}grant/{request}", assigned_to(machine))
 }
 
-/// The content of a secret or config.
+/// Returns the key of the content of a secret or config.
 pub fn data(id: &str) -> String {
     format!("{ROOT}data/{id}")
 }
@@ -66,7 +66,7 @@ pub fn written_by(machine: &str) -> String {
     format!("{STATE}machine/{machine}/")
 }
 
-/// Exists while the machine's lease does.
+/// Returns the key of a machine's presence, which exists for as long as the machine's lease.
 pub fn presence(machine: &str) -> String {
     format!("{}presence", written_by(machine))
 }
@@ -76,7 +76,8 @@ pub fn announced_key(machine: &str) -> String {
     format!("{}key", written_by(machine))
 }
 
-/// What the containers that the cluster endpoint placed reserve. It is on the lease of the presence.
+/// Returns the key for the reservations of containers that the cluster endpoint placed. It shares the lease of the
+/// presence.
 pub fn containers(machine: &str) -> String {
     format!("{}containers", written_by(machine))
 }
@@ -86,12 +87,12 @@ pub fn published_key(machine: &str) -> String {
     format!("{MESH}key/{machine}")
 }
 
-/// The status of a task.
+/// Returns the key of a task's reported status.
 pub fn report(machine: &str, task: &str) -> String {
     format!("{}report/{task}", written_by(machine))
 }
 
-/// A plain container's request for an address.
+/// Returns the key of a plain container's request for an address.
 pub fn attach_request(machine: &str, request: &str) -> String {
     format!("{}attach/{request}", written_by(machine))
 }

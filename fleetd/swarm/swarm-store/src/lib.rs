@@ -10,10 +10,10 @@ pub use feed::{Batch, Entry, Feed};
 pub use machine::MachineStore;
 pub use replica::{Assignments, KeyedMesh, Mesh, Replica, Table};
 
-/// Operations in one transaction; etcd allows 128.
+/// The maximum number of operations in one transaction. etcd allows 128.
 pub const OPS_PER_TXN: usize = 120;
 
-/// A record as it is stored.
+/// Serialises a record for the store.
 pub fn encode(record: &impl serde::Serialize) -> Vec<u8> {
     serde_json::to_vec(record).expect("records have only text as map keys")
 }

@@ -17,7 +17,7 @@ pub struct MachineStore {
 }
 
 impl MachineStore {
-    /// For the machine with this id.
+    /// Creates the store access for the machine with this id.
     pub fn new(client: Client, machine: impl Into<String>) -> Self {
         Self { client, machine: machine.into() }
     }
@@ -27,7 +27,7 @@ impl MachineStore {
         &self.machine
     }
 
-    /// Changes when what this machine wrote may be gone: see [`Client::resumed`].
+    /// Returns a channel that signals when this machine's writes may have been lost: see [`Client::resumed`].
     pub fn resumed(&self) -> tokio::sync::watch::Receiver<()> {
         self.client.resumed()
     }
@@ -57,7 +57,7 @@ impl MachineStore {
         self.client.put(keys::announced_key(&self.machine), encode(&key)).await.map(drop)
     }
 
-    /// One assignment as a quorum has it now. Read it right before starting a container.
+    /// Reads one assignment from a quorum. Call it right before starting a container.
     pub async fn assignment(&self, task: &str) -> Result<Option<Assignment>> {
         let pair = self.client.get(keys::assignment(&self.machine, task)).await?;
         Ok(pair.and_then(|pair| Entry::new("", &pair, EventType::Put).record()))

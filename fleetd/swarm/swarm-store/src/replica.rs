@@ -9,7 +9,7 @@ use crate::{Entry, Feed};
 
 /// The typed content of a prefix.
 pub trait Table: Default {
-    /// Takes in one change; unknown keys are skipped.
+    /// Applies one change. Unknown keys are skipped.
     fn apply(&mut self, entry: &Entry);
 }
 
@@ -24,7 +24,7 @@ impl<T: Table> Replica<T> {
         Self { feed, table: None }
     }
 
-    /// The content: at once the first time, then after each change. Waits through outages. Cancel safe.
+    /// Returns the content: at once on the first call, and later after each change. Waits through outages. Cancel safe.
     pub async fn next(&mut self) -> &T {
         let batch = self.feed.next().await;
         if batch.is_snapshot {
@@ -44,9 +44,9 @@ impl<T: Table> Replica<T> {
 /// What the leader has assigned to one machine.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Assignments {
-    /// By task id.
+    /// The assigned tasks, by task id.
     pub tasks: BTreeMap<String, Assignment>,
-    /// By the key of the request.
+    /// The responses to requests for addresses, by the request's key.
     pub grants: BTreeMap<String, Grant>,
 }
 
@@ -63,11 +63,11 @@ impl Table for Assignments {
 /// The networks of the whole cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Mesh {
-    /// By network id.
+    /// The networks, by id.
     pub networks: BTreeMap<String, Network>,
-    /// By service id.
+    /// The services' frontends, by service id.
     pub frontends: BTreeMap<String, Frontend>,
-    /// By `NETWORK/ADDRESS`.
+    /// The endpoints, by `NETWORK/ADDRESS`.
     pub endpoints: BTreeMap<String, Endpoint>,
 }
 
@@ -87,7 +87,7 @@ impl Table for Mesh {
 #[non_exhaustive]
 pub struct KeyedMesh {
     pub mesh: Mesh,
-    /// In hexadecimal, by machine id.
+    /// The nodes' public keys in hexadecimal, by machine id.
     pub public_keys: BTreeMap<String, String>,
 }
 

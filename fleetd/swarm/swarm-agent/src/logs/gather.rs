@@ -30,7 +30,7 @@ struct Collector {
     client: mpsc::Sender<Bytes>,
 }
 
-/// The response to `GET /services/{id}/logs` or `/tasks/{id}/logs`. With `follow` it takes in tasks that appear
+/// Builds the response to `GET /services/{id}/logs` or `/tasks/{id}/logs`. With `follow`, it includes tasks that appear
 /// later, and ends after the sender of `tasks` is dropped.
 pub fn gather(
     query: &str,
@@ -118,7 +118,7 @@ impl Collector {
         }
     }
 
-    /// `None` for a task that has not started.
+    /// Opens a task's log, or returns `None` if the task has not started.
     async fn open(&self, source: &LogSource, tail: &str) -> Result<Option<Body>, String> {
         let path = format!("{PATH}{}?{}&tail={tail}", source.task, self.query);
         match (self.fetch)(source.machine.clone(), path).await {

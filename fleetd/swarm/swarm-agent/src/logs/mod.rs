@@ -19,7 +19,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::engine::{Engine, EngineError, Result, found, invalid};
 pub use gather::{Fetch, gather};
 
-/// Followed by a task's id and the query of `docker logs`.
+/// The path prefix of log requests. A task's id and the query of `docker logs` follow it.
 const PATH: &str = "/swarm-node/logs/";
 /// A machine's response for a container that exists and has not started.
 const NOT_STARTED: StatusCode = StatusCode::TOO_EARLY;
@@ -36,7 +36,7 @@ pub async fn serve(engine_socket: &Path, path_and_query: &str) -> Response<Body>
     }
 }
 
-/// The log of a container that was removed is empty.
+/// Opens a task's log in the engine. The log of a removed container is empty.
 async fn open(engine: &Engine, path_and_query: &str) -> Result<Body> {
     let request = path_and_query.strip_prefix(PATH).and_then(|rest| rest.split_once('?'));
     let (task, query) = request.ok_or_else(|| invalid(format!("expected {PATH}TASK?QUERY")))?;
@@ -54,7 +54,7 @@ fn streaming(chunks: impl tokio_stream::Stream<Item = Bytes> + Send + Sync + 'st
     StreamBody::new(chunks.map(|chunk| Ok(Frame::data(chunk)))).boxed()
 }
 
-/// A body that grows with what is sent.
+/// Creates a streaming body, and the sender that feeds it.
 fn channel() -> (mpsc::Sender<Bytes>, Body) {
     let (sender, receiver) = mpsc::channel(16);
     (sender, streaming(ReceiverStream::new(receiver)))

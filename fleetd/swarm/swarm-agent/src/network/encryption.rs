@@ -23,7 +23,8 @@ pub fn has_wireguard() -> bool {
     Path::new("/sys/module/wireguard").exists() || ["/lib/modules", "/usr/lib/modules"].iter().any(lists_it)
 }
 
-/// The keys of the other nodes. An address belongs to the node that is up: one that left stays listed until `node rm`.
+/// Returns the other nodes' public keys. If nodes share an address, the one that is up wins, since a node that left
+/// stays listed until `node rm`.
 pub(super) fn public_keys(all: &KeyedMesh, machine: &str) -> PublicKeys {
     let others = all.mesh.endpoints.values().filter(|endpoint| endpoint.machine != machine);
     let mut keyed: Vec<_> = others.filter_map(|it| Some((it, all.public_keys.get(&it.machine)?))).collect();

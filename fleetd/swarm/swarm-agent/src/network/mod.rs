@@ -20,18 +20,18 @@ use crate::{Agent, RETRY, retry};
 
 /// Changes within this time reach the engine together.
 const BATCH: Duration = Duration::from_millis(20);
-/// How often the engine tries again what it could not set up, such as a port that another program holds.
+/// The interval at which the engine retries a failed setup, such as a port that another program holds.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a task waits for its networks, unless they wait for others to stop.
+/// How long a task waits for its networks. The limit does not apply while a network waits for its predecessor to go.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// By the keys of their attachments.
+/// The requests for addresses, by the keys of their attachments.
 type AttachRequests = BTreeMap<String, AttachRequest>;
 
 /// What the engine has acknowledged.
 #[derive(Default)]
 pub(crate) struct Applied {
-    /// `None` while the engine is away.
+    /// The acknowledged networks, or `None` while the engine is unreachable.
     networks: Option<Networks>,
     errors: NetworkErrors,
     public_keys: PublicKeys,
@@ -80,7 +80,7 @@ pub(crate) async fn wait_for(agent: &Agent, assignment: &Assignment) -> Result<V
     Ok(names)
 }
 
-/// Never returns.
+/// Synchronises networks between the store and the engine. Never returns.
 pub(crate) async fn run(agent: &Agent) {
     let (requests, desired) = watch::channel(AttachRequests::new());
     let (own_key, latest_key) = watch::channel(None);
@@ -101,7 +101,7 @@ pub(crate) async fn run(agent: &Agent) {
     );
 }
 
-/// Returns when the engine is gone.
+/// Keeps the engine's networks up to date until the engine disconnects.
 async fn follow_engine(
     agent: &Agent,
     mesh: &mut Replica<KeyedMesh>,

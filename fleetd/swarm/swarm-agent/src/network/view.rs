@@ -16,7 +16,8 @@ pub(super) struct View<'a> {
     pub(super) mesh: &'a Mesh,
     pub(super) assignments: &'a Assignments,
     pub(super) attachments: &'a Attachments,
-    /// Local tasks that get no traffic, whatever the store says: it may be unreachable.
+    /// The local tasks that have ended. They get no traffic whatever the store says, since the store may be
+    /// unreachable.
     pub(super) ended: &'a BTreeSet<String>,
 }
 
@@ -121,7 +122,7 @@ pub(super) fn attach_requests(mesh: &Mesh, attachments: &Attachments) -> AttachR
     attachments.iter().filter_map(request).collect()
 }
 
-/// By name, or by an unambiguous start of the id.
+/// Finds a network by name, or by an unambiguous prefix of its id.
 fn find<'a>(mesh: &'a Mesh, text: &str) -> Option<&'a mesh::Network> {
     let mut by_id = mesh.networks.values().filter(|network| network.id.starts_with(text));
     let by_name = mesh.networks.values().find(|network| network.spec.name == text);

@@ -33,7 +33,7 @@ pub(super) struct CreateRequest<'a> {
     networking_config: NetworkingConfig,
 }
 
-/// `networks` are the names of the assignment's networks, in their order.
+/// Builds the request that creates a task's container. `networks` are the names of the assignment's networks, in order.
 pub(super) fn request<'a>(assignment: &'a Assignment, networks: &[String]) -> Result<CreateRequest<'a>> {
     let spec = &assignment.container;
     let endpoints_config = networks.iter().cloned().zip(assignment.networks.iter().map(endpoint)).collect();
@@ -97,7 +97,7 @@ fn unless_empty<T: Clone + Default + PartialEq>(value: &T) -> Option<T> {
     (*value != T::default()).then(|| value.clone())
 }
 
-/// In an overlay, aliases name the service and not this one container.
+/// Returns the endpoint settings of an interface. In an overlay, aliases name the service rather than this container.
 fn endpoint(interface: &Interface) -> EndpointSettings {
     let fixed = |address: std::net::Ipv4Addr| EndpointIpam {
         ipv4_address: address.to_string(),
@@ -119,7 +119,7 @@ fn port_bindings(assignment: &Assignment) -> PortMap {
     bindings
 }
 
-/// From `IP NAME...` to `NAME:IP`.
+/// Converts a line `IP NAME...` to entries `NAME:IP`.
 fn extra_hosts(line: &str) -> impl Iterator<Item = String> {
     let mut words = line.split_whitespace();
     let address = words.next().unwrap_or_default();

@@ -18,18 +18,18 @@ use crate::engine::Result;
 use crate::{Agent, RETRY, retry};
 use runner::{Input, Runner};
 
-/// The events that change a task or a container's reservation. Filters cannot select one label or another.
+/// The event actions that change a task or a container's reservation. Event filters cannot match either of two labels.
 const ACTIONS: &[&str] = &["create", "start", "update", "health_status", "die", "destroy"];
 
 struct Supervisor<'a> {
     agent: &'a Arc<Agent>,
-    /// What earlier agents reported, until a runner takes it over.
+    /// The statuses that earlier agents reported. Each is kept until a runner takes over its task.
     reported: BTreeMap<String, TaskStatus>,
     inputs: BTreeMap<String, watch::Sender<Input>>,
     runners: JoinSet<()>,
 }
 
-/// Never returns.
+/// Starts and wakes the runners of all tasks. Never returns.
 pub(crate) async fn supervise(agent: &Arc<Agent>) {
     let reported = retry(|| agent.store.reports()).await;
     // Before the first read every container would look unassigned.
@@ -49,7 +49,7 @@ impl Supervisor<'_> {
         self.agent.engine_down.send_if_modified(|known| std::mem::replace(known, down) != down);
     }
 
-    /// Returns when the engine is gone.
+    /// Follows the engine's events until the engine disconnects.
     async fn follow_engine(&mut self) -> Result<()> {
         let engine = &self.agent.engine;
         let mut assignments = self.agent.assignments.subscribe();

@@ -3,12 +3,12 @@
 use engine_api::container::State;
 use swarm_api::TaskState;
 
-/// Where a task's container stands.
+/// The state of a task's container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
     Missing,
     Created,
-    /// It runs, and its health check has not passed yet.
+    /// The container runs, but its health check has not passed yet.
     Starting,
     Running,
     Unhealthy,
@@ -42,7 +42,7 @@ pub(super) enum Step {
     Fail(String),
 }
 
-/// `desired` is `None` for a task that is no longer assigned.
+/// Decides the next step for a task. `desired` is `None` for a task that is no longer assigned.
 pub(super) fn next_step(desired: Option<TaskState>, reported: TaskState, phase: Phase) -> Step {
     let runs = matches!(phase, Phase::Starting | Phase::Running | Phase::Unhealthy);
     match (desired, phase) {
@@ -81,7 +81,7 @@ fn message(state: TaskState) -> Option<&'static str> {
     }
 }
 
-/// What follows the state's own message for the rest of a task's life, once its pull has failed.
+/// The text appended to a task's status message, for the rest of its life, once its pull has failed.
 pub(super) const LOCAL_IMAGE: &str = "; the node's own copy of the image is used, because the pull failed: ";
 
 /// Replaces the part of a message that names the state.

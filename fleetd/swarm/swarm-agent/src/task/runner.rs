@@ -28,7 +28,7 @@ const SECRET_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub(super) struct Input {
     pub(super) assignment: Option<Assignment>,
-    /// From the engine's event: after `docker rm -f` there is nothing left to inspect.
+    /// The exit code from the engine's event, since after `docker rm -f` there is no container to inspect.
     pub(super) exit_code: Option<i64>,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Runner {
 }
 
 impl Runner {
-    /// Returns when the task has neither an assignment nor a container.
+    /// Drives the task until it has neither an assignment nor a container.
     pub(super) async fn run(mut self) {
         loop {
             match self.step().await {
@@ -170,7 +170,8 @@ impl Runner {
         }
     }
 
-    /// The leader does not wait for a task that it has forgotten, or whose machine was down when it was replaced.
+    /// Whether an earlier task of the slot is still stopping here. The leader does not wait for a task that it has
+    /// forgotten, or whose machine was down when it was replaced.
     async fn has_stopping_predecessor(&self, assignment: &Assignment) -> Result<bool> {
         let slot = assignment.name.strip_suffix(&self.task).unwrap_or(&assignment.name);
         let running = self.agent.engine.running_tasks(slot).await?;
@@ -236,7 +237,7 @@ impl Runner {
         }
     }
 
-    /// The container has started, even if it exited too soon to be seen running.
+    /// Records the container's exit. The container counts as started, even if it exited too soon to be seen running.
     fn note_exit(&mut self, code: i64) {
         plan::set_message(&mut self.status.message, TaskState::Running);
         if let Some(container) = &mut self.status.container_status {
@@ -244,7 +245,7 @@ impl Runner {
         }
     }
 
-    /// Ends the task if the engine rejected a call. One that the engine did not answer is left to be repeated.
+    /// Ends the task if the engine rejected a call. An unanswered call is left to be retried.
     fn end_on_error(&mut self, state: TaskState, result: Result<()>) -> Result<()> {
         let Err(EngineError::Status(_, error)) = result else { return result };
         self.end(state, error);
@@ -257,7 +258,7 @@ impl Runner {
         self.report(state);
     }
 
-    /// States only go forward.
+    /// Reports a new state. A task's state never moves backwards.
     fn report(&mut self, state: TaskState) {
         if state <= self.status.state {
             return;

@@ -1,4 +1,4 @@
-//! Makes a deploy of the same tag run a new build that is in no registry.
+//! Makes redeploying a tag run its new build, even if the image is in no registry.
 //!
 //! With a registry, the client puts the image's digest into the spec, so a new build changes the spec. For an image that
 //! `rmachine image push` has sent to the nodes, the manager puts its id into a label instead. Other services are left alone.

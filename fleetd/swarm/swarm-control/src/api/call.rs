@@ -50,7 +50,7 @@ impl Call {
     }
 }
 
-/// Unix time with an optional fraction, RFC 3339, or a duration before now.
+/// Parses Unix time with an optional fraction, RFC 3339, or a duration before now.
 pub(super) fn parse_time(text: &str) -> Result<Timestamp> {
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
     let unix = || {

@@ -80,7 +80,7 @@ fn spec_and_content(call: &Call) -> Result<(SecretSpec, Vec<u8>)> {
     Ok((spec, content.map_err(|_| ApiError::bad_request("illegal base64 data in the field Data"))?))
 }
 
-/// `None` for a config that has been removed since it was found.
+/// Adds a config's content to its record. Returns `None` if the config has been removed in the meantime.
 async fn reveal_config(control: &Control, kind: FileKind, mut file: Secret) -> Result<Option<Secret>> {
     if kind == FileKind::Config {
         let Some(content) = control.content(&file.id).await? else { return Ok(None) };

@@ -1,4 +1,5 @@
-//! The `filters` of list requests. All keys must match; of one key's values any, but of labels all.
+//! The `filters` of list requests. An object must match every key. For `label` it must match all values, and for other
+//! keys any value.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +38,7 @@ impl Filters {
         Ok(())
     }
 
-    /// Rejects values other than these words, which may be in any case.
+    /// Rejects the values of `key` that `is_valid` does not accept, ignoring case.
     pub(super) fn restrict(&mut self, key: &str, is_valid: impl Fn(&str) -> bool) -> Result<()> {
         self.resolve(key, |value| {
             let word = Some(value.to_ascii_lowercase()).filter(|word| is_valid(word));
@@ -53,7 +54,7 @@ impl Filters {
         self.any(key, |value| value == actual)
     }
 
-    /// The filters that every kind has: prefixes of `id` and `name`, and `label`.
+    /// Applies the filters that every kind has: `label`, and prefixes of `id` and `name`.
     pub(super) fn identity(&self, id: &str, name: &str, labels: &Labels) -> bool {
         self.any("id", |prefix| id.starts_with(prefix))
             && self.any("name", |prefix| name.starts_with(prefix))

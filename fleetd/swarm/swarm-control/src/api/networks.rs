@@ -23,7 +23,7 @@ struct Resource<'a> {
     created: Timestamp,
     #[serde(flatten)]
     spec: &'a NetworkSpec,
-    /// `null` until the engine fills it in.
+    /// The network's containers: `null` until the engine fills them in.
     containers: (),
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     services: BTreeMap<String, Value>,

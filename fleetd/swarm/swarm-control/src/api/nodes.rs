@@ -1,4 +1,4 @@
-//! `/nodes`.
+//! The handlers of `/nodes`.
 
 use http::StatusCode;
 use serde::Deserialize;
@@ -82,7 +82,8 @@ pub(super) async fn remove(control: &Control, call: &Call, term: &str) -> Result
     Ok(empty(StatusCode::OK))
 }
 
-/// An omitted role must not demote a manager, nor an omitted availability end a drain.
+/// Reads a node's spec, which must be complete. Otherwise an omitted role would demote a manager, and an omitted
+/// availability would end a drain.
 fn complete_spec(call: &Call) -> Result<NodeSpec> {
     #[derive(Default, Deserialize)]
     #[serde(default)]

@@ -1,4 +1,4 @@
-//! `/services`.
+//! The handlers of `/services`.
 
 use http::StatusCode;
 use swarm_api::{ApiError, Service, ServiceSpec};

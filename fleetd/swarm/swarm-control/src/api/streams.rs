@@ -1,4 +1,4 @@
-//! Responses that go on: logs and events. The task that feeds each ends when its client leaves.
+//! Streaming responses: logs and events. The task that feeds a stream ends when its client disconnects.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::events::Log;
 use crate::mirror::Mirror;
 use crate::{Control, Result, now};
 
-/// How often at most a followed service's tasks are listed again.
+/// The minimum interval between two listings of a followed service's tasks.
 const RESCAN: Duration = Duration::from_millis(100);
 
 pub(super) async fn service_logs(control: &Control, call: &Call, term: &str) -> Result<Response> {
@@ -58,7 +58,8 @@ async fn follow_sources(
     }
 }
 
-/// The tasks with a started container of a service or task; none once that is gone.
+/// Returns the tasks with a started container that belong to the service or task `id`. Returns `None` once `id` no
+/// longer exists.
 fn sources(state: &State, id: &str) -> Option<Vec<LogSource>> {
     let tasks = state.tasks.values().filter(|task| task.id == id || task.service_id == id);
     let sources = tasks.filter_map(|task| {
@@ -77,7 +78,7 @@ fn sources(state: &State, id: &str) -> Option<Vec<LogSource>> {
     (state.services.contains_key(id) || state.tasks.contains_key(id)).then(|| sources.collect())
 }
 
-/// The engine applies the filters.
+/// Streams the swarm's events. Filtering is left to the engine.
 pub(super) fn events(control: &Control, call: &Call) -> Result<Response> {
     let time = |name| Some(call.query.text(name)).filter(|text| !text.is_empty()).map(parse_time).transpose();
     let (since, until) = (time("since")?, time("until")?);

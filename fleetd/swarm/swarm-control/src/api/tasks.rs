@@ -1,4 +1,4 @@
-//! `/tasks`.
+//! The handlers of `/tasks`.
 
 use swarm_api::{Task, TaskState};
 use swarm_core::admit::find;

@@ -7,7 +7,7 @@ use swarm_core::State;
 
 use crate::swarm::{LONG, Swarm, post, running, service, until};
 
-/// That of real agents. The other machines get a long one, so that a loaded computer loses none of them.
+/// The lease TTL of real agents. The other machines get a long TTL, so that none is lost when the computer is busy.
 const AGENT_TTL: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

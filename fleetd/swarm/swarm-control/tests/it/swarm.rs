@@ -86,7 +86,7 @@ pub(crate) async fn post(control: Control, path: &str, body: Value) -> (u16, Val
     send(&control, "POST", path, body).await
 }
 
-/// The status, and the body or `null`.
+/// Sends a request, and returns the status with the body or `null`.
 pub(crate) async fn send(control: &Control, method: &str, path: &str, body: Value) -> (u16, Value) {
     let request = http::Request::builder().method(method).uri(path).body(body.to_string().into());
     let response = control.handle(request.unwrap(), 41).await;

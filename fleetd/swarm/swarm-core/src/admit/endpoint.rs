@@ -1,4 +1,4 @@
-//! Allocates the published ports and virtual IPs of a service. What it has, it keeps across updates.
+//! Allocates the published ports and virtual IPs of a service. Existing allocations are kept across updates.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -13,7 +13,7 @@ use crate::{ServiceRecord, State, networks_of, ports_of};
 
 const DYNAMIC_PORTS: RangeInclusive<u32> = 30000..=32767;
 
-/// For a service that has its new spec and still its old endpoint.
+/// Allocates a service's endpoint. `service` must have the new spec and still the old endpoint.
 pub(super) fn allocate(state: &State, service: &ServiceRecord) -> Result<ServiceEndpoint> {
     let spec = service.spec.endpoint_spec.clone().unwrap_or_default();
     let needs_ingress = spec.ports.iter().any(is_ingress);

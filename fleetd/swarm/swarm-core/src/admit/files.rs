@@ -70,7 +70,8 @@ pub fn check_new(state: &State, kind: FileKind, spec: &SecretSpec, size: usize) 
     Ok(())
 }
 
-/// Only services hold a file, not their stopping tasks: `docker stack rm` removes one right after the other.
+/// Checks that no service uses a secret or config. Stopping tasks do not count, because `docker stack rm` removes the
+/// files right after the services.
 pub fn check_unused(state: &State, kind: FileKind, file: &Secret) -> Result<()> {
     let users = state
         .services

@@ -8,29 +8,29 @@ use swarm_api::{ApiError, Secret, node_id};
 use super::Result;
 use crate::{FileKind, NodeRecord, ServiceRecord, State, TaskRecord};
 
-/// A service.
+/// Finds a service.
 pub fn service<'a>(state: &'a State, term: &str) -> Result<&'a ServiceRecord> {
     lookup("service", &state.services, term, |service| service.spec.name.eq_ignore_ascii_case(term))
         .map(Box::as_ref)
 }
 
-/// A task; its name is `SERVICE.SLOT.ID`.
+/// Finds a task. A task's name is `SERVICE.SLOT.ID`.
 pub fn task<'a>(state: &'a State, term: &str) -> Result<&'a TaskRecord> {
     lookup("task", &state.tasks, term, |task| term.ends_with(&task.id) && task.name() == term)
         .map(Box::as_ref)
 }
 
-/// A secret or config.
+/// Finds a secret or config.
 pub fn file<'a>(state: &'a State, kind: FileKind, term: &str) -> Result<&'a Secret> {
     lookup(kind.name(), state.files(kind), term, |file| file.spec.name.eq_ignore_ascii_case(term))
 }
 
-/// A swarm network, the predefined ones included.
+/// Finds a swarm network, which may be a predefined one.
 pub fn network<'a>(state: &'a State, term: &str) -> Result<&'a Network> {
     lookup("network", &state.networks, term, |network| network.spec.name == term)
 }
 
-/// A node with its machine id; its name is the host name.
+/// Finds a node, and returns it with its machine id. A node's name is its host name.
 pub fn node<'a>(state: &'a State, term: &str) -> Result<(&'a String, &'a NodeRecord)> {
     let by_id = state.nodes.iter().map(|entry| (node_id(entry.0), entry)).collect();
     let is_named = |(machine, _): &(&String, _)| {

@@ -14,7 +14,7 @@ use swarm_api::{ApiError, Version};
 /// The error carries Docker's status and message.
 pub type Result<T> = std::result::Result<T, ApiError>;
 
-/// An update must be made from the present version.
+/// Checks that an update is based on the present version.
 pub fn check_version(present: &Version, given: u64) -> Result<()> {
     if present.index == given { Ok(()) } else { Err(ApiError::out_of_sequence()) }
 }
@@ -23,7 +23,7 @@ fn require(condition: bool, message: impl std::fmt::Display) -> Result<()> {
     if condition { Ok(()) } else { Err(ApiError::invalid(message)) }
 }
 
-/// Letters and digits, with these signs between them.
+/// Whether `text` consists of letters and digits, with only the characters of `signs` between them.
 fn is_name(text: &str, signs: &str) -> bool {
     let alphanumeric = |c: char| c.is_ascii_alphanumeric();
     text.starts_with(alphanumeric)
@@ -31,7 +31,7 @@ fn is_name(text: &str, signs: &str) -> bool {
         && text.chars().all(|c| alphanumeric(c) || signs.contains(c))
 }
 
-/// The name of a service or network.
+/// Checks the name of a service or network.
 fn check_dns_name(name: &str) -> Result<()> {
     require(!name.is_empty(), "meta: name must be provided")?;
     require(is_name(name, "-_"), "name must be valid as a DNS name component")?;

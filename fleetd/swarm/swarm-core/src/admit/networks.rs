@@ -20,7 +20,7 @@ pub fn initial(cluster: &Swarm, new_id: &mut dyn FnMut() -> String, now: Timesta
     initial_with(cluster, false, new_id, now)
 }
 
-/// The same with an `ingress` that may be encrypted, which makes that the default of later overlays.
+/// Returns the networks of a new swarm. If `ingress` is encrypted, later overlays are encrypted by default.
 pub fn initial_with(
     cluster: &Swarm,
     encrypted: bool,
@@ -44,7 +44,7 @@ pub fn initial_with(
     Ok(changes)
 }
 
-/// A new network.
+/// Checks a new network, and returns the changes that create it.
 pub fn create(state: &State, id: String, mut spec: NetworkSpec, now: Timestamp) -> Result<Vec<Change>> {
     "swarm".clone_into(&mut spec.scope);
     for (field, default) in [(&mut spec.driver, "overlay"), (&mut spec.ipam.driver, "default")] {
@@ -73,7 +73,8 @@ pub fn create(state: &State, id: String, mut spec: NetworkSpec, now: Timestamp) 
     Ok(changes)
 }
 
-/// Tasks of removed services do not hold a network: `docker stack rm` removes one right after the other.
+/// Checks that a network is unused. Tasks of removed services do not count, because `docker stack rm` removes the
+/// networks right after the services.
 pub fn check_unused(state: &State, network: &Network) -> Result<()> {
     let id = &network.id;
     if network.predefined {
@@ -199,7 +200,8 @@ fn complete_subnet(config: &mut IpamConfig, subnet: Ipv4Net) -> Result<()> {
     )
 }
 
-/// The first subnet of the pool that holds no node's address: a container in it could not reach that node.
+/// Returns the first free subnet of the pool that contains no node's address. Containers could not reach a node whose
+/// address is in their subnet.
 fn free_subnet(state: &State, used: &[Ipv4Net]) -> Result<Ipv4Net> {
     let cluster = state.cluster.clone().unwrap_or_default();
     let pools = cluster

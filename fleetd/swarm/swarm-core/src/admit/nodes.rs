@@ -6,7 +6,7 @@ use swarm_api::{ApiError, NodeRole, node_id};
 use super::Result;
 use crate::{Change, NodeHealth, State};
 
-/// A swarm keeps at least one manager.
+/// Checks that a role change leaves the swarm at least one manager.
 pub fn check_role(state: &State, machine: &str, role: NodeRole) -> Result<()> {
     let managers = state.nodes.iter().filter(|(_, node)| node.spec.role == NodeRole::Manager);
     let managers: Vec<&str> = managers.map(|(manager, _)| manager.as_str()).collect();
@@ -16,7 +16,7 @@ pub fn check_role(state: &State, machine: &str, role: NodeRole) -> Result<()> {
     }
 }
 
-/// Only workers are removed, and without `force` only those that are down.
+/// Checks that a node may be removed. It must be a worker and, without `force`, it must be down.
 pub fn check_removal(state: &State, machine: &str, force: bool) -> Result<()> {
     let is_manager = state.nodes.get(machine).is_some_and(|node| node.spec.role == NodeRole::Manager);
     let desired = if is_manager { Role::Manager } else { Role::Worker };
@@ -26,7 +26,7 @@ pub fn check_removal(state: &State, machine: &str, force: bool) -> Result<()> {
     objection.map_or(Ok(()), |message| Err(ApiError::precondition(message)))
 }
 
-/// A node has left: there is no point in waiting for its heartbeat.
+/// Returns the changes that mark a departed node as down, without waiting for its heartbeat.
 pub fn departure(state: &State, machine: &str) -> Vec<Change> {
     let health = state.health.get(machine).filter(|health| !health.down);
     let down =

@@ -8,7 +8,7 @@ use super::{Result, endpoint, files, find, require, spec};
 use crate::placement::drivers;
 use crate::{Mode, ServiceRecord, State, defaults};
 
-/// A new service. One without a name is named after its id.
+/// Creates a service. A service without a name is named after its id.
 pub fn create(
     state: &State,
     id: String,
@@ -33,7 +33,7 @@ pub fn create(
     Ok(service)
 }
 
-/// The next generation of a service.
+/// Applies an update, which creates the next generation of a service.
 pub fn update(
     state: &State,
     old: &ServiceRecord,
@@ -109,7 +109,7 @@ fn check_drivers(state: &State, spec: &ServiceSpec, existing: &[Plugin]) -> Resu
     Ok(())
 }
 
-/// Replaces names by ids.
+/// Replaces the names of networks with their ids.
 fn resolve_networks(state: &State, attachments: &mut [NetworkAttachmentConfig]) -> Result<()> {
     let mut seen = BTreeSet::new();
     for attachment in attachments {

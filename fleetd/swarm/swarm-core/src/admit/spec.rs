@@ -12,13 +12,13 @@ use crate::placement::Constraint;
 use crate::template::Context;
 use crate::{Mode, TaskRecord, volumes};
 
-/// A typing error must not fill the store.
+/// The maximum number of tasks per service, so that a typing error cannot fill the store.
 const MAX_TASKS: u64 = 100_000;
-/// A slot's old and new tasks and their assignments must fit into one transaction.
+/// The maximum size of a spec. A slot's old and new tasks and their assignments must fit into one transaction.
 const MAX_BYTES: usize = 200 << 10;
 const PROPAGATIONS: [&str; 7] = ["", "private", "rprivate", "shared", "rshared", "slave", "rslave"];
 
-/// Checks a spec and adds the little that Docker adds.
+/// Checks a spec, and fills in the few fields that Docker fills in.
 pub(super) fn normalise(spec: &mut ServiceSpec) -> Result<()> {
     normalise_template(&mut spec.task_template)?;
     normalise_mode(spec)?;

@@ -1,6 +1,7 @@
 //! Whether a replica is bound to the node that has its data, or may start elsewhere with empty volumes.
 //!
-//! A node that restarts looks like a lost one until it is back, so it gets much more time than other tasks give it.
+//! A restarting node looks lost until it is back, so replicas with data wait much longer for their node than other
+//! tasks do.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,14 +13,17 @@ use crate::placement::Constraint;
 use crate::volumes::Policy;
 use crate::{TaskRecord, platforms};
 
-/// For a node that fell silent.
+/// The grace period for a node that stopped responding without notice.
 const SILENT_GRACE: Nanos = 60 * SECOND;
-/// For a node that announced its stop, or whose engine does not answer. A server's firmware alone can take minutes.
+/// The grace period for a node that announced its stop, or whose engine does not answer. A server's firmware alone can
+/// take minutes.
 const STOPPED_GRACE: Nanos = 600 * SECOND;
-/// A node that is missed so early in a term may have stopped with the managers, and could not announce that.
+/// The initial period of a leader's term. A node that goes missing this early may have stopped with the managers,
+/// unable to announce it.
 const EARLY: Nanos = 30 * SECOND;
 
-/// Since when nodes cannot start tasks. Not stored: a new leader starts the grace period again.
+/// The time since which each absent node has been unable to start tasks. It is not stored, so a new leader restarts the
+/// grace period.
 #[derive(Debug, Default)]
 pub(super) struct Absences {
     since: BTreeMap<String, Timestamp>,
@@ -27,7 +31,7 @@ pub(super) struct Absences {
 }
 
 impl Absences {
-    /// The nodes that are lost, or that an operator drains. One that holds the restart lock is not lost.
+    /// Returns the nodes that are lost, or that an operator drains. A node that holds the restart lock is not lost.
     pub(super) fn given_up(
         &mut self,
         pass: &mut Pass<'_>,

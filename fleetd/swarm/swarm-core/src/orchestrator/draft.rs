@@ -1,4 +1,5 @@
-//! The tasks as a pass edits them: borrowed from the state until changed, and written if they were.
+//! The tasks that a pass edits. Each is borrowed from the state until it is changed, and only changed tasks are
+//! written.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ pub(super) type Task<'a> = Cow<'a, TaskRecord>;
 pub(super) type Slots<'a> = BTreeMap<Slot, Vec<Task<'a>>>;
 
 pub(super) struct Draft<'a> {
-    /// Includes removed services that still have tasks.
+    /// The slots of each service, including removed services that still have tasks.
     pub(super) services: BTreeMap<&'a str, Slots<'a>>,
     pub(super) deleted: Vec<&'a TaskRecord>,
 }
@@ -37,7 +38,8 @@ impl<'a> Draft<'a> {
         self.services.values().flat_map(Slots::values).flatten().map(|task| &**task)
     }
 
-    /// A task that stops and its replacement are one step, so a slot is never seen with neither or both.
+    /// Adds the changed tasks to the plan. Stopping a task and creating its replacement are one step, so a slot is
+    /// never seen with neither or both.
     pub(super) fn write(self, pass: &mut Pass<'_>) {
         let state = pass.state;
         for tasks in self.services.into_values().flat_map(Slots::into_values) {

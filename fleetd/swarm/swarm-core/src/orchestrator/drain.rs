@@ -11,10 +11,11 @@ use super::draft::{Draft, Slots, Task, current};
 use super::{Pass, affinity, restart};
 use crate::{Mode, ServiceRecord, State, TaskRecord, Trial, defaults};
 
-/// When no replica of a service has left for so long, the rest go at once: a drain must end.
+/// How long a service's drain may make no progress before its remaining replicas are moved at once, so that every drain
+/// ends.
 const STALL_TIMEOUT: Nanos = 300 * SECOND;
 
-/// By service id. Not stored: a new leader starts the timeout again.
+/// The drains in progress, by service id. They are not stored, so a new leader restarts the timeout.
 #[derive(Debug, Default)]
 pub(super) struct Drains {
     moves: BTreeMap<String, Move>,
@@ -29,7 +30,7 @@ struct Move {
     since: Timestamp,
 }
 
-/// Whether a drain ends this task in its turn. All others end at once.
+/// Whether a drain moves this task gradually. All other tasks are stopped at once.
 pub(super) fn is_gradual(state: &State, service: &ServiceRecord, task: &TaskRecord) -> bool {
     matches!(service.mode(), Mode::Replicated(_))
         && state.status(task).state == TaskState::Running
@@ -70,7 +71,7 @@ fn drained_task<'t>(state: &State, tasks: &'t [Task<'_>]) -> Option<(usize, &'t 
     })
 }
 
-/// Returns the move, unless it is over.
+/// Advances the drain of one service. Returns its state, or `None` once it has finished.
 fn move_replicas(
     pass: &mut Pass<'_>,
     service: &ServiceRecord,
@@ -121,7 +122,7 @@ fn fits_nowhere(task: &TaskRecord) -> bool {
     task.status.state == TaskState::Pending && !task.status.err.is_empty()
 }
 
-/// With `start-first`, the old task ends as in an update, once the new one runs.
+/// Replaces a task on a drained node. With `start-first`, the old task stops once the new one runs, as in an update.
 fn replace(
     pass: &mut Pass<'_>,
     service: &ServiceRecord,

@@ -29,7 +29,7 @@ pub(super) fn prune<'a>(pass: &mut Pass<'a>, draft: &mut Draft<'a>) {
     }
 }
 
-/// Tasks kept per slot, the live one included.
+/// Returns the number of tasks to keep per slot, including the live task.
 fn limit(state: &State, service: &str) -> usize {
     let policy =
         state.services.get(service).and_then(|service| service.spec.task_template.restart_policy.as_ref());
@@ -58,7 +58,8 @@ fn release(pass: &Pass<'_>, task: &mut Task<'_>) {
     }
 }
 
-/// Deletes only tasks whose stored record says that they are over, oldest first, so that any part of it is safe.
+/// Prunes a slot's history. Only tasks stored as ended are deleted, oldest first, so that it is safe to apply only some
+/// of the deletions.
 fn prune_slot<'a>(
     pass: &Pass<'_>,
     tasks: &mut Vec<Task<'a>>,
@@ -83,12 +84,13 @@ fn prune_slot<'a>(
     });
 }
 
-/// A task on a node that is down may still run. When the node is back, the next task there must wait for it.
+/// Whether a task may still use its volumes. A task on a node that is down may still run, and its successor there must
+/// wait for it when the node returns.
 fn may_hold_volumes(state: &State, task: &TaskRecord) -> bool {
     !state.status(task).state.is_terminal() && homes::has_data(state, task)
 }
 
-/// Whether an update under way still counts it.
+/// Whether an update in progress still depends on this task's result.
 fn is_on_trial(state: &State, task: &TaskRecord) -> bool {
     let progress = state.progress.get(&task.service_id);
     task.trial.is_some()

@@ -15,7 +15,7 @@ use crate::{Change, GrantRecord, State, TaskRecord, encryption};
 pub(super) struct Mesh<'a> {
     state: &'a State,
     addresses: Addresses<'a>,
-    /// By network id and machine.
+    /// The load balancers' addresses, by network id and machine.
     balancers: BTreeMap<(&'a str, String), Ipv4Addr>,
     desired: BTreeMap<(&'a str, Ipv4Addr), Endpoint>,
 }
@@ -38,7 +38,7 @@ impl<'a> Mesh<'a> {
         mesh
     }
 
-    /// An address in each overlay network of a task.
+    /// Allocates an address in each overlay network of a task.
     pub(super) fn allocate(
         &mut self,
         task: &TaskRecord,
@@ -77,9 +77,8 @@ impl<'a> Mesh<'a> {
         released
     }
 
-    /// A node that does not follow the swarm still sends its clients to the addresses that it knew. Once one of those is
-    /// released, any service may get it. So the node loses its ingress balancer until it is back, and the others drop
-    /// what it forwards.
+    /// Withdraws the ingress balancer of each node that is out of contact, so that other nodes drop what it forwards
+    /// until it is back. Such a node still sends clients to old addresses, which may by now belong to any service.
     fn fence_stale_balancers(&mut self) {
         let state = self.state;
         let Some(ingress) = state.ingress() else { return };

@@ -8,12 +8,12 @@ use super::Pass;
 use crate::{Change, NodeHealth, NodeRecord, State};
 
 const DEFAULT_HEARTBEAT: Nanos = 5 * SECOND;
-/// With the default heartbeat.
+/// The grace period that applies with the default heartbeat.
 const DEFAULT_GRACE: Nanos = 2 * SECOND;
-/// As in Docker, each further second of the heartbeat buys three.
+/// The seconds of grace added for each further second of the heartbeat period, as in Docker.
 const MISSED_HEARTBEATS: Nanos = 3;
 
-/// Not stored: a new leader starts the grace period again.
+/// Tracks the machines that have lost contact. It is not stored, so a new leader restarts the grace period.
 #[derive(Debug)]
 pub(super) struct Liveness {
     patient_until: Timestamp,

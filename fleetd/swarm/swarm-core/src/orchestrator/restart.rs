@@ -7,7 +7,8 @@ use super::{Pass, drain};
 use crate::placement::Constraint;
 use crate::{ServiceRecord, Slot, State, TaskRecord, Trial, defaults, platforms};
 
-/// Keeps a task that fails at once, without a restart delay, from flooding the store.
+/// The minimum time before a task is replaced. It keeps tasks that fail at once, without a restart delay, from flooding
+/// the store.
 const SHORTEST_LIFE: Nanos = SECOND / 10;
 
 pub(super) fn replace_ended(
@@ -50,7 +51,8 @@ pub(super) fn replace_ended(
     }
 }
 
-/// A replica that only breaks the service's new constraints is left to the rolling update.
+/// Whether a task must leave its machine. A replica that only violates the service's new constraints is left to the
+/// rolling update.
 fn must_leave(state: &State, service: &ServiceRecord, task: &TaskRecord, constraints: &[Constraint]) -> bool {
     let Some(machine) = task.bound_machine() else { return false };
     let is_global = matches!(task.slot, Slot::Machine(_));
@@ -87,7 +89,8 @@ fn restart(pass: &mut Pass<'_>, service: &ServiceRecord, tasks: &mut Vec<Task<'_
     }
 }
 
-/// Losing its machine is not the task's fault: there is no delay, and no attempt is used up.
+/// Replaces a task that lost its machine. This is not the task's fault, so there is no delay and no restart attempt is
+/// used up.
 pub(super) fn evict(pass: &mut Pass<'_>, service: &ServiceRecord, tasks: &mut Vec<Task<'_>>, index: usize) {
     desire(&mut tasks[index], TaskState::Shutdown);
     tasks[index].to_mut().evicted = true;
@@ -102,7 +105,7 @@ pub(super) fn runs_once(task: &TaskRecord) -> bool {
     task.spec.restart_policy.iter().any(|policy| policy.condition == RestartCondition::None)
 }
 
-/// Adds a task that continues where another was, in its update and in its restarts.
+/// Adds a replacement task that inherits its predecessor's update progress and restart history.
 pub(super) fn hand_over(
     pass: &mut Pass<'_>,
     service: &ServiceRecord,
@@ -120,7 +123,8 @@ fn inherited_restarts(task: &TaskRecord, service: &ServiceRecord) -> Vec<Timesta
     if task.fingerprint == service.fingerprint { task.restarts.clone() } else { Vec::new() }
 }
 
-/// There is no time limit on the wait for a predecessor: it ends when that one stops or its machine is down.
+/// Starts a slot's waiting task when it is due. The wait for a predecessor has no time limit: it ends when the
+/// predecessor stops or its machine is down.
 pub(super) fn start_when_due(pass: &mut Pass<'_>, service: &ServiceRecord, tasks: &mut [Task<'_>]) {
     let Some(index) = tasks.iter().rposition(|task| task.desired == TaskState::Ready) else { return };
     let is_new_slot = tasks[..index].iter().all(|task| task.desired == TaskState::Remove);

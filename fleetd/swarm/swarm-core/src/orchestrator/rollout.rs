@@ -88,7 +88,7 @@ fn config(service: &ServiceRecord) -> UpdateConfig {
     config
 }
 
-/// Those that do not run come first: replacing them costs no capacity.
+/// Returns the outdated slots. Slots that are not running come first, since replacing them costs no capacity.
 fn outdated_slots(state: &State, service: &ServiceRecord, slots: &Slots<'_>) -> Vec<Slot> {
     let constraints = Constraint::all_of(&service.spec.task_template);
     let is_replaceable = |task: &&TaskRecord| match &task.slot {
@@ -118,7 +118,7 @@ fn unfinished_trials(
     slots.values().flatten().filter(is_unfinished).count()
 }
 
-/// The id of a failed task, if there are more than the update tolerates.
+/// Returns the id of a failed task, if more tasks have failed than the update tolerates.
 fn failure_over_limit<'t>(
     service: &ServiceRecord,
     slots: &'t Slots<'_>,

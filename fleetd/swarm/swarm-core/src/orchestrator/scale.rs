@@ -11,10 +11,10 @@ use crate::placement::Constraint;
 use crate::volumes::Policy;
 use crate::{Mode, ServiceRecord, Slot, State, platforms};
 
-/// New slots of one service in one pass, so that a huge service does not hold up the others.
+/// The maximum number of new slots per service and pass, so that a huge service does not delay the others.
 const BATCH: u64 = 1000;
 
-/// An update of a job runs it again from the start.
+/// Ends the tasks of a job's earlier iterations, since an update runs the job again from the start.
 pub(super) fn end_earlier_iterations(service: &ServiceRecord, slots: &mut Slots<'_>) {
     if service.mode().is_job() {
         let earlier = slots.values_mut().flatten().filter(|task| task.generation != service.generation);
@@ -59,8 +59,9 @@ fn fill(
     }
 }
 
-/// Gives up slots that do not run first, then those on the machines with the most copies, highest first.
-/// A service with data keeps its lowest slots instead: they have the oldest data, and are filled first.
+/// Removes slots until `keep` remain. Slots that are not running go first, then the highest slots on the machines with
+/// the most replicas. A service with data keeps its lowest slots instead, since they have the oldest data and are
+/// filled first.
 fn shrink(state: &State, service: &ServiceRecord, slots: &mut Slots<'_>, keep: usize) {
     let mut copies = BTreeMap::<_, usize>::new();
     let mut ranked = Vec::new();

@@ -11,7 +11,8 @@ use crate::placement::{Candidates, Obstacle, Placed, Request, Reservations, Sear
 use crate::volumes::Policy;
 use crate::{TaskRecord, assignment, homes};
 
-/// A machine comes last for a spec that failed on it this often within the window. The default history holds four.
+/// The number of failures within the window after which a machine is ranked last for a spec. The default history holds
+/// four.
 const FAILURES: usize = 3;
 const FAILURE_WINDOW: Nanos = 300 * SECOND;
 
@@ -122,7 +123,7 @@ fn fits_instead(pass: &Pass<'_>, units: &Reservations, request: &Request, previo
     node.is_some_and(|node| node.obstacle(request).is_none())
 }
 
-/// What stops one task stops the rest of its group.
+/// Assigns a group of similar tasks. Once one task cannot be placed, the rest stay pending for the same reason.
 fn assign_group(pass: &Pass<'_>, mut search: Search<'_, '_>, mesh: &mut Mesh<'_>, tasks: Vec<&mut Task<'_>>) {
     let mut outcome = Ok(());
     for task in tasks {

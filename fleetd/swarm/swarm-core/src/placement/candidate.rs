@@ -18,7 +18,7 @@ pub struct Reservation {
     pub memory: u64,
 }
 
-/// By machine id; machines without a reservation are left out.
+/// The reservations by machine id. Machines without a reservation are omitted.
 pub type Reservations = BTreeMap<String, Reservation>;
 
 impl Reservation {
@@ -30,7 +30,7 @@ impl Reservation {
             .unwrap_or_default()
     }
 
-    /// What these tasks hold on each machine.
+    /// Sums the reservations of these tasks on each machine.
     pub fn of_tasks<'t>(state: &State, tasks: impl Iterator<Item = &'t TaskRecord>) -> Reservations {
         let mut sums = Reservations::new();
         for task in tasks {
@@ -46,7 +46,7 @@ impl Reservation {
         sums
     }
 
-    /// The sum, at most the largest number there is.
+    /// Adds two reservations, saturating on overflow.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self {
@@ -55,7 +55,7 @@ impl Reservation {
         }
     }
 
-    /// What is left, at least nothing.
+    /// Subtracts a reservation, saturating at zero.
     #[must_use]
     pub fn minus(self, other: Self) -> Self {
         Self {
@@ -78,23 +78,23 @@ impl From<&swarm_api::Resources> for Reservation {
 #[derive(Clone, Debug)]
 pub struct Candidate<'a> {
     pub node: Attributes<'a>,
-    /// Whether it is in contact with the managers, and its engine answers.
+    /// Whether the machine is in contact with the managers, and its engine answers.
     pub present: bool,
     pub availability: Availability,
     pub free: Reservation,
-    /// How many containers are meant to run on it.
+    /// The number of containers that are meant to run on the machine.
     pub containers: usize,
     free_generic: Vec<GenericResource>,
     used_ports: BTreeSet<(Protocol, u32)>,
     groups: BTreeMap<String, usize>,
-    /// The groups whose image it has tried and cannot run.
+    /// The groups whose image the machine has tried and cannot run.
     unsupported: BTreeSet<&'a str>,
 }
 
-/// By machine id.
+/// The candidates, by machine id.
 pub type Candidates<'a> = BTreeMap<&'a str, Candidate<'a>>;
 
-/// The nodes of a swarm, less what these tasks and `others` hold.
+/// Returns the swarm's nodes as candidates, after subtracting the reservations of these tasks and of `others`.
 pub fn candidates<'a, 't>(
     state: &'a State,
     tasks: impl Iterator<Item = &'t TaskRecord>,
@@ -126,7 +126,7 @@ pub fn candidates<'a, 't>(
 }
 
 impl<'a> Candidate<'a> {
-    /// An empty machine.
+    /// Creates a candidate without containers or reservations.
     pub fn new(node: Attributes<'a>) -> Self {
         let resources = &node.presence.description.resources;
         Self {
@@ -209,7 +209,7 @@ impl<'a> Candidate<'a> {
         (limit > 0 && self.copies(&request.group) as u64 >= limit).then_some(Obstacle::MaxReplicas(limit))
     }
 
-    /// So many of a kind: a share of a count, or as many named items.
+    /// Picks the requested amount of a generic resource: part of a discrete count, or that many named items.
     fn pick(&self, wanted: &DiscreteResource) -> Option<Vec<GenericResource>> {
         let mut counts = self.free_generic.iter().flat_map(|free| &free.discrete_resource_spec);
         if counts.any(|free| free.kind == wanted.kind && free.value >= wanted.value) {

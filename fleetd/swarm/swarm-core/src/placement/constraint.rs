@@ -32,7 +32,7 @@ impl<'a> Attributes<'a> {
     }
 }
 
-/// Compares whole values, ignoring case. One with an unknown key never holds.
+/// A placement constraint. It compares whole values, ignoring case, and never holds if its key is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Constraint {
     key: String,
@@ -41,7 +41,7 @@ pub struct Constraint {
 }
 
 impl Constraint {
-    /// Those of a template that was validated.
+    /// Parses the constraints of a task spec that has been validated.
     pub(crate) fn all_of(spec: &TaskSpec) -> Vec<Self> {
         spec.placement
             .iter()
@@ -50,7 +50,7 @@ impl Constraint {
             .collect()
     }
 
-    /// Whether the node satisfies it.
+    /// Whether the node satisfies this constraint.
     pub fn holds(&self, node: &Attributes<'_>) -> bool {
         self.matches(node) == Some(self.equal)
     }

@@ -33,7 +33,7 @@ impl<'a> Ledger<'a> {
         self
     }
 
-    /// What the scheduler of `holder` must leave to the others, on each machine.
+    /// Returns the reservations of all holders except `holder`, on each machine.
     pub fn held_by_others(&self, holder: Holder) -> Reservations {
         let mut sums = Reservations::new();
         let others = self.accounts.iter().filter(|(other, _)| **other != holder);

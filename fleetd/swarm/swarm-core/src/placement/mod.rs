@@ -23,7 +23,8 @@ pub(crate) use request::drivers;
 pub use strategy::Strategy;
 use swarm_api::GenericResource;
 
-/// Places any number of copies of one container. Machines are filtered once, then only the chosen one again.
+/// Places any number of copies of one container. All machines are filtered once; after each placement only the chosen
+/// machine is checked again.
 pub struct Search<'s, 'a> {
     request: &'s Request,
     eligible: Vec<Entry<'s, 'a>>,
@@ -34,7 +35,7 @@ pub struct Search<'s, 'a> {
 
 struct Entry<'s, 'a> {
     candidate: &'s mut Candidate<'a>,
-    /// Its branch for each preference.
+    /// The machine's branch for each spread preference.
     branches: Vec<usize>,
     avoided: bool,
     copies: usize,
@@ -44,7 +45,7 @@ struct Entry<'s, 'a> {
 #[derive(Debug, PartialEq)]
 pub struct Placed<'a> {
     pub machine: &'a str,
-    /// The generic resources set aside for it.
+    /// The generic resources reserved for the copy.
     pub generic_resources: Vec<GenericResource>,
 }
 
@@ -77,7 +78,7 @@ impl<'s, 'a> Search<'s, 'a> {
     /// Reserves the best machine: in the emptiest branch, the one with the fewest copies, then the fewest containers.
     ///
     /// # Errors
-    /// The obstacle of each machine.
+    /// No machine is eligible. The error lists each machine's obstacle.
     pub fn place(&mut self) -> Result<Placed<'a>, &[Obstacle]> {
         let weight = |branch: &usize| (self.branch_copies[*branch], *branch);
         let load = |entry: &Entry<'_, '_>| (entry.avoided, entry.copies, entry.candidate.containers);

@@ -41,7 +41,7 @@ pub fn summary(obstacles: &[Obstacle]) -> String {
 }
 
 impl Obstacle {
-    /// Docker's phrase, after its rank among equally frequent ones.
+    /// Returns the obstacle's rank among equally frequent obstacles, and Docker's phrase for it.
     fn phrase(&self) -> (u8, &'static str) {
         match self {
             Self::Down | Self::Availability(_) => (0, "NODES not available for new tasks"),

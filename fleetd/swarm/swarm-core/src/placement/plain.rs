@@ -1,5 +1,5 @@
-//! What a plain container, one that is not a task, holds on its machine. The cluster endpoint places by this rule,
-//! and each node reports by it.
+//! The reservation of a plain container, that is, one that is not a task. The cluster endpoint's placement and the
+//! nodes' reports both use this rule.
 
 use engine_node_api::TASK_LABEL;
 use swarm_api::Labels;
@@ -19,8 +19,8 @@ pub fn is_active(state: &str) -> bool {
     !["exited", "dead", "removing"].contains(&state)
 }
 
-/// What a container with these labels and these fields of its `HostConfig` reserves. That of a task reserves nothing,
-/// since the task does.
+/// Returns the reservation of a container with these labels and `HostConfig` fields. A task's container reserves
+/// nothing, since the task already does.
 pub fn reservation(labels: &Labels, nano_cpus: i64, memory: i64, memory_reservation: i64) -> Reservation {
     if labels.contains_key(TASK_LABEL) {
         return Reservation::default();

@@ -8,23 +8,23 @@ use swarm_api::{DiscreteResource, Platform, Plugin, Protocol, TaskSpec};
 use super::{Constraint, Reservation};
 use crate::{State, TaskRecord, encryption};
 
-/// The default fits on any available machine.
+/// A container's requirements. The default request fits on any available machine.
 #[derive(Clone, Debug, Default)]
 pub struct Request {
-    /// Containers of one group are spread over the machines: a service's id.
+    /// The group whose containers are spread over the machines, such as a service's id.
     pub group: String,
-    /// The most of the group on one machine; 0 for no limit.
+    /// The maximum number of the group's containers on one machine, or 0 for no limit.
     pub max_per_machine: u64,
     pub reservation: Reservation,
     pub generic_resources: Vec<DiscreteResource>,
     pub constraints: Vec<Constraint>,
     /// Labels to spread over, outermost first: `node.labels.zone`.
     pub spread: Vec<String>,
-    /// Any of these; empty for any at all.
+    /// The acceptable platforms. An empty list accepts all.
     pub platforms: Vec<Platform>,
     pub plugins: Vec<Plugin>,
     pub host_ports: Vec<(Protocol, u32)>,
-    /// Machines that come last.
+    /// The machines to rank last.
     pub avoid: BTreeSet<String>,
 }
 

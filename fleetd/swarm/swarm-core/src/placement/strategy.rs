@@ -19,7 +19,8 @@ pub enum Strategy {
 }
 
 impl Strategy {
-    /// The index of the best of these machines, none of which has a [`Candidate::obstacle`]. The first of equals wins.
+    /// Returns the index of the best machine, or of the first in a tie. No machine in `eligible` may have a
+    /// [`Candidate::obstacle`].
     pub fn choose(self, request: &Request, eligible: &[&Candidate<'_>], random: u32) -> Option<usize> {
         let load = |index: &usize| (reserved_share(eligible[*index], request), eligible[*index].containers);
         match self {
@@ -30,7 +31,7 @@ impl Strategy {
     }
 }
 
-/// Percent of memory plus percent of processors, with the container placed.
+/// Returns the sum of the percentages of memory and of CPUs that would be reserved after placing the container.
 fn reserved_share(candidate: &Candidate<'_>, request: &Request) -> u128 {
     let total = Reservation::from(&candidate.node.presence.description.resources);
     let percent = |needed: u64, free: u64, total: u64| match needed {

@@ -8,8 +8,8 @@ use swarm_core::{Change, State, TaskRecord};
 
 use crate::world::{MEMORY, World};
 
-/// No task is started beside another of its slot on a machine in contact, except one in a start-first update,
-/// nor beside one of a removed service of the same name.
+/// Checks that no task starts while another task of its slot runs on a connected machine, except in a start-first
+/// update. Nor may it start beside a task of a removed service with the same name.
 pub(crate) fn check_step(before: &State, step: &[Change]) {
     for change in step {
         let Change::Task(id, Some(task)) = change else { continue };

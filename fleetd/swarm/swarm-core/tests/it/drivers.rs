@@ -31,7 +31,7 @@ fn new_network(world: &World, spec: Value) -> Result<Network, String> {
     }
 }
 
-/// Releases without encryption must find the VNI out of range.
+/// Whether a network with these options is encrypted. Releases without encryption must then find its VNI out of range.
 fn is_encrypted(world: &World, options: Value) -> bool {
     new_network(world, json!({ "Name": "n", "Options": options })).unwrap().vni >= 1 << 24
 }

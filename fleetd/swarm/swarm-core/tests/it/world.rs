@@ -1,4 +1,4 @@
-//! A store, a leader and machines that run containers only in name.
+//! A simulated store, leader and machines, without real containers.
 //!
 //! The image decides what a container does: `crash` fails and `batch` completes after running for one tick,
 //! `missing` is rejected, `unhealthy` fails while starting, and any other keeps running.
@@ -21,23 +21,23 @@ pub(crate) struct World {
     pub(crate) state: State,
     /// The leader's steady clock.
     pub(crate) now: Timestamp,
-    /// How far its wall clock has been stepped since it began to lead.
+    /// How far the leader's wall clock has been stepped since its election.
     pub(crate) clock_step: Nanos,
     pub(crate) fleet: Fleet,
     pub(crate) homes: Homes,
-    /// The leader neither reads nor writes homes, as that of 0.4.0.
+    /// Whether the leader ignores homes, as release 0.4.0 does.
     pub(crate) leader_is_older: bool,
     restarting: BTreeSet<String>,
-    /// By machine and task, as are `containers`.
+    /// The assignments, keyed by machine and task like `containers`.
     pub(crate) assignments: BTreeMap<(String, String), Box<Assignment>>,
     pub(crate) containers: BTreeMap<(String, String), TaskState>,
     /// Machines that keep their lease but do nothing.
     pub(crate) stalled: BTreeSet<String>,
-    /// The leader dies after writing so many more steps.
+    /// The number of further steps that the leader writes before it dies.
     pub(crate) leader_dies_after: Option<usize>,
     pub(crate) revision: u64,
     leader: Orchestrator,
-    /// As in the daemon, a pass runs only after a change or at the time that the last one named.
+    /// The wake-up time that the last pass requested. As in the daemon, a pass runs only then or after a change.
     wake_at: Option<Timestamp>,
     ids: u128,
 }
@@ -75,7 +75,7 @@ pub(crate) fn patched<T: serde::de::DeserializeOwned>(mut value: Value, patches:
 }
 
 impl World {
-    /// With the machines `m0`, `m1`, and so on.
+    /// Creates a swarm with the machines `m0`, `m1`, and so on.
     pub(crate) fn new(machines: usize) -> Self {
         let now = Timestamp(1000 * SECOND);
         let mut world = Self {
@@ -121,12 +121,12 @@ impl World {
         self.write([Change::Presence(machine.to_owned(), Some(presence))]);
     }
 
-    /// Its lease expires; its containers go on.
+    /// Expires a machine's lease, while its containers keep running.
     pub(crate) fn disconnect(&mut self, machine: &str) {
         self.write([Change::Presence(machine.to_owned(), None)]);
     }
 
-    /// An orderly shutdown: it announces that, and stops its containers.
+    /// Shuts a machine down cleanly: it announces the shutdown and stops its containers.
     pub(crate) fn shut_down(&mut self, machine: &str) {
         let presence = Presence { engine_down: true, ..self.state.presence(machine).unwrap().clone() };
         self.write([Change::Presence(machine.to_owned(), Some(presence))]);
@@ -193,7 +193,7 @@ impl World {
         render::update_status(&self.state, self.service(name)).map(|status| status.state)
     }
 
-    /// By slot, oldest first.
+    /// Returns a service's tasks in `state`, ordered by slot and then oldest first.
     pub(crate) fn tasks(&self, name: &str, state: TaskState) -> Vec<&TaskRecord> {
         let tasks = self
             .state
@@ -223,7 +223,7 @@ impl World {
         self.run_checking(seconds, |_| ());
     }
 
-    /// Four ticks a second; in each, a container advances by one state.
+    /// Runs the simulation with `check`, at four ticks a second. A container advances by one state per tick.
     pub(crate) fn run_checking(&mut self, seconds: usize, mut check: impl FnMut(&mut Self)) {
         for _ in 0..seconds * 4 {
             self.now = self.now + SECOND / 4;
@@ -233,7 +233,7 @@ impl World {
         }
     }
 
-    /// A new leader's steady clock starts at the wall clock.
+    /// Elects a new leader, whose monotonic clock starts at the wall-clock time.
     pub(crate) fn elect(&mut self) {
         self.now = self.now + std::mem::take(&mut self.clock_step);
         (self.leader, self.wake_at) = (Orchestrator::new(self.now), Some(self.now));

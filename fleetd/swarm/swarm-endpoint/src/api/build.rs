@@ -35,7 +35,8 @@ pub(super) async fn build(mut call: Call<'_>) -> Result {
     call.forward(&engines[index]).await
 }
 
-/// Clients split `constraint:node==a` at its first `=`, like any build argument.
+/// Removes the placement expressions from the build arguments. Clients split `constraint:node==a` at its first `=`,
+/// like any build argument.
 fn take_expressions(request: &mut Request) -> Result<Vec<Expression>> {
     let mut arguments: BTreeMap<String, Option<String>> = match request.parameter("buildargs") {
         "" | "null" => return Ok(Vec::new()),

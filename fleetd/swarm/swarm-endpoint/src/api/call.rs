@@ -30,13 +30,13 @@ pub(super) struct Call<'a> {
     pub(super) endpoint: &'a Endpoint,
     pub(super) engines: &'a Engines,
     pub(super) exchange: &'a mut Exchange,
-    /// As it will be passed on.
+    /// The request as it will be forwarded.
     pub(super) request: Request,
     pub(super) filter: Option<Filter>,
 }
 
 impl<'a> Call<'a> {
-    /// Reads the body too, unless it is an archive.
+    /// Reads a request, including its body unless that is an archive.
     pub(super) async fn read(endpoint: &'a Endpoint, exchange: &'a mut Exchange) -> Result<Self> {
         let head = &exchange.head;
         // A browser presents its user's certificate on behalf of any web page.
@@ -54,7 +54,7 @@ impl<'a> Call<'a> {
         Ok(Self { endpoint, engines: &endpoint.engines, exchange, request, filter: None })
     }
 
-    /// The body whole, and the fields of it that the caller needs.
+    /// Returns the whole JSON body, and the fields that the caller needs decoded as `T`.
     pub(super) fn document<T: DeserializeOwned>(&self) -> Result<(Value, T)> {
         let object = serde_json::from_slice(&self.request.body);
         let document =
@@ -63,7 +63,7 @@ impl<'a> Call<'a> {
         Ok((document, fields))
     }
 
-    /// The archive that the client is sending, if it is.
+    /// Returns the archive that the client is sending, if any.
     pub(super) async fn archive(&mut self) -> Result<Option<ReaderStream<engine_http::Body>>> {
         if !carries_archive(&self.request) {
             return Ok(None);
@@ -72,7 +72,8 @@ impl<'a> Call<'a> {
         Ok(body.map(|body| ReaderStream::with_capacity(body, UPLOAD_CHUNK)))
     }
 
-    /// A client that is still sending would see a broken connection instead of a refusal.
+    /// Reads and discards the archive. Otherwise a client that is still sending would see a broken connection instead
+    /// of the error.
     pub(super) async fn discard_archive(&mut self) {
         if let Ok(Some(mut archive)) = self.archive().await {
             let discard = async { while let Some(Ok(_)) = archive.next().await {} };
@@ -89,7 +90,7 @@ impl<'a> Call<'a> {
         self.exchange.reply(status, JSON, &body).await.map_err(client_error)
     }
 
-    /// Passes the request to one engine, and its answer back as it comes.
+    /// Forwards the request to one engine, and streams the response back.
     pub(super) async fn forward(&mut self, engine: &Engine) -> Result {
         let response = match self.archive().await? {
             Some(archive) => {
@@ -104,7 +105,8 @@ impl<'a> Call<'a> {
         engine.while_streaming(self.relay(response)).await
     }
 
-    /// The same for attach and exec. Engines are always asked for an upgrade, without which hyper keeps the connection.
+    /// Forwards an attach or exec request to one engine. It always requests an upgrade, because hyper does not release
+    /// the connection otherwise.
     pub(super) async fn forward_hijacking(&mut self, engine: &Engine) -> Result {
         self.request_upgrade();
         self.forward(engine).await
@@ -209,7 +211,7 @@ pub(super) fn line(document: &Value) -> Vec<u8> {
     format!("{document}\n").into_bytes()
 }
 
-/// A field of an object, found as engines find it: in any case. It is added if it is missing.
+/// Returns a field of an object, ignoring case as engines do. A missing field is added.
 pub(super) fn field<'v>(object: &'v mut Value, name: &str) -> &'v mut Value {
     let key = match object.as_object() {
         Some(fields) => fields.keys().find(|key| key.eq_ignore_ascii_case(name)).cloned(),

@@ -18,7 +18,7 @@ use crate::inventory::check_name_is_free;
 use crate::schedule::{self, CPUS_LABEL, Config, Expression, Needs, PLACED_LABEL, Usage};
 use crate::{Endpoint, Result};
 
-/// The weight of a container that has all processors of its machine.
+/// The CPU weight of a container that reserves all CPUs of its machine.
 const FULL_SHARES: i64 = 1024;
 
 /// A container that is to be created.
@@ -116,8 +116,9 @@ impl Order {
         Ok(())
     }
 
-    /// If no machine has the image the answer is 404, and the client pulls with its credentials. An image that came from
-    /// no registry is never pulled: a stranger's may have its name.
+    /// Finds the machines that have the image. If none has it, the response is 404 and the client pulls with its
+    /// credentials. An image that came from no registry is never pulled, since an unrelated image may have the same
+    /// name there.
     async fn locate_image(&mut self, engines: &Engines) -> Result {
         let found = images::find(engines, &self.config.image).await?;
         self.holders = ids(&found);
@@ -164,7 +165,7 @@ impl Order {
         Ok(Attempt::Created(created))
     }
 
-    /// The request in the terms of one engine, which knows no `MACHINE/NAME`.
+    /// Translates the request for one engine, which does not understand `MACHINE/NAME`.
     fn request_for(&self, machine: &schedule::Machine) -> Request {
         let (mut request, mut document) = (self.request.clone(), self.document.clone());
         let prefix = format!("{}/", machine.info.name);

@@ -1,4 +1,5 @@
-//! `docker events`: the events of all machines in one stream. A machine that returns is read on from its last event.
+//! `docker events`: the events of all machines in one stream. When a machine returns, its stream resumes after its last
+//! event.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ const BACKLOG: usize = 256;
 struct Subscription {
     request: Request,
     events: mpsc::Sender<Value>,
-    /// Every manager reports the events of swarm mode; those of this one are passed on.
+    /// The manager whose swarm-mode events are forwarded. Every manager reports the same events.
     primary: String,
 }
 

@@ -37,7 +37,7 @@ impl Call<'_> {
         Ok(engines)
     }
 
-    /// Sends the request to those of these engines that are up, which may be none.
+    /// Sends the request to each of `engines` that is up. There may be none.
     pub(super) async fn gather(&mut self, mut engines: Vec<Arc<Engine>>) -> Result<Answers<Value>> {
         engines.retain(|engine| engine.is_up());
         if engines.is_empty() { Ok(Vec::new()) } else { query_all(&engines, &self.request).await }

@@ -20,10 +20,10 @@ use crate::{BoxFuture, Endpoint, Stream};
 /// Changes a document before the client gets it.
 pub type Filter = fn(&mut Value);
 
-/// Decides the requests of one client.
+/// Authorises the requests of one client.
 pub trait Guard: Send + Sync {
-    /// It may change the request, whose body is empty if it is an archive. With a filter, the answer must be one JSON
-    /// document.
+    /// Admits or rejects a request, and may modify it. The body of an archive upload is empty here. If a filter is
+    /// returned, the response must be one JSON document.
     fn admit<'a>(&'a self, request: &'a mut Request) -> BoxFuture<'a, Result<Option<Filter>, ApiError>>;
 }
 
@@ -35,12 +35,12 @@ struct Guarded {
 }
 
 impl Endpoint {
-    /// As [`Endpoint::serve`], for the requests that the guard admits.
+    /// Serves a client like [`Endpoint::serve`], but only the requests that the guard admits.
     pub fn serve_guarded(self: Arc<Self>, client: Stream, guard: Box<dyn Guard>) -> BoxFuture<'static, ()> {
         Box::pin(crate::serve_with(Arc::new(Guarded { endpoint: self, guard, engine: None }), client))
     }
 
-    /// As [`serve_tunnel`](crate::port::serve_tunnel), for the requests that the guard admits.
+    /// Serves a tunnel like [`serve_tunnel`](crate::port::serve_tunnel), but only the requests that the guard admits.
     pub fn serve_guarded_tunnel(
         self: Arc<Self>,
         client: Stream,

@@ -14,7 +14,7 @@ use crate::engine::Engine;
 use crate::engines::{Answers, Engines, change_all, query_all};
 use crate::{Result, lock};
 
-/// Of `GET /images/NAME/json`.
+/// The fields that we read from `GET /images/NAME/json`.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct Image {
@@ -25,8 +25,8 @@ pub(super) struct Image {
     pub(super) repo_digests: Vec<String>,
 }
 
-/// The machines that have an image, never none. The first has the version that counts: the newest among trusted
-/// machines. If that one was built here, other versions are outdated and left out.
+/// Returns the machines that have an image, at least one. The first has the authoritative version: the newest among
+/// trusted machines. If that version was built in the cluster, machines with other versions are omitted.
 pub(super) async fn find(engines: &Engines, name: &str) -> Result<Answers<Image>> {
     let answers = query_all(&engines.up().await?, &Request::get(format!("/images/{name}/json"))).await?;
     let mut found: Answers<Image> =
@@ -39,7 +39,8 @@ pub(super) async fn find(engines: &Engines, name: &str) -> Result<Answers<Image>
     Ok(found)
 }
 
-/// A worker can claim to have any image. Its word outweighs a manager's only for what a user built on it.
+/// Whether an engine's copy of an image is trusted. A worker can claim to have any image, so it is trusted only for
+/// images that a user built on it.
 fn is_trusted(engine: &Engine, image: &str) -> bool {
     engine.is_manager() || lock(&engine.inventory).built.contains(repository(image))
 }
@@ -53,7 +54,7 @@ pub(super) fn repository(image: &str) -> &str {
     image.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(image, |(repository, _)| repository)
 }
 
-/// As [`find`], where a name without a tag means any tag of the repository.
+/// Finds an image like [`find`], but a name without a tag matches any tag of the repository.
 async fn find_any_tag(engines: &Engines, name: &str) -> Result<Answers<Image>> {
     let missing = match find(engines, name).await {
         Err(error) if error.status == 404 => error,

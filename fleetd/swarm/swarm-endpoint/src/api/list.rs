@@ -42,8 +42,8 @@ pub(super) async fn containers(mut call: Call<'_>) -> Result {
     call.reply(StatusCode::OK, entries).await
 }
 
-/// The position of each container by id, the newest first. Lists have whole seconds, so containers that share theirs
-/// with one on another machine are inspected.
+/// Returns each container's rank by id, newest first. Lists give times in whole seconds, so containers created in the
+/// same second on different machines are inspected.
 async fn ranks(lists: &Answers<Containers>) -> BTreeMap<String, usize> {
     let mut machines_by_second = BTreeMap::<_, BTreeSet<_>>::new();
     for (engine, containers) in lists {

@@ -39,7 +39,7 @@ const OWN_RESOURCES: &[&str] = &[
     "version",
     "volumes",
 ];
-/// One manager's engine answers these for all.
+/// The resources that one manager's engine serves for the whole cluster.
 const MANAGER_RESOURCES: &[&str] =
     &["auth", "configs", "distribution", "nodes", "plugins", "secrets", "services", "swarm", "tasks"];
 
@@ -128,7 +128,7 @@ fn split_resource(path: &str) -> (&str, &str) {
     path.split_once('/').unwrap_or((path, ""))
 }
 
-/// `NAME/ACTION`, where the name may contain slashes.
+/// Splits `NAME/ACTION`, where the name may contain slashes.
 fn split_action(rest: &str) -> Result<(&str, &str)> {
     let websocket = rest.strip_suffix("/attach/ws").map(|name| (name, "attach/ws"));
     websocket.or_else(|| rest.rsplit_once('/')).ok_or_else(no_route)

@@ -18,7 +18,7 @@ use crate::inventory::ambiguous;
 use crate::schedule::{self, Needs};
 use crate::{Result, lock};
 
-/// For managers to learn that a removed container has released its address.
+/// How long to wait for managers to learn that a removed container has released its address.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -41,7 +41,8 @@ pub(super) fn spans_machines(network: &Value) -> bool {
     ["swarm", "global"].contains(&text(network, "Scope"))
 }
 
-/// What the engines know by this name, never nothing. Overlays come first, and among them a manager's description.
+/// Returns each engine's network of this name, at least one. Overlays come first, starting with a manager's
+/// description.
 pub(super) async fn find(engines: &Engines, name: &str, template: &Request) -> Result<Answers<Value>> {
     let (scope, name) = engines.scope(name).await?;
     let mut request = template.clone();
@@ -148,7 +149,7 @@ async fn place(engines: &Engines, create: &Create, document: &mut Value) -> Resu
     Ok(all.swap_remove(schedule::choose(&machines, &Needs::default(), engines.settings()?, rand::random())?))
 }
 
-/// Connects or disconnects, on the container's machine.
+/// Connects a container to a network or disconnects it, on the container's machine.
 pub(super) async fn connect(mut call: Call<'_>, rest: &str) -> Result {
     let (network, action) = split_action(rest)?;
     let (mut document, connect) = call.document::<Connect>()?;

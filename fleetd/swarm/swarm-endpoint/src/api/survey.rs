@@ -1,4 +1,4 @@
-//! Reads from the engines what placement decides on.
+//! Collects from the engines the facts that placement needs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -11,7 +11,7 @@ use crate::engines::{Engines, change_all};
 use crate::schedule::{Machine, NANOS_PER_CPU};
 use crate::{Result, Settings, lock};
 
-/// Clients recognise classic swarm by this prefix.
+/// The server version. Clients recognise classic swarm by the prefix `swarm/`.
 const VERSION: &str = concat!("swarm/", env!("CARGO_PKG_VERSION"));
 
 pub(super) async fn ping(call: Call<'_>) -> Result {
@@ -36,7 +36,7 @@ pub(super) async fn version(mut call: Call<'_>) -> Result {
     call.reply(StatusCode::OK, document).await
 }
 
-/// A manager's own description, with the sums and the list of all machines.
+/// Responds with a manager's own info, extended with the totals and the list of all machines.
 pub(super) async fn info(mut call: Call<'_>) -> Result {
     let engines = call.engines.current().await;
     let machines = survey::machines(&engines, true).await;
@@ -75,7 +75,7 @@ fn set_sums(info: &mut Value, machines: &[Machine]) {
     info["MemTotal"] = up().map(|machine| machine.info.mem_total).fold(0, u64::saturating_add).into();
 }
 
-/// All, running, paused and stopped containers.
+/// Counts a machine's containers: total, running, paused and stopped.
 fn counts(machine: &Machine) -> [usize; 4] {
     let [running, paused] =
         ["running", "paused"].map(|state| machine.containers.iter().filter(|it| it.state == state).count());

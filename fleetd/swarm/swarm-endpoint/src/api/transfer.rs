@@ -45,7 +45,7 @@ pub(super) async fn pull(engine: &Engine, image: &str, create: &Request) -> Resu
     finish(engine, begin(engine, &request, client::full("")).await?).await.map(drop)
 }
 
-/// Shows one line of progress for each machine.
+/// Runs a download on all `engines`, with one line of progress for each machine.
 async fn download(call: Call<'_>, engines: &[Arc<Engine>]) -> Result {
     let request = &call.request;
     let begun = each(engines, |engine| async move { begin(&engine, request, client::full("")).await }).await;
@@ -94,7 +94,8 @@ async fn report(
     (engine, outcome)
 }
 
-/// Answers as one engine does, since clients read names and ids from it.
+/// Sends an archive to all `engines`. The response looks like a single engine's, since clients read names and ids from
+/// it.
 async fn upload(call: Call<'_>, engines: &[Arc<Engine>], archive: ReaderStream<engine_http::Body>) -> Result {
     let (request, mut outlets) = (&call.request, Vec::new());
     let all = each(engines, |engine| {
@@ -154,7 +155,8 @@ async fn next(engine: &Engine, messages: &mut Messages) -> Result<Option<Value>>
     }
 }
 
-/// The last message if any machine failed. One that went down is no failure as long as another succeeded.
+/// Returns the final error message if any machine failed. A machine that went down is ignored as long as another
+/// succeeded.
 fn failure<T>(outcomes: &Answers<Result<T>>) -> Option<Value> {
     let errors: Vec<_> =
         outcomes.iter().filter_map(|(engine, it)| Some(engine.blame(it.as_ref().err()?.clone()))).collect();

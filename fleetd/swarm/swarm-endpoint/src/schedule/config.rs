@@ -53,7 +53,7 @@ struct NetworkingConfig {
 }
 
 impl Config {
-    /// The containers that it shares something with.
+    /// Returns the containers that this container shares something with.
     pub(crate) fn dependencies(&self) -> Vec<&str> {
         let host = &self.host_config;
         let modes = [&host.network_mode, &host.pid_mode, &host.ipc_mode];
@@ -61,7 +61,7 @@ impl Config {
         named.chain(modes.into_iter().filter_map(|mode| mode.strip_prefix("container:"))).collect()
     }
 
-    /// Its networks, except those that every engine has.
+    /// Returns the container's networks, except those that every engine has.
     pub(crate) fn networks(&self) -> Vec<&str> {
         let all = self.networking_config.endpoints_config.keys().chain([&self.host_config.network_mode]);
         let mut names: Vec<_> = all.map(String::as_str).collect();
@@ -72,7 +72,7 @@ impl Config {
         names
     }
 
-    /// Its named volumes.
+    /// Returns the container's named volumes.
     pub(crate) fn volumes(&self) -> Vec<&str> {
         let binds = self.host_config.binds.iter().filter_map(|bind| Some(bind.split_once(':')?.0));
         let sources = binds.chain(self.host_config.mounts.iter().map(|mount| mount.source.as_str()));

@@ -10,9 +10,9 @@ use crate::Result;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Kind {
-    /// On the machine.
+    /// A condition on the machine itself.
     Constraint,
-    /// On its containers and images.
+    /// A condition on the machine's containers and images.
     Affinity,
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct Expression {
 }
 
 impl Expression {
-    /// Reads the expressions of both places, and moves those of the environment into the labels.
+    /// Reads the expressions in `env` and `labels`, and moves those in `env` into `labels`.
     pub(crate) fn extract(env: &mut Vec<String>, labels: &mut Labels) -> Result<Vec<Self>> {
         let mut expressions = Vec::new();
         for kind in [Kind::Constraint, Kind::Affinity] {

@@ -27,9 +27,9 @@ pub(crate) struct Machine {
     pub(crate) info: Info,
     pub(crate) is_up: bool,
     pub(crate) containers: Containers,
-    /// One for each container.
+    /// The usage of each of the machine's containers.
     pub(crate) usage: Vec<Usage>,
-    /// Every way to name one of its images; read only if an affinity needs them.
+    /// All names of the machine's images. They are read only if an affinity needs them.
     pub(crate) images: Vec<String>,
 }
 
@@ -38,15 +38,15 @@ pub(crate) struct Machine {
 pub(crate) struct Needs {
     pub(crate) usage: Usage,
     pub(crate) expressions: Vec<Expression>,
-    /// Objects such as "the network back", each with the ids of the machines that have it.
+    /// The required objects, each as a description for messages and the ids of the machines that have it.
     pub(crate) required: Vec<(String, BTreeSet<String>)>,
-    /// Sets of machine ids, the most important first.
+    /// The sets of preferred machine ids, the most important first.
     pub(crate) preferred: Vec<BTreeSet<String>>,
-    /// Those that the image has. Other machines come last, since they can only emulate it.
+    /// The image's architectures. Machines of other architectures rank last, since they can only emulate the image.
     pub(crate) architectures: Vec<String>,
 }
 
-/// The index of the best machine, or an error with the obstacle of each.
+/// Returns the index of the best machine, or an error that lists each machine's obstacle.
 pub(crate) fn choose(machines: &[Machine], needs: &Needs, settings: Settings, random: u32) -> Result<usize> {
     let presences: Vec<_> = machines.iter().map(|machine| machine.presence(settings)).collect();
     let candidates: Vec<_> =
@@ -93,7 +93,7 @@ fn describe(obstacle: Obstacle) -> String {
 }
 
 impl Machine {
-    /// What is reserved, and what can be.
+    /// Returns the machine's reserved resources, and the total that may be reserved.
     pub(crate) fn capacity(&self, settings: Settings) -> (Reservation, Reservation) {
         let presence = self.presence(settings);
         let total = Reservation::from(&presence.description.resources);
