@@ -10,13 +10,13 @@ use kube_core::layout::KUBED_GROUP;
 use serde_json::{Value, json};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
-/// The API server's name towards kubelets.
+/// The user name with which the API server authenticates to kubelets.
 const KUBELET_CLIENT: &str = "kube-apiserver-kubelet-client";
-/// A role of its own, since a manager of an older release resets kubed's.
+/// The role for network policies. It is separate because a manager of an older release resets kubed's role.
 const POLICY_ROLE: &str = "rmachine:network-policy";
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Returns once all are in place.
+/// Applies the roles and bindings, and returns once all of them exist.
 pub(crate) async fn grant(client: &Client) {
     let mut reported = None;
     for object in objects() {

@@ -1,7 +1,7 @@
 //! The status of LoadBalancer Services: the addresses of the ready nodes, which open the Service's ports.
 //!
-//! All Services share those addresses, so a port goes to one of them. The others stay pending, and an event says why.
-//! A node that reports another program at a port is left out, also with an event.
+//! All Services share those addresses, so only one Service can have a given port. Other Services that request it stay
+//! pending, and an event says why. A node where another program uses the port is left out, also with an event.
 //!
 //! The cluster's floating addresses come first, if the Service answers on whichever manager holds them.
 
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use crate::writes::Write;
 
-/// A Service that took one of these would cut the machines off.
+/// The ports that no Service may take, because that would cut the machines off.
 const RESERVED: &[(&str, u16, &str)] = &[
     ("TCP", 22, "ssh"),
     ("TCP", 2376, "the Docker API"),
@@ -103,7 +103,7 @@ pub(crate) fn plan(
     plan
 }
 
-/// Those whose possible holders are all among the `serving` nodes.
+/// Returns the floating addresses whose possible holders are all among the `serving` nodes.
 fn floating_addresses(nodes: &Snapshot<Node>, serving: &[Ipv4Addr]) -> Vec<Ipv4Addr> {
     let mut is_served = BTreeMap::new();
     for node in nodes.iter().filter(|node| node.is_ready()) {
@@ -115,7 +115,8 @@ fn floating_addresses(nodes: &Snapshot<Node>, serving: &[Ipv4Addr]) -> Vec<Ipv4A
     is_served.into_iter().filter_map(|(address, is_served)| is_served.then_some(address)).collect()
 }
 
-/// A worker can annotate its own Node, but cannot give it the label.
+/// Returns the floating addresses that a node may hold. This requires a manager's label, since a worker can annotate
+/// its own Node but cannot set that label.
 fn may_hold(node: &Node) -> Vec<Ipv4Addr> {
     if !node.metadata.labels.contains_key(CONTROL_PLANE) {
         return Vec::new();

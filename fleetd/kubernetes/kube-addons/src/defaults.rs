@@ -92,8 +92,9 @@ fn storage_class() -> Value {
     })
 }
 
-/// Each API server calls the kubed beside it, so the API does not depend on another machine or on Services. There is no
-/// `caBundle`: the call stays on loopback, and with one, the API server would reject metrics-server's manifest.
+/// Returns the writes that register the metrics API. Each API server calls its local kubed, so the API depends on no
+/// other machine and no Service. There is no `caBundle`: the call stays on loopback, and a `caBundle` would make the
+/// API server reject metrics-server's manifest.
 fn metrics_api() -> Vec<Write> {
     let service = json!({
         "metadata": {"name": METRICS_SERVICE},

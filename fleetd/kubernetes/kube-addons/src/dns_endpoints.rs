@@ -12,7 +12,8 @@ pub(crate) const SERVICE: &str = "kube-system/kube-dns";
 pub(crate) const PORTS: [(&str, &str); 2] = [("dns", "UDP"), ("dns-tcp", "TCP")];
 const SLICE: &str = "kube-dns-nodes";
 
-/// A node that is not ready is listed too: only its own pods query it, and they have no other.
+/// Plans the endpoints of `kube-dns`. Nodes that are not ready are listed too, because a node's pods have no other name
+/// server and no other pods query it.
 pub(crate) fn plan(
     nodes: &Snapshot<Node>,
     services: &Snapshot<Service>,

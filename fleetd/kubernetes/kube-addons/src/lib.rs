@@ -1,7 +1,7 @@
 //! What users expect of a Kubernetes cluster beyond its four programs, as tasks of kubed.
 //!
-//! Every manager runs all of it, without a leader: pure functions turn the caches into writes that may be repeated, and
-//! all managers arrive at the same ones. A worker writes nothing but an annotation of its own Node.
+//! Every manager runs all these tasks, without a leader: pure functions turn the caches into idempotent writes, and all
+//! managers compute the same writes. A worker writes only an annotation of its own Node.
 
 mod access;
 mod balancer;
@@ -22,7 +22,7 @@ use tokio::time::sleep;
 
 use crate::writes::Writer;
 
-/// Lets a burst of changes, and those of our own writes, reach the caches before the next round.
+/// The delay before the next round, which lets a burst of changes and our own writes reach the caches.
 const SETTLE: Duration = Duration::from_millis(100);
 
 /// PEM files of a manager. They are read again for each connection.
@@ -34,11 +34,12 @@ pub struct Files {
     pub admin: PathBuf,
     /// A server's certificate and key.
     pub serving: PathBuf,
-    /// The CA of the API server's certificate as a front proxy.
+    /// The CA that signed the API server's front-proxy certificate.
     pub front_proxy_ca: PathBuf,
 }
 
-/// The tasks of every node, until they are dropped. `kubelet` is a client with the identity of the node `name`.
+/// Runs the tasks of every node until the future is dropped. `kubelet` is a client with the identity of the node
+/// `name`.
 pub fn run_node(client: Client, kubelet: Client, name: String) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let (cache, watching) = client.cache(PersistentVolume::PATH);
@@ -47,7 +48,7 @@ pub fn run_node(client: Client, kubelet: Client, name: String) -> BoxFuture<'sta
     })
 }
 
-/// The further tasks of a manager, until they are dropped. `client` is an administrator.
+/// Runs a manager's additional tasks until the future is dropped. `client` has an administrator's rights.
 pub fn run_manager(
     client: Client,
     caches: Caches,

@@ -9,20 +9,20 @@ use kube_client::{Client, Error};
 use serde_json::{Value, json};
 
 const RETRY: Duration = Duration::from_secs(2);
-/// The API server keeps an event for an hour, so one that still applies is sent again.
+/// The interval at which an event that still applies is sent again. The API server keeps events for an hour.
 const REPEAT: Duration = Duration::from_secs(600);
 
 /// One request, with its path.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Write {
-    /// Succeeds also if the object exists.
+    /// Creates an object. Also succeeds if the object exists.
     Create(String, Value),
     Apply(String, Value),
     Patch(String, Value),
     /// A strategic merge patch, which can remove one element of a list.
     Strategic(String, Value),
     Delete(String),
-    /// Each only if the one before it succeeded.
+    /// Several writes in order, stopping at the first failure.
     Sequence(Vec<Write>),
     /// An event that `kubectl describe` shows with the object.
     Warn {
@@ -33,7 +33,7 @@ pub(crate) enum Write {
 }
 
 impl Write {
-    /// About an object of the core API that has a namespace.
+    /// Creates a warning event about a namespaced object of the core API.
     pub(crate) fn warn(kind: &str, about: &Metadata, reason: &'static str, message: String) -> Self {
         let (namespace, name, uid) = (&about.namespace, &about.name, &about.uid);
         let object =
@@ -49,7 +49,7 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Returns how soon to plan again if nothing changes.
+    /// Performs a plan's writes, and returns how soon to plan again if nothing changes.
     pub(crate) async fn perform(&mut self, client: &Client, plan: Vec<Write>) -> Duration {
         self.reported.retain(|_, when| when.elapsed() < REPEAT);
         let mut again = REPEAT;

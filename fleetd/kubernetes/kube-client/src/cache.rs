@@ -19,7 +19,7 @@ use crate::objects::{EndpointSlice, Node, Object, Service};
 use crate::{BoxFuture, Client, Error};
 
 const WATCH: Duration = Duration::from_secs(30);
-/// A watch that is silent for this long has lost its server.
+/// The time without data after which a watch is considered disconnected.
 const SILENCE: Duration = Duration::from_secs(40);
 const FIRST_DELAY: Duration = Duration::from_millis(200);
 const LONGEST_DELAY: Duration = Duration::from_secs(3);
@@ -50,18 +50,18 @@ impl<T: Object> FromIterator<T> for Snapshot<T> {
 }
 
 impl<T> Snapshot<T> {
-    /// False until the first list has arrived. The snapshot is empty until then, which proves nothing.
+    /// Whether the first list has arrived. Until then the snapshot is empty, even if the collection is not.
     #[must_use]
     pub fn is_synced(&self) -> bool {
         self.objects.is_some()
     }
 
-    /// In the order of their keys.
+    /// Iterates over the objects in the order of their keys.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.objects.iter().flat_map(|objects| objects.values()).map(|object| &**object)
     }
 
-    /// By `namespace/name`, or by the name alone for a kind without namespaces.
+    /// Looks up an object by `namespace/name`, or by name alone for a kind without namespaces.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&T> {
         self.objects.as_ref()?.get(key).map(|object| &**object)
@@ -77,7 +77,7 @@ pub struct Caches {
 }
 
 impl Caches {
-    /// The caches, and the task that fills them. It runs until it is dropped.
+    /// Creates the caches, and the task that fills them until it is dropped.
     pub fn new(client: &Client) -> (Self, BoxFuture<'static, ()>) {
         let (nodes, first) = client.cache(Node::PATH);
         let (services, second) = client.cache(Service::PATH);
@@ -97,7 +97,7 @@ impl Client {
     }
 }
 
-/// Keeps the type of the objects out of the loop, which is thus compiled once.
+/// A cache with its object type erased, so that the watch loop is compiled only once.
 trait Store: Send {
     fn begin_list(&mut self);
     fn add_listed(&mut self, object: Value);
@@ -141,7 +141,7 @@ impl<T: Object> Store for Typed<T> {
     }
 }
 
-/// One odd object must not stop the whole cache.
+/// Logs an object that could not be decoded. One such object must not stop the whole cache.
 fn skipped(error: serde_json::Error) {
     tracing::warn!(%error, "skipped an object that does not decode");
 }
@@ -165,7 +165,8 @@ fn follow(client: Client, path: String, mut store: Box<dyn Store>) -> BoxFuture<
     })
 }
 
-/// Every failure leads to a new list: the next server may have been restored, and not know our version.
+/// Lists a collection and then watches it. Every failure leads to a new list, because the next server may have been
+/// restored and not know our resource version.
 async fn list_and_watch(
     client: &Client,
     path: &str,

@@ -1,4 +1,4 @@
-//! Requests. Each has a deadline, and none that writes is repeated.
+//! Requests to the API. Each has a deadline, and writes are never retried.
 
 use std::io;
 use std::path::Path;
@@ -18,9 +18,9 @@ use crate::{BoxFuture, Error};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// One for each watch of a node, and some for requests.
+/// The size of the connection pool: one connection for each of a node's watches, and some for requests.
 const KEPT_CONNECTIONS: usize = 12;
-/// Small, because a page takes ten times its size in memory while it is decoded.
+/// The number of objects per page. It is small because decoding a page takes ten times its size in memory.
 const PAGE: usize = 100;
 pub(crate) const MAX_RESPONSE: usize = 64 << 20;
 const JSON: &str = "application/json";
@@ -35,7 +35,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// The server at `https://host:port`, or in tests at `http://host:port`. It is not contacted yet.
+    /// Creates a client for `https://host:port`, or in tests `http://host:port`, without connecting yet.
     #[must_use]
     pub fn new(endpoint: &str, tls: Option<Tls>, dialer: Option<Dialer>) -> Self {
         let host = endpoint.split_once("://").map_or(endpoint, |(_, host)| host).trim_end_matches('/');
@@ -43,7 +43,8 @@ impl Client {
         Self { remote: Arc::new(remote), host: host.into(), timeout: TIMEOUT }
     }
 
-    /// With PEM files, which each new connection reads again, so that a renewed certificate needs no restart.
+    /// Creates a client from PEM files. Each new connection reads them again, so a renewed certificate needs no
+    /// restart.
     ///
     /// # Errors
     /// When a file is unusable now.
@@ -51,18 +52,18 @@ impl Client {
         Ok(Self::new(endpoint, Some(Tls::reloading(Trust::Ca(ca), Some((cert, key)))?), None))
     }
 
-    /// With another deadline for each request than 30 seconds.
+    /// Sets the timeout of each request. The default is 30 seconds.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 
-    /// One object. [`Object::decode`] gives it a type.
+    /// Fetches one object as JSON. [`Object::decode`] converts it to a typed value.
     pub fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Value, Error>> {
         self.json("GET", path, JSON, None)
     }
 
-    /// The body of a path that is not JSON, such as `/readyz`.
+    /// Fetches a path whose response is not JSON, such as `/readyz`.
     pub fn text<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<String, Error>> {
         Box::pin(async move {
             let body = self.read("GET", path, JSON, None).await?;
@@ -70,7 +71,7 @@ impl Client {
         })
     }
 
-    /// All objects of a collection such as [`Object::PATH`], which may have a query with selectors.
+    /// Lists all objects of a collection such as [`Object::PATH`]. `path` may have a query with selectors.
     pub async fn list<T: Object>(&self, path: &str) -> Result<Vec<T>, Error> {
         let mut objects = Vec::new();
         self.each(path, &mut |item| T::decode(item).map(|object| objects.push(object))).await?;
@@ -106,7 +107,7 @@ impl Client {
         self.json("POST", path, JSON, Some(object))
     }
 
-    /// A JSON merge patch: objects are merged, lists are replaced, and `null` removes a field.
+    /// Applies a JSON merge patch: objects are merged, lists are replaced, and `null` removes a field.
     pub fn patch<'a>(&'a self, path: &'a str, patch: &'a Value) -> BoxFuture<'a, Result<Value, Error>> {
         self.json("PATCH", path, "application/merge-patch+json", Some(patch))
     }
@@ -119,12 +120,12 @@ impl Client {
         })
     }
 
-    /// Deletes an object. One that does not exist is no error.
+    /// Deletes an object. A missing object is not an error.
     pub fn delete<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move { gone(self.json("DELETE", path, JSON, None).await) })
     }
 
-    /// Evicts a pod. One that does not exist is no error. The code is 429 while a disruption budget forbids it.
+    /// Evicts a pod. A missing pod is not an error. Fails with 429 while a disruption budget forbids the eviction.
     pub fn evict<'a>(&'a self, namespace: &'a str, pod: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let metadata = json!({"namespace": namespace, "name": pod});
@@ -133,7 +134,7 @@ impl Client {
         })
     }
 
-    /// Any request whose response is JSON.
+    /// Sends a request and decodes its JSON response.
     pub fn json<'a>(
         &'a self,
         method: &'a str,
@@ -163,7 +164,7 @@ impl Client {
         tokio::time::timeout(self.timeout, reading).await.unwrap_or_else(|_| Err(self.timed_out(&request)))
     }
 
-    /// The body of a successful response. The caller sets the deadline.
+    /// Sends a request, and returns the body of a successful response. The caller sets the deadline.
     pub(crate) async fn open(
         &self,
         method: &str,
@@ -194,7 +195,7 @@ impl Client {
         Err(Error::status(&describe(method, path), status.as_u16(), &body))
     }
 
-    /// Also drops the kept connections, which probably lead to the same lost server.
+    /// Returns a timeout error and drops the pooled connections, which probably lead to the same lost server.
     pub(crate) fn timed_out(&self, request: &str) -> Error {
         self.remote.disconnect();
         Error::connection(request, io::ErrorKind::TimedOut.into())

@@ -47,7 +47,7 @@ impl Error {
         self.code() == Some(409)
     }
 
-    /// From the body of an error response, which is a `Status` or plain text.
+    /// Builds an error from the body of an error response, which is a `Status` or plain text.
     pub(crate) fn status(request: &str, code: u16, body: &[u8]) -> Self {
         let status: Value = serde_json::from_slice(body).unwrap_or_default();
         let text = || String::from_utf8_lossy(&body[..body.len().min(1000)]).trim().to_owned();

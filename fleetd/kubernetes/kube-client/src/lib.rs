@@ -17,5 +17,5 @@ pub use error::Error;
 pub use net_transport::Dialer;
 pub use net_transport::tls::Tls;
 
-/// A future whose type does not reach the caller's crate.
+/// A boxed future, which keeps the concrete type out of the caller's crate.
 pub type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;

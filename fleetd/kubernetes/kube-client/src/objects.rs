@@ -11,16 +11,16 @@ use serde_json::Value;
 
 /// A kind of object.
 pub trait Object: PartialEq + Send + Sync + Sized + 'static {
-    /// The collection, across all namespaces.
+    /// The path of the collection, across all namespaces.
     const PATH: &'static str;
 
-    /// Its name, labels and so on.
+    /// Returns the object's name, labels and other metadata.
     fn metadata(&self) -> &Metadata;
 
-    /// From the API's JSON.
+    /// Decodes an object from the API's JSON.
     ///
     /// # Errors
-    /// When a field has another type than it should.
+    /// When a field has the wrong type.
     fn decode(value: Value) -> serde_json::Result<Self>;
 }
 
@@ -50,7 +50,7 @@ kinds! {
     PersistentVolumeClaim at "/api/v1/persistentvolumeclaims",
 }
 
-/// An object of any kind, whole. For collections that are small.
+/// An object of any kind, with all its fields. Use it only for small collections.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Untyped {
@@ -98,7 +98,7 @@ macro_rules! structs {
 }
 
 structs! {
-    /// Times are in RFC 3339 and UTC, so they sort as text.
+    /// An object's metadata. Times are in RFC 3339 and UTC, so they sort as text.
     Metadata {
         name: String,
         namespace: String,
@@ -110,9 +110,9 @@ structs! {
         owner_references: Vec<Reference>,
         finalizers: Vec<String>,
     }
-    /// Another object: an owner, or a volume's claim.
+    /// A reference to another object, such as an owner or a volume's claim.
     Reference { kind: String, namespace: String, name: String, uid: String, controller: bool }
-    /// `status` is `True`, `False` or `Unknown`.
+    /// A condition of an object. `status` is `True`, `False` or `Unknown`.
     Condition { r#type: String, status: String, reason: String, message: String, last_transition_time: String }
 
     Node { metadata: Metadata, spec: NodeSpec, status: NodeStatus }
@@ -128,7 +128,7 @@ structs! {
     Service { metadata: Metadata, spec: ServiceSpec, status: ServiceStatus }
     ServiceSpec {
         r#type: String,
-        /// `None` for a headless Service, empty for an ExternalName.
+        /// The cluster IP. It is the string `None` for a headless Service, and empty for an ExternalName.
         #[serde(rename = "clusterIP")]
         cluster_ip: String,
         #[serde(rename = "externalIPs")]
@@ -148,7 +148,8 @@ structs! {
         load_balancer_ip: String,
         load_balancer_source_ranges: Vec<String>,
     }
-    /// `node_port` is 0 without one. The target port is that of the same name in the EndpointSlices.
+    /// A port of a Service. `node_port` is 0 if there is no node port. The target is the port of the same name in the
+    /// EndpointSlices.
     ServicePort { name: String, protocol: String, port: u16, node_port: u16 }
     SessionAffinityConfig {
         #[serde(rename = "clientIP")]
@@ -169,9 +170,9 @@ structs! {
     }
     /// Which zones and nodes should prefer an endpoint. Only the names are set.
     EndpointHints { for_zones: Vec<Reference>, for_nodes: Vec<Reference> }
-    /// Read them through the methods of [`Endpoint`], which know the defaults.
+    /// An endpoint's conditions. Read them through the methods of [`Endpoint`], which apply the defaults.
     EndpointConditions { ready: Option<bool>, serving: Option<bool>, terminating: bool }
-    /// The API does not check the range of `port`, which is 0 if it is missing.
+    /// A port of an EndpointSlice. The API does not check the range of `port`, which is 0 if it is missing.
     EndpointPort { name: String, protocol: String, port: i32 }
 
     Pod { metadata: Metadata, spec: PodSpec, status: PodStatus }
@@ -191,7 +192,7 @@ structs! {
         state: ContainerState,
         last_state: ContainerState,
     }
-    /// A running container has neither.
+    /// The state of a container. Both fields are `None` while it runs.
     ContainerState { waiting: Option<StateDetail>, terminated: Option<StateDetail> }
     StateDetail { reason: String, message: String, exit_code: i32 }
 
@@ -224,13 +225,13 @@ impl Metadata {
         }
     }
 
-    /// Empty if there is none.
+    /// Returns the value of a label, or an empty string if it is not set.
     #[must_use]
     pub fn label(&self, name: &str) -> &str {
         self.labels.get(name).map_or("", String::as_str)
     }
 
-    /// Empty if there is none.
+    /// Returns the value of an annotation, or an empty string if it is not set.
     #[must_use]
     pub fn annotation(&self, name: &str) -> &str {
         self.annotations.get(name).map_or("", String::as_str)
@@ -238,13 +239,13 @@ impl Metadata {
 }
 
 impl Node {
-    /// Whether its condition `Ready` is true.
+    /// Whether the condition `Ready` is true.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         is_ready(&self.status.conditions)
     }
 
-    /// Its first `InternalIP` of IPv4.
+    /// Returns the node's first IPv4 `InternalIP`.
     #[must_use]
     pub fn internal_ip(&self) -> Option<Ipv4Addr> {
         let internal = self.status.addresses.iter().filter(|it| it.r#type == "InternalIP");
@@ -253,7 +254,7 @@ impl Node {
 }
 
 impl Pod {
-    /// Whether its condition `Ready` is true.
+    /// Whether the condition `Ready` is true.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         is_ready(&self.status.conditions)
@@ -265,13 +266,13 @@ fn is_ready(conditions: &[Condition]) -> bool {
 }
 
 impl Service {
-    /// A headless Service and an ExternalName have none.
+    /// Returns the cluster IP. Headless and ExternalName Services have none.
     #[must_use]
     pub fn cluster_ip(&self) -> Option<Ipv4Addr> {
         self.spec.cluster_ip.parse().ok()
     }
 
-    /// Whether it is a LoadBalancer that no other implementation was requested for.
+    /// Whether this is a LoadBalancer Service that does not request another implementation.
     #[must_use]
     pub fn is_our_load_balancer(&self) -> bool {
         self.spec.r#type == "LoadBalancer" && self.spec.load_balancer_class.is_none()
@@ -279,7 +280,7 @@ impl Service {
 }
 
 impl EndpointSlice {
-    /// The [key](Metadata::key) of the Service that it belongs to.
+    /// Returns the [key](Metadata::key) of the Service that this slice belongs to.
     #[must_use]
     pub fn service_key(&self) -> String {
         format!("{}/{}", self.metadata.namespace, self.metadata.label("kubernetes.io/service-name"))
@@ -287,19 +288,19 @@ impl EndpointSlice {
 }
 
 impl Endpoint {
-    /// The first address, if it is of IPv4. Kubernetes gives further ones no meaning.
+    /// Returns the first address, if it is IPv4. Kubernetes gives further addresses no meaning.
     #[must_use]
     pub fn ip(&self) -> Option<Ipv4Addr> {
         self.addresses.first()?.parse().ok()
     }
 
-    /// Whether it takes new connections.
+    /// Whether the endpoint accepts new connections.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.conditions.ready.unwrap_or(true)
     }
 
-    /// Whether it passes its readiness probe, even while it terminates.
+    /// Whether the endpoint passes its readiness probe, even while it terminates.
     #[must_use]
     pub fn is_serving(&self) -> bool {
         self.conditions.serving.unwrap_or(true)

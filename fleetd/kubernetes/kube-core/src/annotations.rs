@@ -1,4 +1,4 @@
-//! The annotations of a Node through which its kubed reports on the network. A worker can write only those of its own.
+//! The annotations through which each kubed reports on its node's network. A worker can annotate only its own Node.
 
 /// [`ENFORCED`], or why policies could not be applied. Absent on a node of an older release, or with CNI plugins.
 pub const POLICY: &str = "rmachine.io/network-policy";
@@ -10,10 +10,10 @@ pub const PUBLIC_KEY: &str = "rmachine.io/wireguard-key";
 pub const NETWORK_ERROR: &str = "rmachine.io/network-error";
 /// The [ports](port_id) of LoadBalancers at which another program of the node listens, separated by commas.
 pub const BLOCKED_PORTS: &str = "rmachine.io/blocked-ports";
-/// On the Nodes of managers: the cluster's floating addresses, separated by commas. Managers write it.
+/// The cluster's floating addresses, separated by commas. Managers set this annotation on the managers' Nodes.
 pub const FLOATING_ADDRESSES: &str = "rmachine.io/floating-addresses";
 
-/// Such as `default/web/tcp/80`, for the Service `default/web`.
+/// Returns the id of a Service's port, such as `default/web/tcp/80` for the Service `default/web`.
 #[must_use]
 pub fn port_id(service: &str, protocol: &str, port: u16) -> String {
     format!("{service}/{}/{port}", protocol.to_ascii_lowercase())

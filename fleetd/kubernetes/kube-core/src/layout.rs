@@ -16,20 +16,20 @@ pub const LOADER: &str = "lib/ld.so";
 /// The unit that runs `kubed run`.
 pub const UNIT: &str = "kubernetes.service";
 
-/// Among the features in the manifest of a host image that has kubed.
+/// The feature that a host image lists in its manifest if it includes kubed.
 pub const IMAGE_FEATURE: &str = "kubernetes";
 
-/// The API server of a manager, on all its addresses.
+/// The port of a manager's API server, on all addresses.
 pub const API_PORT: u16 = 6443;
-/// On every node's loopback: leads to an API server that is ready.
+/// The port on every node's loopback that forwards to a ready API server.
 pub const FORWARDER_PORT: u16 = 6444;
 /// Where a manager's kubed serves the other members.
 pub const PEER_PORT: u16 = 6445;
 
-/// A kubelet, on all addresses of its node.
+/// kubelet's port, on all addresses of its node.
 pub const KUBELET_PORT: u16 = 10250;
 
-/// The group of kubed's own certificate on every node. On managers it is an administrator too.
+/// The group in kubed's own certificate on every node. On managers, kubed is also an administrator.
 pub const KUBED_GROUP: &str = "rmachine:kubed";
 
 /// The directory of a version's programs on a machine.
@@ -47,21 +47,21 @@ pub fn private(name: &str) -> String {
 /// One of Kubernetes' programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Program {
-    /// On managers.
+    /// The API server, which runs on managers.
     ApiServer,
-    /// On managers.
+    /// The controller manager, which runs on managers.
     ControllerManager,
-    /// On managers.
+    /// The scheduler, which runs on managers.
     Scheduler,
-    /// On every node.
+    /// kubelet, which runs on every node.
     Kubelet,
 }
 
 impl Program {
-    /// In the order in which they start.
+    /// All programs, in the order in which they start.
     pub const ALL: [Self; 4] = [Self::ApiServer, Self::ControllerManager, Self::Scheduler, Self::Kubelet];
 
-    /// The name of its file.
+    /// Returns the file name of the program.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -72,7 +72,7 @@ impl Program {
         }
     }
 
-    /// The name of its unit.
+    /// Returns the name of the program's unit.
     #[must_use]
     pub fn unit(self) -> String {
         format!("{}.service", self.name())

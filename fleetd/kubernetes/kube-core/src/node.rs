@@ -1,4 +1,4 @@
-//! Which node a machine is. Its cluster certificate decides which names and addresses it may have.
+//! A machine's identity as a node. Its cluster certificate decides which names and addresses it may have.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -15,13 +15,13 @@ const SERVICE_NAMES: [&str; 4] =
 pub struct Node {
     /// The name of its Node object.
     pub name: String,
-    /// Where other nodes reach it.
+    /// The address at which other nodes reach this node.
     pub address: Ipv4Addr,
 }
 
 impl Node {
-    /// The node of the machine `id`, whose certificate has the names `certified`. It prefers the host name and the
-    /// address that fleet publishes.
+    /// Chooses the node name and address of the machine `id` from `certified`, the names in its certificate. Prefers
+    /// the host name and the address that fleet publishes.
     ///
     /// # Errors
     /// The certificate has no usable address or name.
@@ -52,7 +52,7 @@ impl Node {
         }
     }
 
-    /// The names in its kubelet's certificate. None lets it pass for the API servers.
+    /// Returns the names for the kubelet's certificate. None of them lets the kubelet impersonate an API server.
     #[must_use]
     pub fn kubelet_names(&self, settings: &Settings) -> Vec<String> {
         let is_reserved =

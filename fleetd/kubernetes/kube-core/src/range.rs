@@ -5,18 +5,18 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// Such as `10.244.0.0/16`.
+/// An IPv4 range, such as `10.244.0.0/16`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Range {
-    /// Its first address.
+    /// The first address of the range.
     pub address: Ipv4Addr,
-    /// The length of its prefix, at most 32.
+    /// The prefix length, at most 32.
     pub prefix: u8,
 }
 
 impl Range {
-    /// Whether `address` is in it.
+    /// Whether the range contains `address`.
     #[must_use]
     pub fn contains(self, address: Ipv4Addr) -> bool {
         address.to_bits() & self.mask() == self.address.to_bits()

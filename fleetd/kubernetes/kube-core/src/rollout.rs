@@ -10,14 +10,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::Version;
 
-/// No store takes this many writes between two observations; a restore adds twice as many.
+/// The increase in revision that indicates a restore. No store takes this many writes between two observations, and a
+/// restore adds twice as many.
 const JUMP: i64 = 500_000_000;
 
 /// Checks that kubelets, controllers and schedulers may run `desired`. `api_servers` has the version with which each
 /// manager's API server was last ready.
 ///
 /// # Errors
-/// What they wait for.
+/// The programs must wait. The message says for what.
 pub fn check_api_servers(desired: Version, api_servers: &BTreeMap<Ipv4Addr, Version>) -> Result<(), String> {
     match api_servers.iter().find(|(_, version)| **version != desired) {
         Some((address, version)) => {
@@ -28,7 +29,7 @@ pub fn check_api_servers(desired: Version, api_servers: &BTreeMap<Ipv4Addr, Vers
     }
 }
 
-/// What identifies a moment in the history of kv.
+/// A point in the history of kv.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     /// kv's cluster id.

@@ -1,7 +1,7 @@
 //! Replaces the CAs and the service accounts' key in [`Stage`]s, so that any two programs accept each other throughout.
 //!
-//! The caller begins a stage when every node is ready with the one before. Each can be repeated. The key that encrypts Secrets
-//! stays: it opens no port, and backups need it.
+//! The caller begins a stage when every node has completed the previous one. Each stage can be repeated. The key that
+//! encrypts Secrets is not rotated: it gives no network access, and backups need it.
 
 use serde::{Deserialize, Serialize};
 
@@ -27,16 +27,16 @@ pub enum Stage {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Trusted {
-    /// For servers and clients.
+    /// The CA certificates for servers and clients.
     pub ca: String,
-    /// For the aggregation layer.
+    /// The CA certificates for the aggregation layer.
     pub front_proxy_ca: String,
-    /// For the tokens of service accounts.
+    /// The public keys that verify the tokens of service accounts.
     pub service_account: String,
 }
 
 impl Trusted {
-    /// Of one set of keys.
+    /// Creates a value that trusts one set of keys.
     #[must_use]
     pub fn new(ca: String, front_proxy_ca: String, service_account: String) -> Self {
         Self { ca, front_proxy_ca, service_account }
@@ -44,7 +44,7 @@ impl Trusted {
 }
 
 impl Cluster {
-    /// What tells one installation from another.
+    /// Returns the value that distinguishes this installation from others.
     pub(crate) fn identity(&self) -> &str {
         self.first_ca.as_ref().unwrap_or(&self.ca)
     }

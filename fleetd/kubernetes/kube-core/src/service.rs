@@ -1,8 +1,8 @@
 //! The flags, configuration files and units of Kubernetes' programs.
 //!
-//! A file `NAME.pem` holds a certificate and its key, so both change at once, and the programs reload it themselves.
-//! Only kubelet is restarted for it.
-//! Every client goes through the forwarder, so the restart of an API server costs no leader its lease.
+//! A file `NAME.pem` holds a certificate and its key, so both change at once. The programs reload the file themselves,
+//! except for kubelet, which is restarted. Every client goes through the forwarder, so no leader loses its lease when
+//! an API server restarts.
 
 use serde_json::json;
 
@@ -12,7 +12,7 @@ use crate::{Secrets, Settings};
 
 /// The engine's socket for the CRI, and for cAdvisor's calls.
 pub const CRI_SOCKET: &str = "/run/docker/cri.sock";
-/// The manager's own cluster certificate. kv's rules close `/registry/` to those of workers and readers.
+/// The manager's own cluster certificate. kv denies `/registry/` to the certificates of workers and readers.
 const KV_IDENTITY: &str = "/var/lib/fleet/tls/identity.pem";
 
 /// The flags of a program on `node`.
@@ -22,7 +22,8 @@ pub fn flags(program: Program, settings: &Settings, node: &Node) -> Vec<String> 
     flags_with_lease(program, settings, node, [45, 35, 5])
 }
 
-/// The same for an emulated CPU. A leader that misses its deadline exits, and its next start costs minutes there.
+/// Returns a program's flags for an emulated CPU. A leader that misses its deadline exits, and restarting takes minutes
+/// under emulation.
 #[must_use]
 pub fn emulated_flags(program: Program, settings: &Settings, node: &Node) -> Vec<String> {
     flags_with_lease(program, settings, node, [90, 75, 10])
@@ -80,7 +81,7 @@ fn flags_with_lease(
     text.split_whitespace().map(str::to_owned).chain(further).collect()
 }
 
-/// `kubelet.json`. Pods that use the node's name servers get those of `resolv_conf`.
+/// Renders `kubelet.json`. Pods that use the node's name servers get them from `resolv_conf`.
 #[must_use]
 pub fn kubelet_config(settings: &Settings, is_manager: bool, resolv_conf: &str) -> String {
     let config = json!({
@@ -111,7 +112,7 @@ pub fn kubelet_config(settings: &Settings, is_manager: bool, resolv_conf: &str) 
     format!("{config:#}\n")
 }
 
-/// `encryption.json`.
+/// Renders `encryption.json`.
 #[must_use]
 pub fn encryption_config(secrets: &Secrets) -> String {
     let provider = json!({ "secretbox": { "keys": [{ "name": "key1", "secret": secrets.encryption_key }] } });
@@ -123,7 +124,7 @@ pub fn encryption_config(secrets: &Secrets) -> String {
     config.to_string()
 }
 
-/// `NAME.kubeconfig`, for the certificate `NAME.pem`.
+/// Renders `NAME.kubeconfig`, which uses the certificate `NAME.pem`.
 #[must_use]
 pub fn local_kubeconfig(name: &str) -> String {
     let pair = private(&format!("{name}.pem"));
@@ -136,7 +137,7 @@ pub fn forwarder_url() -> String {
     format!("https://127.0.0.1:{FORWARDER_PORT}")
 }
 
-/// A kubeconfig with one context. CA, certificate and key are paths, or with the `suffix` `-data` in base64.
+/// Renders a kubeconfig with one context. `ca`, `cert` and `key` are paths, or base64 data if `suffix` is `-data`.
 #[must_use]
 pub fn kubeconfig(name: &str, server: &str, suffix: &str, [ca, cert, key]: [&str; 3]) -> String {
     let field = |name: &str| format!("{name}{suffix}");

@@ -10,7 +10,7 @@ use crate::{Range, Version};
 
 /// The format of [`Settings`] and of kubed's directory. A newer one is refused.
 pub const FORMAT: u32 = 2;
-/// That of settings without encryption, which all releases read.
+/// The format of settings without encryption, which all releases can read.
 const PLAIN_FORMAT: u32 = 1;
 
 /// The settings of a cluster's Kubernetes. They hold no secret.
@@ -20,20 +20,21 @@ const PLAIN_FORMAT: u32 = 1;
 pub struct Settings {
     /// The oldest [`FORMAT`] that has all of these settings.
     pub format: u32,
-    /// Of two settings, those with the larger number are newer. `kubed install` counts it; callers leave it 0.
+    /// The serial number, which is larger in newer settings. `kubed install` assigns it; callers leave it 0.
     #[serde(default)]
     pub serial: u64,
     /// The cluster's name.
     pub cluster: String,
     /// The version that all programs are to run.
     pub version: Version,
-    /// Each node gets a /24 of it.
+    /// The address range of pods, from which each node gets a /24.
     pub pod_range: Range,
     /// The addresses of Services.
     pub service_range: Range,
-    /// What connects pods.
+    /// The implementation of the pod network.
     pub network: Network,
-    /// Tunnel pods' packets even between nodes of one subnet. Clouds drop those with addresses that they did not assign.
+    /// Whether to tunnel pods' packets even between nodes of one subnet. Clouds drop packets with addresses that they
+    /// did not assign.
     #[serde(default)]
     pub always_tunnel: bool,
     /// See [`Self::set_encrypted`].
@@ -46,12 +47,12 @@ pub struct Settings {
     /// Further flags such as `--v=2`, by the name of the program. They follow kubed's own.
     #[serde(default)]
     pub flags: BTreeMap<String, Vec<String>>,
-    /// How long the certificates of programs and nodes are valid, if not 90 days.
+    /// The lifetime of the certificates of programs and nodes. The default is 90 days.
     #[serde(default)]
     pub certificate_seconds: Option<u32>,
 }
 
-/// What connects pods.
+/// An implementation of the pod network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Network {
@@ -62,7 +63,7 @@ pub enum Network {
 }
 
 impl Settings {
-    /// The defaults.
+    /// Returns the default settings.
     #[must_use]
     pub fn new(cluster: &str, version: Version) -> Self {
         Self {
@@ -87,7 +88,8 @@ impl Settings {
         self.encrypted
     }
 
-    /// Also sets the format, so that a release which would send in the clear refuses the settings.
+    /// Turns encryption of the pod network on or off. Also sets the format, so that a release without encryption
+    /// rejects the settings.
     pub fn set_encrypted(&mut self, encrypted: bool) {
         self.encrypted = encrypted;
         self.format = if encrypted { FORMAT } else { PLAIN_FORMAT };
@@ -105,10 +107,10 @@ impl Settings {
         self.service_range.nth(10)
     }
 
-    /// Checks that a cluster can run with them.
+    /// Checks that a cluster can run with these settings.
     ///
     /// # Errors
-    /// The first thing that is wrong.
+    /// A setting is invalid. The message names the first one.
     pub fn check(&self) -> Result<(), String> {
         let (pods, services) = (self.pod_range, self.service_range);
         if self.format > FORMAT {
@@ -159,10 +161,10 @@ impl Settings {
         Ok(())
     }
 
-    /// Checks that a running cluster can change from these to `next`.
+    /// Checks that a running cluster can change from these settings to `next`.
     ///
     /// # Errors
-    /// What cannot change.
+    /// `next` makes a change that is not allowed.
     pub fn check_change_to(&self, next: &Self) -> Result<(), String> {
         let fixed = |it: &Self| (it.pod_range, it.service_range, it.network, it.always_tunnel);
         if fixed(self) != fixed(next) {
@@ -176,17 +178,17 @@ impl Settings {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Secrets {
-    /// The certificate of the CA that clients trust, and that signs theirs. It is public.
+    /// The certificate of the CA that clients trust, and that signs their certificates. It is public.
     pub ca: String,
-    /// Its key.
+    /// The private key of `ca`.
     pub ca_key: String,
     /// The certificate of the CA of the aggregation layer.
     pub front_proxy_ca: String,
-    /// Its key.
+    /// The private key of `front_proxy_ca`.
     pub front_proxy_ca_key: String,
-    /// Signs the tokens of service accounts.
+    /// The key that signs the tokens of service accounts.
     pub service_account_key: String,
-    /// Encrypts Secrets in kv: 32 bytes in base64.
+    /// The key that encrypts Secrets in kv: 32 bytes in base64.
     pub encryption_key: String,
 }
 
@@ -201,7 +203,7 @@ impl std::fmt::Debug for Secrets {
 pub struct Installation {
     /// The desired settings.
     pub settings: Settings,
-    /// The same at every installation.
+    /// The cluster's keys, which are the same in every `kubed install`.
     pub secrets: Secrets,
 }
 

@@ -19,7 +19,7 @@ pub struct Cluster {
     pub settings: Settings,
     /// The certificate of the CA that signs.
     pub ca: String,
-    /// That of the installation, once a [rotation](crate::rotation) has begun.
+    /// The CA certificate of the original installation. It is set once a [rotation](crate::rotation) has begun.
     #[serde(default, rename = "firstCa", skip_serializing_if = "Option::is_none")]
     pub(crate) first_ca: Option<String>,
     /// During a rotation, the old keys and the new ones.
@@ -28,21 +28,21 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// `ca` is PEM.
+    /// Creates a cluster from its settings and its CA certificate in PEM.
     #[must_use]
     pub fn new(settings: Settings, ca: String) -> Self {
         Self { settings, ca, first_ca: None, trusted: None }
     }
 }
 
-/// What a node needs to start as it was while kv does not answer.
+/// The state that lets a node start its programs as before while kv is unreachable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Running {
-    /// `None` on a worker.
+    /// The version of the API server, or `None` on a worker.
     pub api_server: Option<Version>,
-    /// Also the version of controllers and scheduler.
+    /// The version of kubelet, the controllers and the scheduler.
     pub kubelet: Option<Version>,
     /// The voting members of kv when it last answered.
     pub managers: Vec<Ipv4Addr>,
@@ -50,12 +50,12 @@ pub struct Running {
 
 /// The history of kv that the running programs have cached. Like them, it lasts until the next boot.
 ///
-/// After the restore of a recent backup without a bump, the revision may catch up before a node looks. So each manager
-/// also looks at when its kv got its data directory, and publishes that for the workers.
+/// If a recent backup is restored without a revision bump, the revision may catch up before a node reads it. So each
+/// manager also checks the creation time of its kv data directory, and publishes it for the workers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct History {
-    /// Of the last read.
+    /// kv's position at the last read.
     pub position: Option<Position>,
     /// [`Observation::data_time`] by manager.
     pub data: BTreeMap<Ipv4Addr, i64>,
@@ -74,15 +74,15 @@ impl History {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct View {
-    /// Of this read.
+    /// kv's position at this read.
     pub position: Position,
-    /// `None` before the installation, and after the restore of a backup from then.
+    /// The installed cluster. `None` before the installation, and after restoring a backup that predates it.
     pub cluster: Option<Cluster>,
-    /// The revision at which `cluster` was written; 0 without it.
+    /// The revision at which `cluster` was written, or 0 if it is `None`.
     pub written: i64,
     /// The voting members of kv.
     pub managers: Vec<Ipv4Addr>,
-    /// Those of `managers` whose API server has ever been ready, with the version that it had then.
+    /// The managers whose API server has ever been ready, each with the version that it had then.
     pub api_servers: BTreeMap<Ipv4Addr, Version>,
     /// The [`Observation::data_time`] that `managers` have reported.
     pub data: BTreeMap<Ipv4Addr, i64>,
@@ -94,36 +94,36 @@ pub struct View {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Observation {
-    /// By its cluster certificate.
+    /// Whether the node is a manager, according to its cluster certificate.
     pub is_manager: bool,
-    /// Its copy of the settings.
+    /// The node's copy of the settings.
     pub cluster: Option<Cluster>,
-    /// What it last started.
+    /// The versions that the node last started.
     pub running: Running,
-    /// What its last pass saw of kv.
+    /// The history of kv as the node's last pass saw it.
     pub history: History,
-    /// When its kv got its data directory, if it has one.
+    /// The creation time of the node's kv data directory, if there is one.
     pub data_time: Option<i64>,
-    /// Whether the clock has gone back so far that an API server's certificate for itself may not be valid yet.
+    /// Whether the clock has gone back so far that the API server's self-issued certificate may not be valid yet.
     pub is_clock_set_back: bool,
-    /// Whether Kubernetes' keys are on its disk.
+    /// Whether Kubernetes' keys are on the node's disk.
     pub has_secrets: bool,
-    /// Whether it has certificates, even old ones.
+    /// Whether the node has certificates, even old ones.
     pub has_certificates: bool,
-    /// The programs on its disk.
+    /// The programs on the node's disk.
     pub programs: Vec<(Version, Program)>,
     /// Whether this process has registered the node's name in kv. A restore may have lost an earlier registration.
     pub is_bound: bool,
     /// Whether this process runs the forwarder, the network and the add-ons.
     pub has_tasks: bool,
-    /// Whether its forwarder leads to an API server that is ready.
+    /// Whether the node's forwarder reaches a ready API server.
     pub reaches_api: bool,
-    /// The time since its API server was started, until that is seen to be ready.
+    /// The time since the node's API server was started, or `None` once it has been seen ready.
     pub starting_for: Option<Duration>,
 }
 
 impl Observation {
-    /// The programs of a version that its role needs and its disk lacks.
+    /// Returns the programs of `version` that the node's role needs and that are not on its disk.
     pub(crate) fn missing(&self, version: Version) -> Vec<Program> {
         let needed = Program::ALL.into_iter().filter(|it| self.is_manager || *it == Program::Kubelet);
         needed.filter(|program| !self.programs.contains(&(version, *program))).collect()

@@ -11,25 +11,25 @@ use crate::Version;
 pub struct Status {
     /// Whether the machine has installed or joined.
     pub installed: bool,
-    /// Whether all its programs run at `version` and answer, and its node is Ready. Then `problems` is empty.
+    /// Whether all programs run at `version` and respond, and the node is Ready. If so, `problems` is empty.
     pub ready: bool,
-    /// The name of its node.
+    /// The name of the machine's Node.
     pub node: String,
-    /// Whether it runs the control plane.
+    /// Whether the machine runs the control plane.
     pub manager: bool,
-    /// Whether its release and its kernel can encrypt the pod network.
+    /// Whether the machine's release and kernel can encrypt the pod network.
     pub can_encrypt: bool,
-    /// The version in its settings.
+    /// The Kubernetes version in the machine's settings.
     pub version: Option<Version>,
-    /// The version that its API server was started with.
+    /// The version that the API server was started with.
     pub api_server: Option<Version>,
-    /// Whether its API server is ready.
+    /// Whether the machine's API server is ready.
     pub api_server_ready: bool,
-    /// The version that its kubelet was started with.
+    /// The version that kubelet was started with.
     pub kubelet: Option<Version>,
-    /// The bytes of `version`'s programs on its disk, which grow while it copies them.
+    /// The size of `version`'s programs on disk, which grows while the machine copies them.
     pub program_bytes: u64,
-    /// What is not ready, in the order of starting: the first is what the machine waits for.
+    /// The parts that are not ready, in start order. The machine is waiting for the first.
     pub problems: Vec<Problem>,
 }
 
@@ -38,9 +38,9 @@ pub struct Status {
 pub struct Problem {
     /// `kubed`, a program's name, `node`, or the name of one of kubed's tasks.
     pub part: String,
-    /// Why, in one line.
+    /// Why the part is not ready, in one line.
     pub reason: String,
-    /// Whether it has failed, rather than being on its way. It is still retried.
+    /// Whether the part has failed, as opposed to still starting. A failed part is still retried.
     #[serde(default)]
     pub failed: bool,
 }

@@ -21,7 +21,7 @@ impl Version {
     /// Accepts the default's minor version and its two neighbours.
     ///
     /// # Errors
-    /// It is another one.
+    /// The minor version is not one of those three.
     pub fn check_supported(self) -> Result<(), String> {
         let default = Self::DEFAULT.minor;
         if self.minor.abs_diff(default) <= 1 {

@@ -13,7 +13,7 @@ const KEEP: Duration = Duration::from_secs(5);
 
 pub(crate) struct Clients {
     pods: Range,
-    /// A CNI plugin may take its addresses from any private range.
+    /// Whether all private addresses may query, since a CNI plugin may use any private range.
     all_private: bool,
     own: Mutex<Option<(Instant, Vec<Ipv4Addr>)>>,
 }
@@ -35,7 +35,8 @@ impl Clients {
             || nodes.borrow().iter().any(|node| node.internal_ip() == Some(client))
     }
 
-    /// A pod in the host's network sends from the address of the default route, which need not be the node's.
+    /// Whether `client` is an address of this machine. A pod in the host's network sends from the default route's
+    /// address, which need not be the node's address.
     fn is_own(&self, client: Ipv4Addr) -> bool {
         let mut own = self.own.lock().unwrap_or_else(PoisonError::into_inner);
         own.take_if(|(read, _)| read.elapsed() > KEEP);

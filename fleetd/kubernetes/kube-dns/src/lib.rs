@@ -30,10 +30,10 @@ pub const PORT: u16 = 10053;
 /// How long the first queries wait in the socket for the caches, instead of failing.
 const FIRST_LISTS: Duration = Duration::from_secs(3);
 const BIND_DELAY: Duration = Duration::from_secs(2);
-/// As in kubeadm's configuration of CoreDNS.
+/// The maximum time for which an upstream response is cached, as in kubeadm's configuration of CoreDNS.
 const CACHE_LIMIT: Duration = Duration::from_secs(30);
 
-/// Serves on the node's `address` until it is dropped.
+/// Serves DNS on the node's `address` until the future is dropped.
 pub fn run(caches: Caches, settings: &Settings, address: Ipv4Addr) -> BoxFuture<'static, ()> {
     let cluster = Arc::new(Cluster::new(caches, settings));
     Box::pin(async move {
@@ -62,7 +62,8 @@ struct Cluster {
     settings: Settings,
     clients: Clients,
     resolv_conf: PathBuf,
-    /// The zone, and the caches as it has seen them. A query rebuilds it, so changes cost a node without queries nothing.
+    /// The zone, and the caches that it was built from. It is rebuilt only for a query, so changes cost an idle node
+    /// nothing.
     zone: Mutex<(Option<Zone>, Caches)>,
 }
 

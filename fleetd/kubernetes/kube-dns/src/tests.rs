@@ -146,8 +146,8 @@ fn only_pods_and_nodes_are_served() {
     }
 }
 
-/// Runs a client beside the server. It gets the names that have reached the upstream server, which answers those that end
-/// in `example.com` and ignores all others.
+/// Runs `client` against the server, passing it the names that have reached the upstream server. The upstream server
+/// answers only names that end in `example.com`.
 async fn with_server(client: impl AsyncFnOnce(&RefCell<Vec<String>>)) {
     if !test_kit::own_mounts_and_network() {
         return;

@@ -29,14 +29,14 @@ const ANY: u16 = 255;
 
 const DOMAIN: &str = "cluster.local";
 const SERVER: &str = "ns.dns.cluster.local";
-/// Seconds, also for the absence of a name.
+/// The TTL in seconds, for records and for negative answers.
 const TTL: u32 = 5;
 const MAX_ALIASES: usize = 8;
 
 pub(crate) struct Zone {
-    /// Type and data by name. A name that only has names below it is here too: it exists.
+    /// The type and data of each name's records. A name that has only subdomains is listed too, because it exists.
     names: BTreeMap<String, Vec<(u16, Vec<u8>)>>,
-    /// No other server knows the names of these addresses.
+    /// The cluster's address ranges, whose reverse names no other server knows.
     ranges: [Range; 2],
     is_loaded: bool,
 }
@@ -138,7 +138,7 @@ impl Zone {
         }
     }
 
-    /// `None` for a name that is not ours.
+    /// Answers a question, or returns `None` if the name is outside our zones.
     pub(crate) fn answer(&self, name: &str, kind: u16) -> Option<Answer> {
         if !self.is_ours(name) {
             return None;
@@ -181,7 +181,8 @@ impl Zone {
         Some(answer)
     }
 
-    /// A headless Service may list any address, but must not take over its reverse name outside the cluster.
+    /// Whether a name is in our zones. A headless Service may list an address outside the cluster, but must not take
+    /// over its reverse name.
     fn is_ours(&self, name: &str) -> bool {
         match reverse_address(name) {
             Some(IpAddr::V4(address)) => {
@@ -192,7 +193,7 @@ impl Zone {
         }
     }
 
-    /// `None` if the name does not exist.
+    /// Returns the records of a name, or `None` if the name does not exist.
     fn records(&self, name: &str) -> Option<Vec<Record>> {
         let record =
             |(kind, data): &(u16, Vec<u8>)| Record { name: name.to_owned(), kind: *kind, data: data.clone() };
@@ -215,7 +216,7 @@ fn name_of(service: &Service) -> String {
     format!("{}.{}.svc.{DOMAIN}", service.metadata.name, service.metadata.namespace)
 }
 
-/// Of the zone that `name` is in. It lets clients cache an absence.
+/// Returns the SOA record of the zone that contains `name`, which lets clients cache negative answers.
 fn soa(name: &str) -> Record {
     let (serial, refresh, retry, expiry) = (1, 7200, 1800, 86400);
     let times = [serial, refresh, retry, expiry, TTL].map(u32::to_be_bytes).concat();

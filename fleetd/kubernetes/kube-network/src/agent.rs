@@ -11,7 +11,8 @@ use crate::kernel::Kernel;
 use crate::report::Report;
 use crate::{Error, Settings, policies};
 
-/// Routes and Services, and what needs the API beyond their caches: NetworkPolicy, encryption and the node's report.
+/// A node's network agent. It manages routes and Services, and the parts that need an API client: NetworkPolicy,
+/// encryption and the node's report.
 #[derive(Debug, Clone)]
 pub struct Agent {
     pub(crate) settings: Settings,
@@ -22,7 +23,8 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// For the engine with this exec root. `dns_service` is the address at which pods query cluster DNS.
+    /// Creates an agent for the engine with this exec root. `dns_service` is the address at which pods query cluster
+    /// DNS.
     #[must_use]
     pub fn new(settings: Settings, exec_root: &Path, dns_service: Ipv4Addr) -> Self {
         Self { settings, exec_root: exec_root.to_owned(), dns_service, encrypt: false }
@@ -37,7 +39,8 @@ impl Agent {
         engine.write(&self.exec_root).map_err(Error::Engine)
     }
 
-    /// Keeps the kernel in line with the API until it is dropped. `client` reads, and `kubelet` annotates the Node.
+    /// Keeps the kernel in line with the API until the future is dropped. `client` reads objects, and `kubelet`
+    /// annotates the Node.
     pub fn run(self, caches: Caches, client: Client, kubelet: Client) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let report = Report::default();

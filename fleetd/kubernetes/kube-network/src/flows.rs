@@ -26,7 +26,8 @@ impl UdpTargets {
         Self { by_frontend: all }
     }
 
-    /// `before` has the frontends that were removed; `is_local` recognises the node's addresses.
+    /// Whether a flow's conntrack entry is outdated. `before` has the frontends that were removed, and `is_local`
+    /// recognises the node's addresses.
     pub(crate) fn is_stale(
         &self,
         before: &Self,

@@ -17,7 +17,7 @@ const CONNECTIONS: usize = 64;
 const REQUEST_LIMIT: usize = 8192;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// By port.
+/// The health checks, by port.
 pub(crate) type Checks = BTreeMap<u16, Check>;
 
 #[derive(Debug, PartialEq)]
@@ -51,7 +51,7 @@ impl Servers {
 }
 
 impl Check {
-    /// With kube-proxy's fields and headers.
+    /// Renders the HTTP response, with kube-proxy's fields and headers.
     fn response(&self) -> String {
         let count = self.local_endpoints;
         let service = json!({ "namespace": self.namespace, "name": self.name });
@@ -90,7 +90,7 @@ async fn serve(port: u16, response: watch::Receiver<String>) {
     }
 }
 
-/// Reads the request first: closing with unread data would reset the connection.
+/// Reads the request and then sends `response`. Closing with unread data would reset the connection.
 async fn answer(mut stream: TcpStream, response: &str) -> io::Result<()> {
     let mut request = Vec::with_capacity(1024);
     while !request.windows(4).any(|end| end == b"\r\n\r\n") {

@@ -24,14 +24,14 @@ const SERVICES_TABLE: &str = "kube-services";
 pub(crate) struct Kernel {
     settings: Settings,
     pub(crate) encrypt: bool,
-    /// Knows the pods behind host ports.
+    /// The engine's gate, whose claims show which pod has which host port.
     pub(crate) gate: Option<Gate>,
     report: Report,
     tunnel: Tunnel,
     routes: Routes,
     nodes: Installed,
     services: Installed,
-    /// What UDP flows were last checked against.
+    /// The targets that UDP flows were last checked against.
     udp: UdpTargets,
     /// The problems that were logged and are still there.
     problems: BTreeSet<String>,
@@ -53,7 +53,7 @@ impl Kernel {
         }
     }
 
-    /// Routes and Services fail independently. Returns what health checks are to answer.
+    /// Applies routes and Services, which fail independently. Returns the results for the health checks.
     pub(crate) fn update(&mut self, objects: &Objects) -> Checks {
         let mut problems = BTreeSet::new();
         let listener = |protocol, port| self.listener(protocol, port);
@@ -124,7 +124,8 @@ impl Kernel {
     }
 }
 
-/// To kube-proxy's default. The kernel's own follows the memory, and is too low for a small node that serves many pods.
+/// Raises the conntrack limit to kube-proxy's default. The kernel's default depends on the memory, and is too low for a
+/// small node with many pods.
 fn raise_connection_limit() {
     const SETTING: &str = "/proc/sys/net/netfilter/nf_conntrack_max";
     const MINIMUM: usize = 131_072;

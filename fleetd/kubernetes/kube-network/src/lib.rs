@@ -11,7 +11,7 @@
 //! All decisions are pure functions of these collections. Packets never pass through this process, and it removes
 //! nothing when it ends, so pods and Services keep working without it. Only IPv4, TCP and UDP are proxied.
 //!
-//! [`Agent`] is all of it. [`prepare`] and [`run`] are plain routes and Services alone.
+//! [`Agent`] provides all features. [`prepare`] and [`run`] provide only unencrypted routes and Services.
 
 mod agent;
 mod flows;
@@ -37,18 +37,18 @@ use tokio::time::sleep;
 pub use agent::Agent;
 pub use engine_net::dual_stack::Subnet;
 
-/// How soon lost routes, failures and ports that other programs took or freed are looked at again.
+/// The interval between checks for lost routes, earlier failures, and ports that other programs took or freed.
 const RECHECK: Duration = Duration::from_secs(10);
 /// Changes within this time of an update are applied together.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// What is fixed for a node.
+/// The fixed network settings of a node.
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub node_name: String,
     /// The node's `InternalIP`.
     pub node_address: Ipv4Addr,
-    /// The pods of all nodes.
+    /// The address range of all nodes' pods.
     pub pods: Subnet,
     pub services: Subnet,
     /// Where cluster DNS listens on the node's address. Other hosts cannot reach it.
@@ -93,7 +93,7 @@ fn engine_settings(settings: &Settings, overhead: u32) -> Result<pods::Settings,
     Ok(pods::Settings::new(settings.pods, mtu, cni))
 }
 
-/// Keeps the kernel in line with the caches until it is dropped. Failures are logged and retried.
+/// Keeps the kernel in line with the caches until the future is dropped. Failures are logged and retried.
 pub fn run(settings: Settings, caches: Caches) -> BoxFuture<'static, ()> {
     follow(kernel::Kernel::new(settings, report::Report::default()), caches)
 }

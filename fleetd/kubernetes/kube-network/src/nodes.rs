@@ -1,4 +1,4 @@
-//! The ways to other nodes' pods, and who may use the ways to this node's. Pure.
+//! The routes to other nodes' pods, and the rules on who may reach this node's pods. Pure.
 //!
 //! Pods and cluster IPs are closed to hosts outside the cluster, as containers without published ports are. VXLAN has no
 //! authentication, so only nodes may send it, and nothing that a node forwards counts as sent by that node.
@@ -20,7 +20,7 @@ use crate::{Settings, Subnet};
 
 const NODES: &str = "nodes";
 
-/// The range of this node's bridge. Plugins may ignore a node's range, so with them it means nothing.
+/// Returns the range of this node's bridge. With CNI plugins it returns `None`, since they may ignore a node's range.
 pub(crate) fn own_range(settings: &Settings, nodes: &Snapshot<Node>) -> Option<Subnet> {
     if settings.cni {
         return None;
@@ -69,7 +69,7 @@ pub(crate) fn ways(
     ways.into_iter().collect()
 }
 
-/// WireGuard's peers: the nodes that these ways lead to. One without a key of its own is unreachable.
+/// Returns WireGuard's peers: the nodes that these routes lead to. A node without a key of its own is unreachable.
 pub(crate) fn peers(
     ways: &[(Subnet, Way)],
     nodes: &Snapshot<Node>,
@@ -93,7 +93,7 @@ pub(crate) fn peers(
     peers
 }
 
-/// The same routes, with `entrance` in place of every plain way to another node.
+/// Replaces every unencrypted route to another node with `entrance`.
 pub(crate) fn diverted(mut ways: Vec<(Subnet, Way)>, entrance: Way) -> Vec<(Subnet, Way)> {
     for (_, way) in ways.iter_mut().filter(|(_, way)| matches!(way, Way::Direct(_) | Way::Tunnel(_))) {
         *way = entrance;

@@ -8,7 +8,7 @@ use kube_client::{Cache, Client};
 use serde_json::{Map, json};
 use tokio::sync::watch;
 
-/// Between two writes. By then the cache usually shows the first.
+/// The minimum time between two writes, after which the cache usually shows the earlier write.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The desired annotations. Those that were not set yet stay as an earlier process left them.
@@ -18,12 +18,12 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// An empty value removes the annotation. Returns whether the value is new.
+    /// Sets an annotation, or removes it if `value` is empty. Returns whether the value changed.
     pub(crate) fn set(&self, name: &'static str, value: &str) -> bool {
         self.annotations.send_if_modified(|all| all.insert(name, value.to_owned()).as_deref() != Some(value))
     }
 
-    /// Never returns.
+    /// Keeps the annotations of the Node `name` up to date. Never returns.
     pub(crate) async fn publish(&self, kubelet: &Client, name: &str, mut nodes: Cache<Node>) {
         let (mut desired, mut is_failing) = (self.annotations.subscribe(), false);
         loop {

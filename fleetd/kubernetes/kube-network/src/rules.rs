@@ -30,7 +30,7 @@ const ADDRESSES: &str = "addresses";
 const NODE_PORTS: &str = "node-ports";
 const CLUSTER_IPS: &str = "cluster-ips";
 const HAIRPINS: &str = "hairpins";
-/// After published ports and host ports.
+/// The priority of the NAT hooks, which run after those of published ports and host ports.
 const PRIORITY: i32 = -99;
 
 pub(crate) fn table(settings: &Settings, proxy: &Proxy) -> Table {

@@ -33,27 +33,27 @@ pub(crate) struct Proxy {
 /// One port of a Service.
 #[derive(Debug)]
 pub(crate) struct Port {
-    /// `namespace/name/protocol/port`
+    /// The port's id: `namespace/name/protocol/port`.
     pub(crate) id: String,
     pub(crate) protocol: Protocol,
-    /// No other port has any of them.
+    /// The port's frontends. No frontend belongs to two ports.
     pub(crate) frontends: Vec<(Frontend, Kind)>,
     /// Where new connections go under the traffic policy `Cluster`, and under `Local`.
     pub(crate) cluster: Vec<Target>,
     pub(crate) local: Vec<Target>,
-    /// Where existing flows may stay.
+    /// The endpoints that existing flows may keep using.
     pub(crate) serving: Vec<SocketAddrV4>,
     pub(crate) internal_is_local: bool,
     pub(crate) external_is_local: bool,
     pub(crate) affinity: Option<Duration>,
-    /// Who may call the load balancer; `None` for everybody.
+    /// The subnets that may connect to the load balancer, or `None` for all clients.
     pub(crate) sources: Option<Vec<Subnet>>,
 }
 
-/// What a client calls.
+/// An address and port that clients connect to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Frontend {
-    /// `None` for all of the node's addresses except loopback.
+    /// The frontend's address, or `None` for all of the node's addresses except loopback.
     pub(crate) address: Option<Ipv4Addr>,
     pub(crate) port: u16,
 }
@@ -69,14 +69,14 @@ pub(crate) enum Kind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Target {
     pub(crate) address: SocketAddrV4,
-    /// It is on this node, so its replies pass through here whoever called.
+    /// Whether the endpoint is on this node, so that its replies to any client pass through this node.
     pub(crate) is_local: bool,
 }
 
 /// Where a port of this node leads, if a program or a pod has taken it.
 type Listener<'a> = &'a dyn Fn(Protocol, u16) -> Option<SocketAddrV4>;
 
-/// What cannot be served is added to `problems`.
+/// Computes what this node proxies. Anything that cannot be served is reported in `problems`.
 pub(crate) fn proxy(
     settings: &Settings,
     objects: &Objects,
@@ -212,7 +212,7 @@ fn frontends(service: &Service, port: &ServicePort, nodes: &BTreeSet<Ipv4Addr>) 
     all
 }
 
-/// A list without a usable range admits nobody.
+/// Returns the source ranges that may connect to a load balancer. A list without a usable range admits no client.
 fn sources(service: &Service) -> Option<Vec<Subnet>> {
     let annotation = service.metadata.annotation("service.beta.kubernetes.io/load-balancer-source-ranges");
     let mut texts: Vec<&str> = service.spec.load_balancer_source_ranges.iter().map(String::as_str).collect();
@@ -223,8 +223,8 @@ fn sources(service: &Service) -> Option<Vec<Subnet>> {
     (!texts.is_empty()).then(|| ranges.filter(|range| !range.is_ipv6()).collect())
 }
 
-/// Leaves each frontend to one port. What the API server allocated comes before what a user chose, and a program that
-/// listens on the node keeps its port: a Service must not cut off ssh or the store.
+/// Assigns each frontend to only one port. Allocations of the API server take precedence over users' choices. A program
+/// that listens on the node keeps its port, so that a Service cannot cut off ssh or the store.
 fn settle_conflicts(
     ports: &mut [Port],
     nodes: &BTreeSet<Ipv4Addr>,

@@ -1,7 +1,8 @@
 //! Kubernetes' CAs and the certificates that they sign. Time comes in as an argument.
 //!
-//! The CA is not the cluster's: Kubernetes signs certificates on request, and one of the cluster's CA would open kv.
-//! Every certificate is valid from 1975 on, so a machine whose clock is behind accepts it, and only its end matters.
+//! Kubernetes has a CA separate from the cluster's, because it signs certificates on request and a certificate from the
+//! cluster's CA would give access to kv. Every certificate is valid from 1975 on, so a machine whose clock is behind
+//! accepts it, and only its expiry matters.
 
 use std::net::IpAddr;
 
@@ -19,7 +20,7 @@ pub const LIFE: Duration = Duration::days(90);
 /// How long an administrator's certificate is valid.
 pub const ADMIN_LIFE: Duration = Duration::days(365);
 
-/// The keys of a new cluster.
+/// Generates the keys of a new cluster.
 ///
 /// # Errors
 /// The kernel gives no random bytes.
@@ -38,7 +39,7 @@ pub fn create_secrets(cluster: &str) -> Result<Secrets, PkiError> {
     })
 }
 
-/// It never expires: its certificate is in every kubeconfig and pod.
+/// Creates a CA. It never expires, because its certificate is in every kubeconfig and pod.
 fn create_ca(name: &str) -> Result<Pair, PkiError> {
     let mut params = params(name, None);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -57,7 +58,8 @@ pub fn admin(secrets: &Secrets, user: &str, now: OffsetDateTime) -> Result<Pair,
         .issue(&Subject::client(user, Some("system:masters")), now + ADMIN_LIFE)
 }
 
-/// The public half of a key, both PEM. The API server does not derive it from an ECDSA key in PKCS #8.
+/// Derives the public key from a private key, both in PEM. The API server does not do that itself for an ECDSA key in
+/// PKCS #8.
 ///
 /// # Errors
 /// The key is unreadable.
@@ -86,13 +88,13 @@ pub struct Subject {
 }
 
 impl Subject {
-    /// A client.
+    /// Returns the subject of a client certificate.
     #[must_use]
     pub fn client(user: &str, group: Option<&str>) -> Self {
         Self { user: user.to_owned(), group: group.map(str::to_owned), names: Vec::new() }
     }
 
-    /// A server with these host names and addresses, of which there is at least one. It is never a client.
+    /// Returns the subject of a server-only certificate. `names` must hold at least one host name or address.
     #[must_use]
     pub fn server(user: &str, names: Vec<String>) -> Self {
         Self { user: user.to_owned(), group: None, names }
@@ -105,17 +107,17 @@ pub struct Ca {
 }
 
 impl Ca {
-    /// From PEM.
+    /// Loads a CA from its certificate and key in PEM.
     ///
     /// # Errors
-    /// One of them is unreadable, or they do not belong together.
+    /// The certificate or the key is unreadable, or they do not belong together.
     pub fn load(cert: &str, key: &str) -> Result<Self, PkiError> {
         fleet_join::Authority::load(cert, key)?;
         let issuer = Issuer::from_ca_cert_pem(cert, KeyPair::from_pem(key).map_err(PkiError::ReadKey)?);
         issuer.map(|issuer| Self { issuer }).map_err(|error| PkiError::ReadCertificate(error.to_string()))
     }
 
-    /// A certificate with a new key.
+    /// Issues a certificate with a new key.
     ///
     /// # Errors
     /// A name cannot be used in a certificate.
@@ -124,7 +126,7 @@ impl Ca {
         Ok(Pair { cert: self.sign(&request, subject, until)?, key })
     }
 
-    /// A certificate for the key of a signing request. Nothing else of the request counts.
+    /// Issues a certificate for the key in a signing request. The rest of the request is ignored.
     ///
     /// # Errors
     /// The request is not valid, or a name cannot be used in a certificate.
@@ -146,7 +148,7 @@ impl Ca {
     }
 }
 
-/// rcgen's default validity is from 1975 to 4096.
+/// Returns certificate parameters with rcgen's default validity, which is from 1975 to 4096.
 fn params(user: &str, group: Option<&str>) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
@@ -157,8 +159,8 @@ fn params(user: &str, group: Option<&str>) -> CertificateParams {
     params
 }
 
-/// Whether the first certificate of `pem` can be kept: it is for `subject`, and between a third of `life` and twice
-/// `life` is left of it. More is left of one that was signed while a clock was far ahead.
+/// Whether the first certificate of `pem` can be kept: it is for `subject`, and its remaining validity is between a
+/// third of `life` and twice `life`. A longer validity means that the signer's clock was far ahead.
 #[must_use]
 pub fn is_current(pem: &str, subject: &Subject, life: Duration, now: OffsetDateTime) -> bool {
     read(pem).is_some_and(|(found, until)| {

@@ -1,7 +1,7 @@
 //! Which pod has which address.
 //!
-//! The API lags: a new pod has no address there, and an old one may show an address that has gone to another. So on
-//! this node the runtime's word counts.
+//! The API lags: a new pod has no address there, and an old pod may show an address that has been reassigned. So for
+//! this node's pods, the runtime's addresses take precedence.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

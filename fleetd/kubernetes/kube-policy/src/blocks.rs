@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use crate::objects::IpBlock;
 
 impl IpBlock {
-    /// What remains without the exceptions. Nothing, if any part is not IPv4.
+    /// Returns the block's ranges without its exceptions. The result is empty if any part is not IPv4.
     pub(crate) fn ranges(&self) -> Vec<RangeInclusive<Ipv4Addr>> {
         let holes: Option<Vec<_>> = self.except.iter().map(|cidr| bounds(cidr)).collect();
         let (Some((mut next, end)), Some(mut holes)) = (bounds(&self.cidr), holes) else { return Vec::new() };

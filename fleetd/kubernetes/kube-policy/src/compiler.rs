@@ -1,4 +1,4 @@
-//! From objects to chains and sets.
+//! Compiles the API's objects into chains and sets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -6,9 +6,9 @@ use std::net::Ipv4Addr;
 use crate::objects::{Labels, Peer, PolicyPort, PolicyRule, Ports, TCP, UDP, protocol_number};
 use crate::{Cluster, Condition, End, Filter, Node, Pod, Policy, Rule, Verdict, addresses};
 
-/// With their names in CoreDNS's pods.
+/// The protocols of DNS, each with the name of its port in CoreDNS's pods.
 const DNS_PORTS: [(u8, &str); 2] = [(UDP, "dns"), (TCP, "dns-tcp")];
-/// Of a policy's name within that of a chain or set, which has 255 bytes at most.
+/// The maximum length of a policy's name inside the name of a chain or set, which is limited to 255 bytes.
 const LONGEST_NAME: usize = 150;
 
 /// The filter that enforces the cluster's policies for the pods of one node.
@@ -80,11 +80,12 @@ impl Direction {
 struct Compiler<'a> {
     node: &'a Node,
     namespaces: BTreeMap<&'a str, &'a Labels>,
-    /// By namespace.
+    /// The pods with their addresses, by namespace.
     pods: BTreeMap<&'a str, Vec<(Ipv4Addr, &'a Pod)>>,
-    /// The set of each peer, which equal peers share. The policy's namespace counts if the peer selects none.
+    /// The name of each peer's set, which equal peers share. The key includes the policy's namespace if the peer has no
+    /// namespace selector.
     peer_sets: BTreeMap<(Option<&'a str>, &'a Peer), String>,
-    /// The alternatives for each protocol and name.
+    /// The alternative conditions that match each named port, by protocol and name.
     named_ports: BTreeMap<(u8, &'a str), Vec<Vec<Condition>>>,
     filter: Filter,
 }
@@ -190,7 +191,7 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// A packet goes to the port if it meets all conditions of one alternative.
+    /// Returns the alternatives that match a port. A packet matches if it meets all conditions of one alternative.
     fn alternatives(&mut self, port: &'a PolicyPort) -> Vec<Vec<Condition>> {
         let Some(protocol) = protocol_number(&port.protocol) else { return Vec::new() };
         let name = match port.ports() {
@@ -219,7 +220,8 @@ impl<'a> Compiler<'a> {
         all
     }
 
-    /// Cluster DNS is a port of the node, but policies are written for CoreDNS. So it counts as port 53 of such a pod.
+    /// Returns the rule for cluster DNS. The server is a port of the node, but policies are written for CoreDNS, so it
+    /// is treated as port 53 of a CoreDNS pod.
     fn dns_rule(&self, policies: &[&Policy], (protocol, port_name): (u8, &str)) -> Rule {
         let is_port = |port: &PolicyPort| match port.ports() {
             _ if protocol_number(&port.protocol) != Some(protocol) => false,

@@ -9,8 +9,9 @@
 //! ingress/NAMESPACE/POLICY/N  the rule's peers: accepts
 //! ```
 //!
-//! Egress is alike. Only the policies of this node's pods are compiled, and a pod of another node is only a member of
-//! sets. What cannot be understood allows nothing. `tests/it` compares the result with a naive model.
+//! Egress works in the same way. Only the policies of this node's pods are compiled, and pods of other nodes appear
+//! only as members of sets. Anything that the compiler does not understand allows no traffic. `tests/it` compares the
+//! result with a naive model.
 
 mod addresses;
 mod blocks;
@@ -35,7 +36,7 @@ pub struct Cluster<'a> {
     pub namespaces: Vec<&'a Namespace>,
 }
 
-/// What only the node knows.
+/// The facts about a node that are not in the API.
 #[derive(Debug)]
 pub struct Node {
     range: RangeInclusive<Ipv4Addr>,

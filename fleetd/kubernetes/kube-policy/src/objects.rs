@@ -60,7 +60,7 @@ structs! {
         ingress: Vec<PolicyRule>,
         egress: Vec<PolicyRule>,
     }
-    /// An empty list allows all.
+    /// An ingress or egress rule. An empty list of peers or ports allows all of them.
     pub(crate) struct PolicyRule {
         #[serde(rename = "from", alias = "to")]
         peers: Vec<Peer>,
@@ -83,7 +83,7 @@ pub(crate) enum NumberOrName {
 /// What a [`PolicyPort`] allows.
 pub(crate) enum Ports<'a> {
     Numbers(RangeInclusive<u16>),
-    /// Each destination has its own number for the name.
+    /// A named port, whose number depends on the destination pod.
     Named(&'a str),
 }
 
@@ -127,7 +127,7 @@ impl Requirement {
 }
 
 impl Pod {
-    /// The numbers that its containers and sidecars have for a port's name.
+    /// Returns the numbers of the ports with this name in the pod's containers and sidecars.
     pub(crate) fn ports_named(&self, name: &str, protocol: u8) -> impl Iterator<Item = u16> {
         let sidecars = self.spec.init_containers.iter().filter(|it| it.restart_policy == "Always");
         let ports = self.spec.containers.iter().chain(sidecars).flat_map(|container| &container.ports);

@@ -19,7 +19,7 @@ use crate::files;
 use crate::member::Member;
 use crate::peer::{self, Reply, Request};
 
-/// All that a worker may keep in the private directory.
+/// The only files that a worker may keep in the private directory.
 const OF_WORKERS: [&str; 7] = [
     "ca.crt",
     "kubed.pem",
@@ -61,7 +61,7 @@ pub(crate) fn of_node(node: &Node, settings: &Settings) -> [(&'static str, Subje
     ]
 }
 
-/// A client that shows the certificate `name`.
+/// Creates a client that presents the certificate `name`.
 pub(crate) fn client(url: &str, name: &str) -> Result<Client> {
     let (ca, pair) = (private("ca.crt"), path(name));
     Ok(Client::from_files(url, ca.as_ref(), pair.as_ref(), pair.as_ref())?)
@@ -159,7 +159,8 @@ pub(crate) async fn request(node: &Node, cluster: &Cluster, managers: &[Ipv4Addr
     Ok(())
 }
 
-/// Deletes what only a manager has. The secrets go last: while they exist, this is done again.
+/// Deletes the files that only a manager has. The secrets are deleted last, because this step is repeated for as long
+/// as they exist.
 pub(crate) fn forget_control_plane() -> Result<()> {
     for entry in std::fs::read_dir(private(""))? {
         let name = entry?.file_name().to_string_lossy().into_owned();

@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
-/// One tick of Debian's kernel. With several CPUs, Go's scheduler sleeps while it takes work from another thread.
+/// The timer slack with several CPUs: one tick of Debian's kernel. Go's scheduler then sleeps while it steals work from
+/// another thread.
 const SLACK_NANOSECONDS: u64 = 4_000_000;
-/// Merges the hundreds of tickers of an idle control plane.
+/// The timer slack with one CPU, which merges the hundreds of tickers of an idle control plane.
 const SINGLE_CPU_SLACK_NANOSECONDS: u64 = 40_000_000;
 
 /// Further lines of `[Service]`. Vector and AES instructions take longer to emulate than Go's plain code, and kv needs a
@@ -25,7 +26,7 @@ pub(crate) fn is_emulated() -> bool {
     *IS_EMULATED
 }
 
-/// The pause between two polls on this machine, given that for hardware.
+/// Returns the pause between two polls on this machine. `usual` is the pause on real hardware.
 pub(crate) fn pause(usual: Duration) -> Duration {
     if is_emulated() { usual * 2 } else { usual }
 }
@@ -39,7 +40,8 @@ pub(crate) fn wrapper() -> Result<Vec<String>> {
     })
 }
 
-/// Becomes the program. Threads inherit the slack, so it must be set before the first of them starts.
+/// Sets the timer slack and executes the program. Threads inherit the slack, so it must be set before the first thread
+/// starts.
 pub(crate) fn exec(program: &OsString, arguments: &[OsString]) -> Result<()> {
     let has_one_cpu = std::thread::available_parallelism().is_ok_and(|cpus| cpus.get() == 1);
     let slack = if has_one_cpu { SINGLE_CPU_SLACK_NANOSECONDS } else { SLACK_NANOSECONDS };

@@ -10,7 +10,7 @@ use kube_core::layout::{DIRECTORY, private};
 use kube_core::state::{Cluster, Running};
 use kube_core::{Secrets, Version};
 
-/// What holds until the next boot.
+/// The directory for state that lasts until the next boot.
 pub(crate) const RUN: &str = "/run/kubed";
 pub(crate) const SECRETS: &str = "secrets.json";
 
@@ -55,7 +55,7 @@ pub(crate) fn save_secrets(secrets: &Secrets) -> Result<()> {
     write(&private(SECRETS), &serde_json::to_string(secrets)?)
 }
 
-/// `None` if there is no such file.
+/// Reads a file, or returns `None` if it does not exist.
 pub(crate) fn read(path: &str) -> Result<Option<String>> {
     match std::fs::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -65,7 +65,7 @@ pub(crate) fn read(path: &str) -> Result<Option<String>> {
     }
 }
 
-/// Leaves a file alone that has this text already.
+/// Replaces a file, unless it already contains `text`.
 pub(crate) fn write(path: &str, text: &str) -> Result<()> {
     if read(path)?.as_deref() == Some(text) {
         return Ok(());
@@ -74,7 +74,7 @@ pub(crate) fn write(path: &str, text: &str) -> Result<()> {
     swarm_node::state::write(Path::new(path), text)
 }
 
-/// Held while a file is replaced: the daemon, `install` and `join` may write the same one at the same moment.
+/// Takes the lock for replacing files. The daemon, `install` and `join` may write the same file at the same moment.
 pub(crate) fn lock() -> Result<File> {
     let path = format!("{RUN}.lock");
     let file = File::options().append(true).create(true).mode(0o600).open(&path);

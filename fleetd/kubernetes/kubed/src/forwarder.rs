@@ -23,17 +23,18 @@ use crate::{certificates, emulation};
 const INTERVAL: Duration = Duration::from_secs(3);
 /// How long a server has to answer before the next one is probed too.
 const HEAD_START: Duration = Duration::from_secs(4);
-/// The same for the server in use. A change ends all watches, whose clients then add to the load that made it slow.
+/// How long the server in use has to answer before the next is probed too. Switching servers ends all watches, whose
+/// clients then add to the load.
 const CURRENT_HEAD_START: Duration = Duration::from_secs(10);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 const CONNECTIONS: usize = 1024;
 
 #[derive(Default)]
 pub(crate) struct Forwarder {
-    /// In the order of preference.
+    /// The API servers, in order of preference.
     servers: Mutex<Vec<Ipv4Addr>>,
     clients: Mutex<BTreeMap<Ipv4Addr, Client>>,
-    /// Every send closes the open connections.
+    /// The server in use. Every send on this channel closes the open connections.
     route: watch::Sender<Option<Ipv4Addr>>,
     /// Whether the route's server is ready.
     pub(crate) ready: watch::Sender<bool>,
@@ -41,7 +42,7 @@ pub(crate) struct Forwarder {
 }
 
 impl Forwarder {
-    /// A manager prefers its own server, and workers spread over all.
+    /// Sets the API servers to choose from. A manager prefers its own server, and workers spread over all servers.
     pub(crate) fn set_servers(&self, managers: &[Ipv4Addr], own: Ipv4Addr) {
         let mut servers = managers.to_vec();
         let spread = own.to_bits() as usize % servers.len().max(1);
@@ -49,7 +50,8 @@ impl Forwarder {
         *self.servers.lock().unwrap_or_else(PoisonError::into_inner) = servers;
     }
 
-    /// A connection keeps the certificate that it began with, so a renewal must end it.
+    /// Closes the open connections. A renewal needs this, because a connection keeps the certificate that it began
+    /// with.
     pub(crate) fn reconnect(&self) {
         self.clients.lock().unwrap_or_else(PoisonError::into_inner).clear();
         self.route.send_modify(|_| ());
@@ -131,7 +133,8 @@ impl Forwarder {
     }
 }
 
-/// Probes each server once the one before has failed or used up its head start. `head_start` is the first one's.
+/// Returns the first ready server. Each server is probed once the previous one has failed or used up its head start.
+/// `head_start` applies to the first server.
 async fn first_ready(
     servers: &[Ipv4Addr],
     mut head_start: Duration,

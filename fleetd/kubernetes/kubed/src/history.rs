@@ -9,10 +9,11 @@ use kube_core::state::History;
 
 use crate::files::{self, RUN};
 
-/// kvd writes it once for each data directory.
+/// A file that kvd writes once for each data directory.
 const KV_FORMAT: &str = "/var/lib/kv/member/format";
 
-/// When this machine's kv got its data directory. Every file system has the change time, and no copy keeps it.
+/// Returns when this machine's kv data directory was created. It uses the ctime, which every file system has and no
+/// copy preserves.
 pub(crate) fn data_time() -> Option<i64> {
     std::fs::metadata(KV_FORMAT).ok().map(|file| file.ctime())
 }

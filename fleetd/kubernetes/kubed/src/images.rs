@@ -31,11 +31,11 @@ use crate::peer::{self, Connection, Reply, Request, TIMEOUT};
 
 const SOCKET: &str = "/run/docker/cri-images.sock";
 const ENGINE: &str = "/run/docker.sock";
-/// What a lost manager adds to each pull.
+/// The timeout for querying a manager. An unreachable manager delays each pull by this much.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(8);
 /// A copy ends when no byte has moved for this long. It covers the time in which an engine packs or unpacks the image.
 const STALL_TIMEOUT: Duration = Duration::from_secs(600);
-/// The engine waits for as long as it receives something.
+/// The interval between heartbeats to the engine, which waits for as long as it receives something.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(20);
 const LONGEST_NAME: u64 = 1024;
 const CONNECTIONS: usize = 32;
@@ -44,9 +44,9 @@ const CONNECTIONS: usize = 32;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Tagged {
     id: String,
-    /// Milliseconds since 1970.
+    /// When the image was tagged, in milliseconds since 1970.
     time: i64,
-    /// It was pulled from the name's registry, or pushed there.
+    /// Whether the image was pulled from, or pushed to, the registry in its name.
     is_in_registry: bool,
     #[serde(default)]
     architecture: String,
@@ -135,8 +135,8 @@ async fn provide(name: &str, own: Ipv4Addr, stall: &StallTimeout) -> Result<()> 
     Ok(())
 }
 
-/// The newest offer, if it is another image than this node's and newer. One that was built for another architecture
-/// counts only if there is no other: the node may emulate it, or else the container's error names the cause.
+/// Returns the newest offer, if it differs from this node's image and is newer. An image for another architecture is
+/// the last resort: the node may emulate it, and otherwise the container's error names the cause.
 fn choose(here: Option<&Tagged>, offers: Vec<(Ipv4Addr, Tagged)>) -> Option<(Ipv4Addr, Tagged)> {
     let own = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
     let fits = |it: &Tagged| it.is_in_registry || ["", own].contains(&it.architecture.as_str());
@@ -145,7 +145,7 @@ fn choose(here: Option<&Tagged>, offers: Vec<(Ipv4Addr, Tagged)>) -> Option<(Ipv
     newest.filter(|(_, it)| here.is_none_or(|here| here.id != it.id && rank(here) < rank(it)))
 }
 
-/// What this machine has under a name.
+/// Returns this machine's image with this name.
 pub(crate) async fn find(name: &str) -> Result<Option<Tagged>> {
     let Some(mut tagged) = inspect(name).await?.and_then(|image| describe(name, &image)) else {
         return Ok(None);
@@ -164,7 +164,8 @@ pub(crate) async fn find(name: &str) -> Result<Option<Tagged>> {
     Ok(Some(tagged))
 }
 
-/// `None` unless `name` is a tag of the image: the engine finds images by their ids too.
+/// Describes an inspected image. Returns `None` unless `name` is one of its tags, since the engine also finds images by
+/// id.
 fn describe(name: &str, image: &Value) -> Option<Tagged> {
     let short = name.strip_prefix("docker.io/library/").or(name.strip_prefix("docker.io/")).unwrap_or(name);
     let repository = short.rsplit_once(':')?.0;
@@ -185,7 +186,7 @@ pub(crate) async fn check_offered(name: &str, id: &str) -> Result<Reply> {
     Ok(Reply::Image(Some(tagged.with_context(|| format!("it has no image {name} of its own with that id"))?)))
 }
 
-/// Writes the image's archive. Only a whole one ends with an orderly close.
+/// Sends the image's archive. The connection is closed cleanly only if the archive is complete.
 pub(crate) async fn send(id: &str, to: &mut Connection) -> Result<()> {
     let mut archive =
         engine().with_timeout(STALL_TIMEOUT).stream(&Call::get(format!("/images/{id}/get"))).await?;
@@ -209,7 +210,8 @@ async fn load(archive: Connection, stall: &StallTimeout) -> Result<()> {
     Ok(())
 }
 
-/// kubelet collects only what it pulled from a registry. The engine keeps an image that a container uses.
+/// Removes unused copied images, since kubelet collects only images that it pulled from a registry. The engine keeps
+/// any image that a container uses.
 async fn remove_unused_copies() {
     for entry in std::fs::read_dir(record("")).into_iter().flatten().flatten().collect::<Vec<_>>() {
         let id = entry.file_name().to_string_lossy().into_owned();
@@ -237,7 +239,7 @@ fn delete(name: &str) -> Call {
     Call::new(hyper::Method::DELETE, format!("/images/{name}"))
 }
 
-/// The file that marks an image as a copy, with the time of its original and then its own.
+/// Returns the path of the file that marks an image as a copy. The file holds the original's time, then the copy's.
 fn record(id: &str) -> String {
     format!("{DIRECTORY}/images/{id}")
 }

@@ -52,7 +52,7 @@ pub(crate) async fn install() -> Result<()> {
     join().await
 }
 
-/// `next` with its serial number, if it may follow `current`.
+/// Checks that `next` may follow `current`, and assigns its serial number.
 fn succeed(current: Option<&Settings>, mut next: Settings, view: &View) -> Result<Settings, String> {
     next.serial = current.map_or(0, |current| current.serial);
     if current == Some(&next) {
@@ -68,7 +68,7 @@ fn succeed(current: Option<&Settings>, mut next: Settings, view: &View) -> Resul
     Ok(next)
 }
 
-/// kubed's path. As a program of hostbox it is known by the name of its link.
+/// Returns kubed's path. Inside hostbox, the name of the link selects the program.
 pub(crate) fn own_program() -> Result<String> {
     let program = std::env::current_exe().context("could not find kubed's own file")?.with_file_name("kubed");
     let program = [program.as_path(), Path::new("/usr/bin/kubed")]
@@ -103,13 +103,14 @@ pub(crate) async fn remove() -> Result<()> {
     erased
 }
 
-/// As [`remove`], for the daemon itself, which it ends.
+/// Removes Kubernetes like [`remove`], but from inside the daemon, which then ends.
 pub(crate) async fn remove_from_within() -> Result<()> {
     erase().await?;
     systemctl(&["stop", "--no-block", UNIT]).await.map(drop)
 }
 
-/// Volumes stay. The keys go even if the engine does not remove the pods.
+/// Deletes the node's Kubernetes state, except for volumes. The keys are deleted even if the engine does not remove the
+/// pods.
 async fn erase() -> Result<()> {
     units::remove(&Program::ALL).await?;
     // Without it, pods on this machine are another kubelet's.

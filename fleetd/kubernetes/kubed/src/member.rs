@@ -14,10 +14,10 @@ const FLEET_CONF: &str = "/etc/fleet/fleet.conf";
 pub(crate) struct Member {
     pub(crate) id: String,
     pub(crate) is_manager: bool,
-    /// The names and addresses in its certificate.
+    /// The names and addresses in the machine's certificate.
     pub(crate) certified: Vec<String>,
     pub(crate) node: Node,
-    /// Where it reaches kv.
+    /// The endpoints at which the machine reaches kv.
     pub(crate) endpoints: Vec<String>,
 }
 
@@ -50,7 +50,7 @@ impl Member {
     }
 }
 
-/// False once the machine has left its cluster.
+/// Whether the machine is still a member of its cluster.
 pub(crate) fn is_in_cluster() -> bool {
     Keys::default().path("ca.pem").exists()
 }

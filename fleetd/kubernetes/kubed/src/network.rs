@@ -1,4 +1,5 @@
-//! The task of the node's network. Encryption is its one setting that can change, and then it starts again.
+//! The task that runs the node's network. It restarts when encryption, its only changeable setting, is turned on or
+//! off.
 
 use std::path::Path;
 use std::time::Duration;
@@ -50,7 +51,7 @@ pub(crate) fn start(
     }))
 }
 
-/// The daemon's passes store the settings, and report if they cannot be read.
+/// Waits until the stored encryption setting equals `awaited`. Read errors are left to the daemon's passes to report.
 async fn encryption_becomes(awaited: bool) {
     while !matches!(files::load_cluster(), Ok(Some(cluster)) if cluster.settings.is_encrypted() == awaited) {
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -19,7 +19,7 @@ use crate::files;
 use crate::forwarder::Forwarder;
 use crate::store::Store;
 
-/// Marks a cordon as ours, so that an administrator's stays.
+/// The annotation that marks a cordon as ours, so that an administrator's cordon is never removed.
 const CORDONED: &str = "rmachine.io/cordoned";
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
@@ -33,7 +33,7 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// Runs until it is dropped.
+    /// Reconciles the Nodes until the future is dropped.
     pub(crate) async fn run(mut self) {
         let _ = self.cache.wait_for(|nodes| nodes.is_synced()).await;
         loop {
@@ -58,7 +58,7 @@ impl Nodes {
         }
     }
 
-    /// Returns the revision that it has read, unless there is more to do soon.
+    /// Reconciles the Nodes once. Returns the revision that was read, or `None` if another pass is needed soon.
     async fn pass(&self, store: &Store) -> Result<Option<i64>> {
         let (kv, keys) = (store.client(), store.registry.keys());
         let ours = kv.get_prefix(PREFIX).await?;
@@ -108,7 +108,7 @@ impl Nodes {
         Ok(is_done.then(|| ours.header.unwrap_or_default().revision))
     }
 
-    /// Returns whether all pods have left that should.
+    /// Evicts a node's pods, and returns whether all evictable pods are gone.
     async fn evict(&self, node: &str) -> Result<bool> {
         let mut pods =
             self.client.list::<Pod>(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}")).await?;
@@ -145,7 +145,8 @@ fn annotate(node: &Node, addresses: &str) -> Option<Value> {
         .then(|| json!({ "metadata": { "annotations": { FLOATING_ADDRESSES: value } } }))
 }
 
-/// Whether a drain evicts a pod. One without a controller would be lost for good, so it stays and returns with its node.
+/// Whether a drain evicts a pod. A pod without a controller would be lost for good, so it stays and returns with its
+/// node.
 fn moves(pod: &Pod) -> bool {
     let controller = pod.metadata.owner_references.iter().find(|owner| owner.controller);
     controller.is_some_and(|owner| owner.kind != "DaemonSet" && owner.kind != "Node")

@@ -1,4 +1,4 @@
-//! Removes what a kubelet has left for good: its pods, their mounts and network, and its directory.
+//! Cleans up after a kubelet that has stopped for good: removes its pods, their mounts and network, and its directory.
 
 use std::time::Duration;
 
@@ -14,21 +14,22 @@ use crate::files;
 const KUBELET: &str = "/var/lib/kubelet";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A sandbox, and a request to stop or remove one. Empty, it is the request to list all.
+/// A sandbox. The same message is the request to stop or remove a sandbox and, when empty, to list all sandboxes.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Sandbox {
     #[prost(string, tag = "1")]
     id: String,
 }
 
-/// The response to a list. Those of the other two calls are empty.
+/// The response to a list request. It also serves for stop and remove requests, whose responses are empty.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Sandboxes {
     #[prost(message, repeated, tag = "1")]
     items: Vec<Sandbox>,
 }
 
-/// The network goes even if pods are left: its rules would keep diverting the ports of Services.
+/// Removes the pods and their network. The network is removed even if pods remain, since its rules would keep diverting
+/// the ports of Services.
 pub(crate) async fn remove() -> Result<()> {
     let pods = remove_pods().await;
     let network =
@@ -57,7 +58,7 @@ async fn remove_pods() -> Result<()> {
     Ok(())
 }
 
-/// Those in kubelet's directory, the latest first.
+/// Returns the mount points in kubelet's directory, the latest first.
 fn mount_points() -> Result<Vec<String>> {
     let Ok(directory) = std::fs::canonicalize(KUBELET) else { return Ok(Vec::new()) };
     let (mounts, inside) =

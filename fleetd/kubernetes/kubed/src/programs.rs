@@ -1,4 +1,4 @@
-//! The files of Kubernetes' programs: how to start them, and their way from a manager to another node.
+//! The files of Kubernetes' programs: how to start them, and how to copy them from a manager to another node.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -11,11 +11,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use crate::files;
 use crate::peer::{self, Connection, Reply, Request};
 
-/// Four times the largest program.
+/// The maximum size of a transferred file: four times the largest program.
 const LARGEST_FILE: u64 = 512 << 20;
 const MAX_LIBRARIES: usize = 32;
 
-/// The words that start a program: through the loader that came with it, if the host lacks its own.
+/// Returns the command that starts a program. It uses the bundled dynamic loader if the host lacks the program's
+/// loader.
 pub(crate) fn command(program: Program, version: Version) -> Result<Vec<String>> {
     let directory = layout::programs(version);
     let (path, loader) = (format!("{directory}/{}", program.name()), format!("{directory}/{LOADER}"));

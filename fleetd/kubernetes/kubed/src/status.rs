@@ -16,16 +16,16 @@ use crate::member::Member;
 use crate::{certificates, history, programs, units};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// A program that has ended this often and does not answer has failed.
+/// The number of restarts after which an unresponsive program counts as failed.
 const RESTARTS: u32 = 3;
 const LONGEST_REASON: usize = 400;
 
-/// What the daemon leaves for this command.
+/// The state that the daemon records for `kubed status`.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Notes {
-    /// Of the settings that it has acted on.
+    /// The serial number of the settings that the daemon has applied.
     pub(crate) serial: u64,
-    /// The role that it has acted on.
+    /// Whether the daemon last acted as a manager.
     #[serde(default)]
     pub(crate) is_manager: bool,
     problem: Option<Problem>,
@@ -155,7 +155,7 @@ fn last_error(log: &str) -> &str {
     line.split_once("] ").map_or(line, |(_, message)| message)
 }
 
-/// From the response of `/readyz` or `/healthz`, which marks failed checks with `[-]`.
+/// Extracts the reason from a response of `/readyz` or `/healthz`, which marks failed checks with `[-]`.
 fn unhealthy(error: &Error) -> String {
     let Error::Status { message, .. } = error else {
         return "it is starting, and does not answer yet".into();

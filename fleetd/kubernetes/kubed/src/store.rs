@@ -30,7 +30,7 @@ const PUBLIC: &str = "/_rmachine/cluster/public/kubernetes/";
 const RESTART: &str = "/_rmachine/kubernetes/restart";
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Makes a node of every machine that is in the cluster, now or later.
+/// The unit that turns every present and future machine of the cluster into a node.
 const JOIN_UNIT: [&str; 2] = [
     "kubernetes-join.service",
     "[Unit]\nDescription=Joining Kubernetes\n\n[Service]\nType=oneshot\nRemainAfterExit=yes\n\
@@ -124,7 +124,7 @@ impl Store {
         Ok(())
     }
 
-    /// Notes the version with which an API server is ready, or with `None` that it is gone.
+    /// Records the version with which an API server is ready. `None` records that the server is gone.
     pub(crate) async fn report(&self, address: Ipv4Addr, version: Option<Version>) -> Result<()> {
         match version {
             Some(version) => self.client().put(api_key(address), version.to_string()).await?,
@@ -133,7 +133,7 @@ impl Store {
         Ok(())
     }
 
-    /// Notes when a manager's kv got its data directory, by which workers notice a restore.
+    /// Records when a manager's kv data directory was created, so that workers can notice a restore.
     pub(crate) async fn report_data(&self, address: Ipv4Addr, time: i64) -> Result<()> {
         self.client().put(data_key(address), time.to_string()).await?;
         Ok(())
@@ -145,7 +145,7 @@ impl Store {
         Ok(turn.filter(|pair| pair.value == manager.to_string().as_bytes()).map(|pair| pair.lease))
     }
 
-    /// Returns whether the manager still has the turn.
+    /// Renews the turn's lease, and returns whether the manager still has the turn.
     pub(crate) async fn keep_turn(&self, manager: Ipv4Addr) -> Result<bool> {
         let Some(lease) = self.turn_of(manager).await? else { return Ok(false) };
         Ok(self.client().lease_keep_alive_once(lease).await? > 0)
@@ -156,7 +156,7 @@ impl Store {
         Ok(self.client().lease_revoke(lease).await?)
     }
 
-    /// Returns whether the turn was free.
+    /// Tries to take the turn, and returns whether it was free.
     pub(crate) async fn take_turn(&self, manager: Ipv4Addr) -> Result<bool> {
         if self.client().get(RESTART).await?.is_some() {
             return Ok(false);

@@ -1,8 +1,8 @@
 //! The units of Kubernetes' programs, through `systemctl`, which both our supervisor and systemd have.
 //!
-//! They are below `/run`, so nothing starts at boot before kubed has checked its certificates. A note in [`RUN`] says what
-//! each was started with, so a restart of kubed restarts none of them, but for a worker's kubelet, which gets a new
-//! certificate then.
+//! The units are below `/run`, so nothing starts at boot before kubed has checked its certificates. A file in [`RUN`]
+//! records what each unit was started with, so restarting kubed does not restart them. The exception is a worker's
+//! kubelet, which then gets a new certificate.
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,14 +22,14 @@ const TIMEOUT: Duration = Duration::from_secs(100);
 /// Where systemd-resolved lists the real name servers; its own address is of no use in a pod.
 const RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
 
-/// All that a program reads only when it starts.
+/// The configuration that a program reads only at startup.
 pub(crate) struct Unit {
     program: Program,
     text: String,
-    /// Path and text.
+    /// The path and contents of the program's configuration file.
     file: Option<(String, String)>,
-    /// A kubelet before 1.35 presents the certificate that it started with to clients that dial its address, as the API
-    /// server does.
+    /// kubelet's serving certificate. Before 1.35, kubelet keeps presenting its initial certificate to clients that
+    /// connect by address, such as the API server.
     certificate: String,
     generation: String,
 }
@@ -74,7 +74,7 @@ impl Unit {
         })
     }
 
-    /// Whether the program was started with exactly this since the machine booted.
+    /// Whether the program was started with exactly this configuration since the machine booted.
     pub(crate) fn is_started(&self) -> bool {
         std::fs::read_to_string(note(self.program)).is_ok_and(|text| text == self.note())
     }
@@ -122,7 +122,8 @@ fn uptime() -> Result<Duration> {
     Ok(nix::sys::sysinfo::sysinfo().context("could not read the uptime")?.uptime())
 }
 
-/// The CAs by which the API server checks kvd. Only a new one changes them, so a rotation costs one restart.
+/// Returns the CAs with which the API server verifies kvd. They change only when a CA is added, so a rotation costs one
+/// restart.
 fn kv_roots() -> Result<String> {
     let roots =
         std::fs::read_to_string(Keys::default().path("ca.pem")).context("could not read the cluster's CA")?;
@@ -144,7 +145,7 @@ pub(crate) async fn remove(programs: &[Program]) -> Result<()> {
     Ok(())
 }
 
-/// Starts again what an administrator has stopped.
+/// Restarts the units that an administrator has stopped.
 pub(crate) async fn resume() {
     for program in Program::ALL.into_iter().filter(|program| Path::new(&note(*program)).exists()) {
         let _ = systemctl(&["start", "--no-block", &program.unit()]).await;

@@ -16,14 +16,14 @@ use crate::Files;
 const VERSION: &str = "metrics.k8s.io/v1beta1";
 const KUBELET_PORT: u16 = 10250;
 const KUBELET_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a kubelet's summary is reused. It measures every ten seconds.
+/// How long a kubelet's summary is reused. kubelet measures every ten seconds.
 const KEEP: Duration = Duration::from_secs(5);
 
 pub(super) struct Api {
     pub(super) files: Files,
     client: Client,
     nodes: Cache<Node>,
-    /// By node. Locked during a scrape, so that concurrent requests share it.
+    /// The cached usage of each node. It is locked during a scrape, so that concurrent requests share the scrape.
     usage: Mutex<BTreeMap<String, (Instant, Usage)>>,
 }
 
@@ -32,7 +32,7 @@ pub(super) struct Api {
 struct Selection<'r> {
     is_pods: bool,
     name: Option<&'r str>,
-    /// The same objects in the core API.
+    /// The path of the selected objects in the core API.
     path: String,
 }
 
@@ -41,7 +41,7 @@ impl Api {
         Self { files, client, nodes, usage: Mutex::default() }
     }
 
-    /// The HTTP status and the body.
+    /// Handles a request, and returns the HTTP status and the body.
     pub(super) async fn answer(&self, method: &str, path: &str, query: &str) -> (u16, Value) {
         let rest = path.strip_prefix("/apis/").and_then(|rest| rest.strip_prefix(VERSION));
         if method != "GET" || query.split('&').any(|pair| ["watch=true", "watch=1"].contains(&pair)) {
@@ -68,7 +68,7 @@ impl Api {
         }
     }
 
-    /// Leaves out what has not been measured.
+    /// Returns the metrics of the selected objects, omitting objects that have not been measured.
     async fn measure(&self, selection: &Selection<'_>, kind: &str) -> Result<Vec<Value>, Error> {
         let objects: Vec<(String, Metadata)> = if selection.is_pods {
             let pods = self.client.list::<Pod>(&selection.path).await?.into_iter();
@@ -127,7 +127,8 @@ async fn summary(kubelet: &str, files: &Files) -> Result<Value, String> {
         .map_err(|error| error_causes::with_causes(&error))
 }
 
-/// The path is sent on with an administrator's rights, so nothing but plain names and selectors gets into it.
+/// Parses what a request selects. Only plain names and selectors are accepted, because the path is forwarded with an
+/// administrator's rights.
 fn select<'r>(path: &'r str, query: &str) -> Option<Selection<'r>> {
     let parts: Vec<&str> = path.strip_prefix('/')?.split('/').collect();
     let is_name = |part: &&str| {

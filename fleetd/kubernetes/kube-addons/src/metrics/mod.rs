@@ -1,7 +1,8 @@
 //! The API `metrics.k8s.io/v1beta1`, for `kubectl top` and the HorizontalPodAutoscaler.
 //!
-//! The API server authenticates and authorizes each request, and then passes it to this server on loopback. It is the only
-//! client that is accepted, by its certificate as a front proxy. Kubelets are queried only when there is a request.
+//! The API server authenticates and authorizes each request, and then passes it to this server on loopback. No other
+//! client is accepted: the API server is recognised by its front-proxy certificate. Kubelets are queried only when
+//! there is a request.
 
 mod api;
 mod table;
@@ -39,7 +40,7 @@ pub(crate) const PORT: u16 = 6446;
 const FRONT_PROXY: &str = "front-proxy-client";
 const CONNECTIONS: usize = 128;
 const HANDSHAKE: Duration = Duration::from_secs(10);
-/// Longer than the API server keeps an idle connection.
+/// The idle timeout of a connection, which is longer than the API server's.
 const IDLE: Duration = Duration::from_secs(120);
 const BIND_DELAY: Duration = Duration::from_secs(5);
 

@@ -10,7 +10,7 @@ pub(super) fn is_requested(accept: &str) -> bool {
     ["as=Table", "v=v1", "g=meta.k8s.io"].iter().all(|wanted| json.split(';').any(|it| it.trim() == *wanted))
 }
 
-/// Of a list or of one object. Anything else, such as an error, stays as it is.
+/// Converts a list or a single object to a Table. Anything else, such as an error, is returned unchanged.
 pub(super) fn of(answer: Value, query: &str) -> Value {
     let items = match answer["kind"].as_str() {
         Some("PodMetrics" | "NodeMetrics") => std::slice::from_ref(&answer),

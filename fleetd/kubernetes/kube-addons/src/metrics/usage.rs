@@ -1,4 +1,4 @@
-//! From a kubelet's summary to the fields of NodeMetrics and PodMetrics. Pure.
+//! Converts a kubelet's summary to the fields of NodeMetrics and PodMetrics. Pure.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ const WINDOW: &str = "10s";
 /// What one kubelet has measured.
 pub(super) struct Usage {
     node: Option<Value>,
-    /// By UID.
+    /// The usage of each pod, by UID.
     pods: BTreeMap<String, Value>,
 }
 
@@ -30,13 +30,14 @@ impl Usage {
         self.node.as_ref()
     }
 
-    /// kubelet knows a static pod by another UID than the API server does.
+    /// Returns a pod's usage. A static pod has different UIDs in kubelet and in the API server.
     pub(super) fn pod(&self, pod: &Metadata) -> Option<&Value> {
         self.pods.get(pod.annotations.get("kubernetes.io/config.mirror").unwrap_or(&pod.uid))
     }
 }
 
-/// `None` unless every container is measured: the autoscaler would take a part for the whole.
+/// Converts a pod's summary. Returns `None` unless every container is measured, since the autoscaler would mistake a
+/// partial sum for the total.
 fn pod(summary: &Value) -> Option<Value> {
     let measured = summary["containers"].as_array()?;
     let container = |container: &Value| Some(json!({"name": container["name"], "usage": usage(container)?}));

@@ -1,7 +1,7 @@
 //! A node's part: creates the directories of its volumes, and deletes those that are discarded.
 //!
-//! Only a volume that says so has its directory deleted. One without a volume stays, be it retained or newer than a
-//! restored backup.
+//! A directory is deleted only if its volume is marked as discarded. A directory without a volume stays, since it may
+//! be retained or newer than a restored backup.
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
@@ -47,7 +47,8 @@ pub(crate) async fn keep_directories(
     }
 }
 
-/// Returns the value of the annotation, and whether anything failed.
+/// Creates and deletes this node's volume directories. Returns the value of the node's annotation, and whether anything
+/// failed.
 fn reconcile(volumes: &Snapshot<PersistentVolume>, node: &str, root: &Path) -> (String, bool) {
     let mut own: Vec<_> =
         volumes.iter().filter(|it| is_ours(it) && it.metadata.annotation(NODE) == node).collect();
@@ -70,7 +71,8 @@ fn reconcile(volumes: &Snapshot<PersistentVolume>, node: &str, root: &Path) -> (
     (deleted.join(","), has_failed)
 }
 
-/// A user may have written the volume by hand, to get at retained data or by mistake.
+/// Returns a volume's directory after validating it. A user may have written the volume by hand, to reach retained data
+/// or by mistake.
 fn directory(volume: &PersistentVolume, root: &Path) -> io::Result<PathBuf> {
     let path = Path::new(&volume.spec.local.path);
     let directory = path.file_name().map(|name| root.join(name)).filter(|directory| directory == path);
@@ -78,7 +80,7 @@ fn directory(volume: &PersistentVolume, root: &Path) -> io::Result<PathBuf> {
         .ok_or_else(|| io::Error::other(format!("{} is not directly in {}", path.display(), root.display())))
 }
 
-/// A pod of any user may write to it. Users of the machine do not get past `root`.
+/// Creates a volume's directory, writable for pods of any user. The machine's users cannot traverse `root`.
 fn create(root: &Path, path: &Path) -> io::Result<()> {
     if path.symlink_metadata().is_ok() {
         return Ok(());
@@ -92,7 +94,7 @@ fn create(root: &Path, path: &Path) -> io::Result<()> {
     File::open(root)?.sync_all()
 }
 
-/// Follows no link, and refuses to reach into another file system.
+/// Deletes a volume's directory. Follows no symlink, and refuses to enter another file system.
 fn remove(path: &Path) -> io::Result<()> {
     match path.symlink_metadata() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

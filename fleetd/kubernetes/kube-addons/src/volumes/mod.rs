@@ -15,20 +15,20 @@ pub(crate) use provision::plan;
 
 pub(crate) const CLASSES: &str = "/apis/storage.k8s.io/v1/storageclasses";
 pub(crate) const PROVISIONER: &str = "rmachine.io/local";
-/// In kubed's directory.
+/// The directory of the volumes, relative to kubed's directory.
 pub(crate) const DIRECTORY: &str = "volumes";
 
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
-/// On a volume: the name of its node.
+/// The key under which a volume records the name of its node.
 const NODE: &str = "rmachine.io/node";
-/// On a node: the UIDs of the volumes whose directories are gone, separated by commas.
+/// The annotation in which a node lists the UIDs of the volumes whose directories are gone, separated by commas.
 const DELETED: &str = "rmachine.io/deleted-volumes";
 
 fn is_ours(volume: &PersistentVolume) -> bool {
     volume.metadata.annotation(PROVISIONED_BY) == PROVISIONER
 }
 
-/// Whether its data is to be deleted.
+/// Whether the volume's data is to be deleted.
 fn is_discarded(volume: &PersistentVolume) -> bool {
     volume.status.phase == "Released" && volume.spec.persistent_volume_reclaim_policy == "Delete"
 }

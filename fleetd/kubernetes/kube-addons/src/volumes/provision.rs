@@ -1,4 +1,5 @@
-//! The managers' part: a volume for each claim that has a node, and the end of those that are no longer needed. Pure.
+//! The managers' part: creates a volume for each claim that has a node, and deletes volumes that are no longer needed.
+//! Pure.
 
 use kube_client::Snapshot;
 use kube_client::objects::{Node, Object, PersistentVolume, PersistentVolumeClaim, Untyped};
@@ -10,7 +11,8 @@ use crate::writes::Write;
 const REQUESTED_PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 const HOSTNAME: &str = "kubernetes.io/hostname";
-/// Keeps a volume that the user deleted before its claim until the node has deleted the data.
+/// The finalizer that keeps a volume until the node has deleted its data, even if the user deletes the volume before
+/// its claim.
 const FINALIZER: &str = "rmachine.io/local-volume";
 
 pub(crate) fn plan(

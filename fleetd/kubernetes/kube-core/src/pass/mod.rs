@@ -1,8 +1,8 @@
 //! One pass of kubed: the steps that bring a node to the cluster's settings.
 //!
-//! The next step follows from an observation, a view of kv and the results of the steps so far. No step occurs twice, so
-//! every pass ends. It may be interrupted anywhere. Without kv it starts what ran before, and changes no version. The
-//! tests are in `simulation`.
+//! The next step follows from an observation, a view of kv and the results of the steps so far. No step occurs twice,
+//! so every pass ends. A pass may be interrupted anywhere. Without kv, a pass starts the programs that ran before and
+//! changes no version. The tests are in `simulation`.
 
 mod programs;
 mod step;
@@ -33,7 +33,7 @@ pub struct Pass {
 }
 
 impl Pass {
-    /// For the node at `address`. Without a view, `view` says why.
+    /// Starts a pass for the node at `address`. `view` is an error if kv could not be read.
     #[must_use]
     pub fn new(address: Ipv4Addr, node: Observation, view: Result<View, String>) -> Self {
         Self { address, former: node.running.kubelet, node, view, results: Vec::new() }
@@ -45,19 +45,19 @@ impl Pass {
         &self.node
     }
 
-    /// `None` if kv could not be read.
+    /// Returns the view of kv, or `None` if kv could not be read.
     #[must_use]
     pub fn view(&self) -> Option<&View> {
         self.view.as_ref().ok()
     }
 
-    /// What to do now.
+    /// Returns the next step, or the outcome if the pass is over.
     #[must_use]
     pub fn next(&self) -> Next {
         self.decide().map_or_else(|next| next, Next::End)
     }
 
-    /// Takes note of a step that was performed.
+    /// Records the result of a step.
     pub fn record(&mut self, step: Step, result: Result<bool, String>) {
         match &step {
             _ if result.is_err() => {}
@@ -96,7 +96,8 @@ impl Pass {
         Ok(error.map(Outcome::Failed).or(waiting.map(Outcome::Waiting)).unwrap_or(Outcome::Settled))
     }
 
-    /// The secrets go last: while they exist, all of this is repeated.
+    /// Removes the control plane from a demoted manager. The secrets are erased last, because the removal is repeated
+    /// for as long as they exist.
     fn follow_demotion(&self) -> Rule {
         if !self.node.is_manager && self.node.has_secrets {
             self.require(Step::Stop(CONTROL_PLANE))?;
@@ -106,7 +107,8 @@ impl Pass {
         Ok(())
     }
 
-    /// Stops programs whose caches are stale. The history that shows it is kept until they have stopped.
+    /// Stops programs whose caches are stale. The old history, which shows that they are stale, is kept until they have
+    /// stopped.
     fn follow_history(&self) -> Rule {
         let earlier = &self.node.history;
         let data = if self.node.is_manager {
@@ -143,7 +145,8 @@ impl Pass {
         Ok(())
     }
 
-    /// The newer settings win, so a manager gives kv back those that a restore has lost. Returns their version.
+    /// Synchronises the node's settings with kv's, and returns their version. The newer settings win, so a manager
+    /// republishes settings that a restore has lost.
     fn agree_on_settings(&self) -> Rule<Version> {
         let own = self.node.cluster.as_ref();
         let stored = self.view().and_then(|view| view.cluster.as_ref());
@@ -191,7 +194,7 @@ impl Pass {
         Ok(())
     }
 
-    /// The result of a step, which comes next if it has none yet. Its failure ends the pass.
+    /// Returns the result of a step, or requests the step if it has not run yet. A failure of the step ends the pass.
     fn require(&self, step: Step) -> Rule<bool> {
         match self.results.iter().find(|(done, _)| *done == step) {
             None => Err(Next::Step(step)),
@@ -200,7 +203,8 @@ impl Pass {
         }
     }
 
-    /// As [`Self::require`], but a failure is `None`, and the pass continues.
+    /// Returns the result of a step, or requests the step if it has not run yet. A failure yields `None`, and the pass
+    /// continues.
     fn attempt(&self, step: Step) -> Rule<Option<bool>> {
         match self.require(step) {
             Err(Next::End(_)) => Ok(None),

@@ -11,25 +11,25 @@ use crate::layout::Program;
 use crate::state::View;
 use crate::{Version, rollout};
 
-/// The lease of the turn. It outlasts a slow pass, and is how long a lost manager delays the others.
+/// The TTL of the turn's lease. It is longer than a slow pass, and a lost manager delays the others by this much.
 pub const TURN_TTL: Duration = Duration::from_secs(60);
-/// How long other programs give way to an API server that does not get ready. It keeps running afterwards.
+/// How long other programs wait for an API server that does not become ready. The server keeps running afterwards.
 pub const START_LIMIT: Duration = Duration::from_secs(300);
 
 const NOT_READY: &str = "its API server is not ready yet";
 
 /// The state of a node's own API server.
 enum Server {
-    /// Nothing is to be done for it.
+    /// The server needs no action.
     Settled,
-    /// It starts now or soon, and the node's other programs give way.
+    /// The server is starting or about to start, and the node's other programs wait.
     Starting(&'static str),
-    /// It waits for something that may take long.
+    /// The server waits for something that may take long.
     Blocked(String),
 }
 
 impl Pass {
-    /// Returns what the programs wait for.
+    /// Starts and upgrades the node's programs. Returns the reason if they must wait.
     pub(super) fn run_programs(&self, desired: Version) -> Rule<Option<String>> {
         let server = if self.node.is_manager { self.run_api_server(desired)? } else { Server::Settled };
         let blocked = match server {
@@ -76,7 +76,7 @@ impl Pass {
         Ok(None)
     }
 
-    /// The view, if this node is able to go to the desired version.
+    /// Returns the view, if this node has all its programs in the desired version.
     fn view_for_upgrade(&self, desired: Version) -> Option<&View> {
         if self.node.missing(desired).is_empty() { self.view() } else { None }
     }

@@ -1,4 +1,4 @@
-//! What a pass has kubed do, and how it ends.
+//! The steps that kubed performs in a pass, and the outcomes of a pass.
 
 use std::net::Ipv4Addr;
 
@@ -14,15 +14,15 @@ pub enum Step {
     Stop(&'static [Program]),
     /// Delete the files that only a manager has, the secrets last.
     EraseSecrets,
-    /// Store this until the next boot.
+    /// Store the history until the next boot.
     SaveHistory(History),
-    /// Store this on the disk.
+    /// Store the record of running programs on disk.
     SaveRunning(Running),
-    /// Write to kv when this manager's kv got its data directory.
+    /// Publish in kv the time at which this manager's kv data directory was created.
     ReportData(i64),
     /// Replace this node's settings with the view's.
     AdoptSettings,
-    /// Write this node's settings to kv, unless those there have changed since the view.
+    /// Write this node's settings to kv, unless kv's settings have changed since the view was read.
     PublishSettings,
     /// Get the secrets from another manager.
     FetchSecrets,
@@ -30,15 +30,15 @@ pub enum Step {
     SignCertificates,
     /// Register this manager's name in kv.
     Bind,
-    /// Whether this worker's certificates can be kept.
+    /// Check whether this worker's certificates can be kept.
     CheckCertificates,
     /// Get this worker's certificates from a manager, which registers its name.
     RequestCertificates,
     /// Start the forwarder, the network and the add-ons.
     StartTasks,
-    /// Whether the program was started with this version and the present settings.
+    /// Check whether the program was started with this version and the present settings.
     CheckUnit(Program, Version),
-    /// Whether this manager's API server is ready.
+    /// Check whether this manager's API server is ready.
     Probe(Ipv4Addr),
     /// Take the turn to start an API server. False if another manager has it.
     TakeTurn,
@@ -66,11 +66,11 @@ pub enum Outcome {
     Settled,
     /// The next pass should follow at once.
     Again,
-    /// What the node waits for.
+    /// The node is waiting, for this reason.
     Waiting(String),
-    /// What went wrong. The next pass tries again.
+    /// The pass failed with this error. The next pass tries again.
     Failed(String),
-    /// Why kubed must restart, so that its tasks drop their caches.
+    /// kubed must restart for this reason, so that its tasks drop their caches.
     Exit(&'static str),
 }
 
@@ -78,7 +78,7 @@ pub enum Outcome {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Next {
-    /// Perform this, and [record](super::Pass::record) its result.
+    /// Perform this step, and [record](super::Pass::record) its result.
     Step(Step),
     /// The pass is over.
     End(Outcome),

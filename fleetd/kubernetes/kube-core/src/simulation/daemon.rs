@@ -146,7 +146,7 @@ impl World {
         node.units.insert(program, Unit { version, serial: serial(pass), restores: self.restores, ready_at });
     }
 
-    /// For the moment at which a node's kubelet, controllers and scheduler go to `version`.
+    /// Checks the version skew at the moment when a node's kubelet, controllers and scheduler change to `version`.
     fn check_skew(&self, at: usize, version: Option<Version>, pass: &Pass) {
         let listed = pass.view().expect("no version changes without kv").api_servers.keys();
         for other in listed.map(|server| server.to_bits() as usize).chain([at]) {
@@ -163,7 +163,7 @@ fn serial(pass: &Pass) -> u64 {
     pass.node().cluster.as_ref().unwrap().settings.serial
 }
 
-/// Whether the counter has just run out.
+/// Decrements the counter, and returns whether it has just run out.
 fn count_down(counter: &mut Option<u32>) -> bool {
     let is_due = *counter == Some(0);
     *counter = counter.and_then(|steps| steps.checked_sub(1));

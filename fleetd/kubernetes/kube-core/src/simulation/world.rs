@@ -11,9 +11,9 @@ use crate::{Settings, Version};
 /// A program that runs.
 pub(super) struct Unit {
     pub(super) version: Version,
-    /// Of the settings that it was started with.
+    /// The serial number of the settings that the program was started with.
     pub(super) serial: u64,
-    /// How often kv had been restored by then.
+    /// How often kv had been restored when the program started.
     pub(super) restores: u32,
     pub(super) ready_at: u64,
 }
@@ -27,12 +27,13 @@ pub(super) struct Node {
     pub(super) start_seconds: u64,
     pub(super) starting_since: Option<u64>,
     pub(super) pass: Option<Pass>,
-    /// Whether its API server was ready when the pass began, with no fault since that the pass could not know of.
+    /// Whether the node's API server was ready when the pass began, and no fault unknown to the pass has occurred
+    /// since.
     pub(super) is_accountable: bool,
     pub(super) outcome: Option<Outcome>,
     /// The steps until kubed is killed.
     pub(super) crash_after: Option<u32>,
-    /// The steps until one fails.
+    /// The number of steps until a step fails.
     pub(super) fail_after: Option<u32>,
 }
 
@@ -50,10 +51,10 @@ pub(super) struct World {
     pub(super) kv: View,
     pub(super) is_kv_up: bool,
     pub(super) is_kv_full: bool,
-    /// Its holder, and when it expires.
+    /// The holder of the turn, and the time at which the turn expires.
     pub(super) turn: Option<(usize, u64)>,
     pub(super) restores: u32,
-    /// Seconds.
+    /// The simulated time, in seconds.
     pub(super) now: u64,
     pub(super) seed: Option<u64>,
     pub(super) log: Vec<String>,
@@ -67,7 +68,7 @@ pub(super) fn address(at: usize) -> Ipv4Addr {
 }
 
 impl World {
-    /// Right after the installation on the first manager.
+    /// Creates a cluster as it is right after the installation on the first manager.
     pub(super) fn new(managers: usize, workers: usize) -> Self {
         let mut world = Self {
             nodes: (0..managers + workers).map(|_| Node { start_seconds: 15, ..Node::default() }).collect(),
@@ -88,7 +89,7 @@ impl World {
         world
     }
 
-    /// Changes the flags, and with `upgrades` the version.
+    /// Installs settings with new flags and, if `upgrades` is set, a new version.
     pub(super) fn install(&mut self, at: usize, upgrades: bool) {
         if self.is_kv_up && self.has_everything(at) {
             self.log.push(format!("install on {at}"));
@@ -122,7 +123,7 @@ impl World {
         self.backup = self.kv.clone();
     }
 
-    /// Without a bump, the revision has caught up before any node looks.
+    /// Restores kv from a backup. Without a bump, the revision catches up before any node reads it.
     pub(super) fn restore(&mut self, bumps: bool) {
         self.disturb("restore".into());
         let mut position = self.kv.position;
@@ -144,7 +145,7 @@ impl World {
         }
     }
 
-    /// Unless the cluster would lose its only copy of something.
+    /// Demotes a manager, unless the cluster would lose its only copy of something.
     pub(super) fn demote(&mut self, at: usize) {
         if (0..self.nodes.len()).any(|other| other != at && self.has_everything(other)) {
             self.disturb(format!("demote {at}"));
@@ -181,7 +182,7 @@ impl World {
         self.nodes.iter_mut().for_each(|node| node.is_accountable = false);
     }
 
-    /// The one assumption about speed: a restart follows the renewal of its turn before that expires.
+    /// Advances the time. The only timing assumption is that a restart happens before its renewed turn expires.
     pub(super) fn wait(&mut self, seconds: u64) {
         self.now += seconds;
         let Some((holder, _)) = self.turn.filter(|(_, end)| *end < self.now) else { return };

@@ -27,11 +27,12 @@ use tokio::time::{sleep, timeout};
 use super::{Outcome, Watched};
 use crate::RECHECK;
 
-/// More than a node has addresses.
+/// The maximum number of connections, which is more than a node has pod addresses.
 const CONNECTIONS: usize = 256;
 const LONGEST_REQUEST: u64 = 16 << 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// Then the list may be outdated, and the engine repeats its request.
+/// How long a request waits for its rules. After that its list of policies may be outdated, and the engine repeats the
+/// request.
 const RULES_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Admission {
@@ -43,7 +44,7 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    /// Never returns.
+    /// Serves the gate's socket. Never returns.
     pub(super) async fn serve(self: &Arc<Self>, exec_root: &Path) {
         let path = Gate::new(exec_root).socket();
         let listener = loop {

@@ -13,7 +13,7 @@ use super::{Objects, Outcome, Watched, table};
 use crate::{Agent, Subnet};
 
 const TABLE: &str = "kube-policy";
-/// Stands in while the table is replaced as a whole.
+/// The temporary table that filters while the main table is replaced as a whole.
 const INTERIM_TABLE: &str = "kube-policy-interim";
 const FILTERS_BRIDGES: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 
@@ -41,7 +41,7 @@ impl Enforcer {
         Self { agent, state: State::Unknown }
     }
 
-    /// `None`, and the rules stay, while objects are missing.
+    /// Compiles and installs the policies. While objects are missing, returns `None` and leaves the rules unchanged.
     pub(super) fn update(&mut self, objects: Objects) -> Option<Outcome> {
         let claims = if !objects.policies.is_synced() {
             return None;

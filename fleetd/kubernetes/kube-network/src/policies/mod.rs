@@ -34,10 +34,10 @@ struct Objects {
     own_range: Option<Subnet>,
 }
 
-/// What the kernel has, or why that is not known.
+/// The policies that the kernel enforces, or the reason why they are unknown.
 type Outcome = Result<Applied, String>;
 
-/// Never returns.
+/// Watches the policies and enforces them. Never returns.
 pub(crate) async fn run(agent: &Agent, client: &Client, mut nodes: Cache<Node>, report: &Report) {
     let (mut policies, watching_policies) = client.cache(Watched::<Policy>::PATH);
     let (mut pods, watching_pods) = client.cache(Watched::<Pod>::PATH);

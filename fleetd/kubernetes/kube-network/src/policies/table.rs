@@ -1,7 +1,7 @@
 //! A compiled filter as the table `kube-policy`. Pure.
 //!
-//! Egress and ingress have a hook each, since accepting a packet ends only one. What the node itself sends passes neither,
-//! so kubelet's probes always arrive.
+//! Egress and ingress have separate hooks, so that accepting a packet in one does not skip the other. The node's own
+//! packets pass through neither, so kubelet's probes always arrive.
 
 use std::net::Ipv4Addr;
 

@@ -7,7 +7,7 @@ use serde_json::Value;
 /// An object with its key.
 #[derive(Clone, PartialEq)]
 pub(super) struct Watched<T> {
-    /// Only the namespace and the name.
+    /// The object's metadata, reduced to its namespace and name.
     metadata: Metadata,
     pub(super) object: T,
 }

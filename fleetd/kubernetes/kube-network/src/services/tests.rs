@@ -29,7 +29,7 @@ fn service(name: &str, number: u8, port: u16) -> Value {
     json!({"metadata": {"namespace": "n", "name": name}, "spec": spec})
 }
 
-/// The endpoints are those of the Service `web`, and a program listens on port 22.
+/// Computes the proxy and its problems. `endpoints` belong to the Service `web`, and a program listens on port 22.
 fn proxied(services: &[Value], endpoints: &[Value]) -> (Proxy, Vec<String>) {
     let slice = json!({
         "metadata": {"namespace": "n", "name": "web-1", "labels": {"kubernetes.io/service-name": "web"}},

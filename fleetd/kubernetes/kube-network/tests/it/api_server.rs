@@ -27,7 +27,7 @@ pub(crate) struct ApiServer {
 #[derive(Default)]
 struct Collection {
     objects: Vec<Value>,
-    /// One line each. A resource version is a number of events, plus one.
+    /// The watch events, one line each. A resource version is the number of events plus one.
     events: Vec<String>,
     watchers: Vec<TcpStream>,
     is_forbidden: bool,

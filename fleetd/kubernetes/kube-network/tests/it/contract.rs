@@ -30,7 +30,7 @@ pub(crate) fn check(rig: &Rig, publish: &dyn Fn(&[Service])) {
     }
 }
 
-/// The names of those who answer many calls.
+/// Connects many times, and returns the names of the servers that answered.
 fn servers(from: &Host, to: &str) -> Vec<String> {
     (0..60).map(|_| server(from.tcp(to))).collect::<BTreeSet<_>>().into_iter().collect()
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::rig::Host;
 
-/// Port 80 of TCP and UDP, which lead to a named port.
+/// A Service with TCP and UDP port 80, whose target is a named port.
 #[derive(Clone)]
 pub(crate) struct Service {
     name: String,
@@ -22,7 +22,7 @@ pub(crate) fn endpoint(host: &Host, node: &str) -> Value {
 }
 
 impl Service {
-    /// Its cluster IP is the `number`th of 10.96.0.0/16.
+    /// Creates a Service whose cluster IP is the `number`th address of 10.96.0.0/16.
     pub(crate) fn new(name: &str, number: u16, endpoints: &[Value]) -> Self {
         let address = Ipv4Addr::from(0x0a60_0000 + u32::from(number));
         let port =

@@ -31,7 +31,8 @@ use super::objects::Service;
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 const ANSWER: Duration = Duration::from_secs(5);
-/// The kernel completes a handshake between namespaces at once.
+/// The time after which a connection counts as blocked. It is short because handshakes between namespaces complete at
+/// once.
 pub(crate) const SILENCE: Duration = Duration::from_millis(300);
 
 pub(crate) struct Rig {
@@ -125,7 +126,7 @@ impl Rig {
         self.launch(&|node, caches| kube_network::run(node.settings(service_range), caches));
     }
 
-    /// The same with the policies of this server, and with its Nodes if it has any.
+    /// Runs an agent on each node, with the policies of `server`, and with its Nodes if it has any.
     pub(crate) fn start_agents(&mut self, server: &ApiServer, encrypt: bool) {
         let dir = self.dir.path().to_owned();
         self.launch(&|node, mut caches| {
@@ -204,7 +205,7 @@ impl Node {
         dir.join(format!("engine-{}", self.name))
     }
 
-    /// Each by another engine, as after a restart.
+    /// Attaches a pod. Each call uses a new engine, as after a restart.
     fn pod(&self, dir: &Path, name: &'static str) -> Host {
         let mut host = Host::new(dir, name, "0.0.0.0");
         let root = self.exec_root(dir);
@@ -288,7 +289,7 @@ impl Host {
         self.within(|| TcpStream::connect_timeout(&to.parse().unwrap(), limit))
     }
 
-    /// The server's answer.
+    /// Connects over TCP, and returns the server's answer.
     pub(crate) fn tcp(&self, to: &str) -> io::Result<String> {
         self.send(to, "")
     }
@@ -317,7 +318,7 @@ impl Host {
     }
 }
 
-/// Sends so many bytes, and returns the answer.
+/// Sends a datagram of `length` bytes, and returns the answer.
 pub(crate) fn datagram(socket: &UdpSocket, to: &str, length: usize) -> io::Result<String> {
     let mut answer = [0; 64];
     socket.set_read_timeout(Some(ANSWER))?;

@@ -137,7 +137,7 @@ fn pod(name: &str, address: Ipv4Addr) -> Value {
     json!({"metadata": {"namespace": "n", "uid": name, "labels": {"app": name}}, "status": {"podIP": address}})
 }
 
-/// Only the client may call the server.
+/// Returns a cluster in which only the client may connect to the server.
 fn guarded() -> World {
     let app = |name: &str| json!({"matchLabels": {"app": name}});
     let ingress = json!([{"from": [{"podSelector": app("client")}]}]);

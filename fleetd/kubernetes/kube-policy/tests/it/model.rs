@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
-/// Policies name these, and ranges between them.
+/// The ports that random policies use, singly or as the bounds of ranges.
 pub(crate) const PORTS: [u16; 3] = [8080, 8081, 8082];
 pub(crate) const PROTOCOLS: [&str; 3] = ["TCP", "UDP", "SCTP"];
 const NAMESPACES: [&str; 2] = ["default", "other"];

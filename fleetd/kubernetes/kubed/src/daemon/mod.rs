@@ -23,12 +23,14 @@ use crate::status::Notes;
 use crate::store::Store;
 use crate::{certificates, emulation, files, history, programs, units};
 
-/// For what no watch reports: kv's members, this machine's files, the age of certificates.
+/// The polling interval for changes that no watch reports: kv's members, this machine's files and the age of
+/// certificates.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 /// An error that lasts this long is reported as a failure.
 const FAILURE_DELAY: Duration = Duration::from_secs(180);
-/// An API server's certificate for itself is valid from an hour before its start.
+/// The backward step of the clock that counts as setting it back. An API server's self-issued certificate is valid from
+/// an hour before its start.
 const CLOCK_STEP: Duration = Duration::from_secs(1800);
 
 struct Daemon {
@@ -36,14 +38,15 @@ struct Daemon {
     store: watch::Sender<Store>,
     forwarder: Arc<Forwarder>,
     tasks: JoinSet<()>,
-    /// Of the last view.
+    /// The kv revision of the last view.
     revision: i64,
     /// The latest time that the clock has shown.
     clock: SystemTime,
     is_bound: bool,
-    /// The cluster's floating addresses, as of the last view. Before the first, all names of the API server's certificate.
+    /// The cluster's floating addresses, as of the last view. Until the first view, this holds all names in the API
+    /// server's certificate.
     floating: Vec<String>,
-    /// The keys with which its tasks were started.
+    /// The generation of the keys with which the daemon's tasks were started.
     generation: String,
     notes: Notes,
 }
@@ -141,7 +144,7 @@ impl Daemon {
         Ok(outcome)
     }
 
-    /// Takes up changes of the machine's files. Returns why the daemon must restart, if it must.
+    /// Reloads the machine's membership files. Returns the reason if the daemon must restart.
     fn follow_member(&mut self) -> Result<Option<&'static str>> {
         if !member::is_in_cluster() {
             return Ok(Some("this machine has left its cluster"));

@@ -23,7 +23,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// For a reply, and for each megabyte of a file.
+/// The timeout for a reply, and for each megabyte of a file.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const LONGEST_LINE: u64 = 64 * 1024;
@@ -38,18 +38,18 @@ pub(crate) enum Request {
         node: Node,
         requests: Vec<String>,
     },
-    /// Only for managers.
+    /// Requests the cluster's keys. Only managers receive them.
     Secrets,
     Programs {
         version: Version,
         arch: String,
         names: Vec<String>,
     },
-    /// Which container image has this name.
+    /// Queries which container image has this name.
     Image {
         name: String,
     },
-    /// The archive follows the reply, to the end of the connection.
+    /// Requests an image's archive, which follows the reply until the connection ends.
     ImageArchive {
         name: String,
         id: String,
@@ -61,7 +61,7 @@ pub(crate) enum Request {
 pub(crate) enum Reply {
     Certificates(Vec<String>),
     Secrets(Secrets),
-    /// Names and sizes.
+    /// The names and sizes of the files that follow.
     Files(Vec<(String, u64)>),
     Image(Option<crate::images::Tagged>),
     Error(String),

@@ -1,5 +1,5 @@
-//! A manager's side. Every request is checked against kv, so a removal or a demotion counts at once, and nothing is
-//! granted without a quorum.
+//! The manager's side of the peer protocol. Every request is checked against kv, so a removal or a demotion takes
+//! effect at once, and nothing is granted without a quorum.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
