@@ -25,14 +25,14 @@ impl Array {
         self.elements.borrow_mut().insert(Rc::new(key.into()), value);
     }
 
-    /// Replaces all elements by these, numbered from `first`.
+    /// Replaces all elements with `values`, numbered from `first`.
     pub(crate) fn fill(&self, first: usize, values: impl IntoIterator<Item = Value>) {
         let keys = (first..).map(|number| Rc::new(number.to_string().into_bytes()));
         *self.elements.borrow_mut() = keys.zip(values).collect();
     }
 
-    /// POSIX leaves the order open. Integers ascend, as scripts written with gawk expect; other keys come as they were
-    /// added, as long as none was deleted.
+    /// Returns the keys, whose order POSIX leaves unspecified. Integer keys ascend, as scripts written for gawk expect.
+    /// Other keys are in insertion order, unless a key was deleted.
     pub(crate) fn keys(&self) -> Vec<Text> {
         let mut keys: Vec<Text> = self.elements.borrow().keys().cloned().collect();
         let integer = |key: &Text| str::from_utf8(key).ok()?.parse::<i64>().ok();
@@ -42,7 +42,7 @@ impl Array {
         keys
     }
 
-    /// The elements in one of gawk's orders, such as `@val_num_desc`.
+    /// Returns the elements in one of gawk's orders, such as `@val_num_desc`.
     pub(crate) fn sorted(&self, order: &[u8]) -> Result<Vec<(Text, Value)>, Error> {
         type Element = (Text, Value);
         let (key, is_descending) = match order.strip_suffix(b"_desc") {

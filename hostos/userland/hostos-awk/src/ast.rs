@@ -13,10 +13,10 @@ pub(crate) struct Program {
     pub(crate) rules: Vec<Rule>,
     pub(crate) end_file: Block,
     pub(crate) end: Block,
-    /// False for a program of `BEGIN` alone.
+    /// Whether the program reads input. False if it has only `BEGIN` rules.
     pub(crate) reads_input: bool,
     pub(crate) functions: Vec<Function>,
-    /// The first are those of [`Special`].
+    /// The names of the global variables, starting with the [`Special`] variables.
     pub(crate) globals: indexmap::IndexSet<String>,
 }
 
@@ -46,12 +46,12 @@ pub(crate) struct Function {
 pub(crate) struct Rule {
     pub(crate) line: usize,
     pub(crate) first: Option<Expression>,
-    /// The end of a range.
+    /// The second pattern of a range.
     pub(crate) last: Option<Expression>,
     pub(crate) action: Block,
 }
 
-/// Each statement with its line.
+/// A list of statements, each with its line number.
 pub(crate) type Block = Vec<(Statement, usize)>;
 
 pub(crate) enum Statement {
@@ -62,7 +62,7 @@ pub(crate) enum Statement {
         target: Option<(Redirection, Expression)>,
     },
     If(Expression, Block, Block),
-    /// `while`, `do` and `for`.
+    /// A `while`, `do` or `for` loop.
     Loop {
         condition: Option<Expression>,
         tests_first: bool,
@@ -70,9 +70,9 @@ pub(crate) enum Statement {
         step: Block,
     },
     ForIn(Variable, Variable, Block),
-    /// A case without a value is `default`.
+    /// A `switch` statement. The case without a value is `default`.
     Switch(Expression, Vec<(Option<Expression>, Block)>),
-    /// Without subscripts, all elements.
+    /// A `delete` statement. Without subscripts, it deletes all elements.
     Delete(Variable, Vec<Expression>),
     Break,
     Continue,
@@ -95,7 +95,7 @@ pub(crate) enum Variable {
     Local(usize),
 }
 
-/// What can be assigned to.
+/// The target of an assignment.
 pub(crate) enum Target {
     Variable(Variable),
     Field(Box<Expression>),
@@ -104,11 +104,11 @@ pub(crate) enum Target {
 
 pub(crate) enum Expression {
     Constant(Value),
-    /// With its source.
+    /// A compiled regular expression and its source text.
     Regex(Rc<Regex>, Text),
     Target(Target),
     Assign(Target, Box<Expression>),
-    /// `+=` and the like, also `++` and `--`.
+    /// A compound assignment such as `+=`, `++` or `--`.
     Update {
         target: Target,
         operator: Arithmetic,
@@ -136,7 +136,7 @@ pub(crate) enum Operator {
     Or,
     And,
     Matches(bool),
-    /// Whether it is true if the left side is less, equal, greater.
+    /// A comparison, given as its results when the left side is less, equal and greater.
     Compare([bool; 3]),
     Arithmetic(Arithmetic),
 }
@@ -153,9 +153,9 @@ pub(crate) enum Arithmetic {
 
 #[derive(Clone, Copy)]
 pub(crate) enum Builtin {
-    /// One that takes numbers and has no effects.
+    /// A numeric function without side effects.
     Math(fn(&[f64]) -> f64),
-    /// The same for integers that are not negative.
+    /// A bitwise function of non-negative integers.
     Bits(fn(u64, u64) -> u64),
     Close,
     Fflush,

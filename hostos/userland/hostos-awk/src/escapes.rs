@@ -4,7 +4,7 @@ use posix_regex::{Encoding, Options, Regex, Syntax};
 
 use crate::{shown, warn};
 
-/// The value of a string. As in gawk, the backslash of an unknown escape is dropped with a warning.
+/// Decodes the escapes in a string. As in gawk, the backslash of an unknown escape is dropped with a warning.
 pub(crate) fn in_text(mut rest: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(rest.len());
     while let Some(&byte) = rest.split_off_first() {
@@ -46,7 +46,7 @@ pub(crate) fn regex(source: &[u8], encoding: Encoding, ignore_case: bool) -> Res
     Regex::new(&pattern, options).map_err(|error| format!("in /{}/: {error}", shown(source)))
 }
 
-/// Takes such an escape from the text behind a backslash.
+/// Consumes the escape that follows a backslash, and returns its byte.
 fn take(rest: &mut &[u8]) -> Option<u8> {
     let number = |start: usize, radix: u32, max_digits: usize| {
         let digits =

@@ -1,4 +1,4 @@
-//! `printf`, and numbers as text.
+//! Implements `printf` and the conversion of numbers to text.
 
 use std::rc::Rc;
 
@@ -10,7 +10,7 @@ use crate::{Error, shown};
 const MAX_WIDTH: usize = 100_000_000;
 const MAX_DECIMALS: usize = 10_000;
 
-/// A value as text. `format` is `CONVFMT` or `OFMT`, which integers do not use.
+/// Converts a value to text. `format` is `CONVFMT` or `OFMT`, and does not apply to integers.
 pub(crate) fn to_text(value: &Value, format: &Value) -> Text {
     Rc::new(match *value {
         Value::Text(ref text) | Value::Input(ref text) => return text.clone(),
@@ -41,7 +41,7 @@ fn not_finite(number: f64) -> String {
     )
 }
 
-/// One conversion, without its letter.
+/// The flags, width and precision of one `printf` conversion.
 #[derive(Default)]
 struct Specification {
     flags: Vec<u8>,
@@ -49,7 +49,7 @@ struct Specification {
     precision: Option<usize>,
 }
 
-/// `conversion_format` is `CONVFMT`.
+/// Formats values for `printf`. `conversion_format` is the value of `CONVFMT`.
 pub(crate) fn printf(
     format: &[u8],
     values: &[Value],
@@ -118,7 +118,7 @@ fn character(value: &Value, encoding: Encoding) -> Vec<u8> {
 }
 
 impl Specification {
-    /// Takes it from the text behind a `%`. `star` yields the value of a `*`.
+    /// Parses the specification that follows a `%`. `star` supplies the value for a `*`.
     fn take(rest: &mut &[u8], mut star: impl FnMut() -> Result<f64, Error>) -> Result<Self, Error> {
         fn take_any<'a>(rest: &mut &'a [u8], bytes: &[u8]) -> &'a [u8] {
             rest.split_off(..rest.iter().take_while(|byte| bytes.contains(byte)).count()).unwrap_or_default()
@@ -147,7 +147,7 @@ impl Specification {
         self.flags.contains(&flag)
     }
 
-    /// With sign and leading zeros, but without blanks.
+    /// Formats a number with its sign and leading zeros, but without space padding.
     fn number(&self, letter: u8, number: f64) -> String {
         if !number.is_finite() {
             return not_finite(number);
@@ -185,7 +185,7 @@ impl Specification {
     }
 }
 
-/// `%e`
+/// Formats a number for `%e`.
 fn scientific(number: f64, decimals: usize) -> String {
     let (mantissa, exponent) = mantissa_and_exponent(number, decimals);
     format!("{mantissa}e{exponent:+03}")
@@ -197,7 +197,7 @@ fn mantissa_and_exponent(number: f64, decimals: usize) -> (String, i64) {
     (mantissa.to_owned(), exponent.parse().unwrap_or(0))
 }
 
-/// `%g`
+/// Formats a number for `%g`.
 fn general(number: f64, precision: usize, keeps_zeros: bool) -> String {
     let decimals = precision.saturating_sub(1);
     let (mantissa, exponent) = mantissa_and_exponent(number, decimals);

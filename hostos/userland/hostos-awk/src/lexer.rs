@@ -8,7 +8,7 @@ pub(crate) enum Token {
     Text(Vec<u8>),
     Regex(Vec<u8>),
     Name(String),
-    /// A name that a `(` follows without a blank.
+    /// A name that is directly followed by `(`.
     Call(String),
     /// A keyword, an operator or a newline.
     Symbol(&'static str),
@@ -17,7 +17,7 @@ pub(crate) enum Token {
 
 const KEYWORDS: &str = "BEGIN BEGINFILE END ENDFILE break continue delete do else exit for func function getline if in \
                         next nextfile print printf return while";
-/// Longer ones come first.
+/// The operators, longest first.
 const OPERATORS: &str = "**= ** += -= *= /= %= ^= == <= >= != !~ ++ -- && || >> { } ( ) [ ] ; , + - * / % ^ ! > < | ? : \
                          ~ $ = \n";
 
@@ -25,7 +25,7 @@ pub(crate) fn is_in_name(byte: u8) -> bool {
     byte == b'_' || byte.is_ascii_alphanumeric()
 }
 
-/// Each token with its line. The last is [`Token::End`].
+/// Splits a program into tokens with line numbers. The last token is [`Token::End`].
 pub(crate) fn tokens(mut rest: &[u8]) -> Result<Vec<(Token, usize)>, Error> {
     let (mut tokens, mut line) = (Vec::<(Token, usize)>::new(), 1);
     while !rest.is_empty() {
@@ -40,7 +40,7 @@ pub(crate) fn tokens(mut rest: &[u8]) -> Result<Vec<(Token, usize)>, Error> {
     Ok(tokens)
 }
 
-/// The token at the start of `text`, unless it is one to skip, and its length.
+/// Returns the token at the start of `text` and its length. The token is `None` for text that is skipped.
 fn next(text: &[u8], last: Option<&Token>) -> Result<(Option<Token>, usize), String> {
     let follows_value = match last {
         Some(Token::Symbol(symbol)) => matches!(*symbol, ")" | "]" | "++" | "--" | "getline"),
@@ -104,7 +104,7 @@ fn string_length(text: &[u8]) -> Option<usize> {
     }
 }
 
-/// The expression up to its `/`, which does not end it in brackets, and its length as written.
+/// Reads a regular expression up to the first `/` outside brackets. Also returns its length in the source.
 fn regex(text: &[u8]) -> Option<(Vec<u8>, usize)> {
     let (mut source, mut at, mut in_brackets) = (Vec::new(), 0, false);
     loop {

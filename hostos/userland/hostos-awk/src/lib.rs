@@ -28,15 +28,15 @@ use posix_regex::Encoding;
 /// gawk's exit codes.
 const INVALID: u8 = 1;
 const FAILED: u8 = 2;
-/// As if SIGPIPE had ended the process.
+/// The exit code of a process killed by SIGPIPE.
 const BROKEN_PIPE: u8 = 141;
 
-/// Of the thread that runs the program. Only the part that recursion reaches takes memory.
+/// The stack size of the thread that runs the program. Only the pages that are used take memory.
 const STACK_SIZE: usize = 128 << 20;
 
 #[derive(Debug, thiserror::Error)]
 enum Error {
-    /// The command line, or the text of the program.
+    /// The command line or the program text is invalid.
     #[error("{0}")]
     Invalid(String),
     #[error("{0}")]
@@ -85,7 +85,7 @@ fn warn(message: &str) {
     let _ = writeln!(io::stderr(), "awk: warning: {message}");
 }
 
-/// Bytes in a message.
+/// Converts bytes to text for a message.
 fn shown(text: &[u8]) -> std::borrow::Cow<'_, str> {
     String::from_utf8_lossy(text)
 }

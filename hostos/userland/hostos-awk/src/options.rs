@@ -79,7 +79,7 @@ fn read_program(name: &[u8]) -> Result<Vec<u8>, Error> {
     }
 }
 
-/// `NAME=VALUE`, with its escapes replaced.
+/// Parses `NAME=VALUE` and decodes the escapes in the value.
 pub(crate) fn assignment(word: &[u8]) -> Option<(String, Vec<u8>)> {
     let (name, value) = word.split_at(word.iter().position(|byte| *byte == b'=')?);
     let is_name = !name.first()?.is_ascii_digit() && name.iter().copied().all(crate::lexer::is_in_name);

@@ -1,4 +1,4 @@
-//! Reads records. It returns each as soon as its end is known, so that it can follow a pipe.
+//! Reads records. Each record is returned as soon as it is complete, so that awk can follow a pipe.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -11,11 +11,11 @@ use crate::split::find_nonempty;
 
 const CHUNK: usize = 64 << 10;
 
-/// What `RS` means.
+/// The record terminator that `RS` selects.
 #[derive(Clone)]
 pub(crate) enum Terminator {
     Byte(u8),
-    /// Empty lines.
+    /// Records are separated by empty lines.
     Paragraph,
     Matching(Rc<Regex>),
 }
@@ -23,7 +23,7 @@ pub(crate) enum Terminator {
 pub(crate) struct Reader {
     file: File,
     buffer: Vec<u8>,
-    /// Of the next record. One byte before it is kept, so that `^` matches only at the start of the file.
+    /// The offset of the next record. The preceding byte is kept, so that `^` matches only at the start of the file.
     start: usize,
     is_at_end: bool,
 }
@@ -33,12 +33,12 @@ impl Reader {
         Self { file, buffer: Vec::new(), start: 0, is_at_end: false }
     }
 
-    /// Whether the next read may have to wait.
+    /// Returns whether the next read may have to wait.
     pub(crate) fn is_drained(&self) -> bool {
         self.start == self.buffer.len()
     }
 
-    /// The next record, and the text that ended it.
+    /// Returns the next record, and the text that ended it.
     pub(crate) fn next(&mut self, terminator: &Terminator) -> io::Result<Option<(&[u8], &[u8])>> {
         let mut searched = 0;
         let end = loop {
@@ -62,7 +62,7 @@ impl Reader {
         Ok(Some((&self.buffer[start..end.start], &self.buffer[end])))
     }
 
-    /// No terminator of one byte is before `from`.
+    /// Finds the next terminator. The search for a single-byte terminator starts at `from`.
     fn find(&self, terminator: &Terminator, from: usize) -> io::Result<Option<Range<usize>>> {
         let buffer = &self.buffer[..];
         let found = match terminator {

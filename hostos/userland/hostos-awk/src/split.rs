@@ -7,13 +7,13 @@ use posix_regex::{Encoding, Regex, SearchError};
 
 #[derive(Clone)]
 pub(crate) enum Splitter {
-    /// At runs of blanks and newlines, which are ignored at both ends.
+    /// Splits at runs of blanks and newlines, ignoring leading and trailing runs.
     Blanks,
-    /// At each of these two bytes, which may be the same.
+    /// Splits at either of two bytes, which may be equal.
     Bytes(u8, u8),
     Characters,
     Separator(Rc<Regex>),
-    /// `FPAT`: the fields are what matches.
+    /// Each match of `FPAT` is a field.
     Matches(Rc<Regex>),
     /// `FIELDWIDTHS`: for each field, how many characters to skip and how many to take.
     Widths(Rc<[(usize, usize)]>),
@@ -82,7 +82,7 @@ impl Splitter {
     }
 }
 
-/// An empty match separates nothing.
+/// Finds the next non-empty match, because an empty match does not separate fields.
 pub(crate) fn find_nonempty(
     regex: &Regex,
     text: &[u8],

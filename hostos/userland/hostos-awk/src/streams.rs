@@ -20,7 +20,7 @@ use crate::{Error, format, shown};
 pub(crate) struct Streams {
     stdout: BufWriter<File>,
     is_terminal: bool,
-    /// The main input and `getline < "-"` share it.
+    /// Standard input, which the main input and `getline < "-"` share.
     pub(crate) stdin: Reader,
     outputs: IndexMap<Text, (BufWriter<File>, Option<Child>)>,
     inputs: IndexMap<Text, (Reader, Option<Child>)>,
@@ -129,8 +129,8 @@ impl Streams {
         command
     }
 
-    /// Lets `tail -f | awk` show each line at once. While a command such as `sort` may still write to the same output,
-    /// the order stays that of other awks.
+    /// Flushes standard output so that `tail -f | awk` shows each line immediately. Does nothing while a command such
+    /// as `sort` is open, to keep the same order of output as other awks.
     pub(crate) fn flush_before_waiting(&mut self) -> Result<(), Error> {
         if self.outputs.values().any(|(_, child)| child.is_some()) { Ok(()) } else { self.flush_stdout() }
     }
@@ -144,7 +144,7 @@ impl Streams {
         self.outputs.iter_mut().try_for_each(|(name, (writer, _))| writer.flush().map_err(write_error(name)))
     }
 
-    /// False if no such output is open.
+    /// Flushes the named output. Returns false if it is not open.
     pub(crate) fn flush(&mut self, name: &Text) -> Result<bool, Error> {
         match self.outputs.get_mut(name) {
             Some((writer, _)) => writer.flush().map(|()| true).map_err(write_error(name)),
@@ -152,7 +152,7 @@ impl Streams {
         }
     }
 
-    /// The status of a command, 0 for a file, -1 if no such stream is open.
+    /// Closes a stream. Returns the status of a command, 0 for a file, or -1 if the stream is not open.
     pub(crate) fn close(&mut self, name: &Text) -> Result<i32, Error> {
         self.flush_stdout()?;
         let input = self.inputs.shift_remove(name).map(|(_, child)| child).map(wait);
@@ -160,7 +160,7 @@ impl Streams {
         Ok(output.or(input).unwrap_or(if is_stdout(name) || is_stderr(name) { 0 } else { -1 }))
     }
 
-    /// Waits for the commands that were written to.
+    /// Closes all streams, and waits for the commands that were written to.
     pub(crate) fn close_all(mut self) -> Result<(), Error> {
         let closed: Vec<_> =
             self.outputs.drain(..).rev().map(|(name, output)| close_output(&name, output)).collect();

@@ -2,12 +2,12 @@
 
 use std::rc::Rc;
 
-/// Shared, and extended in place by its only owner: `all = all $0` takes linear time.
+/// A shared byte string. A sole owner extends it in place, so `all = all $0` takes linear time.
 pub(crate) type Text = Rc<Vec<u8>>;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) enum Value {
-    /// Both 0 and the empty string.
+    /// An uninitialized value, which equals both 0 and the empty string.
     #[default]
     Unset,
     Number(f64),
@@ -33,7 +33,7 @@ impl Value {
         Self::Number(is_true.into())
     }
 
-    /// Text counts as the number that it starts with.
+    /// Converts the value to a number. Text yields its numeric prefix.
     pub(crate) fn to_number(&self) -> f64 {
         match self {
             Self::Unset => 0.0,
@@ -42,7 +42,7 @@ impl Value {
         }
     }
 
-    /// The number, if this is compared as one.
+    /// Returns the number if this value is compared numerically.
     pub(crate) fn as_number(&self) -> Option<f64> {
         match self {
             Self::Unset | Self::Number(_) => Some(self.to_number()),
@@ -63,8 +63,8 @@ impl Value {
     }
 }
 
-/// The number at the start, and its length. Infinity and NaN need a sign and nothing behind them, so that a word such
-/// as `nancy` is not one.
+/// Returns the decimal number at the start of `text`, and its length. Infinity and NaN need a sign and must end the
+/// text, so that a word such as `nancy` is not a number.
 fn decimal_prefix(text: &[u8]) -> (f64, usize) {
     let digits = |from: usize| from + text[from..].iter().take_while(|byte| byte.is_ascii_digit()).count();
     let sign = |at: usize| at + usize::from(matches!(text.get(at), Some(b'+' | b'-')));
@@ -81,7 +81,8 @@ fn decimal_prefix(text: &[u8]) -> (f64, usize) {
     str::from_utf8(&text[..end]).ok().and_then(|it| it.parse().ok()).map_or((0.0, 0), |number| (number, end))
 }
 
-/// The same for programs and `strtonum`, which also know `0x1F` and `017`.
+/// Returns the number at the start of `text` and its length, also accepting `0x1F` and `017`. Used for constants in
+/// programs and for `strtonum`.
 pub(crate) fn constant_prefix(text: &[u8]) -> (f64, usize) {
     let whole = |start: usize, radix: u32| {
         let digits = text[start..].iter().map_while(|digit| char::from(*digit).to_digit(radix));

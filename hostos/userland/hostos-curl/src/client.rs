@@ -1,4 +1,4 @@
-//! One request and its answer on one connection.
+//! Sends one HTTP request on a connection and receives the response.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::proxy::{Mode, Proxy};
 use crate::request::{Body, Request};
 use crate::write_out::Stats;
 
-/// Sends `request` and returns the head of the answer, its body still to come.
+/// Sends `request` and returns the response, whose body has not been read yet.
 pub(crate) async fn send_request(
     options: &Options,
     config: &Arc<ClientConfig>,
@@ -59,7 +59,7 @@ pub(crate) async fn within<T>(
     tokio::time::timeout(limit, reply).await.map_err(late)
 }
 
-/// `proxy` is one that gets the request itself.
+/// Builds the HTTP request. `proxy` is a forwarding proxy, which receives the request itself.
 async fn message(
     url: &Url,
     request: &Request,
@@ -126,7 +126,7 @@ fn show_request(message: &hyper::Request<Sent>) {
     eprintln!(">");
 }
 
-/// What a failed exchange means.
+/// Converts an HTTP error to the corresponding curl error.
 pub(crate) fn failed(error: &hyper::Error) -> CurlError {
     if error.is_incomplete_message() {
         return CurlError::Empty;
@@ -146,7 +146,7 @@ pub(crate) fn failed(error: &hyper::Error) -> CurlError {
     if error.is_user() { CurlError::Send(text) } else { CurlError::Receive(text) }
 }
 
-/// `content-type` as most servers write it: `Content-Type`.
+/// Capitalizes a header name as most servers do: `content-type` becomes `Content-Type`.
 pub(crate) fn title(name: &str) -> String {
     let mut title = String::with_capacity(name.len());
     let mut upper = true;

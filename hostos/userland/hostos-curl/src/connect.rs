@@ -1,4 +1,4 @@
-//! Connections: a name looked up, an address that answers, a TLS session over it.
+//! Opens connections: resolves the host name, connects to an address and sets up TLS.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -18,10 +18,10 @@ use crate::proxy::{Mode, Proxy};
 use crate::tls;
 use crate::write_out::Stats;
 
-/// As long as curl waits when nothing is said.
+/// curl's default connect timeout.
 const CONNECT_LIMIT: Duration = Duration::from_secs(300);
 
-/// A connection to the server of `url`, all of it within the time for connecting.
+/// Connects to the server of `url`. The connect timeout covers all steps.
 pub(crate) async fn connect(
     options: &ConnectionOptions,
     url: &Url,
@@ -136,7 +136,7 @@ async fn addresses(
     if found.is_empty() { Err(unknown()) } else { Ok(found) }
 }
 
-/// What `--resolve HOST:PORT:ADDRESS[,ADDRESS]` says of this host and port.
+/// Returns the addresses that `--resolve HOST:PORT:ADDRESS[,ADDRESS]` gives for this host and port.
 fn given(resolve: &[String], host: &str, port: u16) -> Option<Vec<IpAddr>> {
     resolve.iter().rev().find_map(|entry| {
         let (name, rest) = entry.trim_start_matches('+').split_once(':')?;

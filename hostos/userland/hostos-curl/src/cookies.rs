@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use url::Url;
 
-/// Further cookies are dropped. curl sends no more than this.
+/// The maximum number of stored cookies, which is also the most that curl sends.
 const MAX_COOKIES: usize = 150;
 
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ struct Cookie {
 }
 
 impl Jar {
-    /// Takes the value of a `Set-Cookie` header.
+    /// Stores the cookie from a `Set-Cookie` header.
     pub(crate) fn store(&mut self, url: &Url, line: &str) {
         let (pair, attributes) = line.split_once(';').unwrap_or((line, ""));
         let Some((name, value)) = pair.split_once('=') else { return };
@@ -55,7 +55,7 @@ impl Jar {
         }
     }
 
-    /// Each as `NAME=VALUE`.
+    /// Returns the cookies to send to `url`, each as `NAME=VALUE`.
     pub(crate) fn for_url(&self, url: &Url) -> Vec<String> {
         self.cookies
             .iter()

@@ -1,4 +1,4 @@
-//! What can go wrong, in curl's words and with curl's exit codes: scripts look at both.
+//! Errors with curl's messages and exit codes, because scripts check both.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,84 +7,84 @@ use std::time::Duration;
 /// Why a transfer failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CurlError {
-    /// A scheme that is not spoken here.
+    /// The URL's scheme is not supported.
     #[error("Protocol \"{0}\" not supported or disabled in libcurl")]
     Protocol(String),
-    /// Something that is not a URL.
+    /// The URL is malformed.
     #[error("URL using bad/illegal format or missing URL")]
     Url,
-    /// A name without an address.
+    /// The host name could not be resolved.
     #[error("Could not resolve host: {0}")]
     Resolve(String),
     /// The connection failed.
     #[error("Failed to connect to {host} port {port} after {} ms: Couldn't connect to server", after.as_millis())]
     Connect {
-        /// Where.
+        /// The host that could not be reached.
         host: String,
-        /// Which port.
+        /// The port that could not be reached.
         port: u16,
-        /// After how long.
+        /// The time spent trying to connect.
         after: Duration,
-        /// Why.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// `--fail` and a status of 400 or more.
+    /// The HTTP status was 400 or higher, and `--fail` was given.
     #[error("The requested URL returned error: {0}")]
     Status(u16),
-    /// The answer broke off.
+    /// The response ended prematurely.
     #[error("transfer closed with {0}outstanding read data remaining")]
     Partial(String),
-    /// Where the body goes.
+    /// The output could not be written.
     #[error("Failure writing output to destination")]
     Write(#[source] io::Error),
-    /// A file to send.
+    /// A file to send could not be read.
     #[error("Failed to open {}", path.display())]
     Read {
-        /// Which.
+        /// The path of the file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// Too long.
+    /// The operation timed out.
     #[error("{0}")]
     Timeout(String),
-    /// The TLS handshake.
+    /// The TLS handshake failed.
     #[error("TLS connect error: {0}")]
     Tls(String),
-    /// Redirected without end.
+    /// The maximum number of redirects was exceeded.
     #[error("Maximum ({0}) redirects followed")]
     Redirects(u32),
-    /// The server hung up without a word.
+    /// The server closed the connection without a response.
     #[error("Empty reply from server")]
     Empty,
-    /// The request.
+    /// The request could not be sent.
     #[error("Send failure: {0}")]
     Send(String),
-    /// The answer.
+    /// The response could not be received.
     #[error("Recv failure: {0}")]
     Receive(String),
-    /// Our own certificate or key.
+    /// The client certificate or its key could not be loaded.
     #[error("could not load PEM client certificate from {}: {reason}", path.display())]
     ClientCertificate {
-        /// Which file.
+        /// The path of the certificate or key.
         path: PathBuf,
-        /// Why.
+        /// The reason why the file is unusable.
         reason: String,
     },
-    /// A certificate that is not accepted.
+    /// The server's certificate failed verification.
     #[error(
         "SSL certificate problem: {0}\nadd its CA with --cacert or below /etc/ssl/certs, or skip verification with --insecure"
     )]
     Untrusted(String),
-    /// The file of authorities.
+    /// The CA file could not be loaded.
     #[error("error setting certificate verify locations:  CAfile: {}", .0.display())]
     Authorities(PathBuf),
 }
 
 impl CurlError {
-    /// curl's exit code for it.
+    /// Returns curl's exit code for this error.
     #[must_use]
     pub fn code(&self) -> u8 {
         match self {
@@ -114,7 +114,7 @@ impl CurlError {
 pub(crate) enum TransferError {
     #[error(transparent)]
     Curl(#[from] CurlError),
-    /// Without its text, which may hold a password.
+    /// The proxy URL is malformed. The error omits the URL, which may contain a password.
     #[error("Unsupported proxy syntax; write SCHEME://[USER:PASSWORD@]HOST:PORT")]
     ProxySyntax,
     #[error("Unsupported proxy scheme '{0}'; use http, https, socks5 or socks5h")]

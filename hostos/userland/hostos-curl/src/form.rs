@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::error::CurlError;
 use crate::request::read;
 
-/// The types that curl gives to files by their names.
+/// The content types that curl derives from file names.
 const TYPES: [(&str, &str); 10] = [
     (".gif", "image/gif"),
     (".jpg", "image/jpeg"),
@@ -32,7 +32,7 @@ pub(crate) struct Field {
 }
 
 impl Field {
-    /// `NAME=TEXT`, taken as it is.
+    /// Parses `NAME=TEXT`, taking the text literally.
     pub(crate) fn literal(text: &str) -> Result<Self, String> {
         let (name, content) = text.split_once('=').ok_or("expected NAME=CONTENT")?;
         Ok(Self {
@@ -44,7 +44,7 @@ impl Field {
         })
     }
 
-    /// `NAME=TEXT`, `NAME=@FILE` or `NAME=<FILE`, then `;type=` and `;filename=`.
+    /// Parses `NAME=TEXT`, `NAME=@FILE` or `NAME=<FILE`, optionally followed by `;type=` and `;filename=`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let field = Self::literal(text)?;
         let path = field.content.strip_prefix(['@', '<']);
@@ -79,7 +79,7 @@ impl Field {
     }
 }
 
-/// A word in double quotes or up to a semicolon, and what follows it.
+/// Splits off a word that is double-quoted or ends at a semicolon. Returns the word and the remaining text.
 fn word(text: &str) -> (String, &str) {
     if let Some(inner) = text.strip_prefix('"') {
         let (mut word, mut characters) = (String::new(), inner.chars());
@@ -97,7 +97,7 @@ fn word(text: &str) -> (String, &str) {
     (word.trim().to_owned(), rest)
 }
 
-/// The value of `Content-Type`, and the body.
+/// Encodes a form. Returns the value of `Content-Type` and the body.
 pub(crate) fn encode(fields: &[Field]) -> Result<(String, Vec<u8>), CurlError> {
     let boundary = format!("{}{:016x}", "-".repeat(24), RandomState::new().hash_one(0));
     let mut body = Vec::new();

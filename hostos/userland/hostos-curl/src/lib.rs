@@ -1,8 +1,7 @@
 //! The part of curl that units and people use: http and https, on TCP or a unix socket, with curl's
 //! flags, messages and exit codes. `wget` is a second command line for the same transfers.
 //!
-//! It speaks HTTP/1.1 only, has no cookie files, and writes no progress meter. A flag
-//! that it does not know is refused, as curl does with one of its own.
+//! The client speaks only HTTP/1.1, and has no cookie files and no progress meter. Like curl, it rejects unknown flags.
 
 mod client;
 mod connect;
@@ -26,16 +25,16 @@ use std::process::ExitCode;
 pub use error::CurlError;
 use options::Options;
 
-/// curl's own code for what it cannot make sense of.
+/// curl's exit code for an invalid command line.
 const MISUSED: u8 = 2;
 
-/// Runs `curl` with these arguments, of which the first is its name.
+/// Runs `curl`. The first argument is the program's name.
 #[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     Options::parse(args).map_or_else(|usage| misused(&usage), |options| block_on(transfer::all(&options)))
 }
 
-/// Runs `wget` with these arguments, of which the first is its name.
+/// Runs `wget`. The first argument is the program's name.
 #[must_use]
 pub fn run_wget(args: Vec<OsString>) -> ExitCode {
     wget::Wget::read(args).map_or_else(|usage| misused(&usage), |call| block_on(call.all()))

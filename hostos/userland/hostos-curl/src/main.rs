@@ -1,4 +1,5 @@
-//! `curl` on its own, for a workstation; in the image hostbox carries it. Under the name `wget` it is that.
+//! A standalone `curl` for workstations, which acts as `wget` when called by that name. In the image, both are part of
+//! hostbox.
 
 fn main() -> std::process::ExitCode {
     let args: Vec<_> = std::env::args_os().collect();

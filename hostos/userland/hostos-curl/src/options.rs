@@ -21,7 +21,7 @@ pub(crate) struct Options {
     /// What to transfer, as an option
     #[arg(long = "url", value_name = "URL")]
     named: Vec<String>,
-    /// Both, in their order.
+    /// The positional and `--url` URLs, in command-line order.
     #[arg(skip)]
     urls: Vec<String>,
     #[command(flatten)]
@@ -48,16 +48,16 @@ pub(crate) struct Options {
     /// Show the version
     #[arg(short = 'V', long, action = ArgAction::Version)]
     version: Option<bool>,
-    /// What is sent, put together from all the options that say so.
+    /// The pieces of the request body, collected from all data options.
     #[arg(skip)]
     pub(crate) data: Vec<Data>,
     /// The fields of `-F` and `--form-string`, in their order.
     #[arg(skip)]
     pub(crate) fields: Vec<Field>,
-    /// For `wget`, and after `-b ''`.
+    /// The cookie jar, which is enabled for `wget` and by `-b ''`.
     #[arg(skip)]
     pub(crate) jar: Option<RefCell<Jar>>,
-    /// `wget` escapes URLs, and redirects methods other than POST with their body.
+    /// Whether to behave as `wget`, which escapes URLs and keeps the body when it redirects a method other than POST.
     #[arg(skip)]
     pub(crate) is_wget: bool,
 }
@@ -205,7 +205,7 @@ pub(crate) struct OutputOptions {
     /// Write to a file named as the URL ends, once for each URL
     #[arg(short = 'O', long, num_args = 0, default_missing_value = "true")]
     remote_name: Vec<bool>,
-    /// Each `-o` and, as none, each `-O`, in their order.
+    /// The output files in command-line order: a path for each `-o`, and `None` for each `-O`.
     #[arg(skip)]
     pub(crate) targets: Vec<Option<PathBuf>>,
     /// Use -O for all URLs without -o
@@ -247,7 +247,7 @@ pub(crate) struct OutputOptions {
     /// Say what is sent and received
     #[arg(short = 'v', long)]
     pub(crate) verbose: bool,
-    /// For `wget -S`.
+    /// Whether to print the response headers, for `wget -S`.
     #[arg(skip)]
     pub(crate) shows_response: bool,
     /// Write this at the end, with %{VARIABLES}
@@ -268,7 +268,7 @@ pub(crate) struct OutputOptions {
 pub(crate) enum Resume {
     At(u64),
     AtEnd,
-    /// As `wget -c`, which starts again if the server sends the whole file.
+    /// Resumes at the end of the file, but starts over if the server sends the whole file, as `wget -c` does.
     AtEndIfPossible,
 }
 
@@ -280,7 +280,7 @@ fn resume(text: &str) -> Result<Resume, std::num::ParseIntError> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum TimeCondition {
     NewerThan(SystemTime),
-    /// As before the first download.
+    /// The reference file does not exist, as before the first download.
     MissingFile,
 }
 
@@ -310,14 +310,14 @@ fn cookies(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// A piece of what is sent.
+/// One piece of the request body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Data {
     pub(crate) kind: DataKind,
     pub(crate) text: String,
 }
 
-/// How a piece is to be read.
+/// How the argument of a data option is interpreted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DataKind {
     Ascii,
@@ -373,7 +373,7 @@ fn in_order<T>(matches: &ArgMatches, ids: [&str; 2], values: impl Iterator<Item 
     values.into_iter().map(|(_, value)| value).collect()
 }
 
-/// The pieces of all options that say what to send, in the order of the command line.
+/// Collects the values of all data options in command-line order.
 fn data(matches: &ArgMatches) -> Vec<Data> {
     let kinds = [
         ("data", DataKind::Ascii),
@@ -393,7 +393,8 @@ fn data(matches: &ArgMatches) -> Vec<Data> {
     found.into_iter().map(|(_, data)| data).collect()
 }
 
-/// Whether a list of `--proto` allows a scheme: `+NAME` adds to what is allowed, `-NAME` removes, `=NAME` replaces.
+/// Returns whether a list of `--proto` allows a scheme: `+NAME` adds to what is allowed, `-NAME` removes, `=NAME`
+/// replaces.
 pub(crate) fn allows(protocols: Option<&str>, scheme: &str) -> bool {
     protocols.unwrap_or_default().split(',').fold(true, |is_allowed, item| {
         let name = item.trim_start_matches(['+', '-', '=']);
@@ -413,7 +414,7 @@ pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "expected a proper numerical parameter".to_owned())
 }
 
-/// Whether a URL stands for several, as with `{a,b}` or `[1-9]`. JSON and IPv6 addresses do not count.
+/// Returns whether a URL stands for several, as with `{a,b}` or `[1-9]`. JSON and IPv6 addresses do not count.
 fn has_glob(url: &str) -> bool {
     [('{', ',', '}'), ('[', '-', ']')].into_iter().any(|(open, separator, close)| {
         let mut groups = url.split(open).skip(1).filter_map(|rest| rest.split_once(close));

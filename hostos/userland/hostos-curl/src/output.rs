@@ -1,4 +1,4 @@
-//! Where what is received goes: the standard output or a file, made when the first byte comes.
+//! Writes a response to standard output, or to a file that is created when the first byte arrives.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -14,19 +14,19 @@ use crate::options::{OutputOptions, Resume};
 pub(crate) struct Output {
     path: Option<PathBuf>,
     create_dirs: bool,
-    /// Where in the body this try begins.
+    /// The offset in the body at which this attempt begins.
     pub(crate) offset: u64,
-    /// How much of the file is kept then.
+    /// The number of existing bytes to keep in the file.
     kept: u64,
     open: Option<Box<dyn Write>>,
-    /// By any try.
+    /// Whether any attempt has written to the output.
     was_written: bool,
-    /// The time that the file gets at the end.
+    /// The modification time to set on the finished file.
     pub(crate) modified: Option<SystemTime>,
 }
 
 impl Output {
-    /// For the URL that comes at `index` on the command line.
+    /// Creates the output for the URL at `index` on the command line.
     pub(crate) fn new(options: &OutputOptions, index: usize, url: &Url) -> Result<Self, CurlError> {
         let path = match options.targets.get(index) {
             Some(Some(path)) if path == Path::new("-") => None,
@@ -56,12 +56,12 @@ impl Output {
         })
     }
 
-    /// Such as `%{filename_effective}` shows.
+    /// Returns the file name for `%{filename_effective}`.
     pub(crate) fn name(&self) -> String {
         self.path.as_deref().map(|path| path.display().to_string()).unwrap_or_default()
     }
 
-    /// Writes a piece.
+    /// Writes a chunk of the response.
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), CurlError> {
         if self.open.is_none() {
             self.open = Some(self.open().map_err(CurlError::Write)?);
@@ -73,12 +73,12 @@ impl Output {
         if self.path.is_none() { self.flush() } else { Ok(()) }
     }
 
-    /// What is written so far is seen by others.
+    /// Flushes buffered data, so that other processes can see it.
     pub(crate) fn flush(&mut self) -> Result<(), CurlError> {
         self.open.as_mut().map_or(Ok(()), |out| out.flush().map_err(CurlError::Write))
     }
 
-    /// All is written. A file that nothing came for is empty, but it is there.
+    /// Completes the output. Creates an empty file if no data arrived.
     pub(crate) fn finish(&mut self) -> Result<(), CurlError> {
         if self.open.is_none() && self.path.is_some() {
             self.open = Some(self.open().map_err(CurlError::Write)?);
@@ -88,7 +88,7 @@ impl Output {
         File::open(path).and_then(|file| file.set_modified(time)).map_err(CurlError::Write)
     }
 
-    /// Removes the file, unless it still holds what it held before.
+    /// Removes the output file if the transfer has written to it.
     pub(crate) fn remove(&self) -> io::Result<()> {
         if !self.was_written {
             return Ok(());
@@ -96,12 +96,13 @@ impl Output {
         self.regular_file().map_or(Ok(()), fs::remove_file)
     }
 
-    /// `/dev/stdout` may lead to one, but is not the transfer's own.
+    /// Returns the output path if it is a regular file. Excludes `/dev/stdout`, whose target does not belong to the
+    /// transfer.
     fn regular_file(&self) -> Option<&Path> {
         self.path.as_deref().filter(|path| path.is_file() && path.parent() != Some(Path::new("/dev")))
     }
 
-    /// Another try starts: what the last one wrote to a file is not kept.
+    /// Prepares for another attempt, discarding what the previous attempt wrote to the file.
     pub(crate) fn restart(&mut self) {
         if self.path.is_some() {
             self.open = None;
@@ -124,7 +125,7 @@ impl Output {
     }
 }
 
-/// The last part of the URL's path.
+/// Returns the last part of the URL's path.
 fn remote_name(url: &Url) -> Result<PathBuf, CurlError> {
     let name = url.path().rsplit('/').next().unwrap_or_default();
     if name.is_empty() {

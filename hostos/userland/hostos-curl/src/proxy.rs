@@ -33,7 +33,7 @@ pub(crate) struct ProxyOptions {
     /// Use CONNECT for http too
     #[arg(short = 'p', long)]
     proxytunnel: bool,
-    /// For `wget`, the variables that count; `curl` reads its environment.
+    /// The proxy variables for `wget`. `None` for `curl`, which reads its environment.
     #[arg(skip)]
     pub(crate) variables: Option<Vec<(String, String)>>,
 }
@@ -43,7 +43,7 @@ pub(crate) struct Proxy {
     pub(crate) port: u16,
     pub(crate) has_tls: bool,
     pub(crate) mode: Mode,
-    /// `USER:PASSWORD`.
+    /// The proxy credentials, as `USER:PASSWORD`.
     credentials: Option<String>,
 }
 
@@ -92,7 +92,7 @@ impl ProxyOptions {
         }))
     }
 
-    /// `HTTP_PROXY` does not count, because a CGI script has it from its client.
+    /// Looks up a proxy variable. Ignores `HTTP_PROXY`, because the client of a CGI script can set it.
     fn variable(&self, name: &str) -> Option<String> {
         let get = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         match &self.variables {
@@ -121,7 +121,7 @@ impl Proxy {
         self.credentials.as_ref().map(|credentials| format!("Basic {}", STANDARD.encode(credentials)))
     }
 
-    /// Turns a connection to the proxy into one to the server.
+    /// Opens a tunnel to the server over a connection to the proxy.
     pub(crate) async fn tunnel(
         &self,
         mut stream: Stream,
@@ -153,7 +153,7 @@ impl Proxy {
         Ok(client::upgrade(response).await.map_err(|error| CurlError::Receive(error.to_string()))?)
     }
 
-    /// RFC 1928 and 1929: method 0 needs no login, and method 2 a password.
+    /// Authenticates to a SOCKS5 proxy (RFC 1928 and 1929). Method 0 needs no login, and method 2 needs a password.
     async fn socks_login(&self, stream: &mut Stream) -> io::Result<()> {
         stream.write_all(if self.credentials.is_some() { &[5, 2, 0, 2] } else { &[5, 1, 0] }).await?;
         let is_admitted = match (stream.read_u16().await?.to_be_bytes(), &self.credentials) {

@@ -1,4 +1,4 @@
-//! Warnings about the originals' configuration files, which are not read.
+//! Warns that the configuration files of curl and wget are not read.
 
 use std::env::var_os;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! What a transfer sends: method, headers and body, made once and sent as often as it takes.
+//! Builds a request's method, headers and body once, for use in every attempt.
 
 use std::fs;
 use std::io::{self, Read as _};
@@ -13,19 +13,19 @@ use url::{Position, Url};
 use crate::error::CurlError;
 use crate::options::{Data, DataKind, Options, TimeCondition};
 
-/// What a transfer sends.
+/// The method, headers and body of a request.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) method: String,
     /// Whether the user chose the method, which a redirect then does not change.
     pub(crate) chosen: bool,
     pub(crate) headers: Vec<(String, String)>,
-    /// Headers that must not be there.
+    /// The names of the headers to omit.
     pub(crate) without: Vec<String>,
     pub(crate) body: Option<Body>,
-    /// Whether it is a POST, whatever `-X` calls it.
+    /// Whether the request is a POST, even if `-X` changes the method's name.
     is_post: bool,
-    /// Path and query, where they are not to be taken from the parsed URL.
+    /// The path and query to send instead of those of the parsed URL.
     pub(crate) target: Option<String>,
 }
 
@@ -33,12 +33,12 @@ pub(crate) struct Request {
 #[derive(Clone, Debug)]
 pub(crate) enum Body {
     Bytes(Bytes),
-    /// Read as it is sent.
+    /// A file that is read while it is being sent.
     File(PathBuf),
 }
 
 impl Request {
-    /// The request for what the options say, and the URL with what belongs there.
+    /// Builds the request from the options, and appends any parts that belong in the URL to `url`.
     pub(crate) fn new(options: &Options, index: usize, url: &mut Url) -> Result<Self, CurlError> {
         let wanted = &options.request;
         let mut request = Self {
@@ -141,7 +141,7 @@ impl Request {
         Ok(())
     }
 
-    /// `Name: value`, `Name:` to leave it out, `Name;` to send it empty.
+    /// Adds a header line. `Name: value` sets the header, `Name:` omits it, and `Name;` sends it empty.
     fn add_line(&mut self, line: &str) {
         if let Some((name, value)) = line.split_once(':') {
             let (name, value) = (name.trim(), value.trim());
@@ -164,7 +164,7 @@ impl Request {
         self.headers.push((name.to_owned(), value.to_owned()));
     }
 
-    /// A copy that sends these cookies before its own.
+    /// Returns a copy of the request that sends `cookies` before its own cookies.
     pub(crate) fn with_cookies(&self, mut cookies: Vec<String>) -> Self {
         let mut request = self.clone();
         if !cookies.is_empty() {
@@ -179,7 +179,7 @@ impl Request {
         self.headers.iter().any(|(other, _)| other.eq_ignore_ascii_case(name))
     }
 
-    /// What a redirect of this kind makes of it; `is_other_origin` says that it leads to another host.
+    /// Adapts the request for a redirect with this status. `is_other_origin` is true if the redirect leaves the origin.
     pub(crate) fn redirect(&mut self, status: u16, is_other_origin: bool) {
         self.target = None;
         let becomes_get = match status {
@@ -202,8 +202,8 @@ impl Request {
     }
 }
 
-/// Path and query as in `text`, since parsing escapes quotes and braces and turns backslashes into slashes. `url` is
-/// `parsed` with what the options have appended.
+/// Returns the path and query as written in `text`, because parsing escapes quotes and braces and turns backslashes
+/// into slashes. `url` is `parsed` plus anything that the options appended.
 pub(crate) fn written_target(text: &str, parsed: &Url, url: &Url) -> Option<String> {
     const REJECTED_BY_HYPER: &AsciiSet = &CONTROLS.add(b'"').add(b'<').add(b'>').add(b'`');
     let text =
@@ -231,7 +231,7 @@ pub(crate) fn user_of(url: &mut Url) -> Option<String> {
     Some(user)
 }
 
-/// All pieces as one; forms are joined by `&`, JSON as it is.
+/// Concatenates the pieces of the body. Form data is joined with `&`, and JSON without a separator.
 fn join(pieces: &[Data]) -> Result<Vec<u8>, CurlError> {
     let mut all = Vec::new();
     for piece in pieces {
@@ -286,7 +286,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, CurlError> {
     bytes.map_err(|source| CurlError::Read { path: path.to_owned(), source })
 }
 
-/// A file to PUT; a URL that ends with a slash gets its name.
+/// Returns the body for a file upload. Appends the file's name to a URL that ends with a slash.
 fn upload(file: &Path, url: &mut Url) -> Result<Body, CurlError> {
     if file == Path::new("-") {
         return Ok(Body::Bytes(read(file)?.into()));

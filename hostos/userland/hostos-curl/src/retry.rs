@@ -22,8 +22,8 @@ impl Retry {
         Self { left: options.retry, pause: FIRST_RETRY_DELAY, start: Instant::now() }
     }
 
-    /// How long to wait before the next try; nothing if this outcome stands. `after` is what the
-    /// server requested.
+    /// Returns the delay before the next attempt, or `None` if there is no retry. `after` is the delay that the server
+    /// requested.
     pub(crate) fn next(
         &mut self,
         options: &Options,

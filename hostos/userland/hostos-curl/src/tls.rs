@@ -1,4 +1,4 @@
-//! Whom to believe, and how to say who we are.
+//! Configures TLS: trusted CAs and client certificates.
 
 use std::fs;
 use std::io;
@@ -13,7 +13,7 @@ use rustls::{CertificateError, ClientConfig, RootCertStore};
 use crate::error::CurlError;
 use crate::options::ConnectionOptions;
 
-/// How to connect to servers over TLS.
+/// Builds the TLS configuration for connections to servers.
 pub(crate) fn config(options: &ConnectionOptions) -> Result<Arc<ClientConfig>, CurlError> {
     let versions: &[_] = if options.tls13 { &[&rustls::version::TLS13] } else { rustls::DEFAULT_VERSIONS };
     let check = if options.insecure { ServerCheck::Any } else { ServerCheck::Roots(roots(options)?.into()) };
@@ -34,7 +34,7 @@ pub(crate) fn config(options: &ConnectionOptions) -> Result<Arc<ClientConfig>, C
     Ok(Arc::new(config))
 }
 
-/// The options for the server, such as `--insecure`, do not apply to a proxy.
+/// Builds the TLS configuration for a proxy. Server options such as `--insecure` do not apply.
 pub(crate) fn for_proxy() -> Arc<ClientConfig> {
     Arc::new(net_tls::client(ServerCheck::Roots(hostos_trust::roots().into())).with_no_client_auth())
 }
@@ -52,7 +52,7 @@ fn roots(options: &ConnectionOptions) -> Result<RootCertStore, CurlError> {
     if added == 0 { Err(CurlError::Authorities(file)) } else { Ok(roots) }
 }
 
-/// What a handshake that failed means.
+/// Converts a handshake error to the corresponding curl error.
 pub(crate) fn failed(error: &io::Error) -> CurlError {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match inner {

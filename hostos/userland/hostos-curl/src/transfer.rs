@@ -1,4 +1,4 @@
-//! From a URL on the command line to its body where it belongs: redirects, tries, limits.
+//! Transfers each URL on the command line, with redirects, retries and limits.
 
 use std::io::Write as _;
 use std::sync::Arc;
@@ -126,7 +126,7 @@ fn conclude(
     outcome
 }
 
-/// A URL as people write it: the scheme may be missing.
+/// Parses a URL whose scheme may be omitted.
 pub(crate) fn parse(text: &str) -> Result<Url, CurlError> {
     let with_scheme = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
     let url = Url::parse(&with_scheme).map_err(|_| CurlError::Url)?;
@@ -137,7 +137,7 @@ pub(crate) fn parse(text: &str) -> Result<Url, CurlError> {
     }
 }
 
-/// One try: asks, follows redirects, hands the body over.
+/// Makes one attempt: sends the request, follows redirects and writes the body.
 async fn follow(
     options: &Options,
     config: &Arc<ClientConfig>,
@@ -270,7 +270,7 @@ fn redirect(response: &Response<Incoming>, url: &Url) -> Option<Url> {
     Some(next)
 }
 
-/// Seconds or a date.
+/// Parses the `Retry-After` header, which holds seconds or a date.
 fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
     if let Ok(seconds) = text.parse() {
@@ -279,7 +279,7 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     httpdate::parse_http_date(text).ok()?.duration_since(SystemTime::now()).ok()
 }
 
-/// The head of an answer as text.
+/// Formats the status line and headers of a response.
 fn head(response: &Response<Incoming>) -> Vec<u8> {
     let status = response.status();
     let reason = response
@@ -299,7 +299,7 @@ fn head(response: &Response<Incoming>) -> Vec<u8> {
     head
 }
 
-/// Writes the head of an answer wherever it was requested.
+/// Writes the response headers to every destination that the options request.
 fn heads(options: &Options, response: &Response<Incoming>, output: &mut Output) -> Result<(), CurlError> {
     let wanted = &options.output;
     let head = head(response);

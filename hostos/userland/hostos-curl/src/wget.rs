@@ -155,7 +155,7 @@ impl Wget {
         Ok(call)
     }
 
-    /// Of several exit codes the lowest wins.
+    /// Downloads all URLs. If several fail, returns the lowest of their exit codes.
     pub(crate) async fn all(&self) -> u8 {
         if !self.no_config {
             crate::rc_files::warn_for_wget();
@@ -195,7 +195,7 @@ impl Wget {
         }
     }
 
-    /// Without `-O`, the URL's last part, with a number if that name is taken.
+    /// Returns the output path. Without `-O`, this is the URL's last segment, numbered if that name is taken.
     fn target(&self, url: &str) -> Result<PathBuf, CurlError> {
         if let Some(file) = &self.output_document {
             return Ok(file.clone());
@@ -215,7 +215,7 @@ impl Wget {
         Ok(path)
     }
 
-    /// The same request in curl's terms.
+    /// Translates the wget options to curl options.
     fn options(&self, url: &str, target: &Path) -> Options {
         let values = [
             ("user-agent", Some(self.user_agent.clone())),

@@ -1,4 +1,4 @@
-//! `--write-out`: a line of the user's making about a transfer that has ended.
+//! Implements `--write-out`, which prints a user-defined summary of a finished transfer.
 
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
@@ -8,7 +8,7 @@ use hyper::HeaderMap;
 
 use crate::error::TransferError;
 
-/// What is known of a transfer.
+/// The facts about a transfer that `--write-out` can print.
 #[derive(Debug)]
 pub(crate) struct Stats {
     pub(crate) start: Instant,
@@ -20,7 +20,7 @@ pub(crate) struct Stats {
     pub(crate) request_headers: HeaderMap,
     pub(crate) headers: HeaderMap,
     pub(crate) version: &'static str,
-    /// Where the last redirect leads that was not followed.
+    /// The target of the last redirect, if it was not followed.
     pub(crate) redirect_url: String,
     pub(crate) redirects: u32,
     pub(crate) status: u16,
@@ -114,7 +114,7 @@ impl Stats {
         })
     }
 
-    /// The text for `format`, and names in it that mean nothing.
+    /// Expands `format`. Returns the text and the names of unknown variables.
     fn text(&self, format: &str) -> (String, Vec<String>) {
         let mut text = String::new();
         let mut unknown = Vec::new();
@@ -159,7 +159,7 @@ impl Stats {
     }
 }
 
-/// What is between `start` and the closing brace, and what follows.
+/// Returns the text between `start` and the closing brace, and the text after the brace.
 fn braced<'a>(text: &'a str, start: &str) -> Option<(&'a str, &'a str)> {
     text.strip_prefix(start)?.split_once('}')
 }
@@ -168,7 +168,7 @@ fn header(headers: &HeaderMap, name: &str) -> String {
     headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).unwrap_or_default()
 }
 
-/// Writes what `format`, or the file that `@FILE` names, says of a transfer.
+/// Prints the summary of a transfer. If `format` is `@FILE`, the format is read from that file.
 pub(crate) fn write(format: &str, stats: &Stats) {
     let format = match format.strip_prefix('@').map(|file| crate::request::read(file.as_ref())) {
         Some(Ok(bytes)) => String::from_utf8_lossy(&bytes).replace(['\r', '\n'], ""),

@@ -203,7 +203,7 @@ impl Address {
         if self.address.is_ipv4() { "inet" } else { "inet6" }
     }
 
-    /// Words of its flags, in iproute2's order.
+    /// Returns the names of the address's flags, in iproute2's order.
     fn words(&self) -> Vec<&'static str> {
         let secondary = if self.address.is_ipv4() { "secondary" } else { "temporary" };
         let names = [
@@ -229,7 +229,7 @@ impl Address {
         words
     }
 
-    /// Both lines, with `end` between them.
+    /// Formats the address's two lines, separated by `end`.
     fn lines(&self, end: &str) -> String {
         let mut text = format!("    {} {}", self.family(), self.address);
         if let Some(peer) = self.peer {

@@ -1,12 +1,11 @@
-//! The command line: `ip [FLAGS] OBJECT [VERB] [ARGUMENTS]`, every word as short as iproute2
-//! allows it.
+//! Parses `ip [FLAGS] OBJECT [VERB] [ARGUMENTS]`. Words may be abbreviated as in iproute2.
 
 use std::net::IpAddr;
 
 use crate::IpError;
 use crate::change::Verb;
 
-/// What to show.
+/// The kind of object that the command acts on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Object {
     Address,
@@ -15,7 +14,7 @@ pub(crate) enum Object {
     Route,
 }
 
-/// In which form.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
     Text,
@@ -31,7 +30,7 @@ pub(crate) enum Family {
     Six,
 }
 
-/// A call that makes sense.
+/// A parsed command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Call {
     pub(crate) object: Object,
@@ -39,21 +38,21 @@ pub(crate) struct Call {
     pub(crate) family: Option<Family>,
     pub(crate) dev: Option<String>,
     pub(crate) statistics: bool,
-    /// Only the ports of this bridge or bond.
+    /// The bridge or bond whose ports to show.
     pub(crate) master: Option<String>,
-    /// Only secondary addresses, or only the others.
+    /// Whether to show only secondary (true) or only primary (false) addresses.
     pub(crate) secondary: Option<bool>,
-    /// Only links that are up.
+    /// Whether to show only links that are up.
     pub(crate) up: bool,
-    /// Only addresses of this scope.
+    /// The scope of the addresses to show.
     pub(crate) scope: Option<String>,
-    /// Only links of this kind.
+    /// The kind of the links to show.
     pub(crate) kind: Option<String>,
-    /// Only the route of `ip route show default`, or of that network.
+    /// The destination of the routes to show: `default` or a network.
     pub(crate) to: Option<String>,
     /// The address of `ip route get`.
     pub(crate) get: Option<IpAddr>,
-    /// Table of routes, all if it is 0.
+    /// The routing table to show, or 0 for all tables.
     pub(crate) table: u32,
     /// The verb and the arguments of a command that changes something.
     pub(crate) change: Option<(Verb, Vec<String>)>,
@@ -212,7 +211,7 @@ impl Call {
         Ok(())
     }
 
-    /// Whether things of this family are to be shown.
+    /// Returns whether things of this family are to be shown.
     pub(crate) fn takes(&self, family: Family) -> bool {
         self.family.is_none_or(|wanted| wanted == family)
     }

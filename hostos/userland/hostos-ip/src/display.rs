@@ -1,4 +1,4 @@
-//! Names that iproute2 has for numbers, and the JSON of a list.
+//! iproute2's names for numeric constants, and its JSON output.
 
 use rtnetlink::packet_route::link::{LinkFlags, LinkLayerType, State};
 use serde::Serialize;
@@ -55,7 +55,7 @@ pub(crate) fn flags(flags: LinkFlags) -> Vec<&'static str> {
     first.into_iter().chain(rest).collect()
 }
 
-/// `52:54:00:12:34:56`; tunnels have an IPv4 or IPv6 address there.
+/// Formats a hardware address such as `52:54:00:12:34:56`. For a tunnel, this is an IPv4 or IPv6 address.
 pub(crate) fn hardware(bytes: &[u8], layer: LinkLayerType) -> String {
     match (layer, bytes) {
         (LinkLayerType::Tunnel | LinkLayerType::Sit | LinkLayerType::Ipgre, [a, b, c, d]) => {
@@ -65,7 +65,7 @@ pub(crate) fn hardware(bytes: &[u8], layer: LinkLayerType) -> String {
     }
 }
 
-/// A list as iproute2 prints it: one line.
+/// Formats a list as JSON on one line, as iproute2 does.
 pub(crate) fn json<T: Serialize>(items: &[T]) -> String {
     let text = serde_json::to_string(items).expect("names and numbers only");
     format!("{text}\n")

@@ -1,8 +1,8 @@
 //! iproute2's `ip`: shows `addr`, `link`, `route` and `neigh`, as text, one line each (`-o`), in
 //! brief (`-br`) or as JSON (`-j`), in iproute2's own format.
 //!
-//! It also adds, changes and deletes links, addresses and routes. What is to outlast a reboot belongs in `.network`
-//! files.
+//! `ip` also adds, changes and deletes links, addresses and routes. Use `.network` files for settings that must survive
+//! a reboot.
 
 mod addresses;
 mod call;
@@ -23,21 +23,21 @@ pub use networkctl::networkctl;
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum IpError {
-    /// The command line.
+    /// The command line is invalid.
     #[error("{0}")]
     Usage(String),
-    /// No link of that name.
+    /// No link has this name.
     #[error("Device \"{0}\" does not exist.")]
     NoDevice(String),
-    /// No netlink.
+    /// The netlink socket could not be opened.
     #[error("Cannot open netlink socket: {0}")]
     Netlink(std::io::Error),
-    /// The kernel said no.
+    /// The kernel rejected the request.
     #[error("RTNETLINK answers: {}", reason(.0))]
     Kernel(rtnetlink::Error),
 }
 
-/// As `strerror` words it: scripts look for "File exists".
+/// Formats an error as `strerror` does, because scripts look for "File exists".
 fn reason(error: &rtnetlink::Error) -> String {
     let rtnetlink::Error::NetlinkError(message) = error else { return error.to_string() };
     message.to_string().split(" (os error").next().unwrap_or_default().to_owned()
@@ -45,7 +45,7 @@ fn reason(error: &rtnetlink::Error) -> String {
 
 const MISUSED: u8 = 255;
 
-/// Runs `ip` with these arguments, of which the first is its name.
+/// Runs `ip`. The first argument is the program's name.
 #[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let words: Vec<String> = args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();

@@ -11,7 +11,7 @@ use crate::IpError;
 use crate::call::{Call, Form};
 use crate::{display, statistics};
 
-/// An interface, as far as it is shown.
+/// The attributes of an interface that `ip` shows.
 #[derive(Clone, Debug)]
 pub(crate) struct Link {
     pub(crate) index: u32,
@@ -24,16 +24,16 @@ pub(crate) struct Link {
     queue_length: Option<u32>,
     pub(crate) hardware: Vec<u8>,
     broadcast: Vec<u8>,
-    /// The one it is a part of.
+    /// The index of the bridge or bond that this link belongs to.
     pub(crate) controller: Option<u32>,
-    /// Its other end, or what it lies on.
+    /// The index of the link's peer or underlying link.
     peer: Option<u32>,
-    /// The network namespace of the peer, if that is another one.
+    /// The peer's network namespace, if it differs from this link's.
     peer_namespace: Option<i32>,
     pub(crate) kind: Option<String>,
-    /// Only if they are to be shown.
+    /// The link's counters, if they were requested.
     statistics: Option<Stats64>,
-    /// It is not a port of the requested master.
+    /// Whether the link is hidden because it is not a port of the requested master.
     pub(crate) is_hidden: bool,
     alternative_names: Vec<String>,
 }
@@ -142,20 +142,20 @@ fn read(message: LinkMessage, with_statistics: bool) -> Link {
     link
 }
 
-/// A link by any of its names.
+/// Finds a link by its name or an alternative name.
 pub(crate) fn find<'a>(links: &'a [Link], name: &str) -> Result<&'a Link, IpError> {
     let is_named = |link: &&Link| link.name == name || link.alternative_names.iter().any(|it| it == name);
     links.iter().find(is_named).ok_or_else(|| IpError::NoDevice(name.to_owned()))
 }
 
-/// The name of a link by its number.
+/// Returns the name of the link with this index.
 pub(crate) fn name_of(links: &[Link], index: u32) -> String {
     let link = links.iter().find(|link| link.index == index);
     link.map_or_else(|| format!("if{index}"), |link| link.name.clone())
 }
 
 impl Link {
-    /// Whether the filters of a call let it through.
+    /// Returns whether the link matches the command's filters.
     pub(crate) fn is_wanted(&self, call: &Call) -> bool {
         call.dev.as_ref().is_none_or(|name| *name == self.name)
             && !self.is_hidden
@@ -163,7 +163,7 @@ impl Link {
             && call.kind.as_ref().is_none_or(|kind| self.kind.as_ref() == Some(kind))
     }
 
-    /// `eth0`, or `eth0@if5` for one end of a pair.
+    /// Returns the displayed name: `eth0`, or `eth0@if5` for one end of a pair.
     fn full_name(&self, links: &[Link]) -> String {
         match self.peer {
             // Its own number there is a link that has no peer.
@@ -175,7 +175,7 @@ impl Link {
         }
     }
 
-    /// The first line, without its end.
+    /// Formats the link's first line, without a line ending.
     pub(crate) fn headline(&self, links: &[Link], with_mode: bool) -> String {
         let mut text = format!(
             "{}: {}: <{}> mtu {} qdisc {} ",
@@ -199,7 +199,7 @@ impl Link {
         text
     }
 
-    /// The line about its hardware.
+    /// Formats the line with the link's hardware address.
     pub(crate) fn hardware_line(&self) -> String {
         let mut text = format!("    link/{} ", display::layer(self.layer));
         if !self.hardware.is_empty() {
@@ -215,7 +215,7 @@ impl Link {
         text
     }
 
-    /// A line for each alternative name, with `end` before it.
+    /// Formats a line for each alternative name, preceded by `end`.
     pub(crate) fn name_lines(&self, end: &str) -> String {
         self.alternative_names
             .iter()

@@ -1,4 +1,4 @@
-//! `ip neigh`: who is near, and at which hardware address.
+//! `ip neigh`: shows the neighbours and their hardware addresses.
 
 use std::net::IpAddr;
 
@@ -40,7 +40,7 @@ pub(crate) async fn show(call: &Call, handle: &Handle, links: &[Link]) -> Result
     Ok(found.iter().map(|neighbour| neighbour.line(call.dev.is_none())).collect())
 }
 
-/// Nothing for entries that iproute2 leaves out too: those that need no resolving.
+/// Converts a neighbour entry. Like iproute2, skips entries that need no address resolution.
 fn read(message: NeighbourMessage, links: &[Link]) -> Option<Neighbour> {
     let state = match message.header.state {
         NeighbourState::Incomplete => "INCOMPLETE",

@@ -13,7 +13,8 @@ use crate::{IpError, display, routes};
 /// networkd's operational states, from the worst to the best.
 const STATES: [&str; 6] = ["off", "no-carrier", "carrier", "degraded", "enslaved", "routable"];
 
-/// Runs `networkctl` with these arguments, of which the first is its name. Other commands go to `otherwise`.
+/// Runs `networkctl`. The first argument is the program's name. Commands other than `list` and `status` go to
+/// `otherwise`.
 #[must_use]
 pub fn networkctl(args: Vec<OsString>, otherwise: fn(Vec<OsString>) -> ExitCode) -> ExitCode {
     let words = args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned());
@@ -42,7 +43,7 @@ pub fn networkctl(args: Vec<OsString>, otherwise: fn(Vec<OsString>) -> ExitCode)
 struct Network {
     links: Vec<Link>,
     addresses: Vec<Address>,
-    /// Each with the name of its link.
+    /// The default gateways, each with the name of its link.
     gateways: Vec<(IpAddr, String)>,
 }
 
@@ -57,7 +58,7 @@ impl Network {
         })
     }
 
-    /// An index of [`STATES`].
+    /// Returns the link's operational state as an index into [`STATES`].
     fn state(&self, link: &Link) -> usize {
         let has = |scope: &str| self.addresses.iter().any(|it| it.link == link.index && it.scope == scope);
         if !link.flags.contains(LinkFlags::LowerUp) {
@@ -130,7 +131,7 @@ fn kind(link: &Link) -> String {
     own.unwrap_or_else(|| display::layer(link.layer))
 }
 
-/// A line for each value.
+/// Formats a named field with one line for each value.
 fn field(name: &str, values: impl IntoIterator<Item = impl std::fmt::Display>) -> String {
     let mut label = format!("{name}:");
     values.into_iter().map(|value| format!("{:>18} {value}\n", std::mem::take(&mut label))).collect()

@@ -1,4 +1,4 @@
-//! `ip route`: where packets go.
+//! `ip route`: shows the routing tables.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -76,7 +76,7 @@ pub(crate) async fn show(call: &Call, handle: &Handle, links: &[Link]) -> Result
     Ok(routes.iter().map(|route| route.line(end, call.get.is_some())).collect())
 }
 
-/// Of the default routes, each with the name of its link.
+/// Returns the gateways of the default routes, each with the name of its link.
 pub(crate) async fn gateways(handle: &Handle, links: &[Link]) -> Result<Vec<(IpAddr, String)>, IpError> {
     let call = Call::parse(&["route".into()])?;
     let messages = [all(handle, Family::Four).await?, all(handle, Family::Six).await?].concat();

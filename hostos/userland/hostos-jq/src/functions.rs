@@ -15,7 +15,7 @@ pub(crate) type Data = JustLut<Value>;
 
 const RESERVED_IN_URIS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// Name, number of arguments, and code.
+/// The name, number of arguments and implementation of each function.
 const FUNCTIONS: &[(&str, usize, RunPtr<Data>)] = &[
     ("null", 0, |_| bome(Ok(Value::Null))),
     ("nan", 0, |_| bome(Ok(f64::NAN.into()))),
@@ -161,7 +161,7 @@ fn indices(value: Value, wanted: Value) -> Outcome {
     }
 }
 
-/// The items in arrays of those with equal keys, ordered by key.
+/// Groups items with equal keys into arrays, ordered by key.
 fn groups(items: Value, keys: Value) -> Outcome {
     let mut pairs: Vec<_> = keys.items()?.iter().zip(items.items()?).collect();
     pairs.sort_by_key(|(key, _)| *key);

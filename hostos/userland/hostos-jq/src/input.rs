@@ -24,7 +24,7 @@ thread_local! {
     static INPUTS: RefCell<Inputs> = RefCell::default();
 }
 
-/// Without files, standard input is read.
+/// Sets up the input stream from `files`, or from standard input if the list is empty.
 pub(crate) fn open(files: VecDeque<PathBuf>, is_raw: bool, is_slurped: bool) {
     let files = if files.is_empty() { [PathBuf::from("-")].into() } else { files };
     INPUTS.set(Inputs { files, is_raw, is_slurped, ..Inputs::default() });
@@ -38,17 +38,17 @@ pub(crate) fn next() -> io::Result<Option<Value>> {
     })
 }
 
-/// The file that is being read.
+/// Returns the file that is being read.
 pub(crate) fn name() -> String {
     INPUTS.with_borrow(|inputs| inputs.name.clone().unwrap_or_else(|| "<stdin>".to_owned()))
 }
 
-/// Whether a file could not be opened, which has been reported.
+/// Returns whether a file could not be opened, which has been reported.
 pub(crate) fn has_skipped_files() -> bool {
     INPUTS.with_borrow(|inputs| inputs.has_skipped)
 }
 
-/// All of a file: its text, or an array of its values.
+/// Reads a whole file, as text or as an array of its JSON values.
 pub(crate) fn read_file(path: &str, is_raw: bool) -> io::Result<Value> {
     let file = File::open(path).map_err(|error| named(path, &error))?;
     let reader: Box<dyn BufRead> = Box::new(BufReader::new(file));

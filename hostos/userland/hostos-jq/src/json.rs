@@ -1,4 +1,4 @@
-//! JSON text, read and written as jq does. serde_json is left only the strings: it would round long numbers.
+//! Reads and writes JSON as jq does. serde_json handles only strings, because it would round long numbers.
 
 use std::fmt::Write as _;
 use std::io::{self, BufRead};
@@ -7,7 +7,7 @@ use crate::value::{Map, Value};
 
 const DEEPEST: usize = 10_000;
 
-/// A text that holds exactly one value.
+/// Parses a text that contains exactly one value.
 pub(crate) fn parse(text: &str) -> io::Result<Value> {
     let mut rest = text.as_bytes();
     match (read(&mut rest)?, read(&mut rest)?) {
@@ -16,7 +16,7 @@ pub(crate) fn parse(text: &str) -> io::Result<Value> {
     }
 }
 
-/// The next value of a stream. It does not wait for what follows an array, an object or a string.
+/// Reads the next value of a stream. Does not wait for further input after an array, object or string.
 pub(crate) fn read(source: &mut dyn BufRead) -> io::Result<Option<Value>> {
     if source.fill_buf()?.starts_with(b"\xEF\xBB\xBF") {
         source.consume(3);
@@ -100,7 +100,7 @@ impl Reader<'_> {
         Ok(is_next)
     }
 
-    /// The next byte that is not white space.
+    /// Returns the next byte that is not white space.
     fn peek(&mut self) -> io::Result<Option<u8>> {
         loop {
             match self.source.fill_buf()?.first().copied() {
@@ -196,7 +196,8 @@ impl Style {
     }
 }
 
-/// The shortest digits that mean `value`, with an exponent where more than 15 zeros would follow or 3 lead.
+/// Formats a number with the fewest digits that identify it. Uses an exponent instead of more than 15 trailing or 3
+/// leading zeros.
 fn number(value: f64) -> String {
     if value.is_nan() {
         return "null".to_owned();

@@ -25,7 +25,7 @@ use functions::Data;
 use json::Style;
 use value::{Map, Value};
 
-/// Filters may recurse, and values are nested. Only the pages that are used take memory.
+/// The stack size, which allows for recursive filters and nested values. Only the pages that are used take memory.
 const STACK: usize = 256 << 20;
 
 const MISUSED: u8 = 2;
@@ -113,7 +113,7 @@ struct Call {
     operands: Vec<String>,
 }
 
-/// Runs `jq` with these arguments, of which the first is its name.
+/// Runs `jq`. The first argument is the program's name.
 #[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let call = match Call::try_parse_from(args) {

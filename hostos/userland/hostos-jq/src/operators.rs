@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use crate::value::{Map, Outcome, Value};
 
-/// Bytes of a string that `*` repeats.
+/// The maximum size of a string that `*` produces by repetition.
 const MAX_STRING_BYTES: f64 = (1 << 30) as f64;
 
 fn undefined(a: &Value, b: &Value, done: &str) -> Outcome {

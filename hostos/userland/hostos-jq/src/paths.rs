@@ -8,7 +8,7 @@ use jaq_core::{Exn, ValT, ValX};
 
 use crate::value::{Error, Map, Outcome, Value};
 
-/// An assignment extends an array to at most so many elements.
+/// The maximum length to which an assignment may extend an array.
 const LONGEST_ARRAY: usize = 10_000_000;
 
 impl ValT for Value {
@@ -158,7 +158,7 @@ impl ValT for Value {
     }
 }
 
-/// `delpaths`: the last path goes first, so that the indices of the others stay valid.
+/// Implements `delpaths`. Deletes the last path first, so that the indices in earlier paths stay valid.
 pub(crate) fn delete_all(mut value: Value, paths: Value) -> Outcome {
     let mut paths = paths.items()?.to_vec();
     paths.sort();
@@ -197,12 +197,12 @@ fn delete(value: &mut Value, path: &[Value]) -> Outcome<()> {
     child.map_or(Ok(()), |child| delete(child, rest))
 }
 
-/// Where `run` begins in `items`.
+/// Returns every index at which `run` occurs in `items`.
 pub(crate) fn occurrences<T: PartialEq>(items: &[T], run: &[T]) -> Value {
     (0..items.len()).filter(|at| !run.is_empty() && items[*at..].starts_with(run)).map(Value::from).collect()
 }
 
-/// A negative index counts from the end.
+/// Converts a jq index to an array position. A negative index counts from the end.
 fn position(index: f64, length: usize) -> Option<usize> {
     let index = if index < 0.0 { index.floor() + length as f64 } else { index };
     (index >= 0.0).then_some(index as usize)

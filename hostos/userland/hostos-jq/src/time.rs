@@ -12,25 +12,25 @@ pub(crate) fn now() -> Value {
     Timestamp::now().as_duration().as_secs_f64().into()
 }
 
-/// `gmtime` and `localtime`.
+/// Implements `gmtime` and `localtime`.
 pub(crate) fn break_down(time: &Value, zone: &TimeZone) -> Outcome {
     Ok(fields(civil(time, zone)?, time.number()?.rem_euclid(1.0)))
 }
 
-/// `mktime`.
+/// Implements `mktime`.
 pub(crate) fn seconds(time: Value) -> Outcome {
     time.items()?;
     let zoned = civil(&time, &TimeZone::UTC)?.to_zoned(TimeZone::UTC).map_err(Error::str)?;
     Ok((zoned.timestamp().as_second() as f64).into())
 }
 
-/// `strftime` and `strflocaltime`.
+/// Implements `strftime` and `strflocaltime`.
 pub(crate) fn format(time: &Value, format: &Value, zone: TimeZone) -> Outcome {
     let zoned = civil(time, &zone)?.to_zoned(zone).map_err(Error::str)?;
     strtime::format(format.text()?, &zoned).map(Value::from).map_err(Error::str)
 }
 
-/// `strptime`.
+/// Implements `strptime`.
 pub(crate) fn parse(text: Value, format: Value) -> Outcome {
     let parsed = strtime::parse(format.text()?, text.text()?).and_then(|parsed| parsed.to_datetime());
     parsed

@@ -15,7 +15,7 @@ pub(crate) enum Value {
     #[default]
     Null,
     Bool(bool),
-    /// With its digits if it is an integer that a double may not hold, such as an id.
+    /// A number. An integer that may not fit in a double, such as an ID, also keeps its original digits.
     Number(f64, Option<Rc<str>>),
     String(Rc<str>),
     Array(Rc<Vec<Value>>),
@@ -48,12 +48,12 @@ impl Value {
         !matches!(self, Self::Null | Self::Bool(false))
     }
 
-    /// A string's own text, and anything else as JSON.
+    /// Returns the contents of a string, or the JSON text of any other value.
     pub(crate) fn to_text(&self) -> String {
         if let Self::String(text) = self { (**text).to_owned() } else { self.to_string() }
     }
 
-    /// Its type and its beginning, for messages.
+    /// Formats the value's type and the start of its text, for error messages.
     pub(crate) fn describe(&self) -> String {
         let text = self.to_string();
         if text.len() < 15 {

@@ -21,17 +21,17 @@ pub(crate) struct Editor<'a> {
     script: &'a Script,
     options: &'a Options,
     stdout: Output,
-    /// Takes the place of `stdout` under `-i`.
+    /// The output that replaces `stdout` under `-i`.
     edited: Option<Output>,
-    /// Those of [`Script::outputs`]; none for `stdout`.
+    /// The open files for [`Script::outputs`]. `None` stands for `stdout`.
     files: Vec<Option<Output>>,
-    /// The files of `R`; none for one that cannot be opened.
+    /// The input files of `R`. `None` marks a file that could not be opened.
     readers: BTreeMap<&'a Path, Option<BufReader<File>>>,
     line: Line,
     hold: Line,
-    /// What is printed before the next line is read.
+    /// The output to print before the next line is read.
     appended: Vec<Appended<'a>>,
-    /// One for each command.
+    /// The state of each command's address range.
     ranges: Vec<Range>,
     last_regex: Option<&'a Regex>,
     has_substituted: bool,
@@ -45,12 +45,12 @@ enum Appended<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Range {
     NotStarted,
-    /// Since this line.
+    /// The range has been open since this line number.
     Open(u64),
     Closed,
 }
 
-/// What follows a command.
+/// How execution continues after a command.
 enum Flow {
     Continue,
     Jump(usize),
@@ -79,7 +79,7 @@ impl<'a> Editor<'a> {
         })
     }
 
-    /// Edits all of `input`, or returns the code of the `q` that came first.
+    /// Edits `input` to its end. If a `q` command stops the script earlier, returns its exit code.
     pub(crate) fn run(&mut self, input: &mut Input<'_>, edited: Option<Output>) -> Result<Option<u8>, Error> {
         let initial = |command: &Command| match command.first {
             Some(Address::Line(0)) => Range::Open(0),
@@ -307,7 +307,8 @@ impl<'a> Editor<'a> {
         self.edited.as_mut().unwrap_or(&mut self.stdout)
     }
 
-    /// Flushes before it may have to wait, so that `tail -f | sed` shows each line at once.
+    /// Returns whether the input has ended. Flushes before a read that may block, so that `tail -f | sed` shows each
+    /// line immediately.
     fn is_at_end(&mut self, input: &mut Input<'_>) -> Result<bool, Error> {
         if input.is_drained() {
             self.stdout.flush()?;
@@ -321,7 +322,7 @@ impl<'a> Editor<'a> {
     }
 }
 
-/// Copies a space, or appends it behind `separator`.
+/// Copies between the pattern space and the hold space. With a `separator`, appends instead of replacing.
 fn transfer(from: &Line, to: &mut Line, separator: Option<u8>) {
     match separator {
         Some(separator) => to.text.push(separator),

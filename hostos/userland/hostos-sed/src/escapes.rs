@@ -2,7 +2,7 @@
 
 const NAMED: [(u8, u8); 6] = [(b'a', 7), (b'f', 12), (b'n', b'\n'), (b'r', b'\r'), (b't', b'\t'), (b'v', 11)];
 
-/// Takes such an escape from the text behind a backslash.
+/// Consumes the escape that follows a backslash, and returns its byte.
 pub(crate) fn take(rest: &mut &[u8]) -> Option<u8> {
     let number = |digits: &[u8], radix: u32, max_digits: usize| {
         let digits = digits.iter().take(max_digits).map_while(|digit| char::from(*digit).to_digit(radix));
@@ -22,12 +22,12 @@ pub(crate) fn take(rest: &mut &[u8]) -> Option<u8> {
     Some(byte)
 }
 
-/// A regular expression with these escapes replaced. It keeps all others.
+/// Decodes the byte escapes in a regular expression, and keeps all other escapes.
 pub(crate) fn in_pattern(text: &[u8]) -> Vec<u8> {
     replace(text, true)
 }
 
-/// A text with these escapes replaced. Before any other character a backslash is dropped.
+/// Decodes the byte escapes in a text. A backslash before any other character is dropped.
 pub(crate) fn in_text(text: &[u8]) -> Vec<u8> {
     replace(text, false)
 }
@@ -47,7 +47,7 @@ fn replace(mut rest: &[u8], keeps_others: bool) -> Vec<u8> {
     out
 }
 
-/// What `l` prints. A width of 0 means no wrapping.
+/// Formats text for the `l` command. A width of 0 disables wrapping.
 pub(crate) fn listed(text: &[u8], width: usize) -> Vec<u8> {
     let (mut out, mut column) = (Vec::new(), 0);
     for &byte in text {

@@ -11,7 +11,7 @@ use crate::Error;
 use crate::options::{self, Options};
 use crate::output::Output;
 
-/// Dropping it removes the new file.
+/// An unfinished replacement for a file. Dropping this value removes the new file.
 pub(crate) struct Replacement {
     target: PathBuf,
     temporary: TempPath,
@@ -34,7 +34,7 @@ impl Replacement {
         Ok((Self { target, temporary }, Output::new(file, name, options.line_end)))
     }
 
-    /// In `suffix`, a `*` stands for the file's name.
+    /// Replaces the old file with the new file. In the backup `suffix`, `*` stands for the file's name.
     pub(crate) fn finish(self, suffix: &[u8]) -> Result<(), Error> {
         if !suffix.is_empty() {
             let name = self.target.as_os_str().as_bytes();

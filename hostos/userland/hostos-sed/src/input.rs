@@ -58,7 +58,7 @@ impl<'a> Input<'a> {
         self.is_at_end().map(|_| !self.has_skipped)
     }
 
-    /// Whether the next read may have to wait.
+    /// Returns whether the next read may have to wait.
     pub(crate) fn is_drained(&self) -> bool {
         self.open.as_ref().is_none_or(|(_, reader)| reader.buffer().is_empty())
     }
@@ -89,7 +89,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// Appends the next line. There must be one: see [`Self::is_at_end`].
+    /// Appends the next line to `line`. The caller must check [`Self::is_at_end`] first.
     pub(crate) fn read(&mut self, line: &mut Line) -> Result<(), Error> {
         if let Some((name, reader)) = &mut self.open {
             let end = self.options.line_end;
@@ -103,7 +103,7 @@ impl<'a> Input<'a> {
 }
 
 impl Drop for Input<'_> {
-    /// After `(sed 1q; cat) < file`, the next program continues behind the line that was read.
+    /// Rewinds over unused input, so that `cat` in `(sed 1q; cat) < file` continues after the last line read.
     fn drop(&mut self) {
         if let Some((_, reader)) = &mut self.open {
             let _ = reader.stream_position().and_then(|at| reader.get_mut().seek(io::SeekFrom::Start(at)));

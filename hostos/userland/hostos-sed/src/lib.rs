@@ -27,7 +27,7 @@ use options::{Options, Request};
 const INVALID: u8 = 1;
 const UNREADABLE_INPUT: u8 = 2;
 const FAILED: u8 = 4;
-/// As if SIGPIPE had ended the process.
+/// The exit code of a process killed by SIGPIPE.
 const BROKEN_PIPE: u8 = 141;
 
 #[derive(Debug, thiserror::Error)]
@@ -43,7 +43,7 @@ enum Error {
 }
 
 impl Error {
-    /// For `map_err`.
+    /// Returns a closure for `map_err` that adds the action and path to an I/O error.
     fn io(action: &'static str, object: &Path) -> impl FnOnce(io::Error) -> Self {
         move |cause| Self::Io { action, object: object.display().to_string(), cause }
     }

@@ -28,12 +28,12 @@ Usage: sed [OPTION]... {SCRIPT | -e SCRIPT | -f FILE} [FILE]...
       --help, --version
 ";
 
-/// Scripts look for `GNU` here to choose between `-i` and `-i ''`.
+/// The version text. Scripts look for `GNU` in it to choose between `-i` and `-i ''`.
 const VERSION: &str =
     concat!("sed (rmachine) ", env!("CARGO_PKG_VERSION"), ", compatible with GNU sed 4.9\n");
 
 const SHORT: &[u8] = b"nefErisuzlb";
-/// Each with its short form, or a letter outside [`SHORT`].
+/// The long options, each with its short form or a placeholder letter that is not in [`SHORT`].
 const LONG: [(&str, u8); 18] = [
     ("binary", b'b'),
     ("debug", b'D'),
@@ -60,7 +60,7 @@ pub(crate) enum Request {
     Print(&'static str),
 }
 
-/// One `-e` or `-f`.
+/// The script text from one `-e` or `-f` option.
 pub(crate) struct Source {
     pub(crate) file: Option<PathBuf>,
     pub(crate) text: Vec<u8>,
@@ -68,9 +68,9 @@ pub(crate) struct Source {
 
 pub(crate) struct Options {
     pub(crate) sources: Vec<Source>,
-    /// At least one; `-` is standard input.
+    /// The input files. The list is never empty, and `-` is standard input.
     pub(crate) files: Vec<PathBuf>,
-    /// The suffix of backups, which is empty for none.
+    /// The backup suffix of `-i`. An empty suffix means no backup.
     pub(crate) in_place: Option<Vec<u8>>,
     pub(crate) encoding: Encoding,
     pub(crate) line_end: u8,
@@ -140,7 +140,7 @@ fn no_files() -> std::io::Error {
     std::io::Error::other("no input files")
 }
 
-/// The options with their values, and the operands.
+/// Splits the arguments into options with their values, and operands.
 fn split(args: Vec<OsString>) -> Result<(Vec<(u8, Vec<u8>)>, Vec<Vec<u8>>), Error> {
     let mut words = args.into_iter().skip(1).map(OsString::into_vec);
     let (mut options, mut operands) = (Vec::new(), Vec::new());

@@ -21,7 +21,7 @@ impl Output {
         Self { name: name.to_owned(), writer: BufWriter::new(file), line_end, owes_line_end: false }
     }
 
-    /// Empties the file, unless it is one of the standard streams.
+    /// Opens an output file and truncates it, unless it is a standard stream.
     pub(crate) fn create(name: &Path, line_end: u8) -> Result<Self, Error> {
         let file = match name.to_str() {
             Some(STDOUT) => io::stdout().as_fd().try_clone_to_owned().map(File::from),
@@ -43,7 +43,7 @@ impl Output {
         written.map_err(Error::io("write", &self.name))
     }
 
-    /// Copies a file. One that cannot be opened counts as empty, as POSIX says.
+    /// Copies a file to the output. As POSIX specifies, a file that cannot be opened counts as empty.
     pub(crate) fn copy(&mut self, name: &Path) -> Result<(), Error> {
         self.bytes(b"")?;
         let Ok(mut file) = open_for_reading(name) else { return Ok(()) };
@@ -55,7 +55,7 @@ impl Output {
     }
 }
 
-/// The file of `r` or `R`.
+/// Opens the file of an `r` or `R` command.
 pub(crate) fn open_for_reading(name: &Path) -> io::Result<File> {
     if name.as_os_str() == "/dev/stdin" { crate::input::stdin() } else { File::open(name) }
 }

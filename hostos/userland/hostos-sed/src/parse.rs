@@ -1,4 +1,4 @@
-//! Reads the text of a script. The messages are close to GNU's, so that searching for one finds its explanations.
+//! Parses a script. The error messages resemble GNU's, so that a web search finds explanations.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -47,7 +47,7 @@ struct Parser<'a> {
     rest: &'a [u8],
     options: &'a Options,
     script: Script,
-    /// The commands `{` that are not closed yet.
+    /// The indices of the `{` commands that are still open.
     blocks: Vec<usize>,
     labels: BTreeMap<&'a [u8], usize>,
     jumps: Vec<(usize, &'a [u8])>,
@@ -269,7 +269,8 @@ impl<'a> Parser<'a> {
         Some((self.delimited(end, first_is_pattern)?, self.delimited(end, false)?))
     }
 
-    /// The text up to `end`, which a backslash hides, and so do the brackets of a pattern.
+    /// Reads text up to the delimiter `end`. A delimiter does not count after a backslash or inside a pattern's
+    /// brackets.
     fn delimited(&mut self, end: u8, is_pattern: bool) -> Option<Vec<u8>> {
         let mut text = Vec::new();
         loop {
@@ -289,7 +290,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Of `a`, `i` and `c`: on the same line, or on the next after a backslash.
+    /// Reads the text of `a`, `i` or `c`, from the same line or, after a backslash, from the next line.
     fn text(&mut self) -> Result<Vec<u8>> {
         if self.eat(b'\\') {
             if self.rest.is_empty() {

@@ -20,74 +20,74 @@ pub(crate) struct Command {
     pub(crate) action: Action,
 }
 
-/// None is `//`: the expression that was used last.
+/// A regular expression. `None` stands for `//`, which reuses the last expression.
 pub(crate) type Pattern = Option<Box<Regex>>;
 
 pub(crate) enum Address {
     Line(u64),
-    /// `first~step`
+    /// `first~step`: every `step`th line, starting at `first`.
     Every {
         first: u64,
         step: u64,
     },
-    /// `$`
+    /// `$`: the last line.
     Last,
     Matching(Pattern),
 }
 
 pub(crate) enum RangeEnd {
     At(Address),
-    /// `+count`
+    /// `+count`: the range ends `count` lines after its start.
     After(u64),
-    /// `~divisor`
+    /// `~divisor`: the range ends at a line number that is a multiple of `divisor`.
     Multiple(u64),
 }
 
 pub(crate) enum Action {
-    /// `{`, with the index of the command behind its `}`.
+    /// `{` starts a block. Holds the index of the command after the matching `}`.
     Block(usize),
-    /// `b`; or `t` and `T`, which jump if whether there was a substitution equals `when`.
+    /// A jump. `when` is `None` for `b`, true for `t` (jump after a substitution), and false for `T`.
     Jump { target: usize, when: Option<bool> },
-    /// `a`. Texts end with their newline.
+    /// `a` appends text, which includes its final newline.
     Append(Vec<u8>),
-    /// `i`
+    /// `i` inserts text before the line.
     Insert(Vec<u8>),
-    /// `c`
+    /// `c` replaces the selected lines with text.
     Change(Vec<u8>),
-    /// `d`
+    /// `d` deletes the pattern space.
     Delete,
-    /// `D`
+    /// `D` deletes the first line of the pattern space.
     DeleteFirstLine,
-    /// `e`; without a command it runs the pattern space.
+    /// `e` runs a shell command, or the pattern space if the command is empty.
     Execute(Vec<u8>),
-    /// `F`
+    /// `F` prints the name of the input file.
     PrintFileName,
-    /// `=`
+    /// `=` prints the line number.
     PrintLineNumber,
-    /// `g` and `G`
+    /// `g` copies, and `G` appends, the hold space to the pattern space.
     Get { appends: bool },
-    /// `h` and `H`
+    /// `h` copies, and `H` appends, the pattern space to the hold space.
     Hold { appends: bool },
-    /// `x`
+    /// `x` swaps the pattern space and the hold space.
     Exchange,
-    /// `l`
+    /// `l` prints the pattern space with escapes.
     List { width: usize },
-    /// `n` and `N`
+    /// `n` reads the next line into the pattern space, and `N` appends it.
     Next { appends: bool },
-    /// `p` and `P`; or `w` and `W`, with an index of [`Script::outputs`].
+    /// `p` and `P` print the pattern space. `w` and `W` write it to `file`, an index into [`Script::outputs`].
     Print { file: Option<usize>, first_line_only: bool },
-    /// `q` and `Q`
+    /// `q` prints the pattern space and exits, and `Q` exits without printing.
     Quit { code: u8, prints: bool },
-    /// `r`
+    /// `r` appends the contents of a file.
     AppendFile(PathBuf),
-    /// `0r`
+    /// `0r` inserts a file before the first line.
     InsertFile(PathBuf),
-    /// `R`
+    /// `R` appends the next line of a file.
     AppendLine(PathBuf),
-    /// `s`
+    /// `s` replaces matches of a regular expression.
     Substitute(Substitution),
-    /// `y`
+    /// `y` translates characters.
     Translate(Vec<(Vec<u8>, Vec<u8>)>),
-    /// `z`
+    /// `z` empties the pattern space.
     Clear,
 }

@@ -9,7 +9,7 @@ use crate::script::Pattern;
 pub(crate) struct Substitution {
     pub(crate) pattern: Pattern,
     pub(crate) replacement: Vec<Piece>,
-    /// How many matches stay as they are before the first is replaced.
+    /// The number of matches to skip before the first replacement.
     pub(crate) skipped: usize,
     pub(crate) is_global: bool,
     pub(crate) executes: bool,
@@ -23,9 +23,9 @@ type Case = fn(Encoding, &[u8]) -> Vec<u8>;
 pub(crate) enum Piece {
     Text(Vec<u8>),
     Group(usize),
-    /// `\U`, `\L` and `\E`
+    /// `\U` and `\L` start a case conversion, and `\E` ends it.
     Case(Option<Case>),
-    /// `\u` and `\l`
+    /// `\u` and `\l` convert the case of the next character.
     NextCase(Case),
 }
 
@@ -57,7 +57,7 @@ pub(crate) fn parse_replacement(mut rest: &[u8]) -> Vec<Piece> {
 }
 
 impl Substitution {
-    /// Says so if the replacement names a group that `regex` does not have.
+    /// Fails if the replacement refers to a group that `regex` does not have.
     pub(crate) fn check_groups(&self, regex: &Regex) -> Result<(), String> {
         self.replacement.iter().try_for_each(|piece| match piece {
             Piece::Group(number) if *number > regex.groups() => {
@@ -67,7 +67,7 @@ impl Substitution {
         })
     }
 
-    /// The new text; none if nothing was replaced.
+    /// Applies the substitution. Returns the new text, or `None` if nothing was replaced.
     pub(crate) fn apply(
         &self,
         regex: &Regex,

@@ -1,4 +1,4 @@
-//! What the arguments of `sh` and `bash` request.
+//! Parses the command line of `sh` and `bash`.
 
 use shell_core::options::{self, Flag, Options, SET, SHOPT};
 use shell_core::{Bytes, Error};
@@ -16,19 +16,19 @@ options: -i, -l or --login, --norc, --noprofile, --rcfile FILE, --noediting, --p
 #[derive(Default)]
 pub(crate) struct Call {
     pub(crate) work: Work,
-    /// `$0`.
+    /// The value of `$0`.
     pub(crate) name: Bytes,
-    /// `$1` and so on.
+    /// The positional parameters, starting with `$1`.
     pub(crate) arguments: Vec<Bytes>,
     pub(crate) options: Options,
     pub(crate) skips_profile: bool,
     pub(crate) skips_rc: bool,
     pub(crate) skips_editor: bool,
-    /// Read instead of `~/.bashrc`.
+    /// The file to read instead of `~/.bashrc`.
     pub(crate) rc_file: Option<Bytes>,
 }
 
-/// What is to be run.
+/// The source of the commands to run.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) enum Work {
     /// Lines from a terminal or standard input.
@@ -36,7 +36,7 @@ pub(crate) enum Work {
     Session,
     /// The text after `-c`.
     Command(Bytes),
-    /// A file.
+    /// The path of a script file.
     Script(Bytes),
     Help,
     Version,

@@ -11,7 +11,7 @@ use shell_core::{Bytes, print};
 use crate::shell::Shell;
 use crate::sys::{self, process, time};
 
-/// `unset` makes one of these an ordinary variable.
+/// The variables that are computed on each read. `unset` turns such a variable into an ordinary one.
 const COMPUTED: &[(&str, fn(&mut Shell) -> Value)] = &[
     ("BASHOPTS", |shell| options(shell, SHOPT)),
     ("BASHPID", |_| text(process::own_id())),
@@ -47,7 +47,7 @@ const COMPUTED: &[(&str, fn(&mut Shell) -> Value)] = &[
 pub(crate) struct Counters {
     pub(crate) started: i64,
     second_zero: i64,
-    /// None until it is assigned or needed, and again in each subshell.
+    /// The random seed. `None` until it is assigned or needed, and reset in each subshell.
     pub(crate) seed: Option<u32>,
 }
 
@@ -59,7 +59,8 @@ impl Default for Counters {
 }
 
 impl Counters {
-    /// Park and Miller's generator, so that a seed gives the numbers that it gives in bash.
+    /// Returns the next random number. Uses the Park-Miller generator, so that a seed gives the same numbers as in
+    /// bash.
     fn random(&mut self) -> u32 {
         let seed = match self.seed.unwrap_or_else(unpredictable) {
             0 => 123_459_876,
@@ -144,7 +145,7 @@ fn groups() -> Value {
     Value::list([primary].into_iter().chain(others).map(decimal))
 }
 
-/// The hasher's key comes from the kernel. Subshells share it, hence the process ID and the time.
+/// Returns an unpredictable number. Subshells share the hasher's random key, so the PID and the time are mixed in.
 fn unpredictable() -> u32 {
     RandomState::new().hash_one((process::own_id(), time::now())) as u32
 }

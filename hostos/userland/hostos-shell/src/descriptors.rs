@@ -1,21 +1,23 @@
-//! The descriptors that the shell holds for itself. A script may use any number, so they move out of its way.
+//! The shell's private file descriptors. A script may use any number, so a private descriptor is moved when a script
+//! needs its number.
 
 use std::io;
 use std::os::fd::RawFd;
 
 use crate::sys::fd;
 
-/// Scripts count on the numbers below this being theirs.
+/// The lowest descriptor that the shell may allocate. Lower numbers are reserved for scripts.
 pub(crate) const FIRST_FREE: RawFd = 10;
-/// Where the shell's own go if the limit allows, so that `{name}>file` gets the same numbers as in bash.
+/// The lowest private descriptor, if the limit on open files allows. This lets `{name}>file` get the same numbers as in
+/// bash.
 const FIRST_PRIVATE: RawFd = 30;
 
 #[derive(Default)]
 pub(crate) struct Descriptors {
     pub(crate) script: Option<RawFd>,
-    /// For job control.
+    /// The terminal's descriptor, for job control.
     pub(crate) terminal: Option<RawFd>,
-    /// Each redirected number, and a copy of what it was, if it was open.
+    /// Each redirected descriptor, with a copy of the original if it was open.
     saved: Vec<(RawFd, Option<RawFd>)>,
     /// The pipes of process substitutions, until their command ends.
     pub(crate) substitutions: Vec<RawFd>,
@@ -36,7 +38,7 @@ impl Descriptors {
         copies.chain([&mut self.script, &mut self.terminal]).flatten().find(|private| **private == number)
     }
 
-    /// Whether the script has this descriptor open.
+    /// Returns whether the script has this descriptor open.
     pub(crate) fn is_open(&mut self, number: RawFd) -> bool {
         self.private(number).is_none() && fd::is_open(number)
     }
@@ -49,7 +51,7 @@ impl Descriptors {
         Ok(())
     }
 
-    /// Call this before `number` is redirected.
+    /// Saves a descriptor so that it can be restored. Call this before `number` is redirected.
     pub(crate) fn save(&mut self, number: RawFd) -> io::Result<()> {
         self.vacate(number)?;
         let copy = match private_copy(number) {
@@ -60,7 +62,7 @@ impl Descriptors {
         Ok(())
     }
 
-    /// The point for `restore` or `keep` to go back to.
+    /// Returns a mark to pass to `restore` or `keep`.
     pub(crate) fn mark(&self) -> usize {
         self.saved.len()
     }
@@ -80,7 +82,8 @@ impl Descriptors {
         self.saved.drain(mark..).filter_map(|(_, copy)| copy).for_each(fd::close);
     }
 
-    /// A subshell never restores its parent's descriptors, and a copy of a pipe would keep its reader waiting.
+    /// Closes the saved descriptors in a new subshell. A subshell never restores them, and an open copy of a pipe would
+    /// keep its reader waiting.
     pub(crate) fn enter_subshell(&mut self) {
         self.keep(0);
         [self.script.take(), self.terminal.take()].into_iter().flatten().for_each(fd::close);

@@ -40,7 +40,7 @@ fn has_property(letter: u8, file: &std::fs::Metadata) -> bool {
     }
 }
 
-/// A missing file is older than any other.
+/// Evaluates a binary file test. A missing file counts as older than any existing file.
 pub(crate) fn compare(left: &[u8], operator: &str, right: &[u8]) -> bool {
     let modified = |path| sys::path(path).metadata().and_then(|file| file.modified()).ok();
     let identity = |path| sys::path(path).metadata().map(|file| (file.dev(), file.ino())).ok();

@@ -1,4 +1,4 @@
-//! How a command ends: with a status, or by leaving the commands around it.
+//! How a command ends: with a status, or by unwinding the enclosing commands.
 
 use shell_core::options::Flag;
 use shell_core::variables::Scope;
@@ -11,14 +11,14 @@ use crate::traps::EXIT;
 pub(crate) type Outcome<T = i32> = Result<T, Unwind>;
 
 pub(crate) enum Unwind {
-    /// Out of this many loops.
+    /// Breaks out of this many loops.
     Break(usize),
     Continue(usize),
     Return(i32),
     Exit(i32),
-    /// An exit by `set -e`, on its way to where the trap on `EXIT` runs; see [`Shell::exit_after_failure`].
+    /// An exit caused by `set -e`, which unwinds to where the `EXIT` trap runs. See [`Shell::exit_after_failure`].
     Failed(i32),
-    /// Not reported yet. [`Shell::reported`] makes it `Abandon` or `Exit`.
+    /// An error that has not been reported yet. [`Shell::reported`] turns it into `Abandon` or `Exit`.
     Error(Error),
     /// Continue with the next command of the input.
     Abandon(i32),
@@ -33,7 +33,7 @@ impl From<Error> for Unwind {
 }
 
 impl Shell {
-    /// Reports an error while the redirections of its command still hold, and decides what it ends.
+    /// Reports an error while its command's redirections still apply, and decides how far to unwind.
     pub(crate) fn reported<T>(&mut self, outcome: Outcome<T>) -> Outcome<T> {
         let Err(Unwind::Error(error)) = outcome else { return outcome };
         if signal::is_urgent_pending() {
@@ -56,9 +56,9 @@ impl Shell {
         })
     }
 
-    /// Ends the shell for `set -e`. As in bash, the trap on `EXIT` runs where the command failed, with its redirections,
-    /// `$@` and `FUNCNAME`. Two things are left first, and call this again: the innermost redirected function or builtin,
-    /// and outside of functions any evaluated text.
+    /// Exits the shell for `set -e`. As in bash, the `EXIT` trap runs where the command failed, with its redirections,
+    /// `$@` and `FUNCNAME`. Two constructs are unwound first and then call this method again: the innermost redirected
+    /// function or builtin, and evaluated text outside functions.
     pub(crate) fn exit_after_failure(&mut self, status: i32) -> Unwind {
         if !self.traps.has(EXIT) || self.is_in_trap(EXIT) {
             return Unwind::Exit(status);
@@ -87,7 +87,7 @@ impl Shell {
         }
     }
 
-    /// The status of a shell or subshell whose commands ended in this way.
+    /// Converts the outcome of a shell's or subshell's commands to its exit status.
     pub(crate) fn final_status(&mut self, outcome: Outcome) -> i32 {
         match self.reported(outcome) {
             Ok(status)

@@ -1,4 +1,4 @@
-//! What `shell-core` requests while it expands words.
+//! The services that `shell-core` needs from the shell to expand words.
 
 use std::os::unix::ffi::OsStringExt as _;
 

@@ -16,13 +16,14 @@ const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 pub(crate) enum Source<'a> {
     Text(&'a [u8]),
     Script(Script),
-    /// Standard input, of which no byte beyond the command is taken, since the rest may be for the command.
+    /// Standard input. The shell reads nothing beyond the current command, because the rest may be that command's
+    /// input.
     Standard,
-    /// The same with prompts.
+    /// Standard input, with prompts.
     User,
 }
 
-/// What has been read of the script file. It is not read whole, since an archive may follow its commands.
+/// The part of the script file read so far. The file is read incrementally, because an archive may follow the commands.
 pub(crate) struct Script {
     buffer: Bytes,
     is_crlf: bool,
@@ -53,7 +54,7 @@ impl Script {
     }
 }
 
-/// A file's text without a byte order mark, and with LF if its first line ends in CRLF.
+/// Removes a byte order mark, and converts line endings to LF if the first line ends in CRLF.
 pub(crate) fn normalized(text: &[u8]) -> Bytes {
     let Script { buffer, is_crlf } = Script::starting_with(text);
     if is_crlf { buffer.split_inclusive(|&byte| byte == b'\n').flat_map(with_lf).collect() } else { buffer }
@@ -63,7 +64,7 @@ fn with_lf(line: &[u8]) -> Bytes {
     line.strip_suffix(b"\r\n").map_or_else(|| line.to_vec(), |text| [text, b"\n"].concat())
 }
 
-/// A line of standard input, which is empty at the end.
+/// Reads a line from standard input. The result is empty at the end of input.
 pub(crate) fn standard_line() -> io::Result<Bytes> {
     let mut line = Bytes::new();
     while !line.ends_with(b"\n") && fd::read(0, &mut line, 1)? > 0 {}
@@ -73,7 +74,7 @@ pub(crate) fn standard_line() -> io::Result<Bytes> {
 struct Feed<'a, 'b> {
     shell: &'a mut Shell,
     source: &'a mut Source<'b>,
-    /// Why the input was cut short. What has been parsed must not run then.
+    /// The reason why reading was interrupted. If set, the parsed commands must not run.
     interruption: Option<Unwind>,
 }
 

@@ -1,4 +1,4 @@
-//! The shell of the image, under the names `sh` and `bash`. `shell-core` has the language, and this crate runs it.
+//! The image's shell, installed as `sh` and `bash`. `shell-core` implements the language, and this crate executes it.
 //!
 //! It is built as Unix shells are, because scripts rely on that. A subshell or a stage of a pipeline is a forked
 //! process, and the working directory, umask, descriptors and signal actions are the kernel's. There is one thread.

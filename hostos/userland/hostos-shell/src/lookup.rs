@@ -1,4 +1,4 @@
-//! What the name of a command refers to.
+//! Resolves command names.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::execute::Function;
 use crate::file_tests;
 use crate::shell::Shell;
 
-/// For `command -p`.
+/// The search path of `command -p`.
 pub(crate) const STANDARD_PATH: &[u8] = b"/bin:/usr/bin";
 
 pub(crate) enum Target {
@@ -19,10 +19,10 @@ pub(crate) enum Target {
     Program,
 }
 
-/// The table of `hash`.
+/// The cache of program paths that `hash` shows.
 #[derive(Default)]
 pub(crate) struct Programs {
-    /// The value of `PATH` that it holds for.
+    /// The value of `PATH` for which the cache is valid.
     search_path: Bytes,
     known: BTreeMap<Bytes, KnownProgram>,
 }
@@ -32,7 +32,7 @@ pub(crate) struct KnownProgram {
     pub(crate) hits: usize,
 }
 
-/// The files of this name in a list of directories, in which an empty entry is the working directory.
+/// Returns the files of this name in a list of directories, in which an empty entry is the working directory.
 pub(crate) fn files_in(directories: &[u8], name: &[u8]) -> impl Iterator<Item = Bytes> {
     let path = move |directory: &[u8]| match directory {
         [] => [b"./", name].concat(),
@@ -43,7 +43,7 @@ pub(crate) fn files_in(directories: &[u8], name: &[u8]) -> impl Iterator<Item = 
     directories.split(|&byte| byte == b':').map(path).filter(is_file)
 }
 
-/// The first executable file, or else any file, so that the error is "Permission denied".
+/// Finds the first executable file of this name. Falls back to any such file, so that the error is "Permission denied".
 pub(crate) fn program_in(directories: &[u8], name: &[u8]) -> Option<Bytes> {
     if name.contains(&b'/') {
         return Some(name.to_vec());
@@ -67,7 +67,7 @@ impl Shell {
         builtins::find(name).filter(|builtin| !self.disabled_builtins.contains(builtin.name))
     }
 
-    /// Whether POSIX's rules for special builtins apply to it.
+    /// Returns whether POSIX's rules for special builtins apply to `builtin`.
     pub(crate) fn is_special(&self, builtin: &Builtin) -> bool {
         builtin.is_special && self.is_on(Flag::Posix)
     }
@@ -83,7 +83,7 @@ impl Shell {
         &mut self.programs.known
     }
 
-    /// Finds a program in order to run it, and remembers where.
+    /// Finds a program to run, and caches its path.
     pub(crate) fn find_program(&mut self, name: &[u8]) -> Option<Bytes> {
         let checks = self.is_on(Flag::CheckHash) || self.is_on(Flag::Posix);
         let remembers = self.is_on(Flag::HashAll) && !name.contains(&b'/');

@@ -29,23 +29,23 @@ pub(crate) struct Shell {
     pub(crate) jobs: Jobs,
     pub(crate) session: Session,
     pub(crate) counters: Counters,
-    /// The path by which `cd` reached the working directory. Only `cd ..` and what is printed depend on it.
+    /// The logical path by which `cd` reached the working directory. It affects only `cd ..` and printed paths.
     pub(crate) directory: Bytes,
-    /// Of `pushd`, newest first, without the working directory.
+    /// The stack of `pushd`, newest first, without the working directory.
     pub(crate) directory_stack: Vec<Bytes>,
-    /// Inherited entries whose names no variable can have. Programs inherit them in turn.
+    /// The inherited environment entries whose names are not valid variable names. They are passed on to programs.
     pub(crate) foreign_environment: Vec<Bytes>,
-    /// `PIPESTATUS`.
+    /// The value of `PIPESTATUS`.
     pub(crate) stage_statuses: Vec<i32>,
-    /// Of the last command substitution in the current command.
+    /// The status of the last command substitution in the current command.
     pub(crate) substitution_status: i32,
     /// The arguments of the current builtin that were written as `NAME=(…)`.
     pub(crate) array_arguments: Vec<Bytes>,
-    /// That of the current builtin, which `command` passes on to its program.
+    /// The `Turn` of the current builtin, which `command` passes on to its program.
     pub(crate) builtin_turn: Turn,
-    /// How many letters of the argument at `OPTIND` `getopts` has returned.
+    /// The number of letters that `getopts` has consumed from the argument at `OPTIND`.
     pub(crate) getopts_offset: usize,
-    /// `set` has replaced `$@` outside of functions, which `source FILE ARG` then does not undo.
+    /// Whether `set` has replaced `$@` outside a function. If so, `source FILE ARG` does not restore `$@`.
     pub(crate) has_set_arguments: bool,
     /// Kept here while `read` waits, so that a fatal signal restores the terminal too.
     pub(crate) changed_terminal: Option<crate::builtins::ChangedTerminal>,
@@ -56,13 +56,13 @@ pub(crate) struct Shell {
 pub(crate) struct Position {
     pub(crate) line: usize,
     pub(crate) command: Option<Rc<Command>>,
-    /// Functions and files, outermost first.
+    /// The running functions and sourced files, outermost first.
     pub(crate) frames: Vec<Frame>,
     pub(crate) loops: usize,
-    /// How many enclosing commands test this one's status, which suspends `set -e`.
+    /// The number of enclosing commands that test the current command's status and so suspend `set -e`.
     pub(crate) conditions: usize,
     pub(crate) subshells: usize,
-    /// An enclosing command has given this one its input, which commands in the background then keep.
+    /// Whether an enclosing command has redirected standard input. Background commands then keep that input.
     pub(crate) has_redirected_input: bool,
     /// This process is running a function or builtin that was called with redirections.
     pub(crate) is_in_redirected_call: bool,
@@ -75,7 +75,7 @@ pub(crate) struct Position {
 }
 
 impl Shell {
-    /// Unlike the option, this is false in a subshell.
+    /// Returns whether the shell is interactive. Unlike the shell option, the result is false in a subshell.
     pub(crate) fn is_interactive(&self) -> bool {
         self.is_on(Flag::Interactive) && self.position.subshells == 0
     }

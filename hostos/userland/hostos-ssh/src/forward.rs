@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use crate::login::Client;
 use crate::options::Settings;
 
-/// Of one local port, and of all remote ones together. Further ones wait.
+/// The connection limit for each local port, and for all remote ports together. Further connections wait.
 pub(crate) const MAX_CONNECTIONS: usize = 256;
 
 /// A connection to a port of the server.
@@ -51,7 +51,7 @@ impl Forward {
     }
 }
 
-/// Opens all ports. A task of the set ends only with an error, such as the end of the connection.
+/// Opens all forwarded ports. A returned task ends only with an error, such as a closed connection.
 pub(crate) async fn start(
     handle: &Arc<Handle<Client>>,
     settings: &Settings,

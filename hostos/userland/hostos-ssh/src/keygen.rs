@@ -195,7 +195,7 @@ impl Call {
     }
 }
 
-/// Options or host names may precede it.
+/// Finds the public key in a line, where options or host names may precede it.
 fn key_in(line: &str) -> Option<PublicKey> {
     let mut ends = std::iter::successors(Some(line), |rest| Some(rest.split_once([' ', '\t'])?.1));
     ends.find_map(|end| PublicKey::from_openssh(end).ok())

@@ -11,7 +11,7 @@ use russh::keys::{HashAlg, PublicKey, parse_public_key_base64};
 
 use crate::options::Settings;
 
-/// What the files say about one server.
+/// The `known_hosts` entries for one server.
 pub(crate) struct KnownHost {
     name: String,
     pub(crate) keys: Vec<PublicKey>,
@@ -45,7 +45,7 @@ impl KnownHost {
         Ok(known)
     }
 
-    /// Stores a new key if the settings or the user accept it.
+    /// Verifies the server's key. An unknown key is stored if the settings or the user accept it.
     pub(crate) fn verify(&self, settings: &Settings, key: &PublicKey) -> Result<()> {
         let (name, fingerprint) = (&self.name, key.fingerprint(HashAlg::Sha256));
         let is_in = |keys: &[PublicKey]| keys.iter().any(|known| known.key_data() == key.key_data());
@@ -90,7 +90,7 @@ impl KnownHost {
     }
 }
 
-/// Whether a line without a marker names this host, by a pattern or a hash.
+/// Returns whether a line without a marker names this host, by a pattern or a hash.
 pub(crate) fn is_about(line: &str, name: &str) -> bool {
     let hosts = line.split_whitespace().next().unwrap_or("#");
     let Some((salt, hash)) = hosts.strip_prefix("|1|").and_then(|rest| rest.split_once('|')) else {

@@ -17,7 +17,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
 
-/// Runs `ssh` with these arguments, of which the first is its name. Its own errors exit with 255.
+/// Runs `ssh`. The first argument is the program's name. Errors of ssh itself give exit code 255.
 #[must_use]
 pub fn ssh(args: Vec<OsString>) -> ExitCode {
     run("ssh", 255, args, |call: options::Call| {
@@ -30,7 +30,7 @@ pub fn ssh(args: Vec<OsString>) -> ExitCode {
     })
 }
 
-/// Runs `ssh-keygen` with these arguments, of which the first is its name.
+/// Runs `ssh-keygen`. The first argument is the program's name.
 #[must_use]
 pub fn keygen(args: Vec<OsString>) -> ExitCode {
     run("ssh-keygen", 1, args, keygen::run)
@@ -54,7 +54,7 @@ fn own_account() -> Result<passwd_file::User> {
         .context(format!("no user has the uid {uid}"))
 }
 
-/// As in OpenSSH, `~` is the account's home, whatever `HOME` says.
+/// Expands `~` to the account's home directory. As in OpenSSH, `HOME` is ignored.
 fn expand(path: &str) -> Result<PathBuf> {
     Ok(match path.strip_prefix("~/") {
         Some(rest) => PathBuf::from(own_account()?.home).join(rest),
@@ -69,7 +69,7 @@ fn prepare_directory(file: &std::path::Path) -> std::io::Result<()> {
     missing.map_or(Ok(()), |directory| std::fs::DirBuilder::new().mode(0o700).create(directory))
 }
 
-/// A file that is missing is empty.
+/// Reads a file, treating a missing file as empty.
 fn read_optional(path: &std::path::Path) -> Result<String> {
     match text_input::read(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(String::new()),
@@ -77,7 +77,8 @@ fn read_optional(path: &std::path::Path) -> Result<String> {
     }
 }
 
-/// Whether one of the patterns matches, and none with a `!`. Brackets are text, as in `[host]:port`.
+/// Returns whether a pattern matches `name` and no negated (`!`) pattern does. Brackets are literal, as in
+/// `[host]:port`.
 fn matches<'a>(patterns: impl Iterator<Item = &'a str>, name: &str) -> bool {
     let fits = |pattern: &&str| {
         let pattern = pattern.trim_start_matches('!').to_lowercase().replace('[', "\\[");

@@ -22,7 +22,7 @@ const USUAL_KEYS: [&str; 3] = ["~/.ssh/id_rsa", "~/.ssh/id_ecdsa", "~/.ssh/id_ed
 pub(crate) struct Client {
     settings: Arc<Settings>,
     known: KnownHost,
-    /// Closes when the connection ends.
+    /// The channel for forwarded connections, which closes when the SSH connection ends.
     incoming: mpsc::Sender<Incoming>,
 }
 
@@ -141,7 +141,7 @@ async fn signature_hash(handle: &Handle<Client>, key: &PublicKey) -> Result<Opti
     })
 }
 
-/// Asks for a passphrase if the key needs one and none is given.
+/// Reads a private key. Prompts for a passphrase if the key needs one and none is given.
 pub(crate) fn read_key(path: &Path, passphrase: Option<&str>) -> Result<PrivateKey> {
     let file = path.metadata()?;
     let is_exposed = file.uid() == nix::unistd::getuid().as_raw() && file.mode() & 0o077 != 0;

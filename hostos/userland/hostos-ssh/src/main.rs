@@ -1,4 +1,5 @@
-//! The programs by their names, for tests and for trying them outside an image: `hostos-ssh ssh-keygen -l`.
+//! Runs the program that the first argument names, as in `hostos-ssh ssh-keygen -l`. For tests and for use outside an
+//! image.
 
 fn main() -> std::process::ExitCode {
     let args: Vec<_> = std::env::args_os().skip(1).collect();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use clap::{ArgAction, Parser};
 
-/// Each keyword with the values that are supported; none means any.
+/// The supported keywords with their supported values. An empty string allows any value.
 const KEYWORDS: &[(&str, &str)] = &[
     ("batchmode", "yes no"),
     ("compression", "yes no"),
@@ -169,7 +169,7 @@ impl Settings {
         self.entries.iter().filter(move |(known, _)| known == keyword).map(|(_, value)| value.as_str())
     }
 
-    /// Empty if it is not set.
+    /// Returns the value of a keyword, or an empty string if it is not set.
     pub(crate) fn get(&self, keyword: &'static str) -> &str {
         self.all(keyword).next().unwrap_or_default()
     }

@@ -12,7 +12,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::options::{Call, Settings};
 use crate::{forward, login, terminal};
 
-/// Returns the command's exit code.
+/// Runs the remote command and returns its exit code.
 pub(crate) async fn run(call: &Call, settings: Arc<Settings>) -> Result<u8> {
     let (sender, incoming) = tokio::sync::mpsc::channel(forward::MAX_CONNECTIONS);
     let handle = Arc::new(login::connect(&settings, sender).await?);

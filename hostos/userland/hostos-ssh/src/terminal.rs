@@ -1,4 +1,4 @@
-//! The user's terminal: questions, and raw mode for a remote one.
+//! Prompts on the user's terminal, and switches it to raw mode for a remote session.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Write as _};
@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 
 use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
 
-/// Changed settings, which are restored when this is dropped.
+/// A guard that restores the terminal's settings when it is dropped.
 pub(crate) struct Mode {
     terminal: OwnedFd,
     original_settings: Termios,
@@ -44,7 +44,7 @@ pub(crate) fn ask_secret(question: &str) -> io::Result<String> {
     ask(question)
 }
 
-/// Columns and rows.
+/// Returns the terminal's size as columns and rows.
 pub(crate) fn size() -> (u32, u32) {
     terminal_size::terminal_size().map_or((80, 24), |(width, height)| (width.0.into(), height.0.into()))
 }

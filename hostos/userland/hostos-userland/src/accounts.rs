@@ -1,4 +1,4 @@
-//! Users and groups as their files have them: a static program has no other way to them.
+//! Reads users and groups from their files, which are the only source available to a static program.
 
 use std::fs;
 use std::process::Command;
@@ -9,7 +9,7 @@ pub(crate) use passwd_file::User;
 pub(crate) const PASSWD: &str = "/etc/passwd";
 pub(crate) const GROUP: &str = "/etc/group";
 
-/// The line of `file` for a name or a number.
+/// Finds the line of `file` for a name or a numeric ID.
 pub(crate) fn line(file: &str, key: &str) -> Option<String> {
     passwd_file::line(&fs::read_to_string(file).ok()?, key).map(str::to_owned)
 }
@@ -19,7 +19,7 @@ pub(crate) fn user(key: &str) -> Option<User> {
     Some(User { shell: user.login_shell().to_owned(), ..user })
 }
 
-/// Makes this process the user's, for ever. Only root can.
+/// Permanently switches this process to the user. Requires root.
 pub(crate) fn become_user(user: &User) -> nix::Result<()> {
     let groups =
         passwd_file::group_list(&fs::read_to_string(GROUP).unwrap_or_default(), &user.name, user.gid);
@@ -29,7 +29,7 @@ pub(crate) fn become_user(user: &User) -> nix::Result<()> {
     setuid(Uid::from_raw(user.uid))
 }
 
-/// Gives a command the variables that say whose it is.
+/// Sets the environment variables that identify the command's user.
 pub(crate) fn name_user(command: &mut Command, user: &User) {
     command
         .env("HOME", &user.home)

@@ -72,13 +72,13 @@ pub(crate) enum Codec {
 impl Codec {
     pub(crate) const ALL: [Self; 4] = [Self::Gzip, Self::Bzip2, Self::Xz, Self::Zstd];
 
-    /// The format of a stream that begins so.
+    /// Detects the format from the first bytes of a stream.
     pub(crate) fn detect(start: &[u8]) -> Option<Self> {
         let magics: [&[u8]; 4] = [b"\x1F\x8B", b"BZh", b"\xFD7zXZ", b"\x28\xB5\x2F\xFD"];
         Self::ALL.into_iter().zip(magics).find_map(|(codec, magic)| start.starts_with(magic).then_some(codec))
     }
 
-    /// The environment variables in which the original finds options.
+    /// Returns the environment variables from which the reference program reads options.
     fn variables(self) -> &'static [&'static str] {
         match self {
             Self::Gzip => &["GZIP"],
@@ -88,7 +88,7 @@ impl Codec {
         }
     }
 
-    /// The extension of its files, and the short one for archives.
+    /// Returns the format's file extension and its short extension for tar archives.
     fn extensions(self) -> [&'static str; 2] {
         match self {
             Self::Gzip => ["gz", "tgz"],
@@ -98,7 +98,7 @@ impl Codec {
         }
     }
 
-    /// The name that a file has once it is decompressed; none if it is not named for this format.
+    /// Returns the name of the decompressed file, or `None` if `path` lacks this format's extension.
     pub(crate) fn plain_name(self, path: &Path) -> Option<PathBuf> {
         let extension = path.extension()?;
         let mut plain = self.extensions().into_iter().zip(["", "tar"]);
@@ -114,7 +114,7 @@ impl Codec {
         })
     }
 
-    /// To be called before a file is created for [`Self::encode`].
+    /// Fails if this format cannot be written. Call this before creating a file for [`Self::encode`].
     pub(crate) fn check_encoder(self) -> io::Result<()> {
         if self == Self::Xz { Err(no_xz_encoder()) } else { Ok(()) }
     }
@@ -151,7 +151,7 @@ fn no_xz_encoder() -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, "xz can only be decompressed here; compress with zstd or gzip")
 }
 
-/// The program's name chooses the format and the direction.
+/// Runs a compression program. The program's name selects the format and the direction.
 pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     let name = args.first().and_then(|name| Path::new(name).file_name()).unwrap_or_default();
     let name = name.to_string_lossy().into_owned();
@@ -184,7 +184,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     code
 }
 
-/// `-19` and `-9c` with the level as an option of its own.
+/// Rewrites arguments such as `-19` and `-9c` so that the level is a separate option.
 fn with_levels(args: Vec<OsString>) -> Vec<OsString> {
     let (mut words, mut has_ended) = (Vec::new(), false);
     for word in args {

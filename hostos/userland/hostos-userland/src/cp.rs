@@ -45,7 +45,7 @@ pub(crate) fn run(args: std::vec::IntoIter<OsString>) -> i32 {
     code.max(copy(from_root.into_iter().map(without_root).collect()))
 }
 
-/// The sources, and the absolute path of the directory that they go into.
+/// Returns the sources, and the absolute path of the directory that they go into.
 fn operands(matches: &ArgMatches) -> Option<(Vec<&Path>, PathBuf)> {
     let mut paths: Vec<&Path> = matches.get_raw("paths")?.map(Path::new).collect();
     let target = match matches.get_raw("target-directory") {
@@ -66,7 +66,7 @@ fn without_operands(mut words: Vec<OsString>, matches: &ArgMatches) -> Vec<OsStr
     words
 }
 
-/// With the modes of the originals, except that their owner can write to them.
+/// Creates the parent directories with the modes of their sources, plus write permission for the owner.
 fn create_parents(source: &Path, target: &Path) -> io::Result<()> {
     let Some(parent) = source.parent() else { return Ok(()) };
     let copy = target.join(without_root(parent));

@@ -62,7 +62,7 @@ struct List {
 const USUAL: &[&str] = &["NAME", "MAJ:MIN", "RM", "SIZE", "RO", "TYPE", "MOUNTPOINTS"];
 const FILESYSTEMS: &[&str] = &["NAME", "FSTYPE", "LABEL", "UUID", "MOUNTPOINTS"];
 
-/// What the kernel says of one disk or partition.
+/// The kernel's information about one disk or partition.
 #[derive(Default)]
 struct Device {
     name: String,
@@ -84,7 +84,7 @@ impl Device {
         Path::new("/dev").join(&self.name)
     }
 
-    /// In blocks of 512 bytes, whatever the disk's own are.
+    /// Returns the size in bytes. The kernel reports it in 512-byte blocks, regardless of the disk's block size.
     fn bytes(&self) -> u64 {
         self.sys("size").parse::<u64>().unwrap_or(0) * 512
     }
@@ -204,7 +204,7 @@ pub(crate) fn lsblk(args: Vec<OsString>) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// The roots of the tree. In a flat one, partitions are roots too.
+/// Returns the top-level devices to list. In a flat list, partitions are top-level too.
 fn selected(call: &List, is_flat: bool) -> Vec<Device> {
     let wanted: Vec<String> = call.devices.iter().filter_map(|path| device_name(path)).collect();
     let mut roots = Vec::new();
@@ -287,7 +287,7 @@ fn disks() -> Vec<Device> {
     all.collect()
 }
 
-/// `1.5G`, as lsblk rounds.
+/// Formats a size such as `1.5G`, rounding as lsblk does.
 fn readable(bytes: u64) -> String {
     let (mut value, mut unit) = (bytes as f64, 0);
     while value >= 1024.0 && unit < 5 {
@@ -327,7 +327,7 @@ struct Identify {
     devices: Vec<PathBuf>,
 }
 
-/// As of the original: there is no such device, or nothing known is on it.
+/// blkid's exit code for a device that is missing or has no recognised content.
 const NOTHING: u8 = 2;
 
 pub(crate) fn blkid(args: Vec<OsString>) -> ExitCode {

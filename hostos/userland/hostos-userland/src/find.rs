@@ -27,7 +27,7 @@ pub(crate) fn run(args: &[&str]) -> i32 {
     find_main(&words, &AtTime { now, standard: StandardDependencies::new() })
 }
 
-/// From when the tests of an expression count.
+/// The reference time for the age tests of an expression.
 #[derive(Default)]
 struct Ages {
     from_now: bool,
@@ -68,7 +68,7 @@ fn corrected(args: &[&str]) -> (Vec<String>, Ages) {
     (words, ages)
 }
 
-/// A file of 90 seconds matches `2`, `+1` and `-2`.
+/// Rewrites a test so that minutes are rounded up: a file that is 90 seconds old matches `2`, `+1` and `-2`.
 fn rounded_up(test: &str, minutes: &str) -> Vec<String> {
     let sign = if minutes.starts_with('+') { "+" } else { "" };
     match minutes.parse::<u64>() {

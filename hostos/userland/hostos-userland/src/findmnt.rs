@@ -66,7 +66,7 @@ struct Call {
     name: Option<String>,
 }
 
-/// A line of mountinfo: the fields in front of its dash, and the three behind it.
+/// A line of mountinfo: the fields before the dash, and the three fields after it.
 struct Mount {
     fields: Vec<String>,
     kind: String,

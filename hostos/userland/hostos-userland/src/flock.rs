@@ -94,7 +94,7 @@ fn open(path: &str) -> std::io::Result<File> {
     made.or_else(|_| File::open(path))
 }
 
-/// Takes or gives back the lock; the exit code says whether it worked.
+/// Acquires or releases the lock, and returns the exit code.
 fn lock(descriptor: RawFd, call: &Call) -> u8 {
     let end = call.timeout.map(|limit| Instant::now() + Duration::from_secs_f64(limit.max(0.0)));
     let waits = !call.nonblock && end.is_none();

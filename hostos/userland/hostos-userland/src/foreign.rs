@@ -7,7 +7,7 @@ use uucore::locale::setup_localization;
 
 use crate::{Program, system};
 
-/// A program that speaks through uutils' own message files, those of `$messages`.
+/// Declares a uutils program that uses the message files of `$messages`.
 macro_rules! gnu {
     ($name:literal, $messages:literal, $main:path) => {
         Program {
@@ -20,7 +20,7 @@ macro_rules! gnu {
     };
 }
 
-/// Sorted by name.
+/// The uutils programs, sorted by name.
 pub(crate) const PROGRAMS: &[Program] = &[
     gnu!("[", "test", uu_test::uumain),
     gnu!("arch", "arch", uu_arch::uumain),
@@ -122,7 +122,7 @@ fn finish(code: i32) -> ExitCode {
     ExitCode::from(u8::try_from(code).unwrap_or(1))
 }
 
-/// The crate lacks `-m`.
+/// Runs uutils' `df`, adding the option `-m`.
 fn df(args: Vec<OsString>) -> ExitCode {
     prepare("df");
     let mut has_ended = false;
@@ -141,7 +141,7 @@ fn df(args: Vec<OsString>) -> ExitCode {
     finish(uu_df::uumain(words.collect::<Vec<_>>().into_iter()))
 }
 
-/// The crate takes text only.
+/// Runs uutils' `find`, which accepts only UTF-8 arguments.
 fn find(args: Vec<OsString>) -> ExitCode {
     uucore::panic::mute_sigpipe_panic();
     let Some(texts) = args.iter().map(|arg| arg.to_str()).collect::<Option<Vec<_>>>() else {

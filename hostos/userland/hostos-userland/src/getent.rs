@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::accounts::{self, GROUP, PASSWD};
 
 const USAGE: &str = "Usage: getent passwd|group|hosts|ahosts|ahostsv4|ahostsv6 [KEY]...";
-/// As of the original: a key has no entry.
+/// getent's exit code for a key without an entry.
 const NOT_FOUND: u8 = 2;
 const LOOKUP_LIMIT: Duration = Duration::from_secs(15);
 

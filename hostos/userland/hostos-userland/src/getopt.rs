@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-/// What `-T` exits with where long options and quoting are supported.
+/// The exit code of `-T`, which signals support for long options and quoting.
 const ENHANCED: u8 = 4;
 
 /// Parse the options of a script
@@ -109,7 +109,7 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// The long options that `NAME[=VALUE]` may mean, each with its colons.
+    /// Returns the long options that `NAME[=VALUE]` may mean, each with its colons.
     fn candidates(&self, text: &str) -> Vec<(&'a str, &'a str)> {
         let given = text.split('=').next().unwrap_or_default();
         let declared = self.call.longoptions.iter().flat_map(|list| list.split([',', ' ', '\t', '\n']));

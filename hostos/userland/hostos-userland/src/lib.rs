@@ -65,16 +65,16 @@ pub use network::dial;
 /// A program: its name, and what runs when it is started under that name.
 #[derive(Clone, Copy)]
 pub struct Program {
-    /// Such as `ls`.
+    /// The program's name, such as `ls`.
     pub name: &'static str,
-    /// Arguments start with the name.
+    /// The entry point, whose first argument is the program's name.
     pub run: fn(Vec<OsString>) -> ExitCode,
 }
 
 /// Programs of uutils, sorted by name.
 pub const FOREIGN: &[Program] = foreign::PROGRAMS;
 
-/// A program of ours. It ends without a word when its reader has seen enough, as in `ss | head -1`.
+/// Declares a program of our own. It exits silently when its output pipe is closed, as in `ss | head -1`.
 macro_rules! own {
     ($name:literal, $run:path) => {
         Program {
@@ -184,7 +184,8 @@ fn with_options<T: clap::Parser, C: Into<ExitCode>>(
     }
 }
 
-/// The program's exit code, or `failure` after its error. A closed pipe ends it silently, with the code of SIGPIPE.
+/// Converts a program's result to an exit code, which is `failure` for an error. A closed pipe silently gives the exit
+/// code of SIGPIPE.
 fn finish(program: &str, failure: u8, outcome: io::Result<impl Into<ExitCode>>) -> ExitCode {
     match outcome {
         Ok(code) => code.into(),
@@ -196,7 +197,7 @@ fn finish(program: &str, failure: u8, outcome: io::Result<impl Into<ExitCode>>) 
     }
 }
 
-/// A file, or standard input for `-`.
+/// Opens a file, or standard input for `-`.
 fn open_input(path: &Path) -> io::Result<Box<dyn BufRead>> {
     if path == Path::new("-") {
         return Ok(Box::new(io::stdin().lock()));
@@ -204,7 +205,7 @@ fn open_input(path: &Path) -> io::Result<Box<dyn BufRead>> {
     Ok(Box::new(io::BufReader::new(std::fs::File::open(path).map_err(|error| named(path, &error))?)))
 }
 
-/// The lines of such an input that are not empty.
+/// Reads the non-empty lines of a file, or of standard input for `-`.
 fn read_lines(path: &Path) -> io::Result<Vec<String>> {
     let mut bytes = Vec::new();
     open_input(path)?.read_to_end(&mut bytes).map_err(|error| named(path, &error))?;
@@ -212,23 +213,23 @@ fn read_lines(path: &Path) -> io::Result<Vec<String>> {
     Ok(text.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect())
 }
 
-/// `rwxr-xr-x`.
+/// Formats permission bits as in `rwxr-xr-x`.
 fn permissions(mode: u32) -> String {
     uucore::fs::display_permissions_unix(mode, false)
 }
 
-/// Says what went wrong, as `program: problem`.
+/// Prints `program: problem` and returns a failure exit code.
 fn failed(program: &str, problem: &str) -> ExitCode {
     eprintln!("{program}: {problem}");
     ExitCode::FAILURE
 }
 
-/// An error with the file that it is about.
+/// Adds a file's path to an error.
 fn named(path: &std::path::Path, error: &std::io::Error) -> std::io::Error {
     std::io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-/// Why a program does not run, in a shell's words and with its code.
+/// Reports that a program could not start, with the message and exit code that a shell would use.
 fn not_started(by: &str, program: &str, error: &std::io::Error) -> ExitCode {
     if error.kind() == std::io::ErrorKind::NotFound {
         if program.contains('/')
@@ -244,7 +245,7 @@ fn not_started(by: &str, program: &str, error: &std::io::Error) -> ExitCode {
     ExitCode::from(126)
 }
 
-/// A shell's code for how a process ended.
+/// Converts an exit status to the code that a shell would report.
 fn exit_code(status: std::process::ExitStatus) -> u8 {
     use std::os::unix::process::ExitStatusExt as _;
     let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0));

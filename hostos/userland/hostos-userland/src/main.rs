@@ -1,4 +1,4 @@
-//! The programs by their names, for tests and for trying them outside an image: `hostos-userland ps`.
+//! Runs the program that the first argument names, as in `hostos-userland ps`. For tests and for use outside an image.
 
 use std::ffi::OsString;
 use std::process::ExitCode;

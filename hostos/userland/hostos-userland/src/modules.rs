@@ -1,4 +1,4 @@
-//! `modprobe` and `lsmod`. The kernel calls the first itself, for what a program needs and is not loaded yet.
+//! `modprobe` and `lsmod`. The kernel also calls `modprobe` to load modules on demand.
 
 use std::ffi::{CString, OsString};
 use std::fs::{self, File};
@@ -165,23 +165,24 @@ struct Tree {
     dependencies: String,
     aliases: String,
     built_in: String,
-    /// What modprobe.d says of them.
+    /// The module options from modprobe.d.
     options: ModuleOptions,
 }
 
 impl Tree {
-    /// A blacklisted module is loaded by its own name, but not because an alias stands for it.
+    /// Returns whether the blacklist excludes a module. Unless `strict` is set, a blacklisted module can still be
+    /// loaded by its own name, but not through an alias.
     fn leaves_out(&self, name: &str, word: &str, strict: bool) -> bool {
         self.options.is_blacklisted(name) && (strict || normal(word) != name)
     }
 
-    /// Those of modprobe.d, then those of the command line: the last one counts.
+    /// Returns a module's parameters from modprobe.d, followed by `given`. Later parameters take precedence.
     fn parameters(&self, file: &str, given: &str) -> String {
         let all = format!("{} {given}", self.options.parameters(&name_of(file)));
         all.trim().to_owned()
     }
 
-    /// A table that is missing is an empty one.
+    /// Reads depmod's tables, treating a missing table as empty.
     fn read(base: &Path) -> Self {
         let table = |name: &str| fs::read_to_string(base.join(name)).unwrap_or_default();
         Self {
@@ -193,7 +194,7 @@ impl Tree {
         }
     }
 
-    /// A module's own file, then those of all it needs; empty if there is no such module.
+    /// Returns a module's file followed by the files of its dependencies, or an empty list for an unknown module.
     fn files(&self, name: &str) -> Vec<&str> {
         let mut lines = self.dependencies.lines().filter_map(|line| line.split_once(':'));
         let found = lines.find(|(own, _)| is_file_of(own, name));
@@ -203,7 +204,7 @@ impl Tree {
             .collect()
     }
 
-    /// A module by its name, or those whose aliases match.
+    /// Resolves a name or an alias to module names.
     fn resolve(&self, word: &str) -> Vec<String> {
         if !self.files(word).is_empty() {
             return vec![normal(word)];
@@ -220,7 +221,7 @@ fn is_file_of(path: &str, name: &str) -> bool {
     alias_matches(stem(path), name)
 }
 
-/// `kernel/net/llc/llc.ko` is the file of `llc`.
+/// Returns the module name for a path, such as `llc` for `kernel/net/llc/llc.ko`.
 fn name_of(path: &str) -> String {
     normal(stem(path))
 }
@@ -230,7 +231,7 @@ fn stem(path: &str) -> &str {
     file.split('.').next().unwrap_or(file)
 }
 
-/// Names use `-` and `_` alike.
+/// Normalizes a module name, in which `-` and `_` are equivalent.
 fn normal(name: &str) -> String {
     name.replace('-', "_")
 }
@@ -256,7 +257,7 @@ pub(crate) fn lsmod(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// What /proc/modules says, in the columns of lsmod.
+/// Formats the text of /proc/modules as lsmod does.
 fn listing(modules: &str) -> String {
     let mut text = String::from("Module                  Size  Used by\n");
     for line in modules.lines() {

@@ -67,7 +67,7 @@ struct Mountpoint {
     path: PathBuf,
 }
 
-/// The exit code of `mountpoint` for any other path.
+/// The exit code of `mountpoint` for a path that is not a mount point.
 const NO_MOUNT: u8 = 32;
 
 pub(crate) fn mount(args: Vec<OsString>) -> ExitCode {

@@ -1,4 +1,4 @@
-//! Words to the supervisor and the journal: `systemd-notify`, `logger`, `systemd-cat`.
+//! Programs that send messages to the supervisor and the journal: `systemd-notify`, `logger` and `systemd-cat`.
 
 use std::ffi::OsString;
 use std::io::{self, BufRead as _, Write as _};
@@ -36,7 +36,7 @@ struct Notify {
     variables: Vec<String>,
 }
 
-/// `systemd-notify --ready`.
+/// Runs `systemd-notify`.
 pub(crate) fn notify(args: Vec<OsString>) -> ExitCode {
     let call = match Notify::try_parse_from(args) {
         Ok(call) => call,
@@ -96,7 +96,7 @@ struct Logger {
     text: Vec<String>,
 }
 
-/// `logger -t NAME TEXT`.
+/// Runs `logger`.
 pub(crate) fn logger(args: Vec<OsString>) -> ExitCode {
     let call = match Logger::try_parse_from(args) {
         Ok(call) => call,
@@ -139,7 +139,7 @@ struct Cat {
     command: Vec<OsString>,
 }
 
-/// `systemd-cat COMMAND`: what the command says goes to the journal, line by line.
+/// Runs `systemd-cat`, which writes each line of a command's output to the journal.
 pub(crate) fn cat(args: Vec<OsString>) -> ExitCode {
     let Cat { identifier: tag, priority: level, command } = match Cat::try_parse_from(args) {
         Ok(call) => call,
@@ -185,7 +185,7 @@ const FACILITIES: &[&str] =
     &["kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp"];
 const LEVELS: &[&str] = &["emerg", "alert", "crit", "err", "warning", "notice", "info", "debug"];
 
-/// The number of `daemon.err`, of `err`, or a number itself.
+/// Parses a priority such as `daemon.err`, `err` or a number.
 fn priority(text: &str) -> Option<usize> {
     let (facility, level) = text.split_once('.').unwrap_or(("user", text));
     let level = match level {

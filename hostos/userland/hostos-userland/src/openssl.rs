@@ -18,10 +18,10 @@ usage: openssl dgst|md5|sha1|sha256|sha384|sha512 [-DIGEST] [-r|-hex|-binary] [-
 For keys, certificates and ciphers, run OpenSSL in a container.
 ";
 
-/// Bytes that `rand` yields and `base64` reads.
+/// The maximum number of bytes that `rand` generates and `base64` reads.
 const MAX_BYTES: usize = 256 << 20;
 
-/// The name as an option and in the output, and the algorithm; ring has no MD5.
+/// A digest's option name, display name and algorithm. The algorithm is `None` for MD5, which ring lacks.
 type Digest = (&'static str, &'static str, Option<hmac::Algorithm>);
 
 fn digest_named(name: &str) -> Option<Digest> {
@@ -35,7 +35,7 @@ fn digest_named(name: &str) -> Option<Digest> {
     all.into_iter().find(|(known, ..)| known.eq_ignore_ascii_case(name))
 }
 
-/// Options with one dash each, and the operands behind them.
+/// A parsed command line: single-dash options followed by operands.
 #[derive(Default)]
 struct Call {
     options: Vec<(String, String)>,
@@ -113,7 +113,7 @@ fn digests(command: &str, call: &Call) -> io::Result<Vec<u8>> {
     Ok(output)
 }
 
-/// The digest, or with a key the HMAC. No algorithm means MD5.
+/// Computes the digest, or the HMAC if there is a key. The algorithm `None` means MD5.
 pub(crate) fn hash(
     mut source: impl Read,
     algorithm: Option<hmac::Algorithm>,

@@ -49,7 +49,7 @@ struct Shasum {
     files: Vec<PathBuf>,
 }
 
-/// With the number in its name.
+/// A SHA algorithm, together with the number in its name.
 type Algorithm = (usize, hmac::Algorithm);
 
 fn algorithm(number: &str) -> io::Result<Algorithm> {
@@ -72,7 +72,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     })
 }
 
-/// None after an error, which is reported.
+/// Computes a file's checksum. On an error, reports it and returns `None`.
 fn sum(file: &Path, (_, algorithm): Algorithm) -> Option<String> {
     let hash =
         |input| openssl::hash(input, Some(algorithm), None).map_err(|error| crate::named(file, &error));
@@ -121,7 +121,7 @@ impl Shasum {
         Ok(failed == 0 && (malformed == 0 || !self.strict))
     }
 
-    /// Whether the file has its sum; none if it is skipped.
+    /// Returns whether a file matches its checksum, or `None` if the file is skipped.
     fn check_entry(&self, entry: &Entry<'_>) -> io::Result<Option<bool>> {
         let file = Path::new(OsStr::from_bytes(&entry.name));
         if self.ignore_missing && !file.exists() {

@@ -6,7 +6,7 @@ use std::process::{Command, ExitCode, Stdio};
 use clap::Parser;
 use jiff::Zoned;
 
-/// The timer and the service of a shutdown that is scheduled.
+/// The name of the timer and service of a scheduled shutdown.
 const UNIT: &str = "scheduled-shutdown";
 
 /// Power off or restart the machine
@@ -85,7 +85,7 @@ fn execute(words: &[&str]) -> bool {
         .is_ok_and(|status| status.success())
 }
 
-/// The seconds until `time`.
+/// Returns the seconds until `time`.
 fn delay(time: &str, now: &Zoned) -> Option<u64> {
     let Some((hour, minute)) = time.split_once(':') else {
         return if time == "now" {

@@ -8,7 +8,7 @@ use uucore::signals::signal_by_name_or_value;
 
 const TIMED_OUT: i32 = 124;
 
-/// The crate reads a name in lower case, such as `-hup`, as a group of options.
+/// Runs `kill`, working around uutils reading a lower-case signal such as `-hup` as a group of options.
 pub(crate) fn kill(args: std::vec::IntoIter<OsString>) -> i32 {
     let mut args: Vec<OsString> = args.collect();
     if let Some(first) = args.get_mut(1) {
@@ -20,7 +20,7 @@ pub(crate) fn kill(args: std::vec::IntoIter<OsString>) -> i32 {
     uu_kill::uumain(args.into_iter())
 }
 
-/// With `-s KILL` the crate spares the command's children, and exits as after any other signal.
+/// Runs `timeout`, correcting `-s KILL`: uutils spares the command's children and exits as after any other signal.
 pub(crate) fn timeout(args: std::vec::IntoIter<OsString>) -> i32 {
     let matches = uu_timeout::uu_app().try_get_matches_from(args.clone());
     let started = Instant::now();
@@ -37,7 +37,7 @@ pub(crate) fn timeout(args: std::vec::IntoIter<OsString>) -> i32 {
     128 + libc::SIGKILL
 }
 
-/// The time limit, if there is one and its signal is KILL.
+/// Returns the time limit, if there is one and its signal is KILL.
 fn kills_after(matches: &clap::ArgMatches) -> Option<Duration> {
     let signal = signal_by_name_or_value(matches.get_one::<String>(uu_timeout::options::SIGNAL)?)?;
     let limit = matches.get_one::<String>(uu_timeout::options::DURATION)?;

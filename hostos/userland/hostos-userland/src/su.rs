@@ -1,5 +1,5 @@
-//! `su` and `runuser`: a shell or a command as another user. Root becomes it at once; for others it is what `sudo`
-//! makes of it, since no account has a password.
+//! `su` and `runuser` run a shell or a command as another user. Root switches users directly. Other callers go through
+//! `sudo`, because no account has a password.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
@@ -42,7 +42,7 @@ impl Call {
         Ok((call, user))
     }
 
-    /// Program, its own name for itself, and its arguments.
+    /// Returns the program to run, its `argv[0]` and its arguments.
     fn program(&self, user: &User) -> (String, String, Vec<String>) {
         if self.user.is_some()
             && let [program, args @ ..] = self.rest.as_slice()
@@ -57,7 +57,7 @@ impl Call {
     }
 }
 
-/// The arguments in one order: `-` is an option, and behind `-u USER` and the program's name no word is.
+/// Normalizes the arguments: `-` is an option, and words after `-u USER PROGRAM` are never options.
 fn plain(args: &[OsString]) -> Vec<OsString> {
     let mut plain = Vec::new();
     let mut words = args.iter().cloned();

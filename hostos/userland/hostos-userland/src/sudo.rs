@@ -1,9 +1,9 @@
-//! `sudo COMMAND`: for units and people that say it out of habit.
+//! `sudo COMMAND`, for units and users that expect it.
 //!
-//! No program on a machine is set-uid. Root runs the command itself; anyone else sends it to `sudo.service`, which
-//! decides by `sudoers`. The command takes its input and output from this process, a terminal too. It is not the
-//! terminal's own program, so a shell in it has no job control.
-//! The service knows the caller by the credentials of its socket, and keeps the command in the caller's sandbox.
+//! No program on a machine is set-uid. Root runs the command directly. Other users send the command to `sudo.service`,
+//! which checks `sudoers`. The command uses this process's standard streams, including a terminal. That terminal is not
+//! the command's controlling terminal, so a shell has no job control. The service identifies the caller by the socket's
+//! credentials, and runs the command in the caller's sandbox.
 
 mod caller;
 mod client;
@@ -24,8 +24,8 @@ const USAGE: &str = "Usage: sudo [-E] [-n] [-u USER] [NAME=VALUE]... COMMAND [AR
 /// Where `sudo.socket` listens.
 const SOCKET: &str = "/run/sudo.sock";
 
-/// What is to be run. The client sends one byte with its standard descriptors, this as a line of JSON, and then a byte
-/// for each signal. The service answers with a [`Reply`] and closes the connection.
+/// A request to run a command. The client sends one byte with its standard descriptors, then this request as a line of
+/// JSON, then one byte for each signal. The service sends a [`Reply`] and closes the connection.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Call {
     user: Option<String>,
@@ -33,7 +33,7 @@ struct Call {
     /// Whether the command starts in its user's home.
     login: bool,
     keep_environment: bool,
-    /// That of the caller.
+    /// The caller's environment variables.
     environment: Vec<(String, String)>,
     variables: Vec<String>,
     command: Vec<String>,
@@ -79,7 +79,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Becomes the command, which belongs to the call's user if one is named.
+/// Replaces this process with the command, switching to the requested user if there is one.
 fn execute(call: &Call) -> ExitCode {
     let words = &call.command;
     let mut command = Command::new(&words[0]);
@@ -106,7 +106,8 @@ fn execute(call: &Call) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// A user without a home stays in the caller's directory, as with the original.
+/// Starts the command in `home`. As with the real sudo, a user without a home directory stays in the caller's
+/// directory.
 fn start_in_home(command: &mut Command, home: &Path) {
     if home.is_dir() {
         command.current_dir(home);
@@ -148,7 +149,7 @@ fn parse(words: &[String]) -> Result<Call, String> {
     Ok(call)
 }
 
-/// The words stay words; only variables are left to the shell, as by the original.
+/// Quotes words for a shell. As with the real sudo, word boundaries are kept and only variables are expanded.
 fn shell_line(words: &[String]) -> String {
     let escape = |c: char| match c {
         '\n' => "'\n'".to_owned(),

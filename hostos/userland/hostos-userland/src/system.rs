@@ -11,13 +11,13 @@ use nix::errno::Errno;
 
 use crate::zone;
 
-/// flock(2). A number that is not an open descriptor is an error like any other.
+/// Calls flock(2). An invalid descriptor gives an ordinary error.
 pub(crate) fn flock(descriptor: RawFd, operation: i32) -> nix::Result<()> {
     // SAFETY: two numbers are passed; no memory is involved, and nothing is opened or closed.
     Errno::result(unsafe { libc::flock(descriptor, operation) }).map(drop)
 }
 
-/// Gives a `TZ` that names a summer time without a rule the usual one: the programs' own library refuses it.
+/// Adds the default daylight saving rule to a `TZ` that lacks one, because the programs' time library would reject it.
 ///
 /// Must be called before there is a second thread.
 pub(crate) fn complete_time_zone() {
@@ -30,7 +30,7 @@ pub(crate) fn complete_time_zone() {
 
 /// Runs `prepare` in the process of the command, before its program starts.
 ///
-/// Only for a program that has one thread.
+/// Must be called only from a single-threaded program.
 pub(crate) fn before_exec(
     command: &mut Command,
     prepare: impl FnMut() -> io::Result<()> + Send + Sync + 'static,

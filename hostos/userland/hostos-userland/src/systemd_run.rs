@@ -168,7 +168,7 @@ fn is_down(state: &UnitState) -> bool {
     matches!(state.active.as_str(), "inactive" | "failed") && state.job.is_empty()
 }
 
-/// Replaces only an earlier transient unit that has ended. A setting that cannot be read is an error.
+/// Submits a unit, which may replace only a finished transient unit. An invalid setting is an error.
 fn submit(client: &mut Client, unit: &str, text: &str) -> Result<()> {
     let before = state(client, unit)?;
     if !is_down(&before) || !(before.fragment.is_empty() || before.fragment.contains("/run/")) {

@@ -10,7 +10,7 @@ use jiff::tz::TimeZone;
 
 use crate::zone;
 
-/// Where the time client notes that it follows a server.
+/// The file that the time client creates once it is synchronized with a server.
 const SYNCHRONIZED: &str = "/run/systemd/timesync/synchronized";
 
 const USAGE: &str = "timedatectl [OPTIONS] [status | show | set-timezone ZONE | list-timezones]";
@@ -76,7 +76,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// `show -p Timezone --value`.
+/// Prints properties for a command such as `show -p Timezone --value`.
 fn show(call: &Call, synchronized: &str) -> ExitCode {
     let all = [
         ("Timezone", zone::local_name()),

@@ -1,4 +1,4 @@
-//! Prepares a command line for clap where that reads it differently from `getopt`.
+//! Rewrites arguments that clap would parse differently from `getopt`.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
@@ -16,7 +16,7 @@ pub(crate) fn with_variable(mut args: Vec<OsString>, name: &str) -> Result<Vec<O
     Ok(args)
 }
 
-/// Names those of the original's environment variables that are set, but have no effect here.
+/// Warns about environment variables that are set and that only the reference program supports.
 pub(crate) fn warn_of_variables(program: &str, names: &[&str]) {
     for name in names.iter().filter(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty())) {
         eprintln!("{program}: warning: the variable {name} is not supported and has no effect");

@@ -15,10 +15,10 @@ const LOCAL: &str = "/etc/localtime";
 /// Every zone that the machine knows, a file each.
 const ZONES: &str = "/usr/share/zoneinfo";
 
-/// When summer time begins and ends for a `TZ` that does not say: what glibc takes for it.
+/// glibc's default daylight saving rule, for a `TZ` that has none.
 const USUAL_RULE: &str = ",M3.2.0,M11.1.0";
 
-/// The zone that `tz`, the value of `TZ`, names, or else the machine's. What cannot be read means UTC.
+/// Returns the zone that `tz` (the value of `TZ`) names, or else the machine's zone. An unreadable zone means UTC.
 #[must_use]
 pub fn of(tz: Option<&str>) -> TimeZone {
     let found = match tz.map(|tz| tz.trim_start_matches(':')) {
@@ -36,7 +36,7 @@ fn read(path: &Path) -> Option<TimeZone> {
     TimeZone::tzif("Local", &fs::read(path).ok()?).ok()
 }
 
-/// The time as strftime(3) writes it in the C locale; a format that means nothing comes back as it is.
+/// Formats a time as strftime(3) does in the C locale. An invalid format is returned unchanged.
 #[must_use]
 pub fn strftime(format: &str, second: i64, zone: &TimeZone) -> String {
     let Ok(time) = Timestamp::from_second(second) else { return format.to_owned() };
@@ -45,7 +45,7 @@ pub fn strftime(format: &str, second: i64, zone: &TimeZone) -> String {
     time.to_string_with_config(&config, format).unwrap_or_else(|_| format.to_owned())
 }
 
-/// `CET-1CEST` has a summer time without a rule; here it is with the usual one. Nothing if `tz` needs none.
+/// Appends the default daylight saving rule to a value such as `CET-1CEST`. Returns `None` if `tz` needs no rule.
 #[must_use]
 pub fn with_rule(tz: &str) -> Option<String> {
     let rest = offset(name(tz)?)?;
@@ -54,7 +54,7 @@ pub fn with_rule(tz: &str) -> Option<String> {
     end.is_empty().then(|| format!("{tz}{USUAL_RULE}"))
 }
 
-/// What follows an abbreviation: three letters or more, or anything in angle brackets.
+/// Skips a zone abbreviation (three or more letters, or text in angle brackets) and returns the rest.
 fn name(text: &str) -> Option<&str> {
     if let Some(quoted) = text.strip_prefix('<') {
         return quoted.split_once('>').map(|(_, rest)| rest);
@@ -63,19 +63,19 @@ fn name(text: &str) -> Option<&str> {
     (end >= 3).then(|| &text[end..])
 }
 
-/// What follows `-1`, `+05:30` and the like.
+/// Skips an offset such as `-1` or `+05:30` and returns the rest.
 fn offset(text: &str) -> Option<&str> {
     let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
     let end = digits.find(|c: char| !c.is_ascii_digit() && c != ':').unwrap_or(digits.len());
     (end > 0).then(|| &digits[end..])
 }
 
-/// Whether a zone has this name: `EST5EDT` is one, with all of its history.
+/// Returns whether the database has a zone of this name. For example, `EST5EDT` is a zone with a full history.
 pub(crate) fn is_known(name: &str) -> bool {
     Path::new(ZONES).join(name).is_file()
 }
 
-/// The name of the machine's zone, such as `Europe/Berlin`.
+/// Returns the name of the machine's zone, such as `Europe/Berlin`.
 #[must_use]
 pub fn local_name() -> String {
     let target = fs::read_link(LOCAL).unwrap_or_default();

@@ -6,12 +6,13 @@ use crate::{Options, PatternError};
 
 pub(crate) const MAX_STEPS: usize = 500_000;
 
-/// A step that has a choice carries a `choice` number, under which the search remembers where it has been.
+/// One instruction. A branching step has a `choice` number, under which the search records the positions it has
+/// visited.
 #[derive(Debug)]
 pub(crate) enum Step {
     Byte(u8),
     Set(Box<Set>),
-    /// Any number of characters of the set, the most first.
+    /// Greedily matches any number of characters from the set.
     Run {
         set: Box<Set>,
         choice: usize,
@@ -51,7 +52,7 @@ pub(crate) fn compile(node: &Node, groups: usize, options: Options) -> Result<Pr
 }
 
 impl Program {
-    /// `work` counts nodes, since repeating one that yields no step also takes time.
+    /// Compiles a node. `work` counts nodes, because even a node that yields no step takes time to repeat.
     fn add(&mut self, node: &Node, work: &mut usize) -> Result<(), PatternError> {
         *work += 1;
         if *work > MAX_STEPS {
@@ -136,7 +137,7 @@ impl Program {
         Box::new(Set::new(vec![Member::Range(code, code)], false, self.options))
     }
 
-    /// A place for a step whose target is not known yet.
+    /// Reserves a slot for a step whose target is not known yet.
     fn reserve(&mut self) -> usize {
         self.steps.push(Step::Match);
         self.steps.len() - 1

@@ -3,17 +3,17 @@
 /// A byte that is not part of a valid sequence has the code `INVALID + byte`, above all of Unicode.
 pub(crate) const INVALID: u32 = 0x11_0000;
 
-/// How bytes make characters.
+/// The encoding that maps bytes to characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
     /// The C locale: each byte is a character, and only ASCII has letters.
     Bytes,
-    /// A byte outside a valid sequence counts as one character, which only that byte matches.
+    /// UTF-8. An invalid byte counts as one character, which matches only that byte.
     Utf8,
 }
 
 impl Encoding {
-    /// That of the locale which `LC_ALL`, `LC_CTYPE` or `LANG` names.
+    /// Returns the encoding of the locale that `LC_ALL`, `LC_CTYPE` or `LANG` names.
     pub fn from_env() -> Self {
         let mut values =
             ["LC_ALL", "LC_CTYPE", "LANG"].into_iter().filter_map(|name| std::env::var(name).ok());
@@ -21,7 +21,7 @@ impl Encoding {
         if locale.to_ascii_lowercase().replace('-', "").contains("utf8") { Self::Utf8 } else { Self::Bytes }
     }
 
-    /// The code and length of the first character.
+    /// Returns the code and length of the first character.
     #[inline]
     pub fn first(self, text: &[u8]) -> Option<(u32, usize)> {
         let &lead = text.first()?;
@@ -33,7 +33,7 @@ impl Encoding {
         Some(valid.map_or((INVALID + u32::from(lead), 1), |c| (c.into(), length)))
     }
 
-    /// The code and length of the last character.
+    /// Returns the code and length of the last character.
     pub(crate) fn last(self, text: &[u8]) -> Option<(u32, usize)> {
         let ending =
             |length: usize| self.first(&text[text.len() - length..]).filter(|found| found.1 == length);
@@ -41,12 +41,12 @@ impl Encoding {
         (1..=longest).rev().find_map(ending)
     }
 
-    /// The bytes of each character.
+    /// Returns the bytes of each character.
     pub fn chars(self, mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
         std::iter::from_fn(move || text.split_off(..self.first(text)?.1))
     }
 
-    /// The number of characters.
+    /// Returns the number of characters.
     pub fn count(self, text: &[u8]) -> usize {
         if self == Self::Bytes || text.is_ascii() { text.len() } else { self.chars(text).count() }
     }
@@ -59,12 +59,12 @@ impl Encoding {
         }
     }
 
-    /// The text in upper case. A letter whose capital is two letters stays.
+    /// Converts text to upper case. A letter whose capital form is two letters is left unchanged.
     pub fn to_upper(self, text: &[u8]) -> Vec<u8> {
         self.convert(text, Self::upper)
     }
 
-    /// The text in lower case.
+    /// Returns the text in lower case.
     pub fn to_lower(self, text: &[u8]) -> Vec<u8> {
         self.convert(text, Self::lower)
     }
@@ -86,7 +86,7 @@ impl Encoding {
         self.known(code).and_then(|c| only(c.to_lowercase())).unwrap_or(code)
     }
 
-    /// The character, if the locale knows its properties.
+    /// Returns the character, if the locale knows its properties.
     pub(crate) fn known(self, code: u32) -> Option<char> {
         char::from_u32(code).filter(|c| c.is_ascii() || self == Self::Utf8)
     }

@@ -24,12 +24,12 @@ pub use encoding::Encoding;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Syntax {
-    /// `\(a\|b\)\{2\}`, as in `sed`.
+    /// Basic regular expressions such as `\(a\|b\)\{2\}`, as in `sed`.
     Basic,
-    /// `(a|b){2}`, as in `sed -E`.
+    /// Extended regular expressions such as `(a|b){2}`, as in `sed -E`.
     Extended,
-    /// Extended, with these differences: a backslash also escapes in brackets, `\y` is a word boundary, there are no
-    /// back-references, and an operator that cannot be one stands for itself.
+    /// awk's variant of the extended syntax: a backslash also escapes in brackets, `\y` is a word boundary, there are
+    /// no back-references, and a misplaced operator is a literal.
     Awk,
 }
 
@@ -37,9 +37,9 @@ pub enum Syntax {
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Options {
-    /// The dialect.
+    /// The dialect of the pattern.
     pub syntax: Syntax,
-    /// Of the pattern and of the texts.
+    /// The encoding of the pattern and of the searched text.
     pub encoding: Encoding,
     /// Whether letters also match in the other case.
     pub ignore_case: bool,
@@ -48,7 +48,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Case matters, and the text is one line.
+    /// Creates options for case-sensitive matching that treats the text as one line.
     pub fn new(syntax: Syntax, encoding: Encoding) -> Self {
         Self { syntax, encoding, ignore_case: false, line_separator: None }
     }
@@ -100,30 +100,30 @@ impl Regex {
         Ok(Self { program: compile::compile(&node, groups, options)?, scratch: RefCell::default() })
     }
 
-    /// The number of groups in parentheses.
+    /// Returns the number of groups in parentheses.
     pub fn groups(&self) -> usize {
         self.program.groups
     }
 
-    /// Faster than a search for the match, since any match ends it.
+    /// Returns whether the pattern matches. This is faster than finding the match, because any match ends the search.
     pub fn is_match(&self, text: &[u8]) -> Result<bool, SearchError> {
         search::search(&self.program, &mut self.scratch.borrow_mut(), text, 0, search::Goal::Any)
     }
 
-    /// The first match that starts at or after `from`. Anchors see the whole text.
+    /// Returns the first match that starts at or after `from`. Anchors see the whole text.
     pub fn find_at(&self, text: &[u8], from: usize) -> Result<Option<Range<usize>>, SearchError> {
         let mut scratch = self.scratch.borrow_mut();
         let found = search::search(&self.program, &mut scratch, text, from, search::Goal::Longest)?;
         Ok(found.then(|| scratch.best[0]..scratch.best[1]))
     }
 
-    /// As [`Self::find_at`], with the groups.
+    /// Finds the first match at or after `from`, together with its groups.
     pub fn captures_at(&self, text: &[u8], from: usize) -> Result<Option<Captures>, SearchError> {
         Ok(self.find_at(text, from)?.map(|_| Captures { offsets: self.scratch.borrow().best.clone() }))
     }
 
-    /// The matches that a global substitution replaces: they do not overlap, and no empty one directly follows another
-    /// match.
+    /// Returns the matches that a global substitution replaces: they do not overlap, and no empty one directly follows
+    /// another match.
     pub fn captures_iter(&self, text: &[u8]) -> impl Iterator<Item = Result<Captures, SearchError>> {
         let (mut from, mut last_end) = (0, None);
         std::iter::from_fn(move || {
@@ -155,19 +155,19 @@ pub struct Captures {
 }
 
 impl Captures {
-    /// The match itself, which is also group 0.
+    /// Returns the match itself, which is also group 0.
     pub fn whole(&self) -> Range<usize> {
         self.offsets[0]..self.offsets[1]
     }
 
-    /// None for a group that took no part in the match.
+    /// Returns the range of a group, or `None` if the group did not take part in the match.
     pub fn get(&self, group: usize) -> Option<Range<usize>> {
         search::group(&self.offsets, group)
     }
 }
 
-/// How much of the text behind a `[` belongs to its brackets, with the `]`; none if they are not closed. For callers
-/// that must find the end of a pattern, or quote parts of it.
+/// Returns the length of a bracket expression from after its `[` through its `]`, or `None` if it is not closed.
+/// Callers use this to find the end of a pattern or to quote parts of it.
 pub fn brackets_length(text: &[u8]) -> Option<usize> {
     let mut at = usize::from(text.starts_with(b"^"));
     at += usize::from(text[at..].starts_with(b"]"));
@@ -183,7 +183,7 @@ pub fn brackets_length(text: &[u8]) -> Option<usize> {
     }
 }
 
-/// The test for a class such as `alpha`, for other kinds of patterns that have `[[:alpha:]]`.
+/// Returns the test for a class such as `alpha`, for other kinds of patterns that have `[[:alpha:]]`.
 pub fn character_class(name: &[u8]) -> Option<fn(char) -> bool> {
     set::class(name)
 }

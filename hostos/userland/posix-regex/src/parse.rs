@@ -20,7 +20,7 @@ pub(crate) enum Node {
     Repeat(Box<Node>, Count),
 }
 
-/// At least, and at most.
+/// The minimum and optional maximum number of repetitions.
 pub(crate) type Count = (usize, Option<usize>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub(crate) enum Anchor {
     NoWordBoundary,
 }
 
-/// The tree, and the number of its groups.
+/// Parses a pattern, and returns its tree and its number of groups.
 pub(crate) fn parse(pattern: &[u8], options: Options) -> Result<(Node, usize), PatternError> {
     let mut parser = Parser { rest: pattern, options, groups: 0, open: Vec::new() };
     Ok((parser.alternatives()?, parser.groups))
@@ -45,7 +45,7 @@ struct Parser<'a> {
     rest: &'a [u8],
     options: Options,
     groups: usize,
-    /// The groups around the position.
+    /// The groups that are open at the current position.
     open: Vec<usize>,
 }
 
@@ -181,7 +181,7 @@ impl Parser<'_> {
         })
     }
 
-    /// What follows a `{`.
+    /// Parses the repetition count after a `{`.
     fn count(&mut self) -> Option<Count> {
         let min = self.number();
         let count = if self.eat(b",") { (min.unwrap_or(0), self.number()) } else { (min?, min) };
@@ -194,7 +194,7 @@ impl Parser<'_> {
         Some(digits.iter().fold(0, |sum, digit| (sum * 10 + usize::from(digit - b'0')).min(MAX_COUNT + 1)))
     }
 
-    /// What follows a `[`. A `]` in first place is a member, and so is a `[` anywhere.
+    /// Parses a bracket expression after its `[`. A leading `]` is a literal, and so is a `[` anywhere.
     fn brackets(&mut self) -> Result<Node, PatternError> {
         let (whole, is_negated) = (self.rest, self.eat(b"^"));
         let mut members = Vec::new();
@@ -257,7 +257,7 @@ impl Parser<'_> {
         self.operator_length(operator).map(|length| self.rest = &self.rest[length..]).is_some()
     }
 
-    /// The length of this operator if it comes next. The basic syntax writes it with a backslash.
+    /// Returns the length of this operator if it comes next. The basic syntax writes it with a backslash.
     fn operator_length(&self, operator: u8) -> Option<usize> {
         let escaped = [b'\\', operator];
         let written = if self.options.syntax == Syntax::Basic { &escaped[..] } else { &escaped[1..] };

@@ -1,7 +1,7 @@
 //! Runs a program over a text: backtracking without recursion, which never takes a choice twice at one position.
 //!
-//! It goes on after a match, to find the longest. The first path to reach an end is the preferred one, so that path
-//! fills the groups.
+//! The search continues after a match to find the longest match. The first path that reaches an end position sets the
+//! groups.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -12,7 +12,7 @@ use crate::parse::Anchor;
 use crate::set::is_word;
 
 const UNSET: usize = usize::MAX;
-/// Each of these three limits is about 256 MiB.
+/// The maximum number of pending choices. Each of the search's three limits allows about 256 MiB.
 const MAX_PENDING: usize = 8 << 20;
 const MAX_VISITED_WORDS: usize = 32 << 20;
 const MAX_VISITED_STATES: usize = 2 << 20;
@@ -33,7 +33,8 @@ pub(crate) struct Scratch {
     /// One bit for each choice at each position from `base` on.
     visited: Vec<u64>,
     base: usize,
-    /// With back-references, what follows a choice also depends on the groups that they name.
+    /// The visited states for patterns with back-references, where the outcome of a choice also depends on the
+    /// referenced groups.
     visited_states: HashSet<Vec<usize>>,
 }
 
@@ -56,7 +57,7 @@ pub(crate) fn group(slots: &[usize], number: usize) -> Option<Range<usize>> {
     (start <= end && end != UNSET).then_some(start..end)
 }
 
-/// Whether there is a match at or after `from`. It is left in [`Scratch::best`].
+/// Returns whether there is a match at or after `from`, and stores the match in [`Scratch::best`].
 pub(crate) fn search(
     program: &Program,
     scratch: &mut Scratch,
@@ -194,7 +195,7 @@ impl Search<'_> {
         if self.scratch.pending.len() > MAX_PENDING { Err(SearchError) } else { Ok(()) }
     }
 
-    /// Whether this is the first visit.
+    /// Marks a choice as visited at this position, and returns whether this is the first visit.
     #[inline]
     fn visit(&mut self, choice: usize, at: usize) -> Result<bool, SearchError> {
         let Scratch { visited, base, .. } = self.scratch;
@@ -221,7 +222,7 @@ impl Search<'_> {
         Ok(visited_states.insert(groups.chain([choice, at]).collect()))
     }
 
-    /// The length of the group's text, if that comes again at this position.
+    /// Matches a back-reference: returns the length of the group's text if that text occurs again at `at`.
     fn repeats(&self, number: usize, at: usize) -> Option<usize> {
         let wanted = &self.text[group(&self.scratch.slots, number)?];
         let found = self.text.get(at..at + wanted.len())?;

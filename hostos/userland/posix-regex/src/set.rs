@@ -12,7 +12,7 @@ pub(crate) enum Member {
     Class(Class),
 }
 
-/// The class that `[:name:]` means.
+/// Returns the class that `[:name:]` means.
 pub(crate) fn class(name: &[u8]) -> Option<Class> {
     Some(match name {
         b"alnum" => char::is_alphanumeric,
@@ -31,7 +31,7 @@ pub(crate) fn class(name: &[u8]) -> Option<Class> {
     })
 }
 
-/// No-break spaces are not spaces to glibc.
+/// Returns whether `c` is whitespace. As in glibc, no-break spaces are not.
 pub(crate) fn is_space(c: char) -> bool {
     c.is_whitespace() && !matches!(c, '\u{a0}' | '\u{2007}' | '\u{202f}')
 }
@@ -45,7 +45,7 @@ pub(crate) struct Set {
     members: Vec<Member>,
     is_negated: bool,
     options: Options,
-    /// The answers for ASCII, one bit each.
+    /// A bitmap of the ASCII characters in the set.
     ascii: u128,
 }
 
@@ -56,7 +56,7 @@ impl Set {
         set
     }
 
-    /// The length of the first character of `text`, if that is in the set.
+    /// Returns the length of the first character of `text`, if that is in the set.
     #[inline]
     pub(crate) fn accept(&self, text: &[u8]) -> Option<usize> {
         let &byte = text.first()?;
@@ -67,7 +67,7 @@ impl Set {
         self.compute(code).then_some(length)
     }
 
-    /// Whether a character of the set may start with this byte.
+    /// Returns whether a character of the set may start with this byte.
     pub(crate) fn may_start_with(&self, byte: u8) -> bool {
         self.options.encoding == Encoding::Utf8 && byte >= 0xC0 || self.accept(&[byte]).is_some()
     }

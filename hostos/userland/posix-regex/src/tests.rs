@@ -6,7 +6,7 @@ fn regex(pattern: &str, syntax: Syntax) -> Result<Regex, PatternError> {
     Regex::new(pattern.as_bytes(), Options::new(syntax, Encoding::Utf8))
 }
 
-/// The match and its groups, joined by commas.
+/// Returns the match and its groups, joined by commas.
 fn groups(pattern: &str, syntax: Syntax, text: &str) -> Option<String> {
     let regex = regex(pattern, syntax).unwrap();
     let found = regex.captures_at(text.as_bytes(), 0).unwrap()?;

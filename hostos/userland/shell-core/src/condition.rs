@@ -28,7 +28,7 @@ pub(crate) fn binary_operator(word: &[u8]) -> Option<&'static str> {
         .find(|it| it.as_bytes() == word)
 }
 
-/// The exit status: 0 for true, 1 for false, and 2 for an invalid regular expression.
+/// Evaluates a condition to an exit status: 0 for true, 1 for false, and 2 for an invalid regular expression.
 pub fn evaluate(host: &mut dyn Host, condition: &Condition) -> Result<i32> {
     match condition {
         Condition::Unary(letter, word) => {

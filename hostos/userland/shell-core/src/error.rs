@@ -7,17 +7,18 @@ use crate::text::show;
 /// The result of evaluating a part of a script.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// Fails a builtin. Outside of one, it abandons the command that the shell read last.
+/// An error in a script. Inside a builtin, it fails the builtin. Elsewhere, it abandons the command that the shell read
+/// last.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Error {
-    /// Without the script's name and line.
+    /// The error message, without the script's name and line.
     pub message: String,
     /// The value of `$?` afterwards.
     pub status: i32,
-    /// Whether it ends a shell that is not interactive.
+    /// Whether the error terminates a non-interactive shell.
     pub is_fatal: bool,
-    /// Whether it is from arithmetic, after which bash continues in spite of `set -e`.
+    /// Whether this is an arithmetic error, after which bash continues despite `set -e`.
     pub is_arithmetic: bool,
 }
 
@@ -32,17 +33,17 @@ impl Error {
         Self::new(format!("{}: {problem}", show(subject.as_ref())))
     }
 
-    /// For a word that cannot name a variable.
+    /// Creates the error for a word that is not a valid variable name.
     pub fn identifier(word: &[u8]) -> Self {
         Self::new(format!("`{}': not a valid identifier", show(word)))
     }
 
-    /// For a feature of bash that this shell lacks.
+    /// Creates the error for a bash feature that this shell lacks.
     pub fn unsupported(feature: impl AsRef<[u8]>) -> Self {
         Self::about(feature, "not supported by this shell").usage()
     }
 
-    /// The same error with status 2, which stands for wrong syntax or usage.
+    /// Changes the error's status to 2, which indicates wrong syntax or usage.
     pub fn usage(self) -> Self {
         Self { status: 2, ..self }
     }

@@ -6,13 +6,13 @@ use crate::{Bytes, Encoding};
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Dialect {
-    /// `$'…'`.
+    /// A `$'…'` string.
     Quotes,
     /// The format of `printf`.
     Format,
     /// An argument for `%b`.
     Argument,
-    /// `echo -e`.
+    /// An argument of `echo -e`.
     Echo,
 }
 
@@ -62,7 +62,8 @@ pub(crate) fn decode_one(text: &mut &[u8], dialect: Dialect, out: &mut Bytes) {
     *text = rest;
 }
 
-/// UTF-8 as it was first defined, for 31 bits: scripts that decode JSON pass surrogates, which no `char` holds.
+/// Appends a code in the original 31-bit form of UTF-8. Scripts that decode JSON pass surrogates, which a `char` cannot
+/// hold.
 fn push_multibyte(code: u32, out: &mut Bytes) {
     let Some(following) = (1..=5_u32).find(|count| code >> (6 + 5 * count) == 0) else { return };
     out.push((0xff_u8 << (7 - following)) | (code >> (6 * following)) as u8);

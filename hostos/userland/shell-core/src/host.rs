@@ -1,4 +1,4 @@
-//! What expansion reads and changes, and what it requests from the process around it.
+//! The shell state that expansion uses, and its interface to the surrounding process.
 
 use std::collections::BTreeMap;
 
@@ -12,28 +12,28 @@ use crate::{Bytes, Encoding, Result};
 #[derive(Default)]
 #[non_exhaustive]
 pub struct State {
-    /// Of all scopes.
+    /// The variables of all scopes.
     pub variables: Variables,
-    /// Of `set` and `shopt`.
+    /// The options of `set` and `shopt`.
     pub options: Options,
-    /// By name.
+    /// The text of each alias, by name.
     pub aliases: BTreeMap<Bytes, Bytes>,
-    /// `$0`.
+    /// The name of the shell or script (`$0`).
     pub name: Bytes,
-    /// `$@`.
+    /// The positional parameters (`$@`).
     pub arguments: Vec<Bytes>,
-    /// `$?`.
+    /// The status of the last command (`$?`).
     pub status: i32,
-    /// `$$`.
+    /// The PID of the shell (`$$`).
     pub pid: i32,
-    /// `$!`.
+    /// The PID of the last background process (`$!`).
     pub last_background: Option<i32>,
-    /// How many evaluations of variables' values are under way, each inside the last.
+    /// The nesting depth of evaluations of variable values.
     pub(crate) depth: usize,
 }
 
 impl State {
-    /// That of the locale which the shell's variables name.
+    /// Returns the encoding of the locale that the shell's variables select.
     pub fn encoding(&self) -> Encoding {
         let mut values =
             ["LC_ALL", "LC_CTYPE", "LANG"].into_iter().filter_map(|name| self.variables.text(name));
@@ -42,7 +42,7 @@ impl State {
         if locale.split(|byte| b".@".contains(byte)).any(is_utf8) { Encoding::Utf8 } else { Encoding::Bytes }
     }
 
-    /// The text of an alias, if aliases are being expanded.
+    /// Returns the text of an alias, if aliases are being expanded.
     pub fn alias(&self, name: &[u8]) -> Option<&Bytes> {
         if self.options.is_on(Flag::ExpandAliases) { self.aliases.get(name) } else { None }
     }
@@ -54,27 +54,27 @@ impl State {
 
 /// The process that runs a script.
 pub trait Host {
-    /// For reading parameters and options.
+    /// Returns the shell's parameters and options.
     fn state(&self) -> &State;
-    /// For changing them.
+    /// Returns the shell's parameters and options for modification.
     fn state_mut(&mut self) -> &mut State;
-    /// The output of commands, without its final line breaks.
+    /// Runs commands and returns their output without trailing newlines.
     fn capture(&mut self, commands: &List) -> Result<Bytes>;
-    /// The same for the text in backquotes, which is parsed only when it runs.
+    /// Parses and runs the text in backquotes, and returns its output without trailing newlines.
     fn capture_text(&mut self, text: &[u8]) -> Result<Bytes>;
     /// Starts commands, and returns the path of a pipe to their input (`is_written`) or from their output.
     fn pipe_path(&mut self, commands: &List, is_written: bool) -> Result<Bytes>;
-    /// The present value of a variable such as `RANDOM`.
+    /// Returns the present value of a variable such as `RANDOM`.
     fn computed(&mut self, name: &str) -> Value;
     /// Notes an assignment, which for some variables has a further effect.
     fn assigned(&mut self, name: &str);
-    /// The names in a directory, without `.` and `..`; none if it cannot be read.
+    /// Returns the names in a directory, without `.` and `..`; none if it cannot be read.
     fn directory(&self, path: &[u8]) -> Vec<Bytes>;
-    /// The result of `test -LETTER PATH`.
+    /// Returns the result of `test -LETTER PATH`.
     fn test_file(&self, letter: u8, path: &[u8]) -> bool;
-    /// The result of `-nt`, `-ot` or `-ef`.
+    /// Returns the result of `-nt`, `-ot` or `-ef`.
     fn compare_files(&self, left: &[u8], operator: &str, right: &[u8]) -> bool;
-    /// The directory that `~PREFIX` stands for.
+    /// Returns the directory that `~PREFIX` stands for.
     fn tilde(&self, prefix: &[u8]) -> Option<Bytes>;
     /// Expands a text as a prompt.
     fn prompt(&mut self, text: &[u8]) -> Bytes;
@@ -85,7 +85,7 @@ pub trait Host {
     /// Prints a line for `set -x`.
     fn trace(&mut self, line: &[u8]);
 
-    /// Whether an option is set.
+    /// Returns whether an option is set.
     fn is_on(&self, flag: Flag) -> bool {
         self.state().options.is_on(flag)
     }

@@ -1,4 +1,5 @@
-//! The language of `sh` and `bash`, without a system call. `hostos-shell` runs it, and its tests compare it with bash 5.2.
+//! The language of `sh` and `bash`, implemented without system calls. `hostos-shell` executes the language, and has the
+//! tests that compare it with bash 5.2.
 //!
 //! [`parse`] turns text into the tree of [`ast`], one command at a time, since a command may change how the next is
 //! read. [`expand`] turns words into arguments. What that needs from outside, such as the output of a command or the

@@ -1,5 +1,5 @@
-//! The options of `set` and `shopt`. Those of bash that this shell lacks are listed with the value that describes its
-//! behaviour, and refuse the other one.
+//! The options of `set` and `shopt`. A bash option that this shell lacks is fixed at the value that describes this
+//! shell's behaviour.
 
 use crate::{Bytes, Error, Result};
 
@@ -55,11 +55,11 @@ pub enum Flag {
     Verbose,
     XpgEcho,
     XTrace,
-    /// `-i`.
+    /// The shell is interactive (`-i`).
     Interactive,
-    /// `-c`.
+    /// The commands come from an argument (`-c`).
     CommandText,
-    /// `-s`.
+    /// The commands come from standard input (`-s`).
     StandardInput,
 }
 
@@ -71,7 +71,7 @@ pub struct Family {
     always_off: &'static str,
 }
 
-/// Those of `set -o`.
+/// The options of `set -o`.
 pub const SET: &Family = &Family {
     flags: &[
         ("allexport", Flag::AllExport),
@@ -100,7 +100,7 @@ pub const SET: &Family = &Family {
     always_off: "histexpand keyword nolog notify vi",
 };
 
-/// Those of `shopt`.
+/// The options of `shopt`.
 pub const SHOPT: &Family = &Family {
     flags: &[
         ("autocd", Flag::AutoCd),
@@ -138,7 +138,7 @@ pub const SHOPT: &Family = &Family {
         restricted_shell varredir_close",
 };
 
-/// In the order of `$-`.
+/// The option letters with their long names, in the order of `$-`.
 const LETTERS: &[(u8, &str)] = &[
     (b'a', "allexport"),
     (b'b', "notify"),
@@ -161,7 +161,7 @@ const LETTERS: &[(u8, &str)] = &[
     (b'T', "functrace"),
 ];
 
-/// The long name for a letter of `set`.
+/// Returns the long name for a letter of `set`.
 pub fn name_of_letter(letter: u8) -> Option<&'static str> {
     LETTERS.iter().find(|(known, _)| *known == letter).map(|(_, name)| *name)
 }
@@ -190,7 +190,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Whether the option is set.
+    /// Returns whether the option is set.
     pub fn is_on(self, flag: Flag) -> bool {
         self.bits & (1 << flag as u8) != 0
     }
@@ -230,7 +230,7 @@ impl Options {
             .chain(family.always_off.split(' ').map(|name| (name, false)))
     }
 
-    /// None for a name that the family does not have.
+    /// Returns an option's value, or `None` if the family has no option of this name.
     pub fn get(self, family: &Family, name: &[u8]) -> Option<bool> {
         self.values(family).find(|(known, _)| known.as_bytes() == name).map(|(_, on)| on)
     }
@@ -247,7 +247,7 @@ impl Options {
         }
     }
 
-    /// `$-`.
+    /// Returns the letters of the enabled options, for `$-`.
     pub(crate) fn letters(self) -> Bytes {
         let set = LETTERS.iter().filter(|(_, name)| self.get(SET, name.as_bytes()) == Some(true));
         let mut letters: Bytes = set.map(|(letter, _)| *letter).collect();

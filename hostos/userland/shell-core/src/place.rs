@@ -9,14 +9,14 @@ use crate::value::{Key, Value};
 use crate::variables::{Attribute, Variable};
 use crate::{Bytes, Error, Host, Result, arithmetic, expand, parse};
 
-/// How many references may lead to a variable.
+/// The maximum length of a chain of name references.
 const MAX_REFERENCES: usize = 32;
 
 /// A variable or some of its elements, with references followed and the subscript evaluated.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Place<'a> {
-    /// Of the variable at the end of the references.
+    /// The name of the variable, after following all references.
     pub name: Cow<'a, str>,
     pub(crate) selector: Selector,
 }
@@ -25,7 +25,7 @@ pub struct Place<'a> {
 pub(crate) enum Selector {
     Whole,
     Element(Key),
-    /// `[@]`, or `[*]`, which is joined.
+    /// All elements: `[@]`, or `[*]` to join them.
     All {
         is_joined: bool,
     },
@@ -34,7 +34,7 @@ pub(crate) enum Selector {
 }
 
 impl<'a> Place<'a> {
-    /// The place that a name leads to.
+    /// Resolves a variable name, following references.
     pub fn named(host: &mut dyn Host, name: &'a str) -> Result<Self> {
         let mut current = Cow::Borrowed(name);
         for _ in 0..MAX_REFERENCES {
@@ -50,12 +50,12 @@ impl<'a> Place<'a> {
         Ok(Self { name: name.into(), selector: Selector::Circular })
     }
 
-    /// The place that a text such as `a[i+1]` names.
+    /// Parses and resolves a text such as `a[i+1]`.
     pub fn parse(host: &mut dyn Host, text: &'a [u8]) -> Result<Self> {
         Self::of(host, Reference::whole(text).ok_or_else(|| Error::identifier(text))?)
     }
 
-    /// The same for a text that is split already.
+    /// Resolves a name and subscript that are already parsed.
     pub fn of(host: &mut dyn Host, reference: Reference<'a>) -> Result<Self> {
         let place = Self::named(host, reference.name)?;
         let Some(subscript) = reference.subscript else { return Ok(place) };
@@ -83,7 +83,7 @@ impl<'a> Place<'a> {
         self.element(host, text)
     }
 
-    /// An element, by its expanded subscript. A negative index counts from the end.
+    /// Selects an element by its expanded subscript. A negative index counts from the end.
     pub fn element(self, host: &mut dyn Host, subscript: Bytes) -> Result<Self> {
         if !self.is_whole() {
             return Err(self.bad_subscript());
@@ -100,7 +100,7 @@ impl<'a> Place<'a> {
         Ok(Self { selector: Selector::Element(key), ..self })
     }
 
-    /// Whether it has no subscript.
+    /// Returns whether this is a whole variable, without a subscript.
     pub fn is_whole(&self) -> bool {
         matches!(self.selector, Selector::Whole)
     }
@@ -109,7 +109,7 @@ impl<'a> Place<'a> {
         host.state().variables.has(&self.name, Attribute::Associative)
     }
 
-    /// The variable, with an up-to-date value.
+    /// Returns the variable, with an up-to-date value.
     pub fn variable<'h>(&self, host: &'h mut dyn Host) -> Option<&'h Variable> {
         if host.state().variables.get(&self.name)?.has(Attribute::Computed) {
             let value = host.computed(&self.name);
@@ -118,7 +118,7 @@ impl<'a> Place<'a> {
         host.state().variables.get(&self.name)
     }
 
-    /// The string in this place.
+    /// Returns the string value of this variable or element.
     pub fn get<'h>(&self, host: &'h mut dyn Host) -> Option<&'h [u8]> {
         match self.key() {
             Ok(key) => self.variable(host)?.value.get(key.unwrap_or(&Key::Index(0))),
@@ -152,7 +152,7 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// Assigns a string, or appends it. For an integer variable that means to evaluate it, and to add.
+    /// Assigns or appends a string. For an integer variable, the string is evaluated, and appending means addition.
     pub fn set(&self, host: &mut dyn Host, mut text: Bytes, mut appends: bool) -> Result<()> {
         let key = self.key()?;
         let variable = self.writable(host)?;
@@ -209,8 +209,8 @@ impl<'a> Place<'a> {
     }
 }
 
-/// The value of a subscript, or for an integer variable. After an error in one, bash leaves `-c` and every sourced file,
-/// so `set -e` does not pass over it.
+/// Evaluates a subscript or the value for an integer variable. On an error here, bash abandons `-c` and every sourced
+/// file, so `set -e` must not ignore the error.
 fn integer(host: &mut dyn Host, text: &[u8]) -> Result<i64> {
     arithmetic::evaluate(host, text).map_err(|error| Error { is_arithmetic: false, ..error })
 }

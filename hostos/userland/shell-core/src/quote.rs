@@ -2,7 +2,7 @@
 
 use crate::{Bytes, Encoding, escapes};
 
-/// Always in single quotes, as `alias` and `trap` print.
+/// Wraps text in single quotes, as `alias` and `trap` do.
 pub fn single(text: &[u8]) -> Bytes {
     if text == b"'" {
         return b"\\'".to_vec();
@@ -11,28 +11,28 @@ pub fn single(text: &[u8]) -> Bytes {
     [b"'", &pieces.join(&b"'\\''"[..])[..], b"'"].concat()
 }
 
-/// As `${a@Q}` prints.
+/// Quotes text as `${a@Q}` does.
 pub(crate) fn always(text: &[u8], encoding: Encoding) -> Bytes {
     unprintable(text, encoding).unwrap_or_else(|| single(text))
 }
 
-/// As `set` prints.
+/// Quotes text only if necessary, as `set` does.
 pub(crate) fn if_needed(text: &[u8], encoding: Encoding) -> Bytes {
     unprintable(text, encoding)
         .unwrap_or_else(|| if has_special(text) { single(text) } else { text.to_vec() })
 }
 
-/// As `set -x` prints.
+/// Quotes text as `set -x` does.
 pub fn traced(text: &[u8], encoding: Encoding) -> Bytes {
     if text.is_empty() || has_special(text) { single(text) } else { if_needed(text, encoding) }
 }
 
-/// As `declare -p` prints.
+/// Quotes text as `declare -p` does.
 pub(crate) fn double(text: &[u8], encoding: Encoding) -> Bytes {
     unprintable(text, encoding).unwrap_or_else(|| [b"\"", &escape(text, b"\"\\$`")[..], b"\""].concat())
 }
 
-/// As `printf %q` prints.
+/// Quotes text as `printf %q` does.
 pub fn backslashes(text: &[u8], encoding: Encoding) -> Bytes {
     if text.is_empty() {
         return single(text);
@@ -86,7 +86,7 @@ fn is_special(text: &[u8], at: usize) -> bool {
     }
 }
 
-/// The text as `$'…'`, if it has a character that cannot be printed.
+/// Returns the text as `$'…'`, if it has a character that cannot be printed.
 fn unprintable(text: &[u8], encoding: Encoding) -> Option<Bytes> {
     let is_printable =
         |character: &[u8]| str::from_utf8(character).is_ok_and(|it| !it.contains(char::is_control));

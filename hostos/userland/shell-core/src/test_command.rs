@@ -1,9 +1,10 @@
-//! The arguments of `test` and `[`. Up to four are read by their number, as POSIX says, and more by a grammar.
+//! Evaluates `test` and `[`. With up to four arguments, their count decides the meaning, as POSIX specifies. Longer
+//! expressions are parsed by a grammar.
 
 use crate::condition::{self, binary_operator, unary_operator};
 use crate::{Bytes, Error, Host, Result, arithmetic, text};
 
-/// Whether the expression is true.
+/// Returns whether the expression is true.
 pub fn evaluate(host: &mut dyn Host, words: &[Bytes]) -> Result<bool> {
     match words {
         [] => Ok(false),

@@ -1,4 +1,4 @@
-//! What needs no host: reading, printing and matching. `hostos-shell` compares the rest with bash.
+//! Tests parsing, printing and matching, which need no host. `hostos-shell` compares the rest with bash.
 
 use crate::parse::{self, Reader};
 use crate::pattern::{Pattern, Syntax};

@@ -4,33 +4,33 @@ use std::borrow::Cow;
 
 use crate::Bytes;
 
-/// For messages only, since it replaces bytes that are not UTF-8.
+/// Converts bytes to text, replacing invalid UTF-8. Use this only for messages.
 pub fn show(text: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(text)
 }
 
-/// A number as a value.
+/// Formats a number as decimal bytes.
 pub fn decimal(number: impl ToString) -> Bytes {
     number.to_string().into_bytes()
 }
 
-/// Reads a decimal number, with blanks around it or without.
+/// Parses a decimal number, ignoring surrounding blanks.
 pub fn number<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
     str::from_utf8(text.trim_ascii_start()).ok()?.trim_end_matches([' ', '\t']).parse().ok()
 }
 
-/// Whether the text is one or more digits.
+/// Returns whether the text is one or more digits.
 pub fn is_digits(text: &[u8]) -> bool {
     !text.is_empty() && text.iter().all(u8::is_ascii_digit)
 }
 
-/// The text before and after the first `separator`.
+/// Returns the text before and after the first `separator`.
 pub fn split_once(text: &[u8], separator: u8) -> Option<(&[u8], &[u8])> {
     let at = text.iter().position(|&byte| byte == separator)?;
     Some((&text[..at], &text[at + 1..]))
 }
 
-/// The text, if all of it is the name of a variable.
+/// Returns the text as a string if it is a valid variable name.
 pub fn name(text: &[u8]) -> Option<&str> {
     leading_name(text).filter(|name| name.len() == text.len())
 }
@@ -55,9 +55,9 @@ fn leading_name(mut text: &[u8]) -> Option<&str> {
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct Reference<'a> {
-    /// Of the variable.
+    /// The name of the variable.
     pub name: &'a str,
-    /// Without the brackets.
+    /// The subscript, without its brackets.
     pub subscript: Option<&'a [u8]>,
 }
 

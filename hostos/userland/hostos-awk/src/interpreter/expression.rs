@@ -64,7 +64,7 @@ impl<'a> Interpreter<'a> {
         self.evaluate(expression).map(|value| self.to_text(&value))
     }
 
-    /// A constant, or any value read as a pattern.
+    /// Evaluates an expression to a regular expression, compiling its value unless it is a regex constant.
     pub(super) fn regex(&mut self, expression: &'a Expression) -> Result<Rc<Regex>> {
         match expression {
             Expression::Regex(regex, _) if !self.ignore_case => Ok(regex.clone()),
@@ -85,7 +85,7 @@ impl<'a> Interpreter<'a> {
         Ok(regex)
     }
 
-    /// The value is computed before the subscripts of the target.
+    /// Performs an assignment. The value is evaluated before the target's subscripts.
     fn assign(&mut self, target: &'a Target, value: &'a Expression) -> Result<Value> {
         let (value, place) = if let Expression::Concatenate(parts) = value {
             let (mut head, tail, place) =
@@ -142,7 +142,7 @@ impl<'a> Interpreter<'a> {
         Some(self.folded(self.to_text(left)).cmp(&self.folded(self.to_text(right))))
     }
 
-    /// In lower case under `IGNORECASE`.
+    /// Converts text to lower case if `IGNORECASE` is set.
     pub(super) fn folded(&self, text: Text) -> Text {
         if self.ignore_case { Rc::new(self.encoding.to_lower(&text)) } else { text }
     }

@@ -1,4 +1,4 @@
-//! The main input, which goes through `ARGV` as it is at that moment, and `getline`.
+//! Implements the main input and `getline`. The main input follows the current contents of `ARGV`.
 
 use std::io;
 use std::rc::Rc;
@@ -22,7 +22,7 @@ enum Current {
     File(Reader),
 }
 
-/// A record, and its terminator if that differs from `known`.
+/// Reads a record. Also returns its terminator if that differs from `known`.
 fn read(
     reader: &mut Reader,
     terminator: &Terminator,
@@ -33,7 +33,7 @@ fn read(
 }
 
 impl<'a> Interpreter<'a> {
-    /// Also counts it.
+    /// Reads and counts the next record of the main input.
     pub(super) fn next_record(&mut self) -> Result<Option<Text>> {
         while self.input.current.is_some() || self.open_next_file()? {
             let known = self.special_text(Special::Rt);
@@ -83,7 +83,7 @@ impl<'a> Interpreter<'a> {
         self.action(&self.program.end_file)
     }
 
-    /// False if there is none. True also if it was skipped.
+    /// Opens or skips the next input file. Returns false if no file is left.
     fn open_next_file(&mut self) -> Result<bool> {
         let Some(name) = self.next_file_name()? else { return Ok(false) };
         self.input.has_had_file = true;
@@ -114,7 +114,7 @@ impl<'a> Interpreter<'a> {
         Ok(true)
     }
 
-    /// Performs the assignments before it.
+    /// Returns the next file name in `ARGV`, performing any assignments that precede it.
     fn next_file_name(&mut self) -> Result<Option<Text>> {
         while ((self.input.argument + 1) as f64) < self.special(Special::Argc).to_number() {
             self.input.argument += 1;
@@ -130,7 +130,7 @@ impl<'a> Interpreter<'a> {
         Ok((!self.input.has_had_file).then(|| Rc::new(b"-".to_vec())))
     }
 
-    /// 1 for a record, 0 at the end, -1 for an error.
+    /// Runs `getline`. Returns 1 for a record, 0 at the end of input, and -1 for an error.
     pub(super) fn getline(&mut self, source: &'a Source, target: Option<&'a Target>) -> Result<Value> {
         let name = match source {
             Source::Main => None,

@@ -24,7 +24,7 @@ use input::MainInput;
 use record::Record;
 use variables::Cell;
 
-/// What the deepest expression of one function may need.
+/// The stack space reserved for the deepest expression in one function.
 const STACK_RESERVE: usize = 16 << 20;
 
 /// Why evaluation is abandoned.
@@ -51,7 +51,7 @@ struct Interpreter<'a> {
     program: &'a Program,
     encoding: Encoding,
     globals: Vec<Cell>,
-    /// The parameters of all active functions. Those of the innermost start at `frame`.
+    /// The parameters of all active functions. The innermost function's parameters start at `frame`.
     locals: Vec<Cell>,
     frame: usize,
     parameter_names: &'a [String],
@@ -59,18 +59,18 @@ struct Interpreter<'a> {
     splitter: Splitter,
     terminator: Terminator,
     ignore_case: bool,
-    /// Those that were compiled from strings.
+    /// The cache of regular expressions compiled from strings.
     regexes: HashMap<Text, Rc<Regex>>,
     input: MainInput,
     streams: Streams,
     random: builtins::Random,
     exit_code: u8,
-    /// For messages.
+    /// The current line number, for error messages.
     line: usize,
     stack_start: usize,
 }
 
-/// Returns the exit code.
+/// Runs the program and returns its exit code.
 pub(crate) fn run(program: &Program, options: &Options, encoding: Encoding) -> Result<u8, Error> {
     let mut interpreter = Interpreter {
         program,

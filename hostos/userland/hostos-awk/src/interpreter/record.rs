@@ -6,14 +6,14 @@ use super::{Interpreter, Result, fail};
 use crate::ast::Special;
 use crate::value::{Text, Value};
 
-/// How far an assignment may extend a record.
+/// The maximum number of fields to which an assignment may extend a record.
 const MAX_FIELDS: usize = 10_000_000;
 
 #[derive(Default)]
 pub(super) struct Record {
-    /// As it was read or assigned.
+    /// The text of the record as it was read or assigned.
     source: Text,
-    /// None after a field has changed.
+    /// The value of `$0`, or `None` after a field has changed.
     whole: Option<Value>,
     fields: Vec<Field>,
     needs_splitting: bool,

@@ -1,4 +1,4 @@
-//! Statements.
+//! Executes statements.
 
 use super::variables::Place;
 use super::{Interpreter, Result, Stop};
@@ -15,7 +15,7 @@ pub(super) enum Flow {
 }
 
 impl Flow {
-    /// How a loop ends after its body has ended so; none if it goes on.
+    /// Given how a loop's body ended, returns how the loop ends, or `None` if the loop continues.
     fn ends_loop(self) -> Option<Self> {
         match self {
             Self::Normal | Self::Continue => None,

@@ -18,7 +18,7 @@ impl<'a> Interpreter<'a> {
         Ok(Value::count(found.map_or(0, |at| self.encoding.count(&text[..at]) + 1)))
     }
 
-    /// As in gawk, a start below 1 is 1, and does not shorten the result.
+    /// Implements `substr`. As in gawk, a start below 1 counts as 1 and does not shorten the result.
     pub(super) fn substr(&mut self, arguments: &'a [Expression]) -> Result<Value> {
         let (text, start) = (self.text(&arguments[0])?, self.number(&arguments[1])?);
         let count = arguments.get(2).map_or(Ok(f64::INFINITY), |count| self.number(count))?;
@@ -30,7 +30,7 @@ impl<'a> Interpreter<'a> {
         Ok(Value::text(&rest[..length(rest, count as usize)]))
     }
 
-    /// `match`
+    /// Implements `match`.
     pub(super) fn find(&mut self, arguments: &'a [Expression]) -> Result<Value> {
         let (text, regex, encoding) = (self.text(&arguments[0])?, self.regex(&arguments[1])?, self.encoding);
         let found = regex.captures_at(&text, 0)?;
@@ -57,7 +57,7 @@ impl<'a> Interpreter<'a> {
         Ok(start)
     }
 
-    /// `split` and `patsplit`
+    /// Implements `split` and `patsplit`.
     pub(super) fn split(&mut self, by_matches: bool, arguments: &'a [Expression]) -> Result<Value> {
         let text = self.text(&arguments[0])?;
         let splitter = match arguments.get(2) {
@@ -86,7 +86,7 @@ impl<'a> Interpreter<'a> {
         Ok(Value::count(fields.len()))
     }
 
-    /// `sub` and `gsub`
+    /// Implements `sub` and `gsub`.
     pub(super) fn sub(&mut self, is_global: bool, arguments: &'a [Expression]) -> Result<Value> {
         let (regex, replacement) = (self.regex(&arguments[0])?, self.text(&arguments[1])?);
         let place = match arguments.get(2) {
@@ -142,7 +142,7 @@ fn replace(
     Ok((out, count))
 }
 
-/// gawk's rules: a backslash is special only before `&`, and four of them are two.
+/// Expands a replacement by gawk's rules: a backslash is special only before `&`, and four backslashes become two.
 fn expand_sub(mut replacement: &[u8], matched: &[u8], out: &mut Vec<u8>) {
     loop {
         let (part, length): (&[u8], _) = match replacement {

@@ -1,4 +1,4 @@
-//! Variables, arrays and fields as places that are read and assigned, and what assigning a special variable does.
+//! Reads and assigns variables, array elements and fields, including the side effects of special variables.
 
 use std::os::unix::ffi::OsStringExt as _;
 use std::rc::Rc;
@@ -62,7 +62,7 @@ impl<'a> Interpreter<'a> {
         options.assignments.iter().try_for_each(|(name, value)| self.assign_by_name(name, value))
     }
 
-    /// For the command line. A variable that the program does not name has no cell.
+    /// Performs an assignment from the command line. A variable that the program never mentions has no storage.
     pub(super) fn assign_by_name(&mut self, name: &str, value: &[u8]) -> Result<()> {
         let Some(index) = self.program.globals.get_index_of(name) else { return Ok(()) };
         self.store(&Place::Variable(Variable::Global(index)), Value::input(value))
@@ -79,7 +79,7 @@ impl<'a> Interpreter<'a> {
         self.to_text(self.special(special))
     }
 
-    /// Without the effects of an assignment.
+    /// Sets a special variable without the side effects of an assignment.
     pub(super) fn set_special(&mut self, special: Special, value: Value) {
         self.globals[special as usize] = Cell::Scalar(value);
     }
@@ -108,7 +108,7 @@ impl<'a> Interpreter<'a> {
         Ok(key)
     }
 
-    /// Naming an element creates it.
+    /// Reads the value at `place`. Reading a missing array element creates it.
     pub(super) fn load(&mut self, place: &Place) -> Result<Value> {
         match place {
             Place::Variable(Variable::Global(index)) if *index == Special::Nf as usize => {
@@ -162,7 +162,7 @@ impl<'a> Interpreter<'a> {
         }
     }
 
-    /// Of `FS`, `FPAT` and `FIELDWIDTHS`, the one that was assigned last applies.
+    /// Updates the separators. Whichever of `FS`, `FPAT` and `FIELDWIDTHS` was assigned last applies.
     fn read_separators(&mut self) -> Result<()> {
         let separator = self.special_text(Special::Rs);
         self.terminator = match separator[..] {
@@ -219,7 +219,7 @@ impl<'a> Interpreter<'a> {
         }
     }
 
-    /// The array that a variable is or may become; none for one that has a value.
+    /// Returns the array that a variable holds or may later hold, or `None` if the variable is a scalar.
     pub(super) fn shared(&mut self, variable: Variable) -> Option<Rc<Array>> {
         let is_count = matches!(variable, Variable::Global(index) if index == Special::Nf as usize);
         let cell = self.cell(variable);

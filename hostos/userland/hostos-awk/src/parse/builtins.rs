@@ -2,7 +2,7 @@
 
 use crate::ast::Builtin::{self, *};
 
-/// Name, function, least and most arguments.
+/// A function's name, implementation, and minimum and maximum number of arguments.
 type Row = (&'static str, Builtin, usize, usize);
 
 const POSIX: &[Row] = &[
@@ -30,7 +30,7 @@ const POSIX: &[Row] = &[
     ("toupper", ToUpper, 1, 1),
 ];
 
-/// A portable program may use these names for its own variables and functions.
+/// The functions that gawk adds. A portable program may use these names for its own variables and functions.
 const GAWK: &[Row] = &[
     ("and", Bits(|a, b| a & b), 2, usize::MAX),
     ("asort", Sort { by_index: false }, 1, 3),

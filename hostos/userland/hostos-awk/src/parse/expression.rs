@@ -1,4 +1,4 @@
-//! Expressions, by precedence climbing.
+//! Parses expressions by precedence climbing.
 
 use std::rc::Rc;
 
@@ -49,13 +49,13 @@ fn number(number: f64) -> Box<Expression> {
     Box::new(Expression::Constant(Value::Number(number)))
 }
 
-/// `++` or `--`.
+/// Builds the expression for `++` or `--`.
 fn stepped(symbol: &str, target: Target, yields_old: bool) -> Expression {
     let operand = number(if symbol == "++" { 1.0 } else { -1.0 });
     Expression::Update { target, operator: Arithmetic::Add, operand, yields_old }
 }
 
-/// `!`, `-` or `+`.
+/// Builds the expression for a unary `!`, `-` or `+`.
 fn signed(symbol: &str, operand: Expression) -> Expression {
     let factor = match symbol {
         "!" => return Expression::Not(Box::new(operand)),
@@ -78,7 +78,7 @@ impl Parser<'_> {
         Ok(list)
     }
 
-    /// A list and the bracket that ends it.
+    /// Parses a list of expressions and its closing bracket.
     pub(super) fn enclosed(&mut self, end: &str) -> Result<Vec<Expression>> {
         self.nested(|this| {
             this.scope.in_print = false;
@@ -87,23 +87,23 @@ impl Parser<'_> {
         })
     }
 
-    /// None if no `[` follows.
+    /// Parses array subscripts. Returns an empty list if no `[` follows.
     pub(super) fn subscripts(&mut self) -> Result<Vec<Expression>> {
         if self.eat("[") { self.enclosed("]") } else { Ok(Vec::new()) }
     }
 
-    /// An expression whose operators bind at least as tightly as `min_arguments`.
-    pub(super) fn binary(&mut self, min_arguments: u8) -> Result<Expression> {
+    /// Parses an expression whose operators bind at least as tightly as `min_level`.
+    pub(super) fn binary(&mut self, min_level: u8) -> Result<Expression> {
         self.nested(|this| {
             let mut left = this.unary()?;
-            while this.next_level().is_some_and(|level| level >= min_arguments) {
+            while this.next_level().is_some_and(|level| level >= min_level) {
                 left = this.extend(left)?;
             }
             Ok(left)
         })
     }
 
-    /// How tightly the next token binds to an expression before it.
+    /// Returns the precedence of the next token as an operator.
     fn next_level(&self) -> Option<u8> {
         match self.peek() {
             Token::Symbol(">" | "|") if self.scope.in_print => None,
@@ -145,7 +145,8 @@ impl Parser<'_> {
         })
     }
 
-    /// An assignment is read here, so that it may stand to the right of any operator.
+    /// Parses a unary expression. Assignments are parsed here too, so that they may appear to the right of any
+    /// operator.
     fn unary(&mut self) -> Result<Expression> {
         if let symbol @ ("!" | "-" | "+") = self.symbol(0) {
             self.advance();

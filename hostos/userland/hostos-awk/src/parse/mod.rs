@@ -11,7 +11,7 @@ use crate::ast::{Function, Program, Rule, SPECIAL, Statement, Variable};
 use crate::lexer::{self, Token};
 use crate::{Error, shown};
 
-/// Of statements and expressions. Each operator of a chain such as `a + b + c` counts.
+/// The maximum nesting depth of statements and expressions. Each operator in a chain such as `a + b + c` counts.
 const MAX_DEPTH: usize = 2_000;
 
 type Result<T, E = String> = std::result::Result<T, E>;
@@ -38,24 +38,24 @@ pub(crate) fn parse(text: &[u8], encoding: Encoding) -> Result<Program, Error> {
 }
 
 struct Parser<'a> {
-    /// Never empty: [`Token::End`] stays.
+    /// The remaining tokens. Never empty, because [`Token::End`] is not consumed.
     rest: &'a [(Token, usize)],
     encoding: Encoding,
     program: Program,
-    /// In the order of their definitions, which may follow their calls.
+    /// The names of the functions, in order of definition. A call may precede the definition.
     function_names: IndexSet<&'a str>,
-    /// Of the function that is being read.
+    /// The parameters of the function being parsed.
     parameters: Option<Vec<String>>,
     scope: Scope,
 }
 
-/// What is around the position.
+/// The constructs that enclose the parser's position.
 #[derive(Clone, Copy, Default)]
 struct Scope {
     depth: usize,
     can_break: bool,
     can_continue: bool,
-    /// Here `>` and `|` redirect.
+    /// Whether the parser is inside `print`, where `>` and `|` are redirections.
     in_print: bool,
 }
 
@@ -144,7 +144,7 @@ impl<'a> Parser<'a> {
         Ok(Variable::Global(self.program.globals.insert_full(name.to_owned()).0))
     }
 
-    /// Reads something one level deeper, and then restores the scope.
+    /// Calls `read` one nesting level deeper, and then restores the scope.
     fn nested<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         let outer = self.scope;
         let result = self.deepen().and_then(|()| read(self));
@@ -203,7 +203,7 @@ impl<'a> Parser<'a> {
         self.symbol(0) == symbol
     }
 
-    /// The symbol so many tokens ahead; empty for any other token.
+    /// Returns the symbol `ahead` tokens from here, or an empty string if that token is not a symbol.
     fn symbol(&self, ahead: usize) -> &'static str {
         if let Some((Token::Symbol(symbol), _)) = self.rest.get(ahead) { symbol } else { "" }
     }

@@ -1,4 +1,4 @@
-//! Statements.
+//! Parses statements.
 
 use super::expression::CONCATENATION;
 use super::{Parser, Result};
@@ -12,7 +12,7 @@ impl Parser<'_> {
         self.expect("}").map(|()| block)
     }
 
-    /// Up to a `}`, or to where `ends` holds.
+    /// Parses statements up to a `}`, or until `ends` returns true.
     fn statements(&mut self, ends: fn(&Self) -> bool) -> Result<Block> {
         let mut block = Block::new();
         self.skip_separators();
@@ -23,7 +23,7 @@ impl Parser<'_> {
         Ok(block)
     }
 
-    /// Several for braces and for `for`, none for `;`.
+    /// Parses one statement. Braces and `for` can yield several statements, and `;` yields none.
     fn statement(&mut self) -> Result<Block> {
         self.nested(|this| {
             this.skip_newlines();
@@ -71,7 +71,7 @@ impl Parser<'_> {
         matches!(self.peek(), Token::Symbol(";" | "\n" | "}" | ")") | Token::End)
     }
 
-    /// A keyword, and the expression in parentheses behind it.
+    /// Parses a keyword and the parenthesized expression after it.
     fn condition(&mut self) -> Result<Expression> {
         self.advance();
         self.expect("(")?;
@@ -211,7 +211,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Whether parentheses hold all values of a `print`, as in `print (a, b)` but not in `print (a) (b)`.
+    /// Returns whether parentheses hold all values of a `print`, as in `print (a, b)` but not in `print (a) (b)`.
     fn is_at_enclosed_list(&self) -> bool {
         if !self.is_at("(") {
             return false;

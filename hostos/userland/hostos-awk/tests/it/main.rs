@@ -1,4 +1,4 @@
-//! `awk` beside the recorded results of gawk 5.2.
+//! Compares `awk` with the recorded results of gawk 5.2.
 
 #[path = "../../../hostos-sed/tests/it/transcript.rs"]
 mod transcript;

@@ -5,9 +5,9 @@ use std::process::{Command, Stdio};
 
 use crate::server::Server;
 
-/// Words of a call (`$P` is the server's port, `$T` its TLS port, `$C` a closed one, `$Q` a silent one, `$D` the
-/// server's directory, `$O` a directory of the call's own), the exit code, and the standard output. `$X` is
-/// a proxy's port. In front, `NAME_proxy=VALUE` sets a variable, and `<TEXT` is what the file `out` holds.
+/// The curl cases: arguments, exit code and standard output. `$P` is the server's port, `$T` its TLS port, `$C` a
+/// closed port, `$Q` a silent port and `$X` a proxy's port. `$D` is the server's directory, and `$O` the case's
+/// directory. A leading `NAME_proxy=VALUE` sets a variable, and a leading `<TEXT` fills the file `out`.
 const CALLS: &[(&str, u8, &str)] = &[
     ("-s http://127.0.0.1:$P/hello", 0, "hello\n"),
     ("-s 127.0.0.1:$P/hello", 0, "hello\n"),
@@ -121,7 +121,7 @@ const CALLS: &[(&str, u8, &str)] = &[
     ("<old -s -D out 127.0.0.1:$P/x", 0, "/x\n"),
 ];
 
-/// The same for `wget`, with the names of the files that it leaves. These are the results of GNU Wget 1.21.
+/// The wget cases: arguments, exit code, standard output and the files left behind, as recorded from GNU Wget 1.21.
 const WGET_CALLS: &[(&str, u8, &str, &str)] = &[
     ("-qO- http://127.0.0.1:$P/moved", 0, "hello\n", ""),
     ("-nv 127.0.0.1:$P/a%20b?c 127.0.0.1:$P/ 127.0.0.1:$P/x 127.0.0.1:$P/x", 0, "", "a b?c index.html x x.1"),
@@ -191,7 +191,7 @@ fn call(program: &str, server: &Server, words: &str) -> Outcome {
     }
 }
 
-/// Headers sorted and in lower case, without who asks.
+/// Normalizes a request: sorts and lowercases the headers, and drops the user agent.
 fn comparable(request: &str) -> String {
     // A form's boundary is random, and its length depends on curl's version.
     let boundary = request.split_once("boundary=").and_then(|(_, rest)| rest.lines().next());

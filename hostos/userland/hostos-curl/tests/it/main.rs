@@ -1,6 +1,5 @@
-//! curl's own program and ours, asked the same of the same server: the same output, exit code and
-//! request must come of it. Where curl is not installed, only ours is checked, against what is written
-//! here.
+//! Runs the real curl and ours against the same server, and compares output, exit code and request. If curl is not
+//! installed, ours is only checked against the recorded results.
 
 mod differential;
 mod proxy;

@@ -1,10 +1,10 @@
-//! A proxy for `CONNECT` and SOCKS5. It admits `u:p`, and takes every host for 127.0.0.1.
+//! A proxy for `CONNECT` and SOCKS5. It accepts the login `u:p` and resolves every host to 127.0.0.1.
 
 use std::io::{self, BufRead as _, BufReader, Read, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::thread;
 
-/// Returns its port.
+/// Starts the proxy and returns its port.
 pub(crate) fn start() -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port on loopback");
     let port = listener.local_addr().expect("bound").port();
@@ -44,7 +44,7 @@ fn serve(mut client: &TcpStream) -> io::Result<()> {
     })
 }
 
-/// The bytes that follow their length, which comes after `skipped` others.
+/// Skips `skipped` bytes, then reads a length-prefixed byte string.
 fn counted(input: &mut impl Read, skipped: usize) -> io::Result<Vec<u8>> {
     let mut head = vec![0; skipped + 1];
     input.read_exact(&mut head)?;

@@ -1,4 +1,4 @@
-//! A server of a few paths, on TCP, on TLS and on a unix socket, that remembers what it was asked.
+//! A test server on TCP, TLS and a Unix socket that records the requests it receives.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -17,7 +17,7 @@ pub(crate) struct Server {
     pub(crate) proxy_port: u16,
     /// A port on which nothing listens.
     pub(crate) closed_port: u16,
-    /// A port that takes connections and never says a word.
+    /// A port that accepts connections but never responds.
     pub(crate) silent_port: u16,
     pub(crate) dir: tempfile::TempDir,
     pub(crate) received: Arc<Mutex<Vec<String>>>,
@@ -75,7 +75,7 @@ fn listener() -> TcpListener {
     TcpListener::bind("127.0.0.1:0").expect("a port on loopback")
 }
 
-/// A certificate for `localhost`, of an authority in `ca.pem`.
+/// Creates a certificate for `localhost`, signed by the CA in `ca.pem`.
 fn tls_config(dir: &tempfile::TempDir) -> ServerConfig {
     let (leaf, key) = test_kit::Authority::new(dir.path(), "test CA").issue("server", "", "localhost");
     let leaf = CertificateDer::from_pem_file(leaf).expect("a certificate");

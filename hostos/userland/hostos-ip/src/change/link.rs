@@ -89,7 +89,7 @@ fn hardware_address(word: &str) -> Option<Vec<u8>> {
     word.split(':').map(|byte| u8::from_str_radix(byte, 16).ok()).collect()
 }
 
-/// `type KIND`, and all that follows it.
+/// Parses `type KIND` and the arguments after it.
 fn kind(words: &mut Words<'_>) -> Result<Vec<LinkInfo>, IpError> {
     let kind = words.read("type", Some)?;
     let (mut options, mut peer) = (Vec::new(), None);

@@ -24,7 +24,7 @@ pub(crate) enum Verb {
 }
 
 impl Verb {
-    /// `word` may be any beginning of a verb that the object has.
+    /// Parses a verb of `object`. `word` may be any prefix of the verb.
     pub(crate) fn parse(object: Object, word: &str) -> Option<Self> {
         let own: &[(&str, Self)] = match object {
             Object::Link => &[("set", Self::Set)],
@@ -63,7 +63,7 @@ impl<'a> Words<'a> {
         self.rest.next().map(String::as_str)
     }
 
-    /// The word after `key`, as `read` understands it.
+    /// Parses the word after `key` with `read`.
     fn read<T>(&mut self, key: &str, read: impl FnOnce(&'a str) -> Option<T>) -> Result<T, IpError> {
         let word = self.take().ok_or_else(|| IpError::Usage(format!("Error: \"{key}\" needs a value.")))?;
         read(word).ok_or_else(|| invalid(key, word))
@@ -73,7 +73,7 @@ impl<'a> Words<'a> {
         self.read(key, |word| word.parse().ok())
     }
 
-    /// A number, or one of the names in a list such as `main=254 local=255`.
+    /// Parses a number, or a name from a list such as `main=254 local=255`.
     fn number<T: FromStr>(&mut self, key: &str, names: &'static str) -> Result<T, IpError> {
         self.read(key, |word| {
             let named = names.split(' ').filter_map(|it| it.split_once('=')).find(|(name, _)| *name == word);
@@ -109,7 +109,7 @@ fn missing(what: &str) -> IpError {
     IpError::Usage(format!("Not enough information: {what} is required."))
 }
 
-/// `10.0.0.1/24`; without a length, the address alone.
+/// Parses a prefix such as `10.0.0.1/24`. Without a length, the prefix covers a single address.
 fn prefix(word: &str) -> Option<(IpAddr, u8)> {
     let (address, bits) = word.split_once('/').map_or((word, None), |(address, bits)| (address, Some(bits)));
     let address: IpAddr = address.parse().ok()?;

@@ -30,7 +30,7 @@ pub(super) async fn run(
     result.map_err(IpError::Kernel)
 }
 
-/// A route to delete leaves open what the command does not say.
+/// Parses a route. For a deletion, omitted attributes stay unspecified instead of getting defaults.
 fn parse(is_delete: bool, only: Option<Family>, words: &mut Words<'_>) -> Result<RouteMessage, IpError> {
     let mut message = RouteMessage::default();
     let RouteMessage { header, attributes, .. } = &mut message;

@@ -1,5 +1,5 @@
-//! iproute2's `ip` and ours, asked the same in the same network namespace. They need root, `unshare`
-//! and iproute2, and say so otherwise.
+//! Compares iproute2's `ip` with ours in the same network namespace. The tests need root, `unshare` and iproute2, and
+//! print a notice if any is missing.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -86,7 +86,7 @@ const CALLS: &[&str] = &[
     "addr show dev none",
 ];
 
-/// Blanks at the ends of lines say nothing, and neither does the second in which a time was read.
+/// Normalizes output by ignoring trailing spaces and times that depend on when they were read.
 fn comparable(text: &str, json: bool) -> String {
     if json && let Ok(value) = serde_json::from_str::<serde_json::Value>(text) {
         return seconds_rounded(&value.to_string());
@@ -147,7 +147,7 @@ fn ours_shows_what_iproute_shows() {
     assert!(problems.is_empty(), "{}", problems.join("\n\n"));
 }
 
-/// Some of them fail.
+/// Commands that change the network. Some of them are expected to fail.
 const CHANGES: &str = "\
 link set lo up
 link add br0 address 02:00:00:00:00:01 type bridge stp_state 0

@@ -1,4 +1,4 @@
-//! `jq` beside the recorded results of jq 1.6.
+//! Compares `jq` with the recorded results of jq 1.6.
 
 #[path = "../../../hostos-sed/tests/it/transcript.rs"]
 mod transcript;

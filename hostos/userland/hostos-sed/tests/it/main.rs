@@ -1,4 +1,4 @@
-//! `sed` beside the recorded results of GNU sed 4.9.
+//! Compares `sed` with the recorded results of GNU sed 4.9.
 
 mod transcript;
 

@@ -33,7 +33,7 @@ impl Program {
         assert!(recorded == replayed, "{}", differences.collect::<String>());
     }
 
-    /// Each command fails, prints nothing, and has this text in its message.
+    /// Asserts that each command fails, prints no output, and has the given text in its error message.
     pub(crate) fn refuses(&self, cases: &[(&str, &str)]) {
         for (command, message) in cases {
             let output = self.run(self.path, command);

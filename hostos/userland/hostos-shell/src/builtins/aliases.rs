@@ -1,4 +1,4 @@
-//! `alias` and `unalias`.
+//! The `alias` and `unalias` builtins.
 
 use shell_core::options::Flag;
 use shell_core::text::split_once;

@@ -11,14 +11,14 @@ use crate::flow::Outcome;
 use crate::lookup::{KnownProgram, STANDARD_PATH, files_in, program_in};
 use crate::shell::Shell;
 
-/// One thing that a name can run, in the words of `type -t`, `command -v` and `type`.
+/// One meaning of a command name, as `type -t`, `command -v` and `type` describe it.
 struct Meaning {
     kind: &'static str,
     short: Bytes,
     long: Bytes,
 }
 
-/// In the order in which the shell prefers them. Without `all`, only the first program is among them.
+/// Returns the meanings of a name in order of precedence. Without `all`, includes only the first matching program.
 fn meanings(shell: &mut Shell, name: &[u8], directories: &[u8], all: bool, full_paths: bool) -> Vec<Meaning> {
     let mut found = Vec::new();
     let mut add = |kind, short: &[u8], long: &[&[u8]]| {

@@ -1,4 +1,4 @@
-//! `compgen`, `complete` and `compopt`.
+//! The `compgen`, `complete` and `compopt` builtins.
 
 use shell_core::{Bytes, Error, quote};
 

@@ -37,7 +37,8 @@ fn leave_loops(shell: &mut Shell, name: &str, words: &[Bytes], unwind: fn(usize)
     Err(unwind(loops.min(count as usize)))
 }
 
-/// The commands after one of these builtins must not run, even if its operand is wrong.
+/// Parses the operand of a control-flow builtin. An invalid operand unwinds with `if_invalid`, because the following
+/// commands must still not run.
 fn operand(shell: &Shell, name: &str, words: &[Bytes], if_invalid: Unwind) -> Outcome<Option<i64>> {
     optional_number(words).map_err(|error| {
         shell.warn(&format!("{name}: {error}"));
@@ -120,7 +121,7 @@ pub(super) fn exec(shell: &mut Shell, words: &[Bytes]) -> Outcome {
     if shell.is_interactive() || shell.is_on(Flag::ExecFail) { Ok(status) } else { Err(Unwind::Exit(status)) }
 }
 
-/// The full path of a program, as for `$0` after `exec`, unless `directory` no longer leads to it.
+/// Makes a program's path absolute, as for `$0` after `exec`, unless `directory` no longer leads to the program.
 pub(super) fn absolute(directory: &[u8], path: Bytes) -> Bytes {
     if path.starts_with(b"/") {
         return path;
@@ -131,7 +132,7 @@ pub(super) fn absolute(directory: &[u8], path: Bytes) -> Bytes {
     if after.is_some() && after == before { full } else { path }
 }
 
-/// Returns only if the program cannot start, with the shell as it was.
+/// Replaces the shell with a program. Returns only if the program cannot start, leaving the shell unchanged.
 fn replace_shell(shell: &mut Shell, path: &[u8], fields: &[Bytes], clears_environment: bool) -> i32 {
     let options = shell.state.options;
     shell.change_level(-1);

@@ -95,7 +95,7 @@ fn mark_function(shell: &mut Shell, flags: &Flags, name: &[u8]) -> Outcome {
     Ok(0)
 }
 
-/// One operand.
+/// One operand of a declaration builtin.
 struct Declaration<'a> {
     flags: &'a Flags,
     target: Reference<'a>,
@@ -103,7 +103,7 @@ struct Declaration<'a> {
     value: Option<&'a [u8]>,
     /// The value was written in unquoted parentheses.
     is_array: bool,
-    /// It is of `export` or `readonly`, which create no local variable.
+    /// Whether the builtin is `export` or `readonly`, which create no local variable.
     only_marks: bool,
 }
 

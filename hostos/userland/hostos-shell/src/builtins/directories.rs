@@ -1,4 +1,4 @@
-//! `cd` and `pwd`.
+//! The `cd` and `pwd` builtins.
 
 use std::env::set_current_dir;
 
@@ -37,7 +37,7 @@ pub(super) fn pwd(shell: &mut Shell, words: &[Bytes]) -> Outcome {
 }
 
 impl Shell {
-    /// Returns whether the directory was found through `CDPATH`.
+    /// Changes the working directory. Returns whether the directory was found through `CDPATH`.
     pub(crate) fn change_directory(&mut self, target: &[u8], is_physical: bool) -> Outcome<bool> {
         let found = self.search_directory(target);
         let path = found.as_deref().unwrap_or(if target.is_empty() { b"." } else { target });
@@ -66,7 +66,7 @@ impl Shell {
         paths.find(|path| self.test_file(b'd', path)).filter(|path| path != target)
     }
 
-    /// With `~` for the home directory.
+    /// Abbreviates the home directory in a path to `~`.
     pub(crate) fn abbreviated(&self, path: &[u8]) -> Bytes {
         match self.variable("HOME").filter(|home| home.len() > 1).and_then(|home| path.strip_prefix(home)) {
             Some(rest @ ([] | [b'/', ..])) => [b"~", rest].concat(),
@@ -75,7 +75,7 @@ impl Shell {
     }
 }
 
-/// An absolute path in which `..` has removed the name before it, even if that is a link.
+/// Resolves `path` against `base` textually: `..` removes the preceding name, even if that name is a symlink.
 fn logical_path(base: &[u8], path: &[u8]) -> Option<Bytes> {
     let base = if path.starts_with(b"/") { &[] } else { base.strip_prefix(b"/")? };
     let mut result = Bytes::new();

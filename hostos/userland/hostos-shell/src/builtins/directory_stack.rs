@@ -1,4 +1,4 @@
-//! `pushd`, `popd` and `dirs`.
+//! The `pushd`, `popd` and `dirs` builtins.
 
 use shell_core::options::Flag;
 use shell_core::text::{is_digits, number};
@@ -9,12 +9,12 @@ use crate::flow::Outcome;
 use crate::shell::Shell;
 
 impl Shell {
-    /// The stack, with the working directory first.
+    /// Returns the stack, with the working directory first.
     pub(crate) fn directories(&self) -> Vec<Bytes> {
         std::iter::once(&self.directory).chain(&self.directory_stack).cloned().collect()
     }
 
-    /// `+N` counts from the first of those, and `-N` from the last.
+    /// Parses a position in the directory stack. `+N` counts from the first entry, and `-N` from the last.
     pub(crate) fn stack_index(&self, word: &[u8]) -> Result<usize, Error> {
         let last = self.directory_stack.len();
         let index = match word {
@@ -25,7 +25,7 @@ impl Shell {
     }
 }
 
-/// The options, a position in the stack, and the other operands.
+/// Splits the arguments into options, a stack position and the remaining operands.
 fn parse(shell: &Shell, words: &[Bytes], letters: &str) -> Result<(Flags, Option<usize>, Vec<Bytes>), Error> {
     let is_position = |word: &Bytes| matches!(&word[..], [b'+' | b'-', digits @ ..] if is_digits(digits));
     let (positions, others): (Vec<_>, Vec<_>) = words.iter().cloned().partition(is_position);

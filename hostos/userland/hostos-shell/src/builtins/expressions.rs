@@ -1,4 +1,4 @@
-//! `test`, `[` and `let`.
+//! The `test`, `[` and `let` builtins.
 
 use shell_core::{Bytes, Error, arithmetic, test_command};
 

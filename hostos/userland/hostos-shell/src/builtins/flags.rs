@@ -5,16 +5,17 @@ use std::str::FromStr;
 use shell_core::text::number;
 use shell_core::{Bytes, Error, Result};
 
-/// Letters with their values, in the order given.
+/// The option letters of a builtin with their values, in the order given.
 #[derive(Clone, Default)]
 pub(crate) struct Flags {
     pub(super) on: Vec<(u8, Option<Bytes>)>,
-    /// Those after `+`.
+    /// The options that were given with `+`.
     pub(super) off: Vec<(u8, Option<Bytes>)>,
 }
 
 impl Flags {
-    /// Returns the operands too. In `letters`, a colon follows those with a value, and a leading `+` allows that sign.
+    /// Splits `words` into options and operands. In `letters`, a colon marks an option that takes a value, and a
+    /// leading `+` allows options to start with `+`.
     pub(super) fn parse<'a>(mut words: &'a [Bytes], letters: &str) -> Result<(Self, &'a [Bytes])> {
         let mut flags = Self::default();
         let is_option = |word: &[u8]| {
@@ -54,7 +55,7 @@ impl Flags {
         self.off.iter().any(|(given, _)| *given == letter)
     }
 
-    /// Which of several options that override each other applies.
+    /// Returns whichever of `letters` was given last, for options that override each other.
     pub(super) fn last_of(&self, letters: &[u8]) -> Option<u8> {
         self.on.iter().map(|(letter, _)| *letter).rfind(|letter| letters.contains(letter))
     }
@@ -74,12 +75,12 @@ impl Flags {
     }
 }
 
-/// The operands of a builtin that has no options, and whose operands may start with a dash.
+/// Returns the operands of a builtin that has no options, and whose operands may start with a dash.
 pub(super) fn operands(words: &[Bytes]) -> &[Bytes] {
     if words.first().is_some_and(|word| word == b"--") { &words[1..] } else { words }
 }
 
-/// The one optional operand of `shift` and its like.
+/// Parses the optional numeric operand of a builtin such as `shift`.
 pub(super) fn optional_number(words: &[Bytes]) -> Result<Option<i64>> {
     match operands(words) {
         [] => Ok(None),

@@ -1,4 +1,4 @@
-//! `getopts`.
+//! The `getopts` builtin.
 
 use shell_core::place::Place;
 use shell_core::text::{decimal, number, show, split_once};

@@ -1,4 +1,4 @@
-//! `history`.
+//! The `history` builtin.
 
 use shell_core::{Bytes, Error};
 

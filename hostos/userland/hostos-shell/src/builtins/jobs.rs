@@ -1,4 +1,4 @@
-//! `jobs`, `fg`, `bg` and `disown`.
+//! The `jobs`, `fg`, `bg` and `disown` builtins.
 
 use shell_core::options::Flag;
 use shell_core::text::{number, show};
@@ -11,7 +11,8 @@ use crate::shell::Shell;
 use crate::sys;
 use crate::sys::process::Progress;
 
-/// The jobs that the operands name; without any, all jobs or the current one.
+/// Returns the jobs that the operands name. Without operands, returns all jobs if `all` is set, or else the current
+/// job.
 fn select(shell: &mut Shell, operands: &[Bytes], all: bool) -> Result<Vec<Job>, Error> {
     shell.collect_children();
     let jobs = &shell.jobs;

@@ -1,4 +1,4 @@
-//! `ulimit` and `times`.
+//! The `ulimit` and `times` builtins.
 
 use libc::RLIM_INFINITY;
 use nix::sys::resource::{Resource, UsageWho, getrlimit, setrlimit};
@@ -37,7 +37,7 @@ const LIMITS: [Limit; 16] = [
 struct Request<'a> {
     is_soft: bool,
     is_hard: bool,
-    /// Each with its new value, unless it is to be printed.
+    /// The selected limits, each with its new value, or `None` to print the limit.
     limits: Vec<(Limit, Option<&'a [u8]>)>,
 }
 

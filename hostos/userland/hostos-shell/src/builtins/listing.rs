@@ -10,7 +10,7 @@ use crate::execute::Function;
 use crate::flow::Outcome;
 use crate::shell::Shell;
 
-/// `set` without arguments.
+/// Prints the listing of `set` without arguments.
 pub(super) fn everything(shell: &Shell) -> Outcome {
     let set = shell.state.variables.visible().into_iter().filter(|(_, variable)| variable.is_set());
     shell.print_lines(
@@ -22,7 +22,7 @@ pub(super) fn everything(shell: &Shell) -> Outcome {
     shell.print_lines(shell.functions.iter().map(|(name, function)| print::function(name, &function.body)))
 }
 
-/// Those that have one of the attributes in `flags`.
+/// Prints the variables that have one of the attributes in `flags`.
 pub(super) fn variables(shell: &Shell, builtin: &str, flags: &Flags) -> Outcome {
     if builtin == "declare" && flags.on.is_empty() {
         return everything(shell);
@@ -76,7 +76,7 @@ pub(super) fn functions(shell: &mut Shell, flags: &Flags, names: &[Bytes]) -> Ou
     shell.print_lines(lines)
 }
 
-/// The definition, unless `-F` leaves it out, and the attributes.
+/// Formats a function's definition and attributes. `-F` omits the definition.
 fn declaration(name: &[u8], function: &Function, flags: &Flags) -> Vec<Bytes> {
     let mut lines = Vec::new();
     if !flags.has(b'F') {

@@ -1,4 +1,4 @@
-//! `mapfile` and `readarray`.
+//! The `mapfile` and `readarray` builtins.
 
 use std::num::NonZeroUsize;
 

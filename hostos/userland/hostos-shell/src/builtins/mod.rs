@@ -1,4 +1,5 @@
-//! The commands that the shell runs itself. A new one is a function in its group's file and a row of [`BUILTINS`].
+//! The commands that the shell runs itself. To add a builtin, write a function in its group's file and add a row to
+//! [`BUILTINS`].
 
 mod aliases;
 mod commands;
@@ -31,14 +32,15 @@ use shell_core::{Bytes, Error};
 use crate::flow::Outcome;
 use crate::shell::Shell;
 
-/// It gets the arguments after the name. An error is reported under that name.
+/// The implementation of a builtin, which receives the arguments after the name. Errors are reported under the
+/// builtin's name.
 type Run = fn(&mut Shell, &[Bytes]) -> Outcome;
 
 pub(crate) struct Builtin {
     pub(crate) name: &'static str,
     pub(crate) run: Run,
     usage: &'static str,
-    /// In POSIX's sense.
+    /// Whether POSIX defines this as a special builtin.
     pub(crate) is_special: bool,
 }
 
@@ -54,7 +56,7 @@ const fn missing(name: &'static str) -> Builtin {
     plain(name, |_, _| Err(Error::new("not supported by this shell").usage().into()), "(not supported)")
 }
 
-/// Sorted by name.
+/// All builtins, sorted by name.
 pub(crate) const BUILTINS: &[Builtin] = &[
     special(".", control::source, "FILE [ARG...]"),
     special(":", |_, _| Ok(0), "[ARG...]"),
@@ -139,7 +141,7 @@ fn for_each(
     })
 }
 
-/// The error for arguments that do not fit a builtin at all.
+/// Returns the usage error of a builtin.
 fn usage(name: &str) -> Outcome {
     let usage = find(name.as_bytes()).map_or("", |builtin| builtin.usage);
     Err(Error::new(format!("usage: {name} {usage}")).usage().into())

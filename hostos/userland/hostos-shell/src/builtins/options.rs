@@ -1,4 +1,4 @@
-//! `set`, `shopt` and `shift`.
+//! The `set`, `shopt` and `shift` builtins.
 
 use shell_core::options::{self, Flag, SET, SHOPT};
 use shell_core::text::show;

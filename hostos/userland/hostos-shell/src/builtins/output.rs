@@ -1,4 +1,4 @@
-//! `echo` and `printf`.
+//! The `echo` and `printf` builtins.
 
 use shell_core::escapes::{self, Dialect};
 use shell_core::options::Flag;

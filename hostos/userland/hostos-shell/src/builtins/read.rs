@@ -1,4 +1,4 @@
-//! `read`.
+//! The `read` builtin.
 
 use std::os::fd::RawFd;
 use std::time::{Duration, Instant};
@@ -16,7 +16,7 @@ use crate::sys::fd;
 #[derive(Default)]
 struct Line {
     text: Bytes,
-    /// The bytes that had a backslash.
+    /// The offsets of the bytes that were escaped with a backslash.
     escaped: Vec<usize>,
     is_complete: bool,
 }
@@ -61,7 +61,7 @@ fn timeout(shell: &Shell, flags: &Flags) -> Result<Option<Duration>, Error> {
     }
 }
 
-/// `limit` counts characters.
+/// Reads a line of at most `limit` characters.
 fn read_line(shell: &mut Shell, stream: &mut Stream, flags: &Flags, limit: Option<usize>) -> Outcome<Line> {
     let has_escapes = !flags.has(b'r');
     let delimiter = if flags.has(b'N') { None } else { Some(stream.delimiter) };
@@ -110,7 +110,7 @@ fn store(shell: &mut Shell, flags: &Flags, names: &[Bytes], line: Line) -> Outco
     Ok(names.iter().try_for_each(|name| assign::text(shell, name, fields.next().unwrap_or_default()))?)
 }
 
-/// A terminal without echo or without line buffering, until this is dropped.
+/// A guard that disables a terminal's echo or line buffering until it is dropped.
 pub(crate) struct ChangedTerminal {
     fd: RawFd,
     before: Termios,

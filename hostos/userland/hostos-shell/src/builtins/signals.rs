@@ -1,4 +1,4 @@
-//! `trap` and `kill`.
+//! The `trap` and `kill` builtins.
 
 use shell_core::options::Flag;
 use shell_core::text::{is_digits, number};

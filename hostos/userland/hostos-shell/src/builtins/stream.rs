@@ -1,4 +1,5 @@
-//! The input of `read` and `mapfile`. It leaves the descriptor right after what was used, for the next command.
+//! The input of `read` and `mapfile`. The descriptor is left just after the consumed bytes, so that the next command
+//! can read the rest.
 
 use std::io::ErrorKind;
 use std::os::fd::RawFd;
@@ -23,7 +24,7 @@ pub(super) struct Stream {
 }
 
 impl Stream {
-    /// As `-u` and `-d` say.
+    /// Opens the stream with the descriptor from `-u` and the delimiter from `-d`.
     pub(super) fn open(shell: &mut Shell, flags: &Flags) -> Result<Self, Error> {
         let fd = flags.number(b'u')?.unwrap_or(0);
         if flags.has(b'u') && !shell.descriptors.is_open(fd) {
@@ -41,7 +42,7 @@ impl Stream {
         })
     }
 
-    /// The next byte; none at the end or after the deadline. Traps run while it waits.
+    /// Returns the next byte, or `None` at the end of input or after the deadline. Traps run during the wait.
     pub(super) fn next(&mut self, shell: &mut Shell) -> Outcome<Option<u8>> {
         while self.used == self.buffer.len() {
             shell.handle_signals()?;

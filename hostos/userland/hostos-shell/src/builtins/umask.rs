@@ -1,4 +1,4 @@
-//! `umask`.
+//! The `umask` builtin.
 
 use nix::sys::stat::{self, Mode};
 use shell_core::text::show;

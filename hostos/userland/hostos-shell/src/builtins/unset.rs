@@ -1,4 +1,4 @@
-//! `unset`.
+//! The `unset` builtin.
 
 use shell_core::place::Place;
 use shell_core::text::Reference;

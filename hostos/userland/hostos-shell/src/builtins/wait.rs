@@ -1,4 +1,4 @@
-//! `wait`. A signal with a trap ends it, with 128 plus the signal's number.
+//! The `wait` builtin. A trapped signal interrupts the wait, and the status is then 128 plus the signal number.
 
 use shell_core::place::Place;
 use shell_core::text::{decimal, number};
@@ -59,7 +59,7 @@ pub(super) fn wait(shell: &mut Shell, words: &[Bytes]) -> Outcome {
     Ok(shell.pipeline_status(&shell.statuses(pids)))
 }
 
-/// The processes that an operand stands for. If there are none, that is reported.
+/// Returns the processes that an operand names, and reports an error if there are none.
 fn processes(shell: &Shell, word: &[u8]) -> Result<Vec<Pid>, Error> {
     let found = match number::<Pid>(word) {
         Some(pid) if let Some(job) = shell.jobs.list.iter().find(|job| job.pids.contains(&pid)) => {

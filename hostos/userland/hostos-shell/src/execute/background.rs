@@ -1,4 +1,4 @@
-//! `&` and `coproc`.
+//! Runs background commands (`&`) and coprocesses.
 
 use std::rc::Rc;
 
@@ -39,7 +39,8 @@ impl Shell {
         Ok(0)
     }
 
-    /// Without job control, nothing else keeps a background command from reading the shell's input.
+    /// Returns whether to detach a background command's input. Without job control, the command could otherwise read
+    /// the shell's input.
     pub(super) fn detaches_input(&self) -> bool {
         !self.is_on(Flag::Monitor) && !self.position.has_redirected_input
     }

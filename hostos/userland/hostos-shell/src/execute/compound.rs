@@ -96,7 +96,7 @@ impl Shell {
         Ok(false)
     }
 
-    /// The value of `((expression))`; none after an error, which is reported.
+    /// Evaluates `((expression))`. On an error, reports it and returns `None`.
     pub(super) fn calculate(&mut self, expression: &Word) -> Outcome<Option<i64>> {
         let text = expand::expression(self, expression)?;
         if self.is_on(Flag::XTrace) {

@@ -1,4 +1,4 @@
-//! Functions and sourced files: the two things that `return` leaves.
+//! Runs functions and sourced files, the two constructs that `return` can exit.
 
 use std::rc::Rc;
 
@@ -17,30 +17,30 @@ use crate::traps::{DEBUG, ERR, RETURN};
 #[derive(Clone)]
 pub(crate) struct Function {
     pub(crate) body: Rc<Command>,
-    /// The file that defined it.
+    /// The file that defined the function.
     pub(crate) source: Rc<[u8]>,
-    /// Letters of `declare`: `r`, `t` and `x`.
+    /// The function's attributes, as the `declare` letters `r`, `t` and `x`.
     pub(crate) attributes: Bytes,
 }
 
 /// A running function or file.
 #[derive(Default)]
 pub(crate) struct Frame {
-    /// For `FUNCNAME`.
+    /// The frame's name in `FUNCNAME`.
     pub(crate) name: Bytes,
     pub(crate) source: Rc<[u8]>,
-    /// Where it was called.
+    /// The line number of the call.
     pub(crate) line: usize,
-    /// False for the main script.
+    /// Whether `return` is allowed. False for the main script.
     pub(crate) may_return: bool,
-    /// For `BASH_ARGV`. A function's are kept only with `extdebug`.
+    /// The arguments for `BASH_ARGV`. A function's arguments are recorded only with `extdebug`.
     pub(crate) arguments: Option<Vec<Bytes>>,
-    /// Saved by `local -`.
+    /// The shell options that `local -` saved.
     pub(crate) options: Option<Options>,
 }
 
 impl Shell {
-    /// Innermost first.
+    /// Returns the call frames, innermost first.
     pub(crate) fn frames(&self) -> impl Iterator<Item = &Frame> {
         self.position.frames.iter().rev()
     }
@@ -66,7 +66,7 @@ impl Shell {
         Ok(0)
     }
 
-    /// `fields` starts with the function's name.
+    /// Calls a function. `fields` starts with the function's name.
     pub(crate) fn call(&mut self, function: &Function, fields: &[Bytes]) -> Outcome {
         if let Some(limit @ 1..) = self.variable("FUNCNEST").and_then(number::<usize>)
             && self.frames().filter(|frame| frame.may_return).count() >= limit
@@ -107,7 +107,8 @@ impl Shell {
         })
     }
 
-    /// The caller's `hidden` traps do not apply inside, unless an option passes them on.
+    /// Runs commands in a new call frame. The caller's `hidden` traps are suspended, unless an option makes them
+    /// inherited.
     fn in_frame(
         &mut self,
         fields: &[Bytes],

@@ -1,4 +1,4 @@
-//! `while`, `until`, `for` and `select`.
+//! Runs `while`, `until`, `for` and `select` loops.
 
 use std::rc::Rc;
 

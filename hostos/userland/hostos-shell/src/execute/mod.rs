@@ -1,4 +1,4 @@
-//! Runs the tree of commands: lists and `set -e` here, and each form of command in its file.
+//! Executes the syntax tree. This file handles lists and `set -e`; each kind of command has its own file.
 
 mod background;
 mod compound;
@@ -25,15 +25,15 @@ use crate::shell::Shell;
 use crate::sys::fd;
 use crate::traps::{DEBUG, ERR};
 
-/// How much its process has to do besides a command. The less, the fewer processes are needed.
+/// Whether a process has other work besides the current command. If it has none, the shell can avoid a fork.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Turn {
     /// Other commands may follow.
     #[default]
     Inner,
-    /// The process exits after it, so a program may replace the process.
+    /// The process exits after this command, so a program may replace the process.
     Last,
-    /// The process was forked for it alone.
+    /// The process was forked only for this command.
     Only,
 }
 
@@ -43,7 +43,7 @@ impl Turn {
     }
 }
 
-/// What follows from a command's status: [`Shell::judge`], or nothing after `!`.
+/// The handler for a command's status: [`Shell::judge`], or a no-op after `!`.
 type Judge = fn(&mut Shell, i32, bool) -> Outcome;
 
 fn stack_address() -> usize {
@@ -51,7 +51,8 @@ fn stack_address() -> usize {
     (&raw const marker).addr()
 }
 
-/// Leaves a third of the stack for the environment, and for the parser and arithmetic, which have limits of their own.
+/// Returns the stack limit for commands. A third of the stack is reserved for the environment, the parser and
+/// arithmetic; the last two have their own limits.
 pub(crate) fn stack_limit() -> usize {
     let size = getrlimit(Resource::RLIMIT_STACK).map_or(8 << 20, |(soft, _)| soft.min(256 << 20));
     stack_address().saturating_sub(size as usize / 3 * 2)
@@ -99,7 +100,8 @@ impl Shell {
         outcome
     }
 
-    /// `!` suspends `set -e` only if that is on already, so `! (set -e; …)` stops at its first failure.
+    /// Runs a negated pipeline. `!` suspends `set -e` only if it is already on, so `! (set -e; …)` stops at its first
+    /// failure.
     fn run_negated(&mut self, commands: &[Rc<Command>]) -> Outcome {
         let run = |shell: &mut Self| shell.run_stages(commands, Turn::Inner, |_, status, _| Ok(status));
         let status = if self.is_on(Flag::ErrExit) { self.as_condition(run)? } else { run(self)? };

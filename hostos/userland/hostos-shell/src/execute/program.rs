@@ -41,7 +41,7 @@ impl Shell {
         Ok(self.wait_foreground(&[pid], || fields.join(&b' '))[0])
     }
 
-    /// Whether this process has nothing left to do after a program.
+    /// Returns whether this process has nothing left to do after a program.
     pub(super) fn may_replace(&self, turn: Turn) -> bool {
         turn == Turn::Only || (turn == Turn::Last && self.traps.is_empty() && !self.is_interactive())
     }
@@ -96,7 +96,7 @@ impl Shell {
         variables.chain(functions).chain(self.foreign_environment.iter().cloned()).collect()
     }
 
-    /// Counts this shell in `SHLVL`, or takes it out again.
+    /// Adds `step` to `SHLVL`.
     pub(crate) fn change_level(&mut self, step: i64) {
         let level = self.variable("SHLVL").and_then(number::<i64>).unwrap_or(0).saturating_add(step);
         self.state.variables.store("SHLVL", decimal(level.max(0))).set(Attribute::Exported, true);

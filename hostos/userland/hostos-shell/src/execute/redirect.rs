@@ -109,7 +109,7 @@ impl Shell {
         Ok(assign::text(self, variable, decimal(number.map_err(failed)?))?)
     }
 
-    /// Opening a FIFO waits for its other end, which may never come, so traps run meanwhile.
+    /// Opens a file and runs traps while waiting, because opening a FIFO can block forever.
     fn open_with_traps(
         &mut self,
         subject: &[u8],
@@ -154,7 +154,7 @@ impl Shell {
         Ok(())
     }
 
-    /// Any signal interrupts the wait for a FIFO.
+    /// Opens the target of a redirection. Any signal interrupts the wait for a FIFO.
     pub(super) fn open_target(&self, operator: &str, path: &[u8]) -> io::Result<RawFd> {
         if let Some((kind @ (b"/dev/tcp/" | b"/dev/udp/"), address)) = path.split_at_checked(9)
             && let Some((host, port)) = text::split_once(address, b'/')

@@ -75,7 +75,8 @@ impl Shell {
         outcome
     }
 
-    /// The child expands and opens the redirections, so that neither their side effects nor their errors reach the shell.
+    /// Runs a program with redirections. The child expands and opens them, so that their side effects and errors do not
+    /// affect the shell.
     fn run_redirected_program(
         &mut self,
         command: &Command,
@@ -95,7 +96,8 @@ impl Shell {
         Ok(self.wait_foreground(&[pid], || fields.join(&b' '))[0])
     }
 
-    /// Performs assignments. Those that last only for a command are returned, since its redirections must not see them.
+    /// Performs assignments. Temporary assignments are returned instead, because the command's redirections must not
+    /// see them.
     fn assign(
         &mut self,
         assignments: &[Assignment],
@@ -141,7 +143,7 @@ impl Shell {
         if is_error && is_special { self.fail_special(status) } else { Ok(status) }
     }
 
-    /// POSIX ends a script after an error in a special builtin.
+    /// Handles an error in a special builtin, which ends a script under POSIX.
     pub(crate) fn fail_special(&self, status: i32) -> Outcome {
         let ends_script = self.is_on(Flag::Posix) && !self.is_interactive() && self.position.conditions == 0;
         if ends_script { Err(Unwind::Exit(status)) } else { Ok(status) }

@@ -1,4 +1,4 @@
-//! `$(…)`, backquotes, `<(…)` and `>(…)`.
+//! Runs command substitutions (`$(…)`, backquotes) and process substitutions (`<(…)`, `>(…)`).
 
 use std::io;
 use std::os::fd::RawFd;
@@ -113,7 +113,7 @@ impl Shell {
     }
 }
 
-/// The file of `$(<file)`.
+/// Returns the file if the substitution has the form `$(<file)`.
 fn lone_input(commands: &List) -> Option<&Word> {
     let [chain] = &commands[..] else { return None };
     let [pipeline] = &chain.pipelines[..] else { return None };

@@ -31,7 +31,7 @@ pub(crate) fn has_option(spec: &Flags, name: &str) -> bool {
 }
 
 impl Shell {
-    /// `context` is the command, the word to complete, and the word before that.
+    /// Returns the completion candidates. `context` holds the command, the word to complete and the previous word.
     pub(crate) fn candidates(&mut self, spec: &Flags, context: [&[u8]; 3]) -> Outcome<Vec<Bytes>> {
         let word = context[1];
         let mut found = Vec::new();
@@ -76,7 +76,7 @@ impl Shell {
         Ok(found)
     }
 
-    /// The names of one kind that start with `word`.
+    /// Returns the names of one kind that start with `word`.
     pub(super) fn names(&self, kind: &str, word: &[u8]) -> Result<Vec<Bytes>, Error> {
         let variables = |is_wanted: fn(&Variable) -> bool| {
             self.state

@@ -10,7 +10,7 @@ use crate::builtins::Flags;
 use crate::shell::Shell;
 
 impl Shell {
-    /// Each text that `before`, the line up to the cursor, may become.
+    /// Returns each possible completion of `before`, the line up to the cursor.
     pub(super) fn complete(&mut self, before: &str) -> Vec<String> {
         let (earlier, typed) = last_command(before);
         let kept = &before[..before.len() - typed.len()];
@@ -76,7 +76,7 @@ impl Shell {
     }
 }
 
-/// The finished words of the last command in an unfinished line, and the word that is being typed.
+/// Returns the finished words of the last command in an unfinished line, and the word that is being typed.
 fn last_command(line: &str) -> (Vec<&str>, &str) {
     let mut words = Vec::new();
     let mut start = 0;

@@ -1,5 +1,5 @@
-//! Lines from a terminal: keys come in byte by byte, the line goes out as it is typed. Any terminal will do,
-//! a serial line too: what is asked of it is to go back to the line's start and to erase to its end.
+//! The line editor: reads keys byte by byte and redraws the line. It works on any terminal, including a serial line,
+//! because it needs only carriage return and erase-to-end-of-line.
 
 use std::io::{self, Write as _};
 use std::os::fd::AsFd;
@@ -18,10 +18,10 @@ pub(crate) enum UserInput {
     End,
 }
 
-/// What a line may go on with: the text before the cursor as it becomes, one for each way.
+/// The possible completions, each as the full new text before the cursor.
 pub(crate) type Completions = Vec<String>;
 
-/// More ways are not shown.
+/// The maximum number of completions to show.
 const SHOWN: usize = 100;
 const USUAL_WIDTH: usize = 80;
 
@@ -37,7 +37,7 @@ impl Editor {
         self.line.set_before_cursor(text);
     }
 
-    /// Reads one line behind `prompt`. `complete` knows how the text before the cursor may go on.
+    /// Shows `prompt` and reads one line. `complete` returns the completions of the text before the cursor.
     ///
     /// # Errors
     /// The terminal is gone.
@@ -97,7 +97,7 @@ impl Editor {
         }
     }
 
-    /// As far as all ways agree; where that is no further, shows them.
+    /// Extends the line to the common prefix of the completions, or lists them if that adds nothing.
     fn go_on(&mut self, before: &str, completions: &[String]) -> io::Result<()> {
         let Some(first) = completions.first() else { return Ok(()) };
         let common = completions.iter().fold(first.as_str(), |common, completion| {
@@ -123,7 +123,7 @@ impl Editor {
         show(&format!("\n{}{more}\n", shown.join("  ")))
     }
 
-    /// What a key shows, if that is all that changes.
+    /// Returns the text to echo for a key, if the line needs no redraw.
     fn echo(&self, key: &Key, prompt: &str) -> Option<String> {
         let Key::Char(typed) = key else { return None };
         let taken = visible(prompt) + self.line.before_cursor().chars().count();
@@ -134,7 +134,7 @@ impl Editor {
         self.line.behind_cursor().is_empty() && self.line.search_prompt().is_none()
     }
 
-    /// The line anew; of one that is too long, the part around the cursor.
+    /// Redraws the line. If the line is too long, draws the part around the cursor.
     fn draw(&self, prompt: &str) -> io::Result<()> {
         let searching = self.line.search_prompt();
         let prompt = searching.as_deref().unwrap_or(prompt);
@@ -150,7 +150,7 @@ impl Editor {
     }
 }
 
-/// Takes a terminal's keys one by one until it is dropped.
+/// A guard that keeps the terminal in raw mode until it is dropped.
 struct Raw {
     before: Termios,
 }
@@ -184,7 +184,7 @@ fn width() -> usize {
     fd::terminal_size(0).map_or(USUAL_WIDTH, |(_, columns)| columns.into())
 }
 
-/// How many columns a prompt takes: colours take none.
+/// Returns the width of a prompt in columns, ignoring colour codes.
 fn visible(prompt: &str) -> usize {
     let (mut columns, mut escape) = (0, false);
     for c in prompt.chars() {
@@ -198,7 +198,8 @@ fn visible(prompt: &str) -> usize {
     columns
 }
 
-/// One byte, never more: what follows may be for the command that is typed here. Nothing at the end.
+/// Reads exactly one byte, because later input may belong to the command being typed. Returns `None` at the end of
+/// input.
 fn read_byte() -> io::Result<Option<u8>> {
     let mut byte = Vec::new();
     fd::read(0, &mut byte, 1)?;
@@ -219,7 +220,7 @@ fn read_key() -> io::Result<Option<Key>> {
     }))
 }
 
-/// What follows an escape byte: an arrow, or a letter with Alt.
+/// Reads the rest of an escape sequence: an arrow key, or a letter with Alt.
 fn escape() -> io::Result<Option<Key>> {
     let Some(kind) = read_byte()? else { return Ok(None) };
     if kind != b'[' && kind != b'O' {
@@ -252,7 +253,7 @@ fn sequence(number: &str, last: u8) -> Key {
     }
 }
 
-/// A character of several bytes.
+/// Reads the rest of a multi-byte character.
 fn wide(first: u8) -> io::Result<Option<Key>> {
     let length = match first {
         0xc0..0xe0 => 2,

@@ -1,4 +1,4 @@
-//! The lines that were typed, and their file.
+//! The command history and its file.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write as _};
@@ -12,7 +12,7 @@ use shell_core::text::{number, show};
 use crate::shell::Shell;
 use crate::sys::{self, fd};
 
-/// Without `HISTSIZE`.
+/// The default for `HISTSIZE`.
 const USUAL_SIZE: i64 = 1000;
 
 #[derive(Default)]
@@ -48,7 +48,7 @@ impl History {
         Ok(())
     }
 
-    /// A negative size is no limit.
+    /// Keeps only the last `size` lines. A negative size means no limit.
     fn keep_last(&mut self, size: i64) {
         self.lines.drain(..self.lines.len().saturating_sub(size.try_into().unwrap_or(usize::MAX)));
     }

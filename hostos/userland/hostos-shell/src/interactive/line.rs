@@ -1,6 +1,7 @@
-//! A line while it is typed: text, cursor, history and the search in it. Knows keys, no terminal.
+//! The state of the line being edited: text, cursor, history and history search. This module handles keys but does no
+//! terminal I/O.
 
-/// What a key means.
+/// A decoded key press.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Key {
     Char(char),
@@ -18,24 +19,24 @@ pub(crate) enum Key {
     End,
     Up,
     Down,
-    /// Something that means nothing here.
+    /// A key that the editor ignores.
     Other,
 }
 
-/// What comes of a key.
+/// The result of a key press.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// The line looks different now.
+    /// The line has changed.
     Edited,
-    /// It is finished.
+    /// The line is complete.
     Done,
-    /// Control-C.
+    /// The user pressed Control-C.
     Interrupted,
     /// Control-D on an empty line.
     End,
-    /// Tab.
+    /// The user pressed Tab to request completion.
     Complete,
-    /// Control-L.
+    /// The user pressed Control-L to clear the screen.
     Clear,
 }
 
@@ -44,10 +45,10 @@ pub(crate) struct Line {
     text: Vec<char>,
     cursor: usize,
     pub(super) history: Vec<String>,
-    /// Where in the history we are, and what was typed before.
+    /// The index of the recalled history entry, and the text typed before recalling it.
     recalled: Option<(usize, Vec<char>)>,
     search: Option<Search>,
-    /// What was cut last.
+    /// The most recently cut text.
     cut: Vec<char>,
 }
 
@@ -63,7 +64,7 @@ impl Line {
         self.text.iter().collect()
     }
 
-    /// The text before the cursor.
+    /// Returns the text before the cursor.
     pub(crate) fn before_cursor(&self) -> String {
         self.text[..self.cursor].iter().collect()
     }
@@ -72,14 +73,14 @@ impl Line {
         self.text[self.cursor..].iter().collect()
     }
 
-    /// What stands before the line while the history is searched.
+    /// Returns the prompt to show during a history search.
     pub(crate) fn search_prompt(&self) -> Option<String> {
         let search = self.search.as_ref()?;
         let failed = if search.found.is_none() && !search.wanted.is_empty() { "failed " } else { "" };
         Some(format!("({failed}reverse-i-search)`{}': ", search.wanted))
     }
 
-    /// Replaces what stands before the cursor.
+    /// Replaces the text before the cursor.
     pub(crate) fn set_before_cursor(&mut self, text: &str) {
         let rest = self.text.split_off(self.cursor);
         self.text = text.chars().collect();
@@ -141,7 +142,7 @@ impl Line {
         Outcome::Edited
     }
 
-    /// Nothing if the key ends the search and means what it always means.
+    /// Handles a key during a search. Returns `None` if the key ends the search and must be handled normally.
     fn press_in_search(&mut self, key: &Key) -> Option<Outcome> {
         let search = self.search.as_mut()?;
         let mut newest = self.history.len();

@@ -22,7 +22,7 @@ use crate::shell::Shell;
 use crate::sys::fd;
 use crate::sys::process::Progress;
 
-/// `core@host ~ $`.
+/// The default prompt, which looks like `core@host ~ $`.
 const PROMPT: &str = r"\u@\h \w \$ ";
 /// With `ignoreeof`, this many ends of input in a row still end the shell, since the terminal may be gone.
 const MAX_IGNORED_ENDS: usize = 10;
@@ -33,7 +33,7 @@ pub(crate) struct Session {
     pub(crate) history: history::History,
     /// The options of `complete` for each command.
     pub(crate) completions: BTreeMap<Bytes, Flags>,
-    /// Those of the completion that is under way, for `compopt`.
+    /// The options of the completion in progress, for `compopt`.
     pub(crate) completing: Option<Flags>,
     /// The terminal's settings after the last program that ended by itself.
     modes: Option<Termios>,
@@ -89,7 +89,7 @@ impl Shell {
         }
     }
 
-    /// The next line of commands, which is empty at the end.
+    /// Prompts for the next line of commands. The result is empty at the end of input.
     pub(crate) fn prompt_user(&mut self, continues: bool) -> Outcome<Bytes> {
         if !continues {
             self.before_prompt()?;

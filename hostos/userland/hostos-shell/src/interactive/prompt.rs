@@ -1,4 +1,4 @@
-//! The escapes of `PS1` and its relatives.
+//! Expands the escapes in `PS1` and the other prompt variables.
 
 use std::os::unix::ffi::OsStrExt as _;
 

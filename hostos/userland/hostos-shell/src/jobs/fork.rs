@@ -18,7 +18,7 @@ pub(crate) enum Role {
     Background {
         leader: Option<Pid>,
     },
-    /// It stays in the shell's process group.
+    /// A substitution, which stays in the shell's process group.
     Substitution,
 }
 

@@ -13,20 +13,21 @@ use shell_core::{Bytes, Error};
 use crate::sys::process::{Pid, Progress};
 use crate::sys::signal;
 
-/// Of how many background processes the status is kept for `wait`.
+/// The number of background processes whose status is kept for `wait`.
 const REMEMBERED: usize = 32_768;
 
 #[derive(Default)]
 pub(crate) struct Jobs {
     pub(crate) children: BTreeMap<Pid, Progress>,
-    /// The current job is the last.
+    /// The jobs, with the current job last.
     pub(crate) list: Vec<Job>,
-    /// The list is that of the parent, so that `$(jobs -p)` works. These jobs cannot be waited for.
+    /// Whether the job list was inherited from the parent shell, so that `$(jobs -p)` works. Inherited jobs cannot be
+    /// waited for.
     pub(crate) is_inherited: bool,
     /// The last process substitution, which a bare `wait` includes while it is `$!`.
     pub(crate) last_substitution: Option<Pid>,
     background: VecDeque<Pid>,
-    /// This is a shell with a terminal, or a subshell in its process group.
+    /// Whether this is a shell with a terminal, or a subshell in that shell's process group.
     pub(crate) is_in_shell_group: bool,
     /// The process group that had the terminal before the shell took it.
     former_group: Option<Pid>,
@@ -37,9 +38,9 @@ pub(crate) struct Jobs {
 pub(crate) struct Job {
     pub(crate) id: usize,
     pub(crate) pids: Vec<Pid>,
-    /// Its first process leads a process group.
+    /// Whether the job's first process leads a process group.
     pub(crate) has_group: bool,
-    /// After `disown -h`.
+    /// Whether `disown -h` has exempted the job from SIGHUP.
     pub(crate) survives_hangup: bool,
     pub(crate) text: Bytes,
 }
@@ -95,7 +96,8 @@ impl Jobs {
         self.list.retain(|job| job.id != id);
     }
 
-    /// Running or stopped if any of the processes is, and otherwise how the last one ended.
+    /// Returns the combined state of the processes: running or stopped if any process is, or else how the last process
+    /// ended.
     pub(crate) fn progress(&self, pids: &[Pid]) -> Progress {
         let known = pids.iter().filter_map(|pid| self.children.get(pid).copied());
         known
@@ -103,7 +105,7 @@ impl Jobs {
             .unwrap_or(Progress::Exited(127))
     }
 
-    /// The job for `%1`, `%+`, `%-`, `%prefix` or `%?text`.
+    /// Returns the job for `%1`, `%+`, `%-`, `%prefix` or `%?text`.
     pub(crate) fn find(&self, word: &[u8]) -> Result<Job, Error> {
         let mut newest_first = self.list.iter().rev();
         let found = match word.strip_prefix(b"%").unwrap_or(word) {
@@ -116,7 +118,7 @@ impl Jobs {
         found.cloned().ok_or_else(|| Error::about(word, "no such job"))
     }
 
-    /// A line of `jobs`.
+    /// Formats a job as a line of `jobs` output.
     pub(crate) fn describe(&self, job: &Job, with_pid: bool) -> String {
         let mark = self
             .list

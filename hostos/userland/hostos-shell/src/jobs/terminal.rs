@@ -8,7 +8,8 @@ use crate::shell::Shell;
 use crate::sys::process::Pid;
 use crate::sys::{fd, signal};
 
-/// An orphaned group is never stopped, so waiting for the foreground must end.
+/// The maximum number of attempts to wait for the foreground. An orphaned process group is never stopped, and would
+/// loop forever.
 const MAX_STOPS: usize = 16;
 
 pub(super) fn set_group(pid: Pid, group: Pid) {

@@ -1,4 +1,4 @@
-//! Waiting for children. Whichever ends is collected, so that `kill -0` never finds a zombie.
+//! Waits for children. Every child that exits is reaped, so that `kill -0` never finds a zombie.
 
 use std::io;
 
@@ -12,7 +12,7 @@ use crate::sys::process::{self, Pid, Progress};
 use crate::sys::{fd, signal};
 
 impl Shell {
-    /// Records one change, and returns whether there was one.
+    /// Records one state change of a child, and returns whether there was any.
     fn collect_child(&mut self, flags: i32) -> io::Result<bool> {
         let stops = if self.is_on(Flag::Monitor) { libc::WUNTRACED | libc::WCONTINUED } else { 0 };
         let Some((pid, progress)) = process::wait(flags | stops)? else { return Ok(false) };
@@ -20,7 +20,7 @@ impl Shell {
         Ok(true)
     }
 
-    /// Records the changes so far, and returns whether any children are left.
+    /// Records all pending state changes of children, and returns whether any children are left.
     pub(crate) fn collect_children(&mut self) -> bool {
         loop {
             match self.collect_child(libc::WNOHANG) {
@@ -30,7 +30,7 @@ impl Shell {
         }
     }
 
-    /// Waits until none of these runs. Traps wait too, but a signal that ends the shell does not.
+    /// Waits until none of `pids` is running. Traps are deferred, but a fatal signal takes effect immediately.
     pub(crate) fn wait_for(&mut self, pids: &[Pid]) -> Progress {
         while self.jobs.progress(pids) == Progress::Running {
             if let Some(number) = signal::pending().find(|&it| it != libc::SIGINT && signal::is_urgent(it)) {

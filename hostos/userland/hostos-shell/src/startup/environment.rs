@@ -119,7 +119,7 @@ impl Shell {
     }
 }
 
-/// Only the definition is taken from the text, and nothing of it runs.
+/// Parses the body of an exported function without running any of the text.
 fn function_body(text: &[u8]) -> Option<Rc<Command>> {
     let list = parse::script(&[b"f ", text].concat()).ok().filter(|list| list.len() == 1)?;
     match &list[0].pipelines[0].commands.first()?.kind {

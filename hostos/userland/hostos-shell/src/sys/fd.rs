@@ -1,4 +1,4 @@
-//! File descriptors. A number that is not open gives `EBADF`, which is no hazard to memory.
+//! Operations on raw file descriptors. Using a closed descriptor only gives `EBADF`, so it is memory-safe.
 
 use std::io;
 use std::os::fd::{BorrowedFd, RawFd};
@@ -12,7 +12,7 @@ pub(crate) fn open(path: &[u8], flags: i32) -> io::Result<RawFd> {
     retry(|| open_once(path, flags))
 }
 
-/// Any signal interrupts it.
+/// Opens a file. Any signal interrupts the call.
 pub(crate) fn open_once(path: &[u8], flags: i32) -> io::Result<RawFd> {
     let path = c_string(path);
     // SAFETY: the path is a C string.
@@ -33,12 +33,12 @@ pub(crate) fn is_open(fd: RawFd) -> bool {
     control(fd, libc::F_GETFD, 0).is_ok()
 }
 
-/// A copy with the lowest free number from `lowest`, which programs inherit.
+/// Duplicates `fd` to the first free number at or above `lowest`. Programs inherit the copy.
 pub(crate) fn copy_above(fd: RawFd, lowest: RawFd) -> io::Result<RawFd> {
     control(fd, libc::F_DUPFD, lowest)
 }
 
-/// The same, but programs do not inherit it.
+/// Duplicates `fd` to the first free number at or above `lowest`. Programs do not inherit the copy.
 pub(crate) fn private_copy(fd: RawFd, lowest: RawFd) -> io::Result<RawFd> {
     control(fd, libc::F_DUPFD_CLOEXEC, lowest)
 }
@@ -58,7 +58,7 @@ pub(crate) fn move_to(fd: RawFd, target: RawFd) -> io::Result<()> {
     copied
 }
 
-/// The ends for reading and for writing. Neither takes the place of a closed standard descriptor.
+/// Creates a pipe and returns its read and write ends. Neither end reuses a closed standard descriptor.
 pub(crate) fn pipe() -> io::Result<(RawFd, RawFd)> {
     let mut ends = [0; 2];
     // SAFETY: the array has room for both.
@@ -99,7 +99,7 @@ pub(crate) fn read_once(fd: RawFd, out: &mut Bytes, max_bytes: usize) -> io::Res
     }
 }
 
-/// Waits for input even if another process has made the descriptor non-blocking.
+/// Appends up to `max_bytes` bytes. Waits for input even if another process has made the descriptor non-blocking.
 pub(crate) fn read(fd: RawFd, out: &mut Bytes, max_bytes: usize) -> io::Result<usize> {
     blocking(fd, libc::POLLIN, || read_once(fd, out, max_bytes))
 }
@@ -144,7 +144,7 @@ fn blocking<T>(fd: RawFd, events: i16, mut call: impl FnMut() -> io::Result<T>) 
     }
 }
 
-/// Whether input, or its end, arrives in time. Any signal interrupts it.
+/// Returns whether input or end-of-file arrives within the timeout. Any signal interrupts the wait.
 pub(crate) fn is_readable(fd: RawFd, within: Duration) -> io::Result<bool> {
     poll(fd, libc::POLLIN, within.as_micros().div_ceil(1000).try_into().unwrap_or(-1))
 }

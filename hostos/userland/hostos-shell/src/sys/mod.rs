@@ -27,7 +27,7 @@ pub(crate) fn host_name() -> Bytes {
     nix::unistd::gethostname().unwrap_or_default().into_vec()
 }
 
-/// From the file, since a static program has no NSS.
+/// Reads the users from the passwd file, because a static program has no NSS.
 pub(crate) fn users() -> Vec<passwd_file::User> {
     passwd_file::users(&String::from_utf8_lossy(&std::fs::read("/etc/passwd").unwrap_or_default())).collect()
 }
@@ -36,7 +36,7 @@ pub(crate) fn own_user() -> Option<passwd_file::User> {
     users().into_iter().find(|user| user.uid == nix::unistd::getuid().as_raw())
 }
 
-/// `SUBJECT: REASON`, with the reason as strerror(3) has it.
+/// Builds the error `SUBJECT: REASON`, with the reason from strerror(3).
 pub(crate) fn error(subject: impl AsRef<[u8]>, cause: impl Into<io::Error>) -> Error {
     Error::about(subject, cause.into().to_string().split(" (os error").next().unwrap_or_default())
 }

@@ -1,4 +1,4 @@
-//! Starting processes and collecting their ends.
+//! Starts and reaps processes.
 
 use std::ffi::{CString, c_char};
 use std::{io, ptr};
@@ -9,7 +9,7 @@ use super::{c_string, check};
 
 pub(crate) type Pid = i32;
 
-/// What is known of a child.
+/// The state of a child process.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Progress {
     Running,
@@ -36,19 +36,19 @@ pub(crate) fn own_id() -> Pid {
     std::process::id() as Pid
 }
 
-/// Returns 0 in the child.
+/// Forks the process. Returns 0 in the child.
 pub(crate) fn fork() -> io::Result<Pid> {
     // SAFETY: the shell has one thread, so the child may do anything.
     check(unsafe { libc::fork() })
 }
 
-/// The shell buffers no output, so there is nothing to flush.
+/// Exits immediately. The shell buffers no output, so nothing needs flushing.
 pub(crate) fn exit(status: i32) -> ! {
     // SAFETY: it has no preconditions.
     unsafe { libc::_exit(status) }
 }
 
-/// The next change of any child. Any signal interrupts it.
+/// Waits for the next state change of any child. Any signal interrupts the wait.
 pub(crate) fn wait(flags: i32) -> io::Result<Option<(Pid, Progress)>> {
     let mut status = 0;
     // SAFETY: the pointer is to a local.

@@ -17,9 +17,9 @@ static URGENT: AtomicU64 = AtomicU64::new(0);
 pub(crate) enum Action {
     Default,
     Ignore,
-    /// Note it for later.
+    /// Records the signal for later handling.
     Catch,
-    /// Note it, and give up a call that blocks.
+    /// Records the signal and aborts any blocking call.
     Urgent,
 }
 
@@ -31,7 +31,7 @@ pub(crate) extern "C" fn note(signal: i32) {
     PENDING.fetch_or(bit(signal), SeqCst);
 }
 
-/// Has no effect on the signals that cannot be caught.
+/// Sets the action for a signal. Has no effect on signals that cannot be caught.
 pub(crate) fn set_action(signal: i32, action: Action) {
     match action {
         Action::Urgent => URGENT.fetch_or(bit(signal), SeqCst),
@@ -92,7 +92,7 @@ pub(crate) fn die(signal: i32) -> ! {
     process::exit(128 + signal)
 }
 
-/// Holds back all signals until it is dropped.
+/// A guard that blocks all signals until it is dropped.
 pub(crate) struct Blocked {
     previous_mask: SigSet,
 }
@@ -120,7 +120,7 @@ impl Drop for Blocked {
     }
 }
 
-/// Without `SIG`.
+/// Returns the name of a signal, without the `SIG` prefix.
 pub(crate) fn name(signal: i32) -> Option<String> {
     Some(match signal {
         34 => "RTMIN".to_owned(),
@@ -131,7 +131,7 @@ pub(crate) fn name(signal: i32) -> Option<String> {
     })
 }
 
-/// Such as `Terminated`.
+/// Returns the description of a signal, such as `Terminated`.
 pub(crate) fn description(signal: i32) -> String {
     // SAFETY: glibc returns a C string for any number, which is copied before the next call.
     unsafe { CStr::from_ptr(libc::strsignal(signal)) }.to_string_lossy().into_owned()

@@ -1,4 +1,5 @@
-//! The sockets of `/dev/tcp` and `/dev/udp`. Unlike with the standard library's, Control-C ends the wait for a peer.
+//! Opens sockets for `/dev/tcp` and `/dev/udp`. Control-C interrupts a connection attempt, which the standard library's
+//! sockets do not allow.
 
 use std::io;
 use std::net::SocketAddr;

@@ -8,12 +8,12 @@ use shell_core::Bytes;
 
 use super::c_string;
 
-/// Since 1970.
+/// Returns the time since 1970.
 pub(crate) fn now() -> Duration {
     SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
-/// In user and in system mode.
+/// Returns the CPU time spent in user mode and in system mode.
 pub(crate) fn cpu(who: UsageWho) -> [Duration; 2] {
     let usage = getrusage(who).expect("the argument is valid");
     [usage.user_time(), usage.system_time()].map(|time| Duration::from_micros(time.num_microseconds() as u64))

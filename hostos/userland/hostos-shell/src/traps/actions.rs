@@ -9,7 +9,7 @@ use super::EXIT;
 use crate::shell::Shell;
 use crate::sys::signal::{self, Action};
 
-/// The trap on `EXIT` runs before one of these ends the shell.
+/// The fatal signals for which the shell runs the `EXIT` trap before it dies.
 const TERMINATING: [i32; 8] = [SIGHUP, SIGINT, SIGPIPE, SIGALRM, SIGTERM, SIGUSR1, SIGUSR2, libc::SIGABRT];
 
 impl Shell {
@@ -62,7 +62,7 @@ impl Shell {
         self.update_signals();
     }
 
-    /// In a new subshell, what was ignored stays so, and other traps are reset.
+    /// Resets the traps for a new subshell. Ignored signals stay ignored.
     pub(crate) fn reset_traps(&mut self) {
         let all = std::mem::take(&mut self.traps.commands);
         let kept = all.iter().filter(|(event, command)| command.is_empty() || self.passes_on(**event));

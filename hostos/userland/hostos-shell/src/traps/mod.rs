@@ -18,26 +18,26 @@ pub(crate) const RETURN: i32 = signal::LAST + 3;
 
 #[derive(Default)]
 pub(crate) struct Traps {
-    /// An empty command ignores its signal.
+    /// The command of each trap. An empty command ignores the signal.
     pub(crate) commands: BTreeMap<i32, Bytes>,
-    /// Those of the parent, which a subshell prints until it sets one, so that `saved=$(trap)` works.
+    /// The parent shell's traps. A subshell prints them until it sets its own trap, so that `saved=$(trap)` works.
     pub(crate) inherited: Option<BTreeMap<i32, Bytes>>,
-    /// The innermost is last.
+    /// The running traps, innermost last.
     pub(crate) running: Vec<Running>,
     /// What the kernel does with each signal that the shell has touched.
     actions: BTreeMap<i32, Action>,
-    /// These stay ignored, as after `nohup`.
+    /// The signals that were ignored at startup, as under `nohup`. They stay ignored.
     ignored_at_start: BTreeSet<i32>,
-    /// This is a background command without job control, which the terminal's keys must not end.
+    /// Whether this is a background command without job control, which must ignore keyboard signals.
     pub(crate) ignores_keys: bool,
 }
 
 /// A trap whose commands are running.
 pub(crate) struct Running {
     pub(crate) event: i32,
-    /// `$?` from before it.
+    /// The value of `$?` before the trap started.
     pub(crate) status: i32,
-    /// How many functions and files were running when it began.
+    /// The number of call frames when the trap started.
     pub(crate) frames: usize,
 }
 
@@ -46,13 +46,13 @@ impl Traps {
         self.commands.get(&event).is_some_and(|command| !command.is_empty())
     }
 
-    /// Whether a program may replace this process without a trap being lost.
+    /// Returns whether a program may replace this process without a trap being lost.
     pub(crate) fn is_empty(&self) -> bool {
         self.commands.values().all(Vec::is_empty)
     }
 }
 
-/// Without `SIG`.
+/// Returns the name of a signal or event, without the `SIG` prefix.
 pub(crate) fn name(event: i32) -> Option<String> {
     let events = [(EXIT, "EXIT"), (DEBUG, "DEBUG"), (ERR, "ERR"), (RETURN, "RETURN")];
     signal::name(event)
@@ -112,7 +112,7 @@ impl Shell {
         outcome
     }
 
-    /// Runs commands that the script has not called, without changing what it knows of its last command.
+    /// Runs commands that the script did not call, and preserves the state of the script's last command.
     pub(crate) fn unnoticed<T>(&mut self, run: impl FnOnce(&mut Self) -> T) -> T {
         let saved = (self.state.status, self.substitution_status, self.stage_statuses.clone());
         let last_argument = self.variable("_").unwrap_or_default().to_vec();
@@ -124,7 +124,7 @@ impl Shell {
         result
     }
 
-    /// Whether functions and subshells have this trap of their caller.
+    /// Returns whether functions and subshells inherit the trap for `event`.
     pub(crate) fn passes_on(&self, event: i32) -> bool {
         match event {
             ERR => self.is_on(Flag::ErrTrace),
@@ -141,7 +141,7 @@ impl Shell {
         if let Err(Unwind::Exit(status)) = outcome { status } else { status }
     }
 
-    /// Cleans up, and ends by a signal that has no trap.
+    /// Cleans up, and terminates the shell with an untrapped signal.
     pub(crate) fn die(&mut self, number: i32) -> ! {
         signal::take(number);
         self.changed_terminal = None;

@@ -1,10 +1,11 @@
-//! Random scripts from the grammar in `grammar.txt`, beside bash. `SHELL_SEEDS` says how many, and `SHELL_SEED` is the first.
+//! Compares our shell with bash on random scripts from `grammar.txt`. `SHELL_SEEDS` sets the number of scripts, and
+//! `SHELL_SEED` the first seed.
 
 use std::collections::BTreeMap;
 
 use crate::shell::assert_same_as_bash;
 
-/// Deeper than this, a rule takes its first alternative, which must lead to an end.
+/// The depth beyond which a rule always takes its first alternative, which must terminate.
 const MAX_DEPTH: usize = 7;
 
 struct Generator {
@@ -13,13 +14,13 @@ struct Generator {
 }
 
 impl Generator {
-    /// A paragraph of the grammar is a name, and then one alternative a line.
+    /// Loads the grammar. Each paragraph is a rule's name followed by one alternative per line.
     fn new(seed: u64) -> Self {
         let rules = include_str!("grammar.txt").split("\n\n").filter_map(|rule| rule.split_once('\n'));
         Self { rules: rules.map(|(name, lines)| (name, lines.lines().collect())).collect(), state: seed }
     }
 
-    /// `‹name›` in an alternative stands for that rule, and `¶` for a line break.
+    /// Generates text for a rule. In an alternative, `‹name›` refers to another rule, and `¶` is a line break.
     fn generate(&mut self, name: &str, depth: usize) -> String {
         // A generator of our own, so that no new release of a crate changes what a seed means.
         self.state = self.state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);

@@ -1,4 +1,4 @@
-//! Shells that read commands: from a pipe, as bash does, and at a terminal, key by key.
+//! Tests reading commands from a pipe, compared with bash, and key by key from a terminal.
 #![allow(unsafe_code, reason = "a controlling terminal is taken by ioctl in the child")]
 
 use std::fs::File;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use nix::pty::{Winsize, openpty};
 
-/// What is piped into a shell.
+/// The scripts to pipe into a shell.
 const SCRIPTS: &[&str] = &[
     "for i in 1 2\ndo\n  echo $i\ndone\necho end\n",
     "if true; then\necho yes\nfi\nexit 4\necho no\n",

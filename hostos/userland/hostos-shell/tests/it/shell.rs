@@ -1,5 +1,5 @@
-//! Scripts under our shell and under bash: the same bytes on standard output and the same end. The programs around are
-//! this workstation's, so only the shells differ.
+//! Checks that scripts give the same standard output and exit status under our shell and bash. Both use the
+//! workstation's programs, so only the shells differ.
 
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Command, Stdio};
@@ -13,7 +13,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 pub(crate) struct Run {
     pub(crate) code: Option<i32>,
     signal: Option<i32>,
-    /// With escapes for all but printable ASCII.
+    /// The standard output, with everything but printable ASCII escaped.
     pub(crate) stdout: String,
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn assert_same_as_bash(scripts: impl Iterator<Item = String>) {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-/// One command text a line; `\n` stands for a line break in those with here-documents.
+/// Each line is one script. In scripts with here-documents, `\n` stands for a line break.
 #[test]
 fn idioms_of_units_mean_what_they_mean_in_bash() {
     let lines = include_str!("idioms.txt").lines().filter(|line| !line.is_empty() && !line.starts_with("# "));
@@ -65,7 +65,7 @@ fn idioms_of_units_mean_what_they_mean_in_bash() {
     );
 }
 
-/// One script a paragraph.
+/// Each paragraph is one script.
 #[test]
 fn scripts_mean_what_they_mean_in_bash() {
     assert_same_as_bash(include_str!("scripts.txt").split("\n\n").map(str::to_owned));

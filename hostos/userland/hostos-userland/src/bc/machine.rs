@@ -1,4 +1,4 @@
-//! Runs bc's statements. Variables have dynamic scope: a call hides those that it declares, until it returns.
+//! Runs bc's statements. Scope is dynamic: a function's variables shadow others until the function returns.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -6,7 +6,7 @@ use std::rc::Rc;
 use super::number::{MAX_DIGITS, Number};
 use super::parse::{Expression, Function, Place, Statement};
 
-/// Of statements and expressions, through all calls.
+/// The maximum nesting depth of statements and expressions, across all calls.
 const MAX_DEPTH: usize = 50_000;
 const MAX_INDEX: u32 = (1 << 24) - 1;
 
@@ -27,13 +27,13 @@ impl From<&str> for Stop {
 
 #[derive(Default)]
 pub(super) struct Machine {
-    /// A plain variable has the one index 0.
+    /// The variables and arrays by name. A scalar is stored at index 0.
     variables: BTreeMap<String, BTreeMap<u32, Number>>,
     functions: BTreeMap<String, Rc<Function>>,
     scale: u32,
     input_base: u32,
     output_base: u32,
-    /// With the backslash and the line break; less than 3 means no limit.
+    /// The maximum line length, including the backslash and the line break. A value below 3 means no limit.
     line_length: usize,
     column: usize,
     depth: usize,

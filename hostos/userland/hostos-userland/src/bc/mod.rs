@@ -1,6 +1,6 @@
 //! `bc`: POSIX's calculator with GNU's extensions, except `read()`, `void` and arrays as parameters.
 //!
-//! As in GNU's, an error ends the statement, not the program. Unlike there, the exit code is then 1.
+//! As in GNU bc, an error ends only the current statement. Unlike GNU bc, the program then exits with 1.
 
 mod machine;
 mod number;
@@ -16,7 +16,7 @@ use clap::Parser;
 use machine::{Machine, Stop};
 use parse::ParseError;
 
-/// Enough for the deepest nesting that the parser and the machine allow.
+/// A stack size that suffices for the deepest nesting that the parser and the interpreter allow.
 const STACK: usize = 256 << 20;
 
 /// Calculate with arbitrary precision

@@ -2,11 +2,11 @@
 
 use num_bigint::{BigInt, Sign};
 
-/// Of a scale, and about that of a product or power.
+/// The maximum scale, and the approximate maximum number of digits in a product or power.
 pub(super) const MAX_DIGITS: u32 = 1_000_000;
 const TOO_LARGE: &str = "the result would have more than a million digits";
 
-/// `digits / 10^scale`.
+/// A number with the value `digits / 10^scale`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Number {
     digits: BigInt,
@@ -22,7 +22,8 @@ impl Number {
         Self { digits: value.into(), scale: 0 }
     }
 
-    /// A digit alone has its value in every base. Among others, one that is too large counts as the largest.
+    /// Parses a number. A single digit keeps its value in any base. In a longer number, a digit that is too large
+    /// counts as the base's highest digit.
     pub(super) fn parse(text: &str, base: u32) -> Self {
         let largest = if text.len() == 1 { 35 } else { base - 1 };
         let digits = text.chars().filter_map(|digit| digit.to_digit(36));
@@ -35,7 +36,7 @@ impl Number {
         self.digits.sign() != Sign::NoSign
     }
 
-    /// The integer part, if it fits.
+    /// Returns the integer part, if it fits.
     pub(super) fn whole(&self) -> Option<i32> {
         i32::try_from(self.digits_at(0)).ok()
     }
@@ -101,7 +102,7 @@ impl Number {
         Ok(Self { digits: self.digits_at(2 * scale).sqrt(), scale })
     }
 
-    /// In a base up to 16, without a zero before the point.
+    /// Formats the number in a base up to 16, without a leading zero before the point.
     pub(super) fn format(&self, base: u32) -> String {
         if !self.is_true() {
             return "0".into();

@@ -6,26 +6,26 @@ const MAX_DEPTH: usize = 1000;
 const PAIRS: [&str; 14] =
     ["++", "--", "+=", "-=", "*=", "/=", "%=", "^=", "==", "!=", "<=", ">=", "&&", "||"];
 
-/// How tightly these bind, on the scale of [`strength`].
+/// The precedence of `!`, on the scale of [`strength`].
 const NOT: u8 = 3;
 const ASSIGNMENT: u8 = 5;
 const NEGATION: u8 = 9;
 
 pub(super) enum ParseError {
-    /// More lines may complete it.
+    /// The statement is unfinished, and further lines may complete it.
     Incomplete,
     Invalid(String),
 }
 
 pub(super) enum Statement {
-    /// Printed, unless it is an assignment.
+    /// An expression whose value is printed, unless it is an assignment.
     Expression(Expression),
-    /// Printed without a line break.
+    /// An expression whose value is printed without a line break.
     Print(Expression),
     Text(String),
     Block(Vec<Statement>),
     If(Expression, Box<Statement>, Option<Box<Statement>>),
-    /// Start, condition and step.
+    /// A loop with its initializer, condition, step and body.
     Loop([Option<Expression>; 3], Box<Statement>),
     Define(String, Rc<Function>),
     Return(Option<Expression>),
@@ -43,7 +43,7 @@ pub(super) struct Function {
 pub(super) enum Expression {
     Constant(String),
     Load(Place),
-    /// With the operator before the `=`, if any.
+    /// An assignment. The string is the operator before the `=`, if any.
     Assign(Place, String, Box<Expression>),
     Step {
         place: Place,
@@ -203,7 +203,7 @@ impl<'a> Parser<'a> {
         self.expect(end).map(|()| expression)
     }
 
-    /// With the operators that bind more tightly than `weakest`.
+    /// Parses an expression whose operators bind more tightly than `weakest`.
     fn expression(&mut self, weakest: u8) -> Parsed<Expression> {
         let first = self.nested(Self::operand)?;
         let mut rest = Vec::new();
@@ -288,7 +288,7 @@ impl<'a> Parser<'a> {
         parsed
     }
 
-    /// Empty at the end.
+    /// Returns the next token, or an empty string at the end.
     fn peek(&self) -> &'a str {
         self.tokens.first().copied().unwrap_or_default()
     }

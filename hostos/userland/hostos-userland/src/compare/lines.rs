@@ -5,7 +5,7 @@ use std::ops::Range;
 use posix_regex::{Encoding, Regex};
 use similar::{Algorithm, DiffTag};
 
-/// Which differences do not count.
+/// The kinds of differences to ignore.
 #[derive(Debug, Default)]
 pub(super) struct Ignored {
     pub(super) case: bool,
@@ -26,7 +26,7 @@ impl Ignored {
         self.all_space || self.space_change || self.trailing_space
     }
 
-    /// What is compared of a line.
+    /// Normalizes a line for comparison.
     fn key(&self, line: &[u8]) -> Vec<u8> {
         let line = if self.is_space() { line.trim_ascii_end() } else { line };
         let mut key = if self.case { Encoding::Bytes.to_lower(line) } else { line.to_vec() };
@@ -67,7 +67,7 @@ pub(super) struct Difference {
 }
 
 impl Difference {
-    /// `None` if no change counts.
+    /// Compares two texts. Returns `None` if they are equal apart from ignored differences.
     pub(super) fn of(old: &[u8], new: &[u8], ignored: &Ignored) -> Option<Self> {
         let (old, new) = (ignored.lines(old), ignored.lines(new));
         let keys = |lines: &[Vec<u8>]| lines.iter().map(|line| ignored.key(line)).collect::<Vec<_>>();
@@ -107,7 +107,7 @@ impl Difference {
         out
     }
 
-    /// Without the two lines that name the files.
+    /// Formats a unified diff, without the two header lines that name the files.
     pub(super) fn unified(&self, context: usize) -> Vec<u8> {
         let span = |start: usize, end: usize| match end - start {
             0 => format!("{start},0"),

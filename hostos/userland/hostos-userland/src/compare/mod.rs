@@ -1,4 +1,4 @@
-//! `diff` and `cmp`, from a crate of uutils. Added here are joined letters such as `-ru`, directories, and the options
+//! `diff` and `cmp` from uutils. This module adds bundled options such as `-ru`, directory comparison, and the options
 //! that ignore differences.
 
 mod lines;
@@ -15,7 +15,7 @@ use posix_regex::{Encoding, Options, Regex, Syntax};
 
 use lines::{Difference, Ignored};
 
-/// Something went wrong, as opposed to 1 for a difference.
+/// The exit code for an error. Exit code 1 means that the files differ.
 const TROUBLE: u8 = 2;
 
 pub(crate) fn cmp(_args: Vec<OsString>) -> ExitCode {
@@ -27,7 +27,7 @@ pub(crate) fn cmp(_args: Vec<OsString>) -> ExitCode {
     diffutilslib::cmp::main(args.peekable())
 }
 
-/// What the crate does not know.
+/// The options that uutils does not support.
 #[derive(Debug, Default)]
 struct More {
     recursive: bool,
@@ -35,7 +35,7 @@ struct More {
     new_file: bool,
     text: bool,
     ignored: Ignored,
-    /// Patterns of names in directories.
+    /// The patterns of file names to skip in directories.
     excluded: Vec<String>,
     labels: Vec<String>,
 }
@@ -70,7 +70,7 @@ pub(crate) fn diff(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// The arguments as the crate takes them: one letter each, and only those that it knows.
+/// Splits bundled options, and separates the arguments for uutils from the options handled here.
 fn plain(args: &[OsString]) -> Result<(Vec<OsString>, More), String> {
     let mut more = More::default();
     let mut plain = Vec::new();
@@ -118,7 +118,7 @@ fn plain(args: &[OsString]) -> Result<(Vec<OsString>, More), String> {
 const WITH_VALUE: [&str; 6] = ["-x", "--exclude", "-L", "--label", "-I", "--ignore-matching-lines"];
 
 impl More {
-    /// Returns whether the option is one of these.
+    /// Enables `option`, and returns whether it was recognised.
     fn turn_on(&mut self, option: &str) -> bool {
         match option {
             "-r" | "--recursive" => self.recursive = true,
@@ -152,12 +152,13 @@ impl More {
 struct Comparison {
     params: Params,
     more: More,
-    /// `diff` and its options, which stand above the differences of each file of a directory.
+    /// The `diff` command and its options, printed above the differences of each file in a directory.
     head: String,
 }
 
 impl Comparison {
-    /// Whether the two are the same. `inside` says that they were found in directories.
+    /// Compares two paths and returns whether they are equal. `inside` is true if they were found while comparing
+    /// directories.
     fn any(&self, from: &Path, to: &Path, inside: bool) -> io::Result<bool> {
         if from.is_dir() && to.is_dir() {
             if inside && !self.more.recursive {

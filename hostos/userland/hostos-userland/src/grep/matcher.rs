@@ -9,7 +9,8 @@ use posix_regex::{Encoding, Options, Regex, Syntax};
 
 use super::{Grep, pcre};
 
-/// `\d`, `\w`, `\s`, `\b` and `[:alpha:]` know only ASCII. The crate has no name for it.
+/// The Oniguruma option that restricts `\d`, `\w`, `\s`, `\b` and `[:alpha:]` to ASCII. The Rust binding has no
+/// constant for it.
 const POSIX_IS_ASCII: RegexOptions = RegexOptions::from_bits_retain(1 << 19);
 
 type Found = io::Result<Option<Range<usize>>>;
@@ -31,7 +32,8 @@ enum Extent {
 enum Pattern {
     Texts(AhoCorasick),
     Posix(Box<Regex>),
-    /// Oniguruma must not be given invalid UTF-8, so such lines are searched as bytes.
+    /// A `-P` pattern. Lines with invalid UTF-8 are searched as bytes, because Oniguruma must not receive invalid
+    /// UTF-8.
     Perl {
         text: onig::Regex,
         bytes: Option<onig::Regex>,
@@ -81,7 +83,7 @@ impl Matcher {
         Ok(Self { patterns, extent, encoding })
     }
 
-    /// How many bytes at the start of several lines are certain to hold no match.
+    /// Returns the number of leading bytes of `lines` that certainly contain no match.
     pub(super) fn skippable(&self, lines: &[u8]) -> usize {
         match &self.patterns[..] {
             [Pattern::Texts(texts)] => texts.find(lines).map_or(lines.len(), |found| found.start()),
@@ -104,7 +106,7 @@ impl Matcher {
         Ok(false)
     }
 
-    /// The matches that are not empty: each time the leftmost, and of those the longest.
+    /// Returns the non-empty matches in a line, choosing the leftmost-longest match each time.
     pub(super) fn matches(&self, line: &[u8]) -> io::Result<Vec<Range<usize>>> {
         let mut all = Vec::new();
         let mut from = 0;
@@ -138,7 +140,7 @@ impl Matcher {
         }
     }
 
-    /// Where a match ends inside a word, shorter ones are tried before later ones.
+    /// Finds a whole-word match. If a match ends inside a word, tries shorter matches before later ones.
     fn find_word(&self, pattern: &Pattern, line: &[u8], mut from: usize) -> Found {
         let is_word = |character: Option<&[u8]>| {
             let text = character.and_then(|bytes| str::from_utf8(bytes).ok());
@@ -219,8 +221,8 @@ fn escaped(text: &[u8], operators: &[u8]) -> Vec<u8> {
         .collect()
 }
 
-/// Unlike `sed -E`, grep takes a `{` without a count and a `)` without a group for text, and ignores a repetition of
-/// nothing.
+/// Rewrites stray operators. Unlike `sed -E`, grep treats a `{` without a count and an unmatched `)` as literals, and
+/// ignores a repetition with nothing to repeat.
 fn without_stray_operators(mut rest: &[u8]) -> Vec<u8> {
     let mut pattern = Vec::new();
     let mut depth = 0_usize;

@@ -20,7 +20,7 @@ use search::{SearchError, Searcher};
 
 const TROUBLE: u8 = 2;
 
-/// Also `egrep` and `fgrep`.
+/// Runs `grep`, `egrep` or `fgrep`.
 pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     match Grep::read(args) {
         Ok(call) => crate::finish("grep", TROUBLE, execute(call)),
@@ -76,7 +76,7 @@ impl Walk<'_> {
         self.has_match && self.call.quiet
     }
 
-    /// Fails only if the output does.
+    /// Searches a file or directory. Fails only if the output cannot be written.
     fn visit(&mut self, path: &Path, name: &Path) -> io::Result<()> {
         if self.is_done() {
             return Ok(());
@@ -141,7 +141,8 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// What `--include` and its like see: an operand whole, and otherwise the last component.
+    /// Returns the name that filters such as `--include` match: the whole path of an operand, or else the last
+    /// component.
     fn filtered_name<'p>(&self, name: &'p Path) -> &'p Path {
         if self.parents.is_empty() {
             return name;

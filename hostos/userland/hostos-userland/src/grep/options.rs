@@ -158,7 +158,7 @@ pub(super) struct Grep {
     help: Option<bool>,
     #[arg(hide = true)]
     pub(super) operands: Vec<OsString>,
-    /// Position, glob, and whether it includes.
+    /// The file filters: position on the command line, glob, and whether the filter includes or excludes.
     #[arg(skip)]
     filters: Vec<(usize, String, bool)>,
 }
@@ -189,7 +189,7 @@ impl Grep {
         Ok(call)
     }
 
-    /// Leaves only files among the operands.
+    /// Collects the patterns, leaving only file names in the operands.
     pub(super) fn take_patterns(&mut self) -> io::Result<Vec<Vec<u8>>> {
         if self.regexp.is_empty() && self.file.is_empty() {
             if self.operands.is_empty() {
@@ -207,7 +207,7 @@ impl Grep {
         Ok(patterns)
     }
 
-    /// The cases in which GNU grep opens no file, and so prints no count.
+    /// Returns whether no line can be selected. GNU grep then opens no file, and so prints no count.
     pub(super) fn selects_nothing(&self, patterns: &[Vec<u8>]) -> bool {
         let is_anchored = self.line_regexp || self.word_regexp;
         match patterns {
@@ -239,7 +239,8 @@ impl Grep {
         }
     }
 
-    /// The last filter that matches decides. Without one, a file is searched unless the first filter includes.
+    /// Returns whether to search a file. The last matching filter decides. If none matches, the file is searched unless
+    /// the first filter is an `--include`.
     pub(super) fn includes(&self, name: &Path) -> bool {
         match self.filters.iter().rfind(|(_, glob, _)| ends_like(glob, name)) {
             Some((.., includes)) => *includes,

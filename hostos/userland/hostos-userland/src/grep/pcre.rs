@@ -1,6 +1,7 @@
-//! Rewrites a PCRE pattern for Oniguruma, which takes an escape that it does not know for a letter.
+//! Rewrites a PCRE pattern for Oniguruma, which would treat an unknown escape as a literal letter.
 //!
-//! Only escapes and groups that mean the same to both pass unchanged. Others are rewritten, or refused by name.
+//! Escapes and groups that mean the same in both engines pass unchanged. Others are rewritten, or rejected with an
+//! error that names them.
 
 use std::io;
 
@@ -103,7 +104,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// The members of `\h` or `\v`.
+    /// Returns the members of `\h` or `\v`.
     fn spaces(&self, letter: char) -> String {
         let (narrow, wide) = match letter {
             'h' | 'H' => (r"\t\x{20}\x{a0}", r"\x{1680}\x{180e}\x{2000}-\x{200a}\x{202f}\x{205f}\x{3000}"),

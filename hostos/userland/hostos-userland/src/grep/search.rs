@@ -18,7 +18,7 @@ const NAME_COLOUR: &str = "35";
 const NUMBER_COLOUR: &str = "32";
 const SEPARATOR_COLOUR: &str = "36";
 
-/// After a failed input the other files are still searched.
+/// An error during a search. After an input error, the remaining files are still searched.
 pub(super) enum SearchError {
     Input(io::Error),
     Output(io::Error),
@@ -61,7 +61,7 @@ impl Lines {
         self.offset += length;
     }
 
-    /// Passes over the buffered lines before the first that may match.
+    /// Skips buffered lines up to the first line that may match.
     fn skip(&mut self, matcher: &Matcher) {
         let bytes = self.reader.buffer();
         if let Some(last) = memchr::memrchr(self.end, &bytes[..matcher.skippable(bytes)]) {
@@ -70,7 +70,7 @@ impl Lines {
         }
     }
 
-    /// Returns whether there was another line.
+    /// Reads the next line. Returns false at the end of the input.
     fn read(&mut self, line: &mut Line) -> io::Result<bool> {
         self.count += 1;
         line.number = self.count;
@@ -113,7 +113,7 @@ impl<'a> Searcher<'a> {
         Self { call, matcher, out, end, has_colour, has_printed: false, adjacent: None, has_withheld: false }
     }
 
-    /// Returns whether a line was selected.
+    /// Searches a file, and returns whether any line was selected.
     pub(super) fn search(&mut self, file: File, name: &Path, shows_name: bool) -> Result<bool, SearchError> {
         self.adjacent = None;
         self.has_withheld = false;

@@ -20,9 +20,9 @@ pub(super) struct Formats {
 
 struct Unit {
     count: Option<usize>,
-    /// Of the input, for each repetition.
+    /// The number of input bytes that each repetition consumes.
     size: usize,
-    /// Each with the text before it.
+    /// The conversions, each with the literal text that precedes it.
     conversions: Vec<(String, Conversion)>,
     tail: String,
 }
@@ -31,7 +31,7 @@ struct Conversion {
     flags: String,
     width: usize,
     precision: Option<usize>,
-    /// Such as `x` or `_ad`.
+    /// The conversion specifier, such as `x` or `_ad`.
     kind: String,
     size: usize,
 }

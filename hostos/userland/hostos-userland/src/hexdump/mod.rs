@@ -100,7 +100,7 @@ impl Call {
     }
 }
 
-/// The files as one stream. No byte is read beyond `length`.
+/// Returns the files as one stream. No byte is read beyond `length`.
 fn input(paths: &[PathBuf], mut skip: u64, length: Option<u64>) -> io::Result<impl Read> {
     let mut whole: Box<dyn Read> = Box::new(io::empty());
     let standard = Path::new("-");

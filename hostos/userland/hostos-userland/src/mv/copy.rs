@@ -26,12 +26,12 @@ pub(super) fn identity(file: &Metadata) -> Identity {
 
 #[derive(Default)]
 pub(super) struct Copier {
-    /// For a file with several names: its copy, and how many names are still to come.
+    /// For each file with several hard links: the path of its copy, and the number of links not yet seen.
     links: HashMap<Identity, (PathBuf, u64)>,
 }
 
 impl Copier {
-    /// Keeps later hard links from being made to the files at or below a path that is gone.
+    /// Forgets the copies at or below a removed path, so that later hard links do not point to them.
     pub(super) fn forget_copies(&mut self, path: &Path) {
         self.links.retain(|_, (copy, _)| !copy.starts_with(path));
     }
@@ -67,7 +67,7 @@ impl Copier {
         copied
     }
 
-    /// Fills `to`. `top` is the topmost new directory.
+    /// Copies a directory's contents into `to`. `top` identifies the topmost new directory.
     fn directory(&mut self, from: &Path, to: &Path, source: &Metadata, top: Identity) -> io::Result<()> {
         if identity(source) == top {
             return Err(io::Error::other("the target is inside the source"));
@@ -90,7 +90,7 @@ impl Copier {
         Ok(())
     }
 
-    /// Anything but a directory.
+    /// Copies a file of any type except a directory.
     fn file(&self, from: &Path, to: &Path, source: &Metadata) -> io::Result<()> {
         if let Some((copy, _)) = self.links.get(&identity(source)) {
             return fs::hard_link(copy, to);
@@ -104,7 +104,7 @@ impl Copier {
         Ok(())
     }
 
-    /// After its last name a file is forgotten, since a new one may get its inode.
+    /// Counts one hard link of a file. The file is forgotten after its last link, because its inode may be reused.
     fn count_name(&mut self, source: &Metadata, copy: &Path) {
         let left = self.links.remove(&identity(source)).map_or(source.nlink(), |(_, left)| left);
         if left > 1 {
@@ -136,7 +136,7 @@ fn copy_content(from: &Path, to: &Path, source: &Metadata) -> io::Result<()> {
     Ok(nix::unistd::close(output)?)
 }
 
-/// As in GNU's `mv`, what the target cannot hold is only a warning.
+/// Copies a file's metadata. As in GNU `mv`, metadata that the target cannot store causes only a warning.
 fn copy_metadata(from: &Path, to: &Path, source: &Metadata) {
     let warn = |what: &str, result: io::Result<()>| {
         if let Err(error) = result {

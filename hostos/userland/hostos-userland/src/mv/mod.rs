@@ -1,5 +1,5 @@
-//! `mv` to another filesystem, where uutils' loses modes, times and special files. Every other command line, and every
-//! wrong one, goes to uutils as it is.
+//! Implements `mv` across filesystems, where uutils loses modes, times and special files. All other command lines,
+//! including invalid ones, go to uutils unchanged.
 
 mod copy;
 
@@ -53,7 +53,7 @@ fn pairs(matches: &ArgMatches) -> Option<Vec<(&Path, PathBuf)>> {
     (sources.len() == 1 && named.is_none()).then(|| vec![(sources[0], target.to_owned())])
 }
 
-/// The mount and the device of the directory that holds `path`. A rename can change neither.
+/// Returns the mount and the device of the directory that holds `path`. A rename can change neither.
 fn mount_of(path: &Path) -> Option<(u64, u32, u32)> {
     let stat = rustix::fs::statx(CWD, path.parent()?.join("."), AtFlags::empty(), StatxFlags::MNT_ID).ok()?;
     Some((stat.stx_mnt_id, stat.stx_dev_major, stat.stx_dev_minor))
@@ -68,7 +68,7 @@ struct Mover<'a> {
 }
 
 impl<'a> Mover<'a> {
-    /// `None` if the options are not valid, or rule out a copy.
+    /// Reads the options. Returns `None` if they are invalid or forbid copying.
     fn new(matches: &'a ArgMatches) -> Option<Self> {
         let backup =
             backup_control::determine_backup_mode(std::env::var("VERSION_CONTROL").ok(), matches).ok()?;
@@ -125,7 +125,7 @@ impl<'a> Mover<'a> {
         Ok(())
     }
 
-    /// Returns whether it had to copy.
+    /// Renames a file, or copies it if a rename is impossible. Returns whether the file was copied.
     fn rename_or_copy(&mut self, from: &Path, to: &Path, source: &Metadata) -> io::Result<bool> {
         match fs::rename(from, to) {
             Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
@@ -135,7 +135,7 @@ impl<'a> Mover<'a> {
         }
     }
 
-    /// Whether the options, or the user, let an existing target be replaced.
+    /// Returns whether the options, or the user, let an existing target be replaced.
     fn replaces(&self, to: &Path, source: &Metadata, target: &Metadata) -> io::Result<bool> {
         match self.update {
             UpdateMode::None => return Ok(false),

@@ -1,4 +1,4 @@
-//! The network: `nc` connects, `ping` checks whether a host is there, `ss` shows who talks to whom.
+//! Network tools: `nc` opens connections, `ping` checks whether a host responds, and `ss` lists sockets.
 
 mod nc;
 mod ping;

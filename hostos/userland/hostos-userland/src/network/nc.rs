@@ -65,10 +65,10 @@ struct Call {
     operands: Vec<String>,
 }
 
-/// A socket that is connected to the first address of `host` that `is_usable` and answers within `limit`.
+/// Connects to the first address of `host` that passes `is_usable` and responds within `limit`.
 ///
 /// # Errors
-/// The name has no such address, or the last one refused.
+/// Fails if the host has no usable address, or if the last address refuses the connection.
 pub fn dial(
     host: &str,
     port: u16,
@@ -127,7 +127,7 @@ fn port(text: &str) -> io::Result<u16> {
 }
 
 impl Call {
-    /// Whether any of the ports was open.
+    /// Connects to the ports in `ranges`, and returns whether any port was open.
     fn connect(&self, host: &str, ranges: &[&str]) -> io::Result<bool> {
         if self.numeric && host.parse::<IpAddr>().is_err() {
             return Err(io::Error::other(format!("`{host}` is not an address, which -n requires")));

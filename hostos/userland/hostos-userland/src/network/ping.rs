@@ -44,7 +44,7 @@ struct Call {
     host: String,
 }
 
-/// Bytes before the data.
+/// The size of the ICMP header in bytes.
 const HEADER: usize = 8;
 
 pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
@@ -90,7 +90,7 @@ fn trouble(host: &str, problem: &dyn std::fmt::Display) -> ExitCode {
     ExitCode::from(2)
 }
 
-/// A socket of ICMP is used like one of UDP.
+/// Opens an ICMP socket, which is used like a UDP socket.
 fn open(address: IpAddr) -> io::Result<UdpSocket> {
     let (family, protocol) = match address {
         IpAddr::V4(_) => (AddressFamily::Inet, SockProtocol::Icmp),
@@ -106,14 +106,14 @@ struct Run<'a> {
     call: &'a Call,
     address: IpAddr,
     socket: UdpSocket,
-    /// Of each answer, in milliseconds.
+    /// The round-trip time of each reply, in milliseconds.
     times: Vec<f64>,
     sent: u64,
     begun: Instant,
 }
 
 impl Run<'_> {
-    /// One request and its answer, if one comes.
+    /// Sends one echo request and waits for the reply.
     fn once(&mut self, timeout: Duration) -> io::Result<()> {
         self.sent += 1;
         // The kernel fills in checksum and identifier.

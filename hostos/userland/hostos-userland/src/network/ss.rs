@@ -130,7 +130,8 @@ fn print(call: &Call, rows: &[Row]) {
     }
 }
 
-/// `0: 0100007F:0016 00000000:0000 0A 00000000:00000000 00:00000000 00000000 0 0 123 …`
+/// Parses a TCP or UDP line such as `0: 0100007F:0016 00000000:0000 0A 00000000:00000000 00:00000000 00000000 0 0 123
+/// …`.
 fn internet(line: &str, kind: &'static str) -> Option<Row> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let [_, local, peer, state, queues, _, _, _, _, inode, ..] = words.as_slice() else { return None };
@@ -147,7 +148,7 @@ fn internet(line: &str, kind: &'static str) -> Option<Row> {
     })
 }
 
-/// Addresses are words of 32 bits in the processor's order.
+/// Decodes an address from /proc, which consists of 32-bit words in native byte order.
 fn address(text: &str) -> Option<String> {
     let (address, port) = text.split_once(':')?;
     let mut bytes = Vec::new();
@@ -163,7 +164,7 @@ fn address(text: &str) -> Option<String> {
     Some(if address.is_ipv6() { format!("[{address}]:{port}") } else { format!("{address}:{port}") })
 }
 
-/// `0000000000000000: 00000002 00000000 00010000 0001 01 1234 /run/x.sock`
+/// Parses a Unix socket line such as `0000000000000000: 00000002 00000000 00010000 0001 01 1234 /run/x.sock`.
 fn unix(line: &str) -> Option<Row> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let [_, _, _, flags, kind, state, inode, path @ ..] = words.as_slice() else { return None };
@@ -187,7 +188,7 @@ fn unix(line: &str) -> Option<Row> {
     })
 }
 
-/// Who has which socket open; of others' processes only root learns it.
+/// Returns the processes that have each socket open. Only root sees other users' processes.
 fn owners() -> HashMap<u64, Vec<String>> {
     let mut owners: HashMap<u64, Vec<String>> = HashMap::new();
     for process in fs::read_dir("/proc").into_iter().flatten().flatten() {

@@ -1,4 +1,4 @@
-//! What runs (`ps`, `top`, `pgrep`, `pkill`, `killall`, `pidof`), what memory is left (`free`), what the kernel said
+//! Programs for processes (`ps`, `top`, `pgrep`, `pkill`, `killall`, `pidof`), memory (`free`) and the kernel log
 //! (`dmesg`).
 
 mod ps;
@@ -121,7 +121,7 @@ pub(crate) fn dmesg(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// `6,339,5140900,-;text` is a record of 5.140900 s after the kernel's start.
+/// Formats a kernel log record. For example, `6,339,5140900,-;text` was logged 5.140900 s after boot.
 fn line(record: &str, boot: Option<u64>) -> Option<String> {
     let (head, text) = record.split_once(';')?;
     let micros: u64 = head.split(',').nth(2)?.parse().ok()?;

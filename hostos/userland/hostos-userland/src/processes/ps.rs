@@ -51,7 +51,7 @@ struct Call {
     operands: Vec<u32>,
 }
 
-/// What `ps`, `ps -f` and `ps aux` show.
+/// The default columns of `ps`.
 const SHORT: &[&str] = &["pid", "tty", "time", "comm=CMD"];
 const FULL: &[&str] = &["user=UID", "pid", "ppid", "c", "start_time=STIME", "tty", "time", "args=CMD"];
 const AUX: &[&str] =
@@ -147,7 +147,7 @@ type Show = fn(&Process) -> String;
 struct Column {
     name: &'static str,
     heading: &'static str,
-    /// Numbers stand at the right.
+    /// Whether the column is right-aligned, as numbers are.
     right: bool,
     show: Show,
 }
@@ -197,7 +197,7 @@ const COLUMNS: &[Column] = &[
     Column { name: "vsz", heading: "VSZ", right: true, show: |it| (it.size / 1024).to_string() },
 ];
 
-/// Columns with their headings, or a word that names none.
+/// Returns the selected columns with their headings. The error is an unknown column name.
 fn columns(call: &Call, bsd: Option<&str>) -> Result<Vec<(&'static Column, String)>, String> {
     let mut wanted: Vec<String> = Vec::new();
     for list in &call.format {
@@ -285,7 +285,7 @@ fn stat(process: &Process) -> String {
     text
 }
 
-/// The kernel counts in hundredths of a second for everyone outside it.
+/// Returns the clock ticks per second. The kernel always reports hundredths of a second to user space.
 pub(super) fn ticks_a_second() -> u64 {
     100
 }
@@ -319,7 +319,8 @@ fn clock(seconds: u64) -> String {
     format!("{:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60)
 }
 
-/// Device numbers of the kernel's: 4 are consoles and serial lines, 136 and more are pseudo-terminals.
+/// Returns the name of a terminal device. Major number 4 is for consoles and serial lines, and 136 and above for
+/// pseudo-terminals.
 pub(super) fn terminal(device: u32) -> String {
     let (major, minor) = ((device >> 8) & 0xFFF, (device & 0xFF) | ((device >> 12) & 0xF_FF00));
     match major {

@@ -106,7 +106,7 @@ pub(crate) fn pkill(args: Vec<OsString>) -> ExitCode {
     ExitCode::from(if sent == 0 { NOTHING } else { 0 })
 }
 
-/// `killall NAME...`: every process of just that name.
+/// Runs `killall`, which signals every process with exactly one of the given names.
 pub(crate) fn killall(args: Vec<OsString>) -> ExitCode {
     let mut signal = Some(Signal::SIGTERM);
     let (mut quiet, mut waits, mut signalled) = (false, false, Vec::new());
@@ -189,13 +189,14 @@ pub(crate) fn pidof(args: Vec<OsString>) -> ExitCode {
     ExitCode::from(if found.is_empty() { NOTHING } else { 0 })
 }
 
-/// The kernel keeps only 15 bytes of a name; the first argument may know the rest.
+/// Returns whether a process has this name. Also checks the first argument, because the kernel truncates names to 15
+/// bytes.
 fn is_called(process: &Process, name: &str) -> bool {
     let program = process.arguments.first().and_then(|path| path.rsplit('/').next());
     process.name == name || name.len() > 15 && program == Some(name)
 }
 
-/// The processes that a call means; never the one that looks.
+/// Parses the command line and returns the matching processes, excluding this process.
 fn look(program: &str, mut args: Vec<OsString>) -> Result<(Call, Vec<Process>), ExitCode> {
     take_signal(&mut args);
     let call = Call::try_parse_from(args).map_err(|usage| crate::misused(&usage))?;
@@ -236,7 +237,7 @@ fn look(program: &str, mut args: Vec<OsString>) -> Result<(Call, Vec<Process>), 
     Ok((call, found))
 }
 
-/// `-9` and `-HUP` become `--signal`.
+/// Rewrites an argument such as `-9` or `-HUP` to `--signal`.
 fn take_signal(args: &mut Vec<OsString>) {
     let at = args.iter().position(|arg| {
         let word = arg.to_str().and_then(|word| word.strip_prefix('-')).unwrap_or_default();
@@ -251,7 +252,7 @@ fn take_signal(args: &mut Vec<OsString>) {
     }
 }
 
-/// A signal by name or number; 0 only asks whether it could be sent.
+/// Parses a signal name or number. Signal 0 only checks whether a signal could be sent.
 #[expect(clippy::option_option, reason = "no such signal, and no signal at all, are different answers")]
 fn parse_signal(text: &str) -> Option<Option<Signal>> {
     if let Ok(number) = text.parse::<i32>() {

@@ -16,28 +16,28 @@ pub(super) struct Process {
     pub(super) terminal: u32,
     pub(super) nice: i32,
     pub(super) threads: u32,
-    /// Ticks on a processor.
+    /// The CPU time used, in clock ticks.
     pub(super) ticks: u64,
-    /// Ticks after the start of the kernel.
+    /// The start time, in clock ticks since boot.
     pub(super) started: u64,
-    /// Bytes.
+    /// The virtual memory size in bytes.
     pub(super) size: u64,
-    /// KiB.
+    /// The resident memory size in KiB.
     pub(super) resident: u64,
     /// Name of at most 15 bytes.
     pub(super) name: String,
-    /// Arguments; none for a thread of the kernel's.
+    /// The command-line arguments. Empty for a kernel thread.
     pub(super) arguments: Vec<String>,
 }
 
 impl Process {
-    /// What runs, in one line.
+    /// Formats the process's command as one line.
     pub(super) fn command(&self) -> String {
         if self.arguments.is_empty() { format!("[{}]", self.name) } else { self.arguments.join(" ") }
     }
 }
 
-/// Every process, sorted by its number.
+/// Lists all processes, sorted by PID.
 pub(super) fn all() -> Vec<Process> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
@@ -46,7 +46,7 @@ pub(super) fn all() -> Vec<Process> {
     all
 }
 
-/// One process; nothing if it has ended.
+/// Reads one process from /proc. Returns `None` if it has exited.
 pub(super) fn read(pid: i32) -> Option<Process> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
@@ -67,7 +67,7 @@ pub(super) fn read(pid: i32) -> Option<Process> {
     Some(process)
 }
 
-/// The fields of /proc/PID/stat. The name stands in parentheses and may hold some itself.
+/// Parses /proc/PID/stat. The name is enclosed in parentheses and may itself contain parentheses.
 fn parse(stat: &str) -> Option<Process> {
     let (pid, rest) = stat.split_once(" (")?;
     let (name, rest) = rest.rsplit_once(") ")?;
@@ -90,13 +90,13 @@ fn parse(stat: &str) -> Option<Process> {
     })
 }
 
-/// The name of a user or group of /etc/passwd or /etc/group, else its number.
+/// Looks up an ID in /etc/passwd or /etc/group. Returns the name, or else the ID as text.
 pub(super) fn name_of(file: &str, id: u32) -> String {
     let text = fs::read_to_string(file).unwrap_or_default();
     passwd_file::name(&text, id).map_or_else(|| id.to_string(), str::to_owned)
 }
 
-/// The first number behind a name in a file of /proc, or 0.
+/// Returns the first number after `name` in a /proc file, or 0 if there is none.
 pub(super) fn figure(file: &str, name: &str) -> u64 {
     let text = fs::read_to_string(file).unwrap_or_default();
     text.lines()
@@ -114,7 +114,7 @@ pub(super) fn local_time(seconds: u64, format: &str) -> String {
     moment.to_zoned(crate::zone::of(std::env::var("TZ").ok().as_deref())).strftime(format).to_string()
 }
 
-/// The number of a user, by name or number.
+/// Resolves a user name or number to a UID.
 pub(super) fn uid_of(user: &str) -> Option<u32> {
     let text = fs::read_to_string("/etc/passwd").unwrap_or_default();
     passwd_file::uid(&text, user)

@@ -1,4 +1,4 @@
-//! `top`: which processes need the processor and memory now. `q` ends it; with `-b` it prints for scripts.
+//! `top` shows the current CPU and memory use of processes. The key `q` quits, and `-b` prints output for scripts.
 
 use std::collections::HashMap;
 use std::ffi::OsString;
@@ -110,7 +110,7 @@ fn head(processes: &[Process]) -> String {
     )
 }
 
-/// `before` has the ticks that each process had `passed` seconds ago.
+/// Formats the process rows. `before` holds each process's CPU ticks from `passed` seconds ago.
 fn rows(call: &Call, processes: &[Process], before: &HashMap<i32, u64>, passed: f64) -> String {
     let uid = call.user.as_ref().map(|user| table::uid_of(user));
     let wanted = |process: &&Process| {
@@ -146,7 +146,7 @@ fn rows(call: &Call, processes: &[Process], before: &HashMap<i32, u64>, passed: 
     text
 }
 
-/// From the upper left corner, as much as the terminal has room for.
+/// Crops text to the terminal's size, and positions it at the top left corner.
 fn on_screen(text: &str) -> String {
     let size = terminal_size::terminal_size();
     let (columns, rows) = size.map_or((80, USUAL_ROWS), |(width, height)| (width.0.into(), height.0.into()));
@@ -154,7 +154,7 @@ fn on_screen(text: &str) -> String {
     format!("\x1b[H\x1b[2J{}", lines.collect::<Vec<_>>().join("\r\n"))
 }
 
-/// Keys without a line's end; the terminal gets its settings back when dropped.
+/// Reads keys without waiting for Enter. Dropping this value restores the terminal's settings.
 struct Keys {
     original_settings: Termios,
 }
@@ -168,7 +168,7 @@ impl Keys {
         Some(Self { original_settings: before })
     }
 
-    /// Whether `q` is pressed before `delay` is over. Any other key shows the next table at once.
+    /// Returns whether `q` is pressed before `delay` is over. Any other key shows the next table at once.
     fn is_end(&self, delay: Duration) -> bool {
         let stdin = io::stdin();
         let limit = PollTimeout::try_from(delay).unwrap_or(PollTimeout::MAX);

@@ -61,7 +61,8 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     })
 }
 
-/// A login shell, or a command that sshd has given a terminal. A container's processes have a second pid.
+/// Returns whether a process is a login shell, or an sshd command with a terminal. Container processes, which have a
+/// second PID, are excluded.
 fn is_login(process: &Process) -> bool {
     if process.terminal == 0 || process.pid != process.session {
         return false;
@@ -71,7 +72,7 @@ fn is_login(process: &Process) -> bool {
     !is_contained && (process.command().starts_with('-') || terminal(process.terminal).starts_with("pts/"))
 }
 
-/// Only root can read that of other users.
+/// Returns the remote address of a login. Only root can read the address for other users.
 fn origin(login: &Process) -> Option<String> {
     let variables = fs::read_to_string(format!("/proc/{}/environ", login.pid)).ok()?;
     let client = variables.split('\0').find_map(|variable| variable.strip_prefix("SSH_CLIENT="))?;

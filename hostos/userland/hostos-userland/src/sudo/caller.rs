@@ -15,7 +15,7 @@ use rustix::process::{Pid, fchdir, getpriority_process, setpriority_process, uma
 use rustix::thread::{CapabilitySet, remove_capability_from_bounding_set};
 
 const SERVICE: &str = "/proc/self";
-/// A caller cannot make the files of its command writable for others.
+/// The umask bits that are always set, so that a caller cannot make the command's files writable by others.
 const LEAST_UMASK: u32 = 0o022;
 
 /// Gives this thread the caller's namespaces, bounding set, working directory, umask and priority for good, and returns
@@ -57,7 +57,7 @@ pub(super) fn enter_sandbox(peer: UnixCredentials) -> io::Result<PathBuf> {
     Ok(directory)
 }
 
-/// Whether this process ignores a signal, as it does SIGHUP under `nohup`.
+/// Returns whether this process ignores a signal, as it does SIGHUP under `nohup`.
 pub(super) fn ignores(signal: Signal) -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     u64::from_str_radix(field(&status, "SigIgn:"), 16)
@@ -69,7 +69,8 @@ fn differs(process: &Path, link: &str) -> io::Result<bool> {
     Ok(target(process)? != target(SERVICE.as_ref())?)
 }
 
-/// From the texts of two `status` files: what only the service has in its bounding set, or the reason for a refusal.
+/// Compares the `status` files of caller and service. Returns the capabilities that only the service has in its
+/// bounding set, or the reason to reject the call.
 fn lost_capabilities(caller: &str, service: &str, uid: u32) -> Result<u64, &'static str> {
     let effective = field(caller, "Uid:").split_whitespace().nth(1);
     if effective != Some(&uid.to_string()) {

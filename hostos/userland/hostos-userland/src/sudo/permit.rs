@@ -1,4 +1,4 @@
-//! What `sudoers` makes of a call: the program, its user and its environment, or the reason for a refusal.
+//! Checks a call against `sudoers`, and determines its program, user and environment.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,7 +11,7 @@ use unit_file::glob;
 use super::{Call, is_name};
 use crate::accounts::{self, User};
 
-/// What of the caller's environment every command keeps: how to talk to its terminal.
+/// The caller's environment variables that every command keeps, because they describe the terminal.
 const KEPT: &[&str] = &["TERM", "COLORTERM", "NO_COLOR", "LANG"];
 
 pub(super) struct Permit {
@@ -95,14 +95,14 @@ pub(super) fn check(uid: u32, call: &Call, directory: &Path) -> Result<Permit, S
     }
 }
 
-/// The last component stays as it is, since most programs are links to one executable.
+/// Finds a program without resolving its last path component, because most programs are symlinks to one executable.
 fn find(name: &str, path: &str, directory: &Path) -> Option<String> {
     let name = if name.contains('/') { directory.join(name) } else { name.into() };
     let found = crate::which::find(&name, path.as_ref()).into_iter().next()?;
     found.parent()?.canonicalize().ok()?.join(found.file_name()?).into_os_string().into_string().ok()
 }
 
-/// Resolves as much of a directory of a rule as exists; the rest may be wildcards.
+/// Resolves the existing prefix of a rule's directory. The rest may contain wildcards.
 fn resolve(directory: &str) -> String {
     match (fs::canonicalize(directory), directory.rsplit_once('/')) {
         (Ok(path), _) => path.to_string_lossy().trim_end_matches('/').to_owned(),

@@ -1,4 +1,5 @@
-//! `sudo.service`: runs commands for other users, as root. The kernel says who a caller is; all else is its claim.
+//! `sudo.service` runs as root and executes commands for other users. The kernel supplies the caller's identity;
+//! everything else in a request is untrusted.
 #![allow(
     unsafe_code,
     reason = "the listener arrives by number, and the user is changed between fork and exec"
@@ -25,7 +26,7 @@ use rustix::process::{PidfdFlags, pidfd_open};
 use super::permit::{self, Permit};
 use super::{Call, Reply, caller};
 
-/// What a caller may send its command.
+/// The signals that a caller may forward to its command.
 pub(super) const SIGNALS: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT];
 
 const CALLS_PER_USER: usize = 256;

@@ -11,10 +11,10 @@ use nix::unistd::{Gid, setgid};
 use super::Call;
 use crate::accounts;
 
-/// The option of the scope's own command.
+/// The internal option with which the scope's unit runs this program.
 pub(super) const ADOPT: &str = "--adopt-process";
 
-/// In the unit, as root: moves that process into this one's cgroup.
+/// Moves process `pid` into this process's cgroup. Runs as root inside the unit.
 pub(super) fn adopt(pid: &OsStr) -> Result<()> {
     let own = std::fs::read_to_string("/proc/self/cgroup")?;
     let cgroup = own.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or_default();
@@ -27,7 +27,7 @@ pub(super) fn adopt(pid: &OsStr) -> Result<()> {
     }
 }
 
-/// Returns only if the command cannot run.
+/// Replaces this process with the command. Returns only on failure.
 pub(super) fn execute(call: &Call) -> Error {
     match prepare(call) {
         Ok(mut command) => crate::named(Path::new(&call.command[0]), &command.exec()),

@@ -1,11 +1,11 @@
-//! The unit files that a call of `systemd-run` stands for.
+//! Generates the unit files for a `systemd-run` command line.
 
 use units_api::TRANSIENT_KEY;
 
 use super::{Call, scope};
 
 impl Call {
-    /// The name of the service or scope.
+    /// Returns the name of the service or scope.
     pub(super) fn name(&self) -> String {
         let name = self.unit.clone().unwrap_or_else(|| format!("run-p{}", std::process::id()));
         let suffix = if self.scope { ".scope" } else { ".service" };
@@ -67,7 +67,7 @@ impl Call {
         text
     }
 
-    /// Nothing if it is to run now.
+    /// Returns the text of the timer unit, or `None` if the command runs immediately.
     pub(super) fn timer_text(&self) -> Result<Option<String>, String> {
         let mut lines: String = self.times().collect();
         for property in &self.timer_property {
@@ -88,7 +88,7 @@ impl Call {
     }
 }
 
-/// The first of `sections` in which systemd knows the key of `property`.
+/// Returns the first of `sections` in which systemd knows the key of `property`.
 fn section_of<'a>(property: &str, sections: &[&'a str]) -> Result<&'a str, String> {
     let key = match property.split_once('=') {
         Some((key, _)) if !property.contains('\n') => key,
@@ -107,7 +107,7 @@ fn line(key: &str, value: &str) -> String {
     format!("{key}={}\n", value.replace('\n', " ").replace('%', "%%").trim_end_matches('\\'))
 }
 
-/// A word as unit files want it, where `$` means nothing.
+/// Quotes a word for a unit file setting in which `$` is not special.
 fn quote(word: &str) -> String {
     let mut quoted = String::from("\"");
     for c in word.chars() {

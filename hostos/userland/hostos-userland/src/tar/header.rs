@@ -1,4 +1,4 @@
-//! Encodes what precedes a member's contents. Names are stored byte for byte; the crate's own functions drop a `./`.
+//! Encodes the headers of a member. Names are stored byte for byte, whereas the tar crate would drop a `./`.
 
 use std::io;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use super::options::Format;
 const NAME_FIELD: usize = 100;
 const PREFIX_FIELD: usize = 155;
 
-/// The header with these names, behind the pax `records` and whatever a long name needs.
+/// Encodes a header with these names, preceded by the pax `records` and any long-name blocks.
 pub(super) fn encode(
     format: Format,
     header: &mut Header,
@@ -62,7 +62,7 @@ fn fill(field: &mut [u8], text: &[u8]) {
     field[..length].copy_from_slice(&text[..length]);
 }
 
-/// Makes a GNU header that of a sparse file. Returns the blocks that follow it, with the extents that do not fit.
+/// Marks a GNU header as sparse. Returns the extension blocks for the extents that do not fit in the header.
 pub(super) fn set_sparse(header: &mut Header, size: u64, mut extents: &[Range<u64>]) -> Vec<u8> {
     header.set_entry_type(EntryType::GNUSparse);
     header.set_size(extents.iter().map(|extent| extent.end - extent.start).sum());
@@ -80,7 +80,7 @@ pub(super) fn set_sparse(header: &mut Header, size: u64, mut extents: &[Range<u6
     blocks
 }
 
-/// Returns the extents that are left.
+/// Stores extents in `slots`, and returns the extents that did not fit.
 fn store<'a>(slots: &mut [GnuSparseHeader], extents: &'a [Range<u64>]) -> &'a [Range<u64>] {
     for (slot, extent) in slots.iter_mut().zip(extents) {
         slot.set_offset(extent.start);

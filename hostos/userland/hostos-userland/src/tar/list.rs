@@ -14,10 +14,10 @@ pub(super) fn run(call: &Tar) -> io::Result<u8> {
 
 pub(super) struct Listing {
     out: Box<dyn Write>,
-    /// Nothing, names, or details.
+    /// The verbosity: no output, names only, or details.
     level: u8,
     numeric_owner: bool,
-    /// Of owner and size together. It only grows.
+    /// The combined width of the owner and size columns, which never shrinks.
     width: usize,
 }
 
@@ -70,7 +70,7 @@ impl Listing {
     }
 }
 
-/// The reverse of [`quoted`]. Any other backslash stays.
+/// Decodes the escapes that [`quoted`] writes, and keeps any other backslash.
 pub(super) fn unquoted(mut rest: &[u8]) -> Vec<u8> {
     let mut name = Vec::new();
     loop {
@@ -90,7 +90,7 @@ pub(super) fn unquoted(mut rest: &[u8]) -> Vec<u8> {
     }
 }
 
-/// With C's escapes, so that a name is one line.
+/// Formats a name with C escapes, so that it fits on one line.
 fn quoted(name: &Path) -> String {
     let mut text = String::new();
     for chunk in name.as_os_str().as_bytes().utf8_chunks() {

@@ -15,7 +15,7 @@ pub(super) type Entry<'a, 'r> = tar::Entry<'a, &'r mut dyn Read>;
 
 /// A member, after `--transform` and `--strip-components`.
 pub(super) struct Member<'a> {
-    /// What its names are relative to.
+    /// The directory that the member's names are relative to.
     pub(super) directory: &'a Path,
     pub(super) name: PathBuf,
     /// The target of a link.
@@ -24,7 +24,7 @@ pub(super) struct Member<'a> {
     pub(super) mode: u32,
     pub(super) uid: u32,
     pub(super) gid: u32,
-    /// Seconds and nanoseconds.
+    /// The modification time, as seconds and nanoseconds.
     pub(super) modified: (i64, i64),
 }
 
@@ -78,7 +78,7 @@ pub(super) fn each(
     Ok(code)
 }
 
-/// The directory of a member that is wanted.
+/// Returns the base directory for a member, or `None` if the member is not selected.
 fn select<'a>(call: &'a Tar, name: &Path, found: &mut [bool]) -> Option<&'a Path> {
     let mut directory = call.operands.is_empty().then_some(call.last_directory.as_path());
     for (operand, found) in call.operands.iter().zip(found) {
@@ -123,7 +123,7 @@ impl<'a> Member<'a> {
         })
     }
 
-    /// Without a slash at its end, which would follow a link.
+    /// Returns the member's path without a trailing slash, which would make the kernel follow a symlink.
     pub(super) fn path(&self) -> PathBuf {
         self.directory.join(&self.name).components().collect()
     }
@@ -133,7 +133,8 @@ pub(super) fn device(header: &Header) -> (u32, u32) {
     (header.device_major().ok().flatten().unwrap_or(0), header.device_minor().ok().flatten().unwrap_or(0))
 }
 
-/// The exact time is in the pax records. So is the map of a sparse file, which the crate would take for its contents.
+/// Reads the exact modification time from the pax records. Fails on a pax sparse map, which the tar crate would mistake
+/// for file contents.
 fn modified(entry: &mut Entry<'_, '_>) -> io::Result<(i64, i64)> {
     let mut time = (entry.header().mtime().unwrap_or(0).cast_signed(), 0);
     for record in entry.pax_extensions()?.into_iter().flatten().map_while(Result::ok) {

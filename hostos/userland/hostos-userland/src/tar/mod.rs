@@ -19,7 +19,7 @@ use std::process::ExitCode;
 
 use options::Tar;
 
-/// A file differs from its member, or changed while it was packed.
+/// The exit code for a file that differs from its member or changed while it was packed.
 const DIFFERS: u8 = 1;
 const FAILED: u8 = 2;
 

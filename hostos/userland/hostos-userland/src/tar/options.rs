@@ -12,7 +12,7 @@ use super::transform::{Subject, Transform};
 use super::xattrs;
 use crate::compress::Codec;
 
-/// Scripts and Ansible look for these words before they use long options.
+/// The version text. Scripts and Ansible look for "GNU tar" before they use long options.
 const VERSION: &str = concat!("(rmachine ", env!("CARGO_PKG_VERSION"), ", compatible with GNU tar) 1.34");
 
 const VERSION_CONTROL: &str = ".git .gitignore .gitattributes .gitmodules .svn .hg .hgignore .hgtags .bzr .bzrignore \
@@ -130,7 +130,7 @@ pub(super) struct Tar {
 
     #[arg(skip)]
     pub(super) operands: Vec<Operand>,
-    /// Where all `-C` lead.
+    /// The directory that results from applying all `-C` options.
     #[arg(skip)]
     pub(super) last_directory: PathBuf,
     #[arg(skip)]
@@ -138,7 +138,7 @@ pub(super) struct Tar {
     /// The patterns of all options that exclude, each with its position on the command line.
     #[arg(skip)]
     exclusions: Vec<(usize, String)>,
-    /// An option that applies to the names after it, and has none.
+    /// An option that applies to the following names but is not followed by any.
     #[arg(skip)]
     pub(super) trailing_option: Option<String>,
 }
@@ -238,14 +238,14 @@ pub(super) enum Format {
     Ustar,
 }
 
-/// A name, and the directory that the `-C` before it lead to.
+/// A name on the command line, with the directory that the preceding `-C` options select.
 #[derive(Debug)]
 pub(super) struct Operand {
     pub(super) directory: PathBuf,
     pub(super) name: PathBuf,
-    /// On the command line.
+    /// The operand's position on the command line.
     pub(super) position: usize,
-    /// No `--no-recursion` applies to it.
+    /// Whether to recurse into the operand. False after `--no-recursion`.
     pub(super) recurses: bool,
 }
 
@@ -337,7 +337,7 @@ impl Tar {
         Ok(())
     }
 
-    /// `None` for standard input or output.
+    /// Returns the archive's path, or `None` for standard input or output.
     pub(super) fn archive(&self) -> Option<&Path> {
         self.file.as_deref().filter(|file| *file != Path::new("-"))
     }
@@ -350,7 +350,7 @@ impl Tar {
             .or(Codec::ALL.into_iter().find(is_named))
     }
 
-    /// Whether an option before this position on the command line excludes the path.
+    /// Returns whether an option before this position on the command line excludes the path.
     pub(super) fn excludes(&self, path: &Path, before: usize) -> bool {
         self.exclusions
             .iter()
@@ -358,7 +358,7 @@ impl Tar {
             .any(|(_, pattern)| runs(path).any(|run| glob::matches(pattern, &run.to_string_lossy())))
     }
 
-    /// Whether an operand names this member, or a directory that it is in.
+    /// Returns whether an operand names this member, or a directory that it is in.
     pub(super) fn selects(&self, operand: &Operand, member: &Path) -> bool {
         let pattern = operand.name.to_string_lossy();
         let name = without_final_slashes(operand.name.as_os_str().as_bytes());
@@ -392,7 +392,7 @@ pub(super) fn as_path(name: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(name))
 }
 
-/// The root keeps its own.
+/// Removes trailing slashes, but keeps the root `/`.
 pub(super) fn without_final_slashes(mut name: &[u8]) -> &[u8] {
     while let [_, .., b'/'] = name {
         name = &name[..name.len() - 1];
@@ -400,20 +400,20 @@ pub(super) fn without_final_slashes(mut name: &[u8]) -> &[u8] {
     name
 }
 
-/// Where an option is on the command line. A flag's default has an index too, which does not count.
+/// Returns the positions of an option on the command line, ignoring the index that clap gives to a default value.
 fn positions(matches: &ArgMatches, id: &str) -> impl Iterator<Item = usize> {
     let is_given = matches.value_source(id) == Some(clap::parser::ValueSource::CommandLine);
     let indices = if is_given { matches.indices_of(id) } else { None };
     indices.into_iter().flatten()
 }
 
-/// Every run of whole components.
+/// Returns every contiguous sequence of the path's components.
 fn runs(path: &Path) -> impl Iterator<Item = PathBuf> {
     path.ancestors()
         .flat_map(|start| (0..start.iter().count()).map(move |first| start.iter().skip(first).collect()))
 }
 
-/// The old form, `tar xfz FILE`: the values follow in the order of their letters.
+/// Converts the traditional form `tar xfz FILE` to dashed options. Its values follow in the order of their letters.
 fn with_dashes(mut args: Vec<OsString>) -> Vec<OsString> {
     let first = args.get(1).and_then(|word| word.to_str()).filter(|word| !word.starts_with('-'));
     let Some(letters) = first.map(str::to_owned) else { return args };

@@ -67,7 +67,7 @@ struct Packer<'a> {
     archive: Identity,
     names: Names,
     listing: Listing,
-    /// The first name of each file that has several.
+    /// The first stored name of each file that has several hard links.
     linked: BTreeMap<Identity, Vec<u8>>,
     /// The directories that are being read.
     parents: Vec<Identity>,
@@ -233,7 +233,7 @@ impl Packer<'_> {
     }
 }
 
-/// The name and number to store: the file's own, or what `--owner` or `--group` requests.
+/// Returns the name and number to store: the file's own, or what `--owner` or `--group` requests.
 fn account<'a>(ids: &'a Ids, requested: Option<&'a str>, own: u32) -> io::Result<(&'a str, u32)> {
     let by_number = |id| (ids.name(id).unwrap_or_default(), id);
     let Some(text) = requested else { return Ok(by_number(own)) };
@@ -245,7 +245,7 @@ fn account<'a>(ids: &'a Ids, requested: Option<&'a str>, own: u32) -> io::Result
     })
 }
 
-/// The parts of a file that are not holes, and an empty one at its end.
+/// Returns the ranges of a file that are not holes, plus an empty range at its end.
 fn data_extents(file: &File, size: u64) -> io::Result<Vec<Range<u64>>> {
     let mut extents = Vec::new();
     let mut end = 0;
@@ -261,7 +261,7 @@ fn data_extents(file: &File, size: u64) -> io::Result<Vec<Range<u64>>> {
     Ok(extents)
 }
 
-/// As it was given, without slashes at its end, and without what leads out of a directory.
+/// Returns the name to store for a path, without trailing slashes or a prefix that would escape the target directory.
 fn member_name(path: &Path, is_absolute_allowed: bool) -> &[u8] {
     let mut name = without_final_slashes(path.as_os_str().as_bytes());
     let leads_out =

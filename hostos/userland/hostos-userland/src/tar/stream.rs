@@ -11,7 +11,7 @@ use crate::named;
 
 const BUFFER: usize = 128 * 1024;
 
-/// Gives `consume` the plain bytes.
+/// Opens the archive and passes its decompressed bytes to `consume`.
 pub(super) fn read<T>(call: &Tar, consume: impl FnOnce(&mut dyn Read) -> io::Result<T>) -> io::Result<T> {
     let file = match call.archive() {
         Some(path) => File::open(path).map_err(|error| named(path, &error))?,
@@ -31,7 +31,7 @@ pub(super) fn read<T>(call: &Tar, consume: impl FnOnce(&mut dyn Read) -> io::Res
     }
 }
 
-/// Reads on behind the last member, because the checksum of a compressed stream is at its end.
+/// Calls `consume` and then reads to the end, where a compressed stream has its checksum.
 fn consume_all<T>(plain: impl Read, consume: impl FnOnce(&mut dyn Read) -> io::Result<T>) -> io::Result<T> {
     let (_, mut plain) = peek(plain)?;
     let value = consume(&mut plain)?;
@@ -43,7 +43,8 @@ fn consume_all<T>(plain: impl Read, consume: impl FnOnce(&mut dyn Read) -> io::R
     io::copy(&mut plain, &mut io::sink()).err().filter(is_damage).map_or(Ok(value), Err)
 }
 
-/// The first bytes, however slowly they arrive, and the whole stream. An empty one is a download that failed.
+/// Waits for the first bytes, and returns them with the whole stream. An empty stream is an error, because it indicates
+/// a failed download.
 fn peek<R: Read>(mut source: R) -> io::Result<(Vec<u8>, BufReader<io::Chain<Cursor<Vec<u8>>, R>>)> {
     let mut start = Vec::new();
     if source.by_ref().take(8).read_to_end(&mut start)? == 0 {

@@ -4,7 +4,7 @@ use std::io;
 
 use posix_regex::{Encoding, Options, Regex, Syntax};
 
-/// What is renamed. The value is the flag that exempts it.
+/// The kind of name being transformed. Each discriminant is the flag that exempts this kind.
 #[derive(Clone, Copy)]
 #[repr(u8)]
 pub(super) enum Subject {

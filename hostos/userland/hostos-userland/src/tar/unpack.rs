@@ -44,7 +44,8 @@ struct Unpacker<'a> {
     umask: Mode,
     mode_mask: u32,
     restores_owners: bool,
-    /// By their real paths. Their attributes come last: a member would change the time, or lack the right to be written.
+    /// The extracted directories, by canonical path. Their attributes are set last, because extracting a member would
+    /// change the time or might be denied by the mode.
     directories: Vec<(PathBuf, Attributes)>,
 }
 
@@ -131,8 +132,8 @@ impl Unpacker<'_> {
         Ok(())
     }
 
-    /// Whether a directory of the archive exists already. A link to one is normally replaced, but the host's `/opt`
-    /// and its like are links in a read-only root.
+    /// Returns whether a directory of the archive exists already. A link to one is normally replaced, but the host's
+    /// `/opt` and its like are links in a read-only root.
     fn is_directory(&self, member: &Member<'_>, path: &Path) -> bool {
         let is_read_only =
             |parent: &Path| statvfs(parent).is_ok_and(|it| it.flags().contains(FsFlags::ST_RDONLY));

@@ -31,7 +31,7 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    /// The pax records for a file.
+    /// Returns the pax records for a file.
     pub(super) fn records(&self, path: &Path) -> io::Result<Attributes> {
         if !self.is_on() {
             return Ok(Vec::new());
@@ -49,7 +49,7 @@ impl Selection {
         names.split_terminator('\0').filter(|name| self.selects(name, "*")).map(record).collect()
     }
 
-    /// The attributes of an entry that are to be restored.
+    /// Returns the attributes of an entry that are to be restored.
     pub(super) fn stored(&self, entry: &mut tar::Entry<'_, impl Read>) -> io::Result<Attributes> {
         let mut attributes = Vec::new();
         if self.is_on() {
@@ -82,7 +82,7 @@ impl Selection {
     }
 }
 
-/// As in GNU tar, an attribute that cannot be set is only a warning.
+/// Sets a file's extended attributes. As in GNU tar, a failure is only a warning.
 pub(super) fn restore(path: &Path, attributes: &[(String, Vec<u8>)]) {
     for (name, value) in attributes {
         if let Err(error) = lsetxattr(path, name.as_str(), value, XattrFlags::empty()) {

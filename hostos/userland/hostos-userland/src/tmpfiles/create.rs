@@ -1,4 +1,4 @@
-//! `systemd-tmpfiles --create`.
+//! Implements `systemd-tmpfiles --create`.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};

@@ -95,7 +95,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     })
 }
 
-/// The lines to apply, in order, and whether all were valid.
+/// Returns the lines to apply, in order, and whether all were valid.
 fn lines(call: &Call) -> (Vec<Line>, bool) {
     let all = tmpfiles::paths(call);
     let find =

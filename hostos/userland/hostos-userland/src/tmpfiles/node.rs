@@ -1,5 +1,5 @@
-//! Paths as an open directory and a name. Root works here in directories that users can change, so no step follows a
-//! symbolic link by which a user could lead it to the files of another.
+//! Represents a path as an open directory and a name. Root works in directories that users can change, so no step
+//! follows a symlink through which one user could reach another user's files.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Metadata};
@@ -10,17 +10,17 @@ use std::path::{Component, Path, PathBuf};
 
 use unit_file::glob;
 
-/// As in the kernel.
+/// The maximum number of symlinks in one path, as in the kernel.
 const MAX_LINKS: usize = 40;
 
-/// Of a tree that is walked; each level holds a descriptor.
+/// The maximum depth of a directory walk. Each level keeps a descriptor open.
 const MAX_DEPTH: usize = 256;
 
 pub(super) struct Root {
     directory: Node,
 }
 
-/// A file of any kind, which stays the same whatever happens to its name.
+/// An open handle to a file of any type, which is unaffected by renames.
 pub(super) struct Node {
     file: File,
     pub(super) metadata: Metadata,
@@ -28,12 +28,12 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// A path to this very file.
+    /// Returns a path that always refers to this open file.
     pub(super) fn path(&self) -> PathBuf {
         format!("/proc/self/fd/{}", self.file.as_raw_fd()).into()
     }
 
-    /// The entry `name` of this directory, if there is one. A symbolic link is not followed.
+    /// Returns the entry `name` of this directory, if there is one. A symbolic link is not followed.
     pub(super) fn child(&self, name: &OsStr) -> io::Result<Option<Self>> {
         if self.depth >= MAX_DEPTH {
             return Err(Error::other(format!("more than {MAX_DEPTH} levels of directories")));
@@ -49,7 +49,7 @@ impl Node {
         }
     }
 
-    /// The names in it, if it is a directory.
+    /// Lists the names of the entries, if this node is a directory.
     pub(super) fn names(&self) -> io::Result<Vec<OsString>> {
         if !self.metadata.is_dir() {
             return Ok(Vec::new());
@@ -69,7 +69,7 @@ impl Node {
         Ok(names)
     }
 
-    /// Whether `child` is on another filesystem, or is mounted there.
+    /// Returns whether `child` is on another filesystem or is a mount point.
     pub(super) fn is_left_by(&self, child: &Self) -> bool {
         let mount = |node: &Self| {
             let flags = rustix::fs::AtFlags::EMPTY_PATH;
@@ -87,13 +87,14 @@ impl Root {
         Ok(Self { directory: Node { metadata: file.metadata()?, file, depth: 0 } })
     }
 
-    /// The directory that holds `path`, and the name in it. `None` if it is missing and is not to be created.
+    /// Returns the parent directory of `path` and the final name, or `None` if the parent is missing and `create` is
+    /// false.
     pub(super) fn parent<'a>(&self, path: &'a Path, create: bool) -> io::Result<Option<(Node, &'a OsStr)>> {
         let (parent, name) = path.parent().zip(path.file_name()).unwrap_or((path, OsStr::new(".")));
         Ok(self.follow(parent, create)?.map(|parent| (parent, name)))
     }
 
-    /// What `path` leads to. A link that a user controls may lead only to that user's files.
+    /// Resolves `path`. A symlink that a user controls may lead only to that user's files.
     pub(super) fn follow(&self, path: &Path, create: bool) -> io::Result<Option<Node>> {
         let steps = |path: &Path| -> Vec<OsString> {
             let steps = path
@@ -148,7 +149,7 @@ impl Root {
         Ok(found)
     }
 
-    /// The paths that a pattern stands for.
+    /// Returns the paths that a pattern stands for.
     pub(super) fn matching(&self, pattern: &str) -> Vec<PathBuf> {
         pattern.split('/').skip(1).fold(vec![PathBuf::from("/")], |paths, part| {
             let below = |path: &PathBuf| {

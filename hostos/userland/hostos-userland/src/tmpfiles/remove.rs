@@ -44,7 +44,7 @@ fn unlink(parent: &Node, name: &OsStr, node: &Node) -> Result<()> {
     if node.metadata.is_dir() { fs::remove_dir(at) } else { fs::remove_file(at) }
 }
 
-/// Removes what has not been used for the line's age, except what has a line of its own.
+/// Removes files that have been unused for longer than the line's age, except files that have their own line.
 pub(super) fn clean(root: &Root, line: &Line, path: &Path, all: &[Line]) -> Result<()> {
     if !"dDeCX".contains(line.kind) {
         return Ok(());

@@ -6,7 +6,7 @@ use super::options::{Grouping, Options};
 
 pub(super) struct Item {
     pub(super) text: Vec<u8>,
-    /// A line that ends with a blank continues on the next one.
+    /// Whether the item ends a line. A line with a trailing blank continues on the next line.
     pub(super) ends_line: bool,
 }
 

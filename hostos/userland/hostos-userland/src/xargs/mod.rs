@@ -104,7 +104,7 @@ fn for_each_group(commands: &mut Commands<'_>) -> io::Result<()> {
 struct Group {
     words: Vec<OsString>,
     bytes: usize,
-    /// Its items, or its lines.
+    /// The number of items or lines collected so far.
     count: usize,
 }
 
@@ -121,7 +121,7 @@ struct Commands<'a> {
 }
 
 impl Commands<'_> {
-    /// Returns when there is room for the next command.
+    /// Starts a command, and waits until another command may start.
     fn start(&mut self, words: &[OsString]) -> io::Result<()> {
         while !self.running.is_empty() && self.reap(WaitOptions::NOHANG)? {}
         if self.has_stopped {
@@ -156,7 +156,8 @@ impl Commands<'_> {
         Ok(())
     }
 
-    /// Returns whether a child has ended. It may be one of the program that this process ran before.
+    /// Reaps a child and returns whether one had exited. The child may be inherited from the program that this process
+    /// ran before.
     fn reap(&mut self, how: WaitOptions) -> io::Result<bool> {
         let Some((pid, status)) = rustix::process::wait(how)? else { return Ok(false) };
         let is_ours = self.running.remove(&pid);

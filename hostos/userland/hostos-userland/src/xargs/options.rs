@@ -47,7 +47,7 @@ pub(super) enum Grouping {
     AllThatFit,
     Items(usize),
     Lines(usize),
-    /// One line, in place of this text.
+    /// Each command gets one line, which replaces this text in the arguments.
     Replace(Vec<u8>),
 }
 
@@ -63,7 +63,7 @@ pub(super) struct Options {
     pub(super) skips_empty: bool,
     pub(super) is_verbose: bool,
     pub(super) must_fit: bool,
-    /// The help or the version, to print instead.
+    /// The help or version text to print instead of running commands.
     pub(super) text: Option<&'static str>,
 }
 
@@ -120,7 +120,7 @@ impl Options {
     }
 }
 
-/// The options in one word, by their letters, with the value that is part of the word.
+/// Splits one word into option letters, each with its attached value if any.
 fn letters(word: &[u8]) -> Option<Vec<(u8, Option<&[u8]>)>> {
     let takes_value = |letter: &u8| WITH_VALUE.contains(letter) || WITH_OPTIONAL_VALUE.contains(letter);
     if let Some(long) = word.strip_prefix(b"--") {

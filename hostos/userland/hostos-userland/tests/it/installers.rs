@@ -1,4 +1,4 @@
-//! The programs that install scripts call, beside the recorded results of the originals.
+//! Compares the programs that install scripts call with the recorded results of the reference programs.
 
 #[path = "../../../hostos-sed/tests/it/transcript.rs"]
 mod transcript;

@@ -1,10 +1,10 @@
-//! Command lines: no program takes an unknown option for something else, and callers' own options are understood.
+//! Tests that programs reject unknown options and accept the options that their callers use.
 
 use std::process::{Command, Output, Stdio};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_hostos-userland");
 
-/// By their definition these print or ignore such an argument, or read it as an operand.
+/// The programs that by definition print an unknown option, ignore it, or treat it as an operand.
 const WITHOUT_OPTIONS: &[&str] = &["[", "echo", "expr", "false", "nologin", "printf", "test", "true"];
 
 fn run(command: &mut Command) -> Output {

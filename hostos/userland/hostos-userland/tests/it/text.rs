@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 const INPUT: &str = "CONTAINER ID   IMAGE     STATUS\nabc123  busybox:1  Up 2 minutes\ndef456  redis:3  Exited (0)\n\
                      key=value\nkey2=a:b:c\n  indented\n10.0.0.1 host-1\n10.0.0.2 host-2\n3 1.5\n";
 
-/// Program and arguments.
+/// The test cases, each as a program and its arguments.
 const CALLS: &[(&str, &[&str])] = &[
     ("awk", &["{print $1}"]),
     ("awk", &["NR>1{print $1\" \"$2}"]),

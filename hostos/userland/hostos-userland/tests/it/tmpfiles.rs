@@ -1,4 +1,4 @@
-//! `systemd-tmpfiles` beside systemd's, on the same tree and lines.
+//! Compares our `systemd-tmpfiles` with systemd's on the same tree and configuration.
 
 use std::process::Command;
 
@@ -10,7 +10,7 @@ const TREE: &str = "mkdir -p etc/tmpfiles.d old/sub old/kept full/sub src/sub tr
     do echo before > $f; done
     ln -s var/opt opt; ln -s nowhere link; ln -s ../../secret home/ann/way; ln -s ../file tree/link; chown -h 1000 home/ann home/ann/way";
 
-/// The exit code, then every file with its kind, mode, owner, target and content.
+/// Returns the exit code, then every file with its kind, mode, owner, target and content.
 fn result(program: &str, options: &str, lines: &str) -> String {
     let dir = tempfile::tempdir().expect("a directory");
     let script = format!(

@@ -1,5 +1,5 @@
-//! Integer arithmetic as in C. An expression is evaluated while it is read, since expansion builds its text anew
-//! each time.
+//! Integer arithmetic as in C. An expression is evaluated during parsing, because expansion rebuilds its text each
+//! time.
 
 mod operator;
 
@@ -13,7 +13,7 @@ use crate::{Error, Host, Result};
 /// How deep operators, and variables that hold expressions, may be nested.
 const MAX_DEPTH: usize = 512;
 
-/// The value of an expression that is expanded already. An empty one is 0.
+/// Evaluates an expression that is already expanded. An empty expression is 0.
 pub fn evaluate(host: &mut dyn Host, text: &[u8]) -> Result<i64> {
     if let Some(number) = plain_number(text) {
         return Ok(number);
@@ -56,7 +56,7 @@ struct Evaluator<'a> {
     host: &'a mut dyn Host,
     text: &'a [u8],
     rest: &'a [u8],
-    /// It is in the part of `&&`, `||` or `?:` that has no effect.
+    /// Whether the evaluator is in the branch of `&&`, `||` or `?:` that is skipped.
     is_skipping: bool,
 }
 
@@ -171,7 +171,7 @@ impl<'a> Evaluator<'a> {
         Ok(value)
     }
 
-    /// None while skipping.
+    /// Resolves a variable reference. Returns `None` in a skipped branch.
     fn place(&mut self, target: Reference<'a>) -> Result<Option<Place<'a>>> {
         (!self.is_skipping).then(|| Place::of(self.host, target)).transpose()
     }
@@ -219,7 +219,7 @@ impl<'a> Evaluator<'a> {
     }
 }
 
-/// The step of a leading `++` or `--`, and the text after it.
+/// Returns the step of a leading `++` or `--`, and the text after it.
 fn increment(text: &[u8]) -> Option<(i64, &[u8])> {
     match skip_blanks(text) {
         [b'+', b'+', rest @ ..] => Some((1, skip_blanks(rest))),
@@ -228,7 +228,7 @@ fn increment(text: &[u8]) -> Option<(i64, &[u8])> {
     }
 }
 
-/// A carriage return is not one.
+/// Skips leading blanks. A carriage return does not count as a blank.
 fn skip_blanks(mut text: &[u8]) -> &[u8] {
     text::take_while(&mut text, |byte| matches!(byte, b' ' | b'\t' | b'\n'));
     text

@@ -4,13 +4,13 @@ type Outcome = Result<i64, &'static str>;
 
 pub(super) struct Binary {
     pub(super) sign: &'static str,
-    /// Higher binds tighter.
+    /// The operator's precedence. A higher value binds more tightly.
     pub(super) precedence: u8,
     pub(super) apply: fn(i64, i64) -> Outcome,
 }
 
 impl Binary {
-    /// The operator that the text starts with.
+    /// Returns the operator that the text starts with.
     pub(super) fn leading(text: &[u8]) -> Option<Self> {
         let new = |sign, precedence, apply: fn(i64, i64) -> Outcome| Some(Self { sign, precedence, apply });
         match text {
@@ -37,7 +37,7 @@ impl Binary {
         }
     }
 
-    /// The operator of an assignment such as `+=` that the text starts with.
+    /// Returns the operator of an assignment such as `+=` that the text starts with.
     pub(super) fn assigning(text: &[u8]) -> Option<Self> {
         Self::leading(text)
             .filter(|operator| text.get(operator.sign.len()) == Some(&b'='))

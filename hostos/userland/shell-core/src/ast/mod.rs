@@ -17,9 +17,9 @@ pub type List = Vec<Chain>;
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Chain {
-    /// At least one.
+    /// The pipelines of the chain. Never empty.
     pub pipelines: Vec<Pipeline>,
-    /// It ends with `&`.
+    /// Whether the chain ends with `&`.
     pub is_background: bool,
 }
 
@@ -27,15 +27,15 @@ pub struct Chain {
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Pipeline {
-    /// None after a lone `!` or `time`.
+    /// The commands of the pipeline. Empty after a lone `!` or `time`.
     pub commands: Vec<Rc<Command>>,
-    /// True after `&&`, and false after `||`.
+    /// The result that the previous pipeline must have: true after `&&`, and false after `||`.
     pub needs_success: Option<bool>,
-    /// It starts with `!`.
+    /// Whether the pipeline starts with `!`.
     pub is_negated: bool,
-    /// It starts with `time`.
+    /// Whether the pipeline starts with `time`.
     pub is_timed: bool,
-    /// It starts with `time -p`.
+    /// Whether the pipeline starts with `time -p`.
     pub has_posix_times: bool,
 }
 
@@ -43,11 +43,11 @@ pub struct Pipeline {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Command {
-    /// What it does.
+    /// The kind of command, with its contents.
     pub kind: Kind,
-    /// In the order in which they apply.
+    /// The redirections, in the order in which they apply.
     pub redirects: Vec<Redirect>,
-    /// For `LINENO` and messages.
+    /// The line number, for `LINENO` and error messages.
     pub line: usize,
 }
 
@@ -55,29 +55,29 @@ pub struct Command {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Kind {
-    /// `A=1 program argument`.
+    /// A simple command: `A=1 program argument`.
     Simple { assignments: Vec<Assignment>, words: Vec<Word> },
-    /// `{ …; }`.
+    /// A command group: `{ …; }`.
     Group(List),
-    /// `( … )`.
+    /// A subshell: `( … )`.
     Subshell(List),
-    /// Each branch is a condition and a body.
+    /// An `if` command. Each branch is a condition and a body.
     If { branches: Vec<(List, List)>, otherwise: Option<List> },
-    /// `while` or `until`.
+    /// A `while` or `until` loop.
     While { is_until: bool, condition: List, body: List },
-    /// `for` or `select`.
+    /// A `for` or `select` loop.
     For { is_select: bool, name: Bytes, words: Vec<Word>, body: List },
-    /// `for ((start; condition; step))`.
+    /// An arithmetic loop: `for ((start; condition; step))`.
     ArithmeticFor { clauses: Box<[Word; 3]>, body: List },
-    /// `case … esac`.
+    /// A `case … esac` command.
     Case { subject: Word, arms: Vec<Arm> },
-    /// `(( … ))`.
+    /// An arithmetic command: `(( … ))`.
     Arithmetic(Word),
-    /// `[[ … ]]`.
+    /// A conditional command: `[[ … ]]`.
     Test(Condition),
     /// The definition of a function.
     Function { name: Word, body: Rc<Command> },
-    /// `coproc`.
+    /// A `coproc` command.
     Coprocess { name: String, body: Rc<Command> },
 }
 
@@ -85,11 +85,11 @@ pub enum Kind {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Arm {
-    /// One of them must match.
+    /// The patterns, of which one must match.
     pub patterns: Vec<Word>,
-    /// May be empty.
+    /// The commands to run. May be empty.
     pub body: List,
-    /// `;;`, `;&` or `;;&`.
+    /// The operator that ends the arm: `;;`, `;&` or `;;&`.
     pub terminator: &'static str,
 }
 
@@ -97,17 +97,17 @@ pub struct Arm {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Condition {
-    /// `-LETTER WORD`.
+    /// A unary test: `-LETTER WORD`.
     Unary(u8, Word),
     /// A comparison.
     Binary(Word, &'static str, Word),
-    /// `!`.
+    /// A negation with `!`.
     Not(Box<Condition>),
-    /// In parentheses.
+    /// A condition in parentheses.
     Group(Box<Condition>),
-    /// `&&`.
+    /// Conditions joined by `&&`.
     All(Vec<Condition>),
-    /// `||`.
+    /// Conditions joined by `||`.
     Any(Vec<Condition>),
 }
 
@@ -119,11 +119,11 @@ pub struct Redirect {
     pub descriptor: i32,
     /// The name in `{name}>file`.
     pub variable: Option<Bytes>,
-    /// As it is written, such as `>>`.
+    /// The operator as written, such as `>>`.
     pub operator: &'static str,
     /// The word after the operator.
     pub target: Word,
-    /// Of `<<` and `<<-`.
+    /// The here-document of `<<` or `<<-`.
     pub document: Option<Rc<Document>>,
 }
 
@@ -134,6 +134,6 @@ pub struct Document {
     pub(crate) delimiter: Bytes,
     pub(crate) is_quoted: bool,
     pub(crate) strips_tabs: bool,
-    /// Set when the parser reaches the end of the line.
+    /// The document's text, which is set when the parser reaches the end of the line.
     pub(crate) body: OnceCell<Bytes>,
 }

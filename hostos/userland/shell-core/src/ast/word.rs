@@ -7,17 +7,17 @@ use crate::Bytes;
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Word {
-    /// As it is written.
+    /// The source text of the word.
     pub text: Bytes,
     pub(crate) parts: Vec<Part>,
-    /// Where `text` has an unquoted `{`, and after that `,` or `}`.
+    /// The offsets in `text` of each unquoted `{`, and of each unquoted `,` or `}` after the first `{`.
     pub(crate) braces: Vec<usize>,
-    /// It has the form `NAME=…`.
+    /// Whether the word has the form `NAME=…`.
     pub(crate) is_assignment: bool,
 }
 
 impl Word {
-    /// Its text, if it has neither quotes nor substitutions.
+    /// Returns the word's text if it has no quotes and no substitutions.
     pub fn literal(&self) -> Option<&[u8]> {
         match &self.parts[..] {
             [Part::Literal(text)] => Some(text),
@@ -25,7 +25,7 @@ impl Word {
         }
     }
 
-    /// Whether it names a builtin whose arguments are read as assignments.
+    /// Returns whether the word names a builtin whose arguments are parsed as assignments.
     pub(crate) fn is_declaration(&self) -> bool {
         matches!(
             self.literal(),
@@ -38,7 +38,7 @@ impl Word {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Assignment {
-    /// Of the variable.
+    /// The name of the variable.
     pub name: String,
     pub(crate) element: Element,
 }
@@ -54,7 +54,7 @@ pub(crate) struct Element {
 #[derive(Debug)]
 pub(crate) enum Part {
     Literal(Bytes),
-    /// In single quotes, or after a backslash.
+    /// Text that is in single quotes or follows a backslash.
     Quoted(Bytes),
     DoubleQuoted(Vec<Part>),
     Parameter(Box<Parameter>),
@@ -84,23 +84,23 @@ pub(crate) struct Parameter {
 pub(crate) enum Operator {
     #[default]
     None,
-    /// `${#a}`.
+    /// Takes the length: `${#a}`.
     Length,
-    /// `${!a[@]}`.
+    /// Lists an array's keys: `${!a[@]}`.
     Keys,
-    /// `${!prefix@}` and `${!prefix*}`.
+    /// Lists variable names: `${!prefix@}` and `${!prefix*}`.
     Names { is_joined: bool },
-    /// `${a:-word}` and its relatives.
+    /// Handles an unset or empty value, as in `${a:-word}`.
     Fallback { kind: Fallback, if_empty: bool, word: Word },
-    /// `${a#pattern}` and `${a%pattern}`.
+    /// Removes a prefix or suffix: `${a#pattern}` and `${a%pattern}`.
     Trim { is_suffix: bool, is_longest: bool, pattern: Word },
-    /// `${a/pattern/replacement}`.
+    /// Replaces matches: `${a/pattern/replacement}`.
     Replace { occurrence: Occurrence, pattern: Word, replacement: Word },
-    /// The `sign` is `^`, `,` or `~`.
+    /// Changes the case of letters. `sign` is `^`, `,` or `~`.
     Case { sign: u8, is_all: bool, pattern: Word },
-    /// `${a:offset:length}`.
+    /// Takes a slice: `${a:offset:length}`.
     Slice { offset: Word, length: Option<Word> },
-    /// `${a@LETTER}`.
+    /// Applies a transformation: `${a@LETTER}`.
     Transform(u8),
 }
 

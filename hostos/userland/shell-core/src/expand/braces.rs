@@ -1,15 +1,16 @@
-//! `{a,b}` and `{1..9}`. They work on a word's text, so `$a{1,2}` reads `a1` and `a2`.
+//! Brace expansion: `{a,b}` and `{1..9}`. It works on a word's source text, so `$a{1,2}` reads the variables `a1` and
+//! `a2`.
 
 use std::ops::Range;
 
 use crate::ast::Word;
 use crate::{Bytes, Error, Result};
 
-/// How many words one word may become.
+/// The maximum number of words that one word may expand to.
 const MAX_WORDS: usize = 20_000_000;
 const MAX_DEPTH: usize = 200;
 
-/// The texts that a word stands for; none if that is only its own.
+/// Expands the braces in a word. Returns `None` if there is nothing to expand.
 pub(super) fn expand(word: &Word) -> Result<Option<Vec<Bytes>>> {
     if word.braces.len() < 2 {
         return Ok(None);
@@ -50,7 +51,8 @@ fn expand_range(word: &Word, mut range: Range<usize>, depth: usize) -> Result<Ve
     Ok(texts)
 }
 
-/// What lies between the commas of the braces that open at `word.braces[index]`, if they are closed.
+/// Returns the comma-separated ranges in the braces that open at `word.braces[index]`, or `None` if they are not
+/// closed.
 fn items(word: &Word, index: usize) -> Option<Vec<Range<usize>>> {
     let mut items = Vec::new();
     let mut start = word.braces[index] + 1;
@@ -72,7 +74,7 @@ fn items(word: &Word, index: usize) -> Option<Vec<Range<usize>>> {
     None
 }
 
-/// The words of `FIRST..LAST..STEP`; none for any other text.
+/// Expands `FIRST..LAST..STEP`. Returns an empty list for any other text.
 fn sequence(text: &[u8]) -> Result<Vec<Bytes>> {
     let (first, last, step) = match str::from_utf8(text).unwrap_or_default().split("..").collect::<Vec<_>>()[..]
     {

@@ -6,14 +6,14 @@ use crate::{Bytes, quote};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mark {
-    /// Unquoted in the script: it may be a wildcard.
+    /// A byte that is unquoted in the script, and may be a wildcard.
     Literal,
-    /// From an unquoted substitution: it may be a wildcard or a separator.
+    /// A byte from an unquoted substitution, which may be a wildcard or a separator.
     Expanded,
     Quoted,
-    /// Not a byte, but empty quotes, which keep a field from vanishing.
+    /// A placeholder for empty quotes, which preserve an empty field.
     Empty,
-    /// Not a byte, but the boundary between two elements of `"$@"`.
+    /// A placeholder for the boundary between two elements of `"$@"`.
     Boundary,
 }
 
@@ -21,9 +21,9 @@ pub(super) enum Mark {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Fields,
-    /// One string with marks.
+    /// A single string that keeps its quoting marks, for use as a pattern.
     Pattern,
-    /// One string without marks.
+    /// A single string without quoting marks.
     Text,
 }
 
@@ -94,7 +94,8 @@ impl<'a> Field<'a> {
         pattern
     }
 
-    /// In the brackets of a regular expression a backslash is an ordinary character, so nothing is escaped there.
+    /// Converts the field to a regular expression. Nothing is escaped inside brackets, where a backslash is an ordinary
+    /// character.
     pub(super) fn regex(self) -> Bytes {
         let mut regex = Bytes::new();
         let mut at = 0;

@@ -26,7 +26,7 @@ pub(super) fn push(host: &dyn Host, field: Field<'_>, fields: &mut Vec<Bytes>) -
     Ok(())
 }
 
-/// A quick test that most words fail.
+/// Checks quickly whether a word could be a pattern. Most words cannot.
 pub(super) fn may_be_pattern<'a>(mut unquoted: impl Iterator<Item = &'a u8>) -> bool {
     let mut has_bracket = false;
     unquoted.any(|&byte| {
@@ -39,7 +39,7 @@ fn syntax(host: &dyn Host) -> Syntax {
     Syntax { ignores_case: host.is_on(Flag::NoCaseGlob), ..Syntax::of(host.state()) }
 }
 
-/// The existing paths that a pattern matches.
+/// Returns the existing paths that a pattern matches.
 pub fn matching_paths(host: &dyn Host, pattern: &[u8]) -> Vec<Bytes> {
     let mut paths = vec![Bytes::new()];
     let mut components = pattern.split(|&byte| byte == b'/').peekable();
@@ -60,7 +60,7 @@ pub fn matching_paths(host: &dyn Host, pattern: &[u8]) -> Vec<Bytes> {
     paths
 }
 
-/// The paths in `directory` that match one component. Before the last component they end with a slash.
+/// Returns the paths in `directory` that match one component. Before the last component they end with a slash.
 fn entries(host: &dyn Host, directory: &[u8], pattern: &Pattern, is_last: bool) -> Vec<Bytes> {
     let path = |name: Bytes| [directory, &name, if is_last { b"" } else { b"/" }].concat();
     if let Some(name) = pattern.literal() {
@@ -84,7 +84,7 @@ fn names(host: &dyn Host, directory: &[u8], wants_hidden: bool) -> Vec<Bytes> {
     names
 }
 
-/// `top` and the directories below it, or `with_files` all that is below it. Links are not followed.
+/// Lists `top` and all directories below it, or with `with_files` everything below it. Does not follow symlinks.
 fn tree(host: &dyn Host, top: Bytes, with_files: bool, with_links: bool) -> Vec<Bytes> {
     if !top.is_empty() && !host.test_file(b'd', &top) {
         return Vec::new();
@@ -109,7 +109,7 @@ fn tree(host: &dyn Host, top: Bytes, with_files: bool, with_links: bool) -> Vec<
     found
 }
 
-/// Those of `GLOBIGNORE`, each split into its components.
+/// Returns the patterns of `GLOBIGNORE`, each split into path components.
 fn ignored_patterns(host: &dyn Host) -> Vec<Vec<Pattern>> {
     let Some(list) = host.state().variables.text("GLOBIGNORE") else { return Vec::new() };
     let mut open_brackets = 0;

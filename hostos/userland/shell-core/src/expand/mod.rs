@@ -1,4 +1,4 @@
-//! Words to arguments: braces, then tildes and substitutions, then field splitting, then file names.
+//! Expands words to arguments: first braces, then tildes and substitutions, then field splitting, then file names.
 //!
 //! Substitutions fill a `Buffer`, which records for each byte whether it was quoted. The later steps read those
 //! marks, so a value is never scanned for quotes or for `$`.
@@ -29,9 +29,9 @@ use crate::{Bytes, Host, Result, assign, parse, quote};
 #[derive(Default)]
 #[non_exhaustive]
 pub struct Arguments {
-    /// With the command's name first.
+    /// The expanded fields, starting with the command's name.
     pub fields: Vec<Bytes>,
-    /// Those fields that were written as `NAME=(…)`, unlike a string that happens to have parentheses.
+    /// The fields that were written as `NAME=(…)`, as opposed to strings that merely contain parentheses.
     pub arrays: Vec<Bytes>,
 }
 
@@ -106,12 +106,12 @@ pub fn text(host: &mut dyn Host, word: &Word) -> Result<Bytes> {
     Ok(fill(host, &word.parts, Purpose::Text, Tildes::Start)?.bytes)
 }
 
-/// The same for the value of an assignment.
+/// Expands the value of an assignment to one string, without field splitting or pathname expansion.
 pub(crate) fn assigned(host: &mut dyn Host, word: &Word) -> Result<Bytes> {
     Ok(fill(host, &word.parts, Purpose::Text, Tildes::Value)?.bytes)
 }
 
-/// The same for a value in the parentheses of an associative array, where a tilde is an ordinary character.
+/// Expands a value in an associative array literal to one string. A tilde is an ordinary character there.
 pub(crate) fn associated(host: &mut dyn Host, word: &Word) -> Result<Bytes> {
     Ok(fill(host, &word.parts, Purpose::Text, Tildes::None)?.bytes)
 }
@@ -124,7 +124,7 @@ pub fn word_list(host: &mut dyn Host, text: &[u8]) -> Result<Vec<Bytes>> {
     Ok(split::fields(host.state(), &buffer).into_iter().map(|range| buffer.field(range).text()).collect())
 }
 
-/// Expands a word to a pattern, in which what was quoted stands for itself.
+/// Expands a word to a pattern, in which quoted text is literal.
 pub fn pattern(host: &mut dyn Host, word: &Word, syntax: Syntax) -> Result<Pattern> {
     Ok(Pattern::new(&pattern_text(host, word)?, syntax))
 }
@@ -143,7 +143,7 @@ pub fn template(host: &mut dyn Host, text: &[u8]) -> Result<Bytes> {
     Ok(fill(host, &[Part::DoubleQuoted(parts)], Purpose::Text, Tildes::None)?.bytes)
 }
 
-/// The text of a here-document.
+/// Expands the text of a here-document.
 pub fn document(host: &mut dyn Host, document: &Document) -> Result<Bytes> {
     let body = document.body.get().map_or(&[][..], Vec::as_slice);
     if document.is_quoted { Ok(body.to_vec()) } else { template(host, body) }

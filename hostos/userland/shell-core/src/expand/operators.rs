@@ -8,7 +8,7 @@ use crate::options::Flag;
 use crate::pattern::{Pattern, Syntax};
 use crate::{Bytes, Encoding, Host, Result};
 
-/// Any other operator leaves the value as it is.
+/// Applies a pattern operator. Any other operator leaves the value unchanged.
 pub(super) fn apply(host: &mut dyn Host, operand: Operand, operator: &Operator) -> Result<Operand> {
     let exact = |host: &dyn Host| Syntax { ignores_case: false, ..Syntax::of(host.state()) };
     Ok(match operator {
@@ -46,7 +46,7 @@ pub(super) fn apply(host: &mut dyn Host, operand: Operand, operator: &Operator) 
     })
 }
 
-/// The replacement, split at each unquoted `&`, which stands for the match.
+/// Returns the replacement, split at each unquoted `&`, which stands for the match.
 fn replacement_pieces(host: &mut dyn Host, word: &Word) -> Result<Vec<Bytes>> {
     let buffer = super::fill(host, &word.parts, Purpose::Pattern, Tildes::Start)?;
     if !host.is_on(Flag::PatsubReplacement) {

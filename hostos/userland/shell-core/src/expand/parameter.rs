@@ -86,8 +86,8 @@ impl Expander<'_> {
         Ok(())
     }
 
-    /// What joins keys or names where bash treats them unlike the elements of an array: `*` with an empty `IFS` is one
-    /// field even without quotes, and `@` in an assignment is joined as `*` is.
+    /// Returns the separator for keys or names in the cases where bash joins them differently from array elements. With
+    /// an empty `IFS`, `*` gives one field even without quotes. In an assignment, `@` is joined like `*`.
     fn glue(&self, operator: &Operator, place: &Place<'_>, mark: Mark) -> Option<Bytes> {
         let is_keys = match operator {
             Operator::Keys => true,
@@ -140,7 +140,7 @@ fn is_joined(place: &Place<'_>) -> bool {
     matches!(place.selector, Selector::All { is_joined: true })
 }
 
-/// Whether it is not a positional or special parameter.
+/// Returns whether `name` is a variable rather than a positional or special parameter.
 pub(super) fn is_variable(name: &str) -> bool {
     matches!(name.as_bytes(), [b'a'..=b'z' | b'A'..=b'Z' | b'_', ..])
 }
@@ -152,7 +152,7 @@ fn locate<'a>(host: &mut dyn Host, name: &'a str) -> Result<Place<'a>> {
     }
 }
 
-/// The place that `${!pointer}` means.
+/// Resolves the indirection `${!pointer}`.
 fn follow(host: &mut dyn Host, pointer: &Place<'_>) -> Result<Place<'static>> {
     let target = match fetch(host, pointer) {
         Operand::One(text) => text,
@@ -196,7 +196,7 @@ fn fetch(host: &mut dyn Host, place: &Place<'_>) -> Operand {
     text.map_or(Operand::Unset, Operand::One)
 }
 
-/// The value, which `set -u` demands to be set.
+/// Returns a parameter's value. Under `set -u`, fails if the parameter is unset.
 pub(super) fn require(host: &mut dyn Host, place: &Place<'_>) -> Result<Operand> {
     match fetch(host, place) {
         Operand::Unset if host.is_on(Flag::NoUnset) => Err(Error::unbound(&match &place.selector {

@@ -5,14 +5,14 @@ use crate::ast::{Element, Part};
 use crate::text::decimal;
 use crate::{Bytes, Error, Host, Result};
 
-/// Where a tilde stands for a directory.
+/// The positions in a word at which a tilde is expanded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Tildes {
     None,
     Start,
-    /// At the start and after each colon.
+    /// A tilde is expanded at the start and after each colon.
     Value,
-    /// The same after the first `=`.
+    /// A tilde is expanded after the first `=` and after each later colon.
     Assignment,
 }
 
@@ -20,7 +20,7 @@ pub(super) struct Expander<'a> {
     pub(super) host: &'a mut dyn Host,
     pub(super) out: Buffer,
     tildes: Tildes,
-    /// The current double quotes hold a `$@` without elements, so they make no field by themselves.
+    /// Whether the current double quotes contain an empty `$@`, in which case the quotes alone create no field.
     pub(super) saw_empty_list: bool,
 }
 
@@ -89,13 +89,13 @@ impl<'a> Expander<'a> {
         }
     }
 
-    /// The directory for the `~name` that starts the text, and the length of that.
+    /// Returns the directory for a leading `~name`, and the length of that prefix.
     fn directory(&self, text: &[u8], ends_word: bool) -> Option<(Bytes, usize)> {
         let length = text.iter().position(|byte| b"/:".contains(byte)).or(ends_word.then_some(text.len()))?;
         Some((self.host.tilde(&text[1..length])?, length))
     }
 
-    /// Parentheses that assign no array here, as in `eval a=($b)`.
+    /// Expands an array literal as plain text where it assigns nothing, as in `eval a=($b)`.
     fn array_as_text(&mut self, elements: &[Element]) -> Result<()> {
         self.out.push_quoted(b"(");
         for (index, element) in elements.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! `${name:offset:length}`, of a string, an array or the arguments.
+//! Expands `${name:offset:length}` for a string, an array or the positional parameters.
 
 use super::parameter::{Operand, is_variable, require};
 use crate::ast::Word;

@@ -10,7 +10,8 @@ pub(super) fn fields(state: &State, buffer: &Buffer) -> Vec<Range<usize>> {
     Splitter::new(state, buffer).collect()
 }
 
-/// Splits a line for `read`. The last of `max_fields` fields takes the rest. `escaped` lists the bytes that cannot separate.
+/// Splits a line for `read` into at most `max_fields` fields, the last of which takes the rest. `escaped` lists the
+/// bytes that cannot be separators.
 pub fn split_line(state: &State, line: &[u8], escaped: &[usize], max_fields: usize) -> Vec<Bytes> {
     let mut buffer = Buffer::new(Purpose::Fields);
     buffer.push(line, Mark::Expanded);
@@ -41,7 +42,7 @@ impl<'a> Splitter<'a> {
         splitter
     }
 
-    /// The length of the separator at this position.
+    /// Returns the length of the separator at this position.
     fn separator(&self, at: usize) -> Option<usize> {
         let rest = &self.buffer.bytes[at..];
         match (self.buffer.marks.get(at)?, self.encoding) {

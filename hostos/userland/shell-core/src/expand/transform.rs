@@ -1,4 +1,4 @@
-//! `${name@LETTER}`.
+//! Expands the transformations `${name@LETTER}`.
 
 use super::operators::change_case;
 use super::parameter::{Operand, is_variable, require};

@@ -12,7 +12,7 @@ pub(super) struct Replacement {
 }
 
 impl Parser<'_> {
-    /// Replaces the next word for as long as it is an alias, and returns whether it was one.
+    /// Repeatedly expands the next word as an alias. Returns whether any alias was expanded.
     pub(super) fn replace_aliases(&mut self) -> bool {
         let before = self.reader.aliases.len();
         loop {

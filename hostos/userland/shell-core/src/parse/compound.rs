@@ -138,7 +138,7 @@ impl Parser<'_> {
         Ok(Kind::Case { subject, arms })
     }
 
-    /// What follows the name of a function.
+    /// Parses the rest of a function definition after its name.
     pub(super) fn function(&mut self, name: Word) -> Result<Kind> {
         if self.sees_empty_parentheses() {
             self.expect("(")?;

@@ -1,4 +1,4 @@
-//! The expression in `[[ … ]]`.
+//! Parses the expression in `[[ … ]]`.
 
 use super::Parser;
 use super::word::End;

@@ -7,7 +7,7 @@ use crate::{Bytes, Error, Result};
 /// How deep commands and substitutions may be nested.
 const MAX_DEPTH: usize = 200;
 
-/// Whether a byte ends a word unless it is quoted.
+/// Returns whether a byte ends a word unless it is quoted.
 pub(super) fn is_delimiter(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b';' | b'&' | b'|' | b'(' | b')' | b'<' | b'>')
 }
@@ -17,7 +17,7 @@ pub(super) fn unclosed(closer: u8) -> Error {
 }
 
 impl Parser<'_> {
-    /// The next byte, even if it is a backslash that joins two lines.
+    /// Returns the next byte, even if it is a backslash that joins two lines.
     pub(super) fn peek_raw(&mut self) -> Option<u8> {
         while self.reader.is_drained() && !self.is_at_end {
             match self.input.line(!self.reader.text.is_empty()) {
@@ -42,7 +42,7 @@ impl Parser<'_> {
         }
     }
 
-    /// A later byte of the lines that are read already.
+    /// Returns the byte `distance` ahead, without reading further lines.
     pub(super) fn ahead(&self, distance: usize) -> Option<u8> {
         self.reader.text.get(self.reader.at + distance).copied()
     }
@@ -94,7 +94,7 @@ impl Parser<'_> {
         text.strip_suffix(b"\\\n").unwrap_or(text).to_vec()
     }
 
-    /// Skips a comment too, but not the line break.
+    /// Skips blanks and a comment, but not the line break.
     pub(super) fn skip_blanks(&mut self) {
         while matches!(self.peek(), Some(b' ' | b'\t')) {
             self.advance();
@@ -114,7 +114,7 @@ impl Parser<'_> {
         }
     }
 
-    /// The bytes up to the next delimiter, without moving past them.
+    /// Returns the bytes up to the next delimiter, without moving past them.
     pub(super) fn token(&mut self) -> Bytes {
         self.skip_blanks();
         self.look_ahead(|parser| parser.take_while(|byte| !is_delimiter(byte)))

@@ -26,7 +26,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Commands up to a word or operator that closes something.
+    /// Parses commands up to a closing keyword or operator.
     pub(super) fn list(&mut self) -> Result<List> {
         let mut list = List::new();
         loop {
@@ -49,13 +49,13 @@ impl Parser<'_> {
         }
     }
 
-    /// A list that is not empty.
+    /// Parses a list that must not be empty.
     pub(super) fn body(&mut self) -> Result<List> {
         let list = self.list()?;
         if list.is_empty() { Err(self.unexpected()) } else { Ok(list) }
     }
 
-    /// A chain, and whether another may follow it.
+    /// Parses a chain, and returns whether another chain may follow.
     fn chain(&mut self) -> Result<(Chain, bool)> {
         let mut pipelines = vec![self.pipeline()?];
         while let Some(operator) = ["&&", "||"].into_iter().find(|operator| self.eat(operator)) {

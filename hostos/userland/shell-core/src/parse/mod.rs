@@ -1,4 +1,4 @@
-//! Text to commands, by recursive descent over bytes.
+//! Parses text into commands, by recursive descent over bytes.
 //!
 //! There is no separate tokenizer, because what a byte means depends on where the grammar is. A line is requested only
 //! when the command cannot end without it: the rest of the input may be data for that command, or an archive.
@@ -29,15 +29,15 @@ pub const KEYWORDS: &[&str] = &[
 
 /// Where a script's lines come from, and the settings that affect how they are read.
 pub trait Input {
-    /// The next line with its line break, or none at the end. `continues` says that a command has begun.
+    /// Returns the next line with its line break, or none at the end. `continues` says that a command has begun.
     fn line(&mut self, continues: bool) -> Option<Bytes>;
 
-    /// The replacement for a word at the start of a command.
+    /// Returns the replacement for a word at the start of a command.
     fn alias(&self, _name: &[u8]) -> Option<Bytes> {
         None
     }
 
-    /// Whether `@(…)` and its relatives belong to words.
+    /// Returns whether extended patterns such as `@(…)` are allowed in words.
     fn has_extglob(&self) -> bool {
         true
     }
@@ -72,7 +72,7 @@ impl Reader {
         Self { earlier_lines: line.saturating_sub(1), ..Self::default() }
     }
 
-    /// The commands up to the next line break that ends one; none at the end of the input.
+    /// Parses commands up to the next line break that ends a command. Returns `None` at the end of the input.
     pub fn read(&mut self, input: &mut dyn Input) -> Result<Option<List>> {
         if self.is_drained() {
             *self = Self::new(self.earlier_lines + self.line_starts.len() + 1);
@@ -84,12 +84,12 @@ impl Reader {
         commands
     }
 
-    /// The number of the line that it has reached.
+    /// Returns the current line number.
     pub fn line(&self) -> usize {
         self.earlier_lines + self.line_starts.partition_point(|&start| start <= self.at)
     }
 
-    /// Whether it has returned all that it took from the input.
+    /// Returns whether all text taken from the input has been parsed.
     pub fn is_drained(&self) -> bool {
         self.at >= self.text.len()
     }
@@ -132,7 +132,7 @@ pub(crate) fn word(text: &[u8]) -> Result<Word> {
     whole(text, |parser| parser.word_until(word::End::Input))
 }
 
-/// The same for what stands between an array's brackets, where `<(` is a comparison.
+/// Parses an array subscript as one word, in which `<(` is a comparison.
 pub(crate) fn subscript(text: &[u8]) -> Result<Word> {
     whole(text, |parser| parser.word_until(word::End::OneOf(b"")))
 }

@@ -1,4 +1,4 @@
-//! What follows a `$`.
+//! Parses the expansions that start with `$`.
 
 use super::Parser;
 use super::cursor::unclosed;

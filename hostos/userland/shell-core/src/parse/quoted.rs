@@ -18,7 +18,7 @@ impl Parser<'_> {
         }
     }
 
-    /// The rest of `$'…'`.
+    /// Parses the rest of a `$'…'` string.
     pub(super) fn dollar_quoted(&mut self) -> Result<Part> {
         let mut text = Bytes::new();
         escapes::decode(&self.escaped_until(b'\'', b"")?, Dialect::Quotes, &mut text);
@@ -29,7 +29,7 @@ impl Parser<'_> {
         self.escaped_until(b'`', if is_in_quotes { b"$`\\\"" } else { b"$`\\" }).map(Part::Backquoted)
     }
 
-    /// The text up to a `closer` without a backslash. The bytes in `unescaped` lose theirs.
+    /// Reads text up to an unescaped `closer`, removing the backslash before any byte in `unescaped`.
     fn escaped_until(&mut self, closer: u8, unescaped: &[u8]) -> Result<Bytes> {
         let mut text = Bytes::new();
         loop {
@@ -65,7 +65,7 @@ impl Parser<'_> {
         Ok(parts)
     }
 
-    /// The word of `"${a:-word}"`. Single quotes stay in it, but a pair of them hides a brace.
+    /// Parses the word in `"${a:-word}"`. Single quotes are kept, but a brace between them does not end the word.
     pub(super) fn quoted_fallback(&mut self) -> Result<Word> {
         let mut parts = Vec::new();
         let mut is_in_pair = false;
@@ -87,7 +87,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `((…))`, unless it turns out to be a subshell in parentheses.
+    /// Parses `((…))`. Returns `None` if the text turns out to be nested subshells.
     pub(super) fn double_parentheses(&mut self) -> Result<Option<Word>> {
         if !self.sees("((") {
             return Ok(None);
@@ -99,7 +99,8 @@ impl Parser<'_> {
         })
     }
 
-    /// An expression up to one of `closers` that belongs to no parenthesis, bracket or `?` in it.
+    /// Parses an expression up to one of `closers`, skipping closers that belong to an inner parenthesis, bracket or
+    /// `?`.
     pub(super) fn arithmetic(&mut self, closers: &[u8]) -> Result<Word> {
         let start = self.reader.at;
         let mut parts = Vec::new();
@@ -121,7 +122,8 @@ impl Parser<'_> {
         Ok(Word { parts, text: self.text_since(start), ..Word::default() })
     }
 
-    /// A backslash escapes `$`, a backquote, itself and what is `escapable`, and stays before all else.
+    /// Parses one part of quoted text. A backslash escapes `$`, a backquote, a backslash and the bytes in `escapable`,
+    /// and is otherwise literal.
     fn quoted_part(&mut self, parts: &mut Vec<Part>, escapable: &[u8]) -> Result<()> {
         match self.take_raw() {
             Some(b'\\') => match self.take_raw() {

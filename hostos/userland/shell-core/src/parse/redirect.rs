@@ -8,7 +8,7 @@ use crate::ast::{Document, Redirect};
 use crate::text::{self, Reference, show};
 use crate::{Bytes, Result, quote};
 
-/// Each comes before those that it starts with.
+/// The redirection operators, ordered so that each comes before its prefixes.
 const OPERATORS: [&str; 12] = ["<<<", "<<-", "<<", "<&", "<>", "<", ">>", ">&", ">|", ">", "&>>", "&>"];
 
 impl Parser<'_> {
@@ -34,7 +34,7 @@ impl Parser<'_> {
         Ok(Some(redirect))
     }
 
-    /// A redirection up to its target.
+    /// Parses a redirection up to, but not including, its target.
     fn redirect_operator(&mut self) -> Option<Redirect> {
         self.peek().filter(|byte| matches!(byte, b'0'..=b'9' | b'{' | b'<' | b'>' | b'&'))?;
         let prefix = self.take_while(|byte| !super::cursor::is_delimiter(byte));

@@ -68,7 +68,7 @@ impl Parser<'_> {
         Ok(None)
     }
 
-    /// An optional subscript, and `=` or `+=`. The value is left to the caller.
+    /// Parses an optional subscript followed by `=` or `+=`. The caller parses the value.
     fn target(&mut self) -> Result<Option<Element>> {
         let rule = |parser: &mut Self| {
             let subscript = parser.subscript()?;

@@ -10,7 +10,7 @@ use crate::{Result, text};
 pub(super) enum End {
     /// A blank or an operator.
     Delimiter,
-    /// The same, except `|` and what is in parentheses.
+    /// A blank or an operator other than `|`, outside parentheses.
     Regex,
     /// The `]` of a subscript.
     Bracket,
@@ -85,7 +85,7 @@ impl Parser<'_> {
         Ok(word)
     }
 
-    /// Whether a parenthesis after this much of a word opens a group of a pattern.
+    /// Returns whether a parenthesis after the partial `word` opens a pattern group.
     fn starts_group(&self, word: &Word) -> bool {
         let Some(Part::Literal(text)) = word.parts.last() else { return false };
         self.has_extglob && text.last().is_some_and(|sign| b"?*+@!".contains(sign))
@@ -106,7 +106,8 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Commands in parentheses, inside a word. A line break in them does not start the here-documents of the outer line.
+    /// Parses parenthesized commands inside a word. A line break among them does not start the outer line's
+    /// here-documents.
     pub(super) fn substitution(&mut self) -> Result<List> {
         self.expect("(")?;
         let outer_documents = std::mem::take(&mut self.documents);

@@ -1,8 +1,8 @@
-//! Reads a pattern. No pattern is invalid: what is not closed stands for itself.
+//! Compiles a pattern. Every pattern is valid, because an unclosed construct is treated as literal text.
 
 use super::{Node, Syntax};
 
-/// Groups that are nested deeper stand for themselves.
+/// The maximum nesting depth of groups. Deeper groups are treated as literal text.
 const MAX_DEPTH: usize = 200;
 
 pub(super) enum Member {

@@ -1,7 +1,7 @@
 //! Patterns with `*`, `?`, brackets and the groups of `extglob`. A backslash quotes the next character.
 //!
-//! They are not translated to regular expressions, which have no `!(…)` and no shortest match. The matcher carries
-//! the set of positions that the pattern so far can reach, so stars never multiply its time.
+//! Patterns are not translated to regular expressions, which lack `!(…)` and shortest matches. The matcher tracks the
+//! set of reachable positions, so several stars do not multiply the running time.
 
 mod compile;
 
@@ -23,7 +23,7 @@ pub struct Syntax {
 }
 
 impl Syntax {
-    /// As the options say for `case`.
+    /// Returns the syntax that the shell's options select for `case`.
     pub fn of(state: &State) -> Self {
         Self {
             encoding: state.encoding(),
@@ -49,12 +49,12 @@ enum Node {
 }
 
 impl Pattern {
-    /// Every text is a valid pattern.
+    /// Compiles a pattern. Every text is a valid pattern.
     pub fn new(text: &[u8], syntax: Syntax) -> Self {
         Self { nodes: compile::nodes(text, syntax, 0), syntax }
     }
 
-    /// Whether it matches the whole text.
+    /// Returns whether the pattern matches the whole text.
     pub fn matches(&self, text: &[u8]) -> bool {
         match &self.nodes[..] {
             [nodes @ .., Node::Star] => !self.ends(nodes, text, 0).is_empty(),
@@ -62,20 +62,20 @@ impl Pattern {
         }
     }
 
-    /// The length of a prefix that it matches.
+    /// Returns the length of the shortest or longest matching prefix.
     pub(crate) fn prefix(&self, text: &[u8], is_longest: bool) -> Option<usize> {
         let ends = self.ends(&self.nodes, text, 0);
         if is_longest { ends.last().copied() } else { ends.first().copied() }
     }
 
-    /// The start of a suffix that it matches.
+    /// Returns the start of the shortest or longest matching suffix.
     pub(crate) fn suffix(&self, text: &[u8], is_longest: bool) -> Option<usize> {
         let matches = |start: &usize| self.matches(&text[*start..]);
         let mut starts = self.boundaries(text, 0);
         if is_longest { starts.find(matches) } else { Vec::from_iter(starts).into_iter().rfind(matches) }
     }
 
-    /// The leftmost and then longest match.
+    /// Returns the leftmost and then longest match.
     pub(crate) fn find(&self, text: &[u8]) -> Option<Range<usize>> {
         let tries = if matches!(self.nodes.first(), Some(Node::Star)) { 1 } else { usize::MAX };
         self.boundaries(text, 0)
@@ -87,7 +87,7 @@ impl Pattern {
         self.nodes.is_empty()
     }
 
-    /// Its text, if it has no wildcard.
+    /// Returns the pattern's text if it has no wildcard.
     pub(crate) fn literal(&self) -> Option<Bytes> {
         let mut text = Bytes::new();
         for node in &self.nodes {
@@ -97,7 +97,7 @@ impl Pattern {
         Some(text)
     }
 
-    /// Whether it spells out a leading dot, as it must to match a hidden file.
+    /// Returns whether the pattern starts with a literal dot, which is required to match a hidden file.
     pub(crate) fn starts_with_dot(&self) -> bool {
         starts_with_dot(&self.nodes)
     }
@@ -106,7 +106,7 @@ impl Pattern {
         std::iter::successors(Some(from), move |&at| Some(at + self.syntax.encoding.first(&text[at..])?.1))
     }
 
-    /// Where the matches of `nodes` that begin at `start` end, in ascending order.
+    /// Returns the end offsets of all matches of `nodes` from `start`, in ascending order.
     fn ends(&self, mut nodes: &[Node], text: &[u8], mut start: usize) -> Vec<usize> {
         // Most attempts fail here, before anything is allocated.
         while let [node @ (Node::Character(_) | Node::Any | Node::Set { .. }), rest @ ..] = nodes {
@@ -152,7 +152,7 @@ impl Pattern {
         ends.into_iter().collect()
     }
 
-    /// The position after the character at `at`, if the node accepts that.
+    /// Returns the position after the character at `at`, if the node accepts that.
     fn step(&self, node: &Node, text: &[u8], at: usize) -> Option<usize> {
         let (code, length) = self.syntax.encoding.first(&text[at..])?;
         let contains = |member: &Member| match *member {

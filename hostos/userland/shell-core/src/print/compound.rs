@@ -43,7 +43,7 @@ impl Printer {
         }
     }
 
-    /// The first line of `for` and `case`.
+    /// Prints the first line of a `for` or `case` command.
     pub(super) fn head(&mut self, kind: &Kind) {
         match kind {
             Kind::For { is_select, name, words, .. } => {

@@ -1,5 +1,5 @@
-//! Commands back to text, in the layout of bash's `declare -f`. The text parses to the same commands, which is how
-//! functions reach other shells.
+//! Prints commands in the layout of bash's `declare -f`. The text parses to the same commands, so it can pass functions
+//! to other shells.
 
 mod compound;
 
@@ -8,7 +8,7 @@ use std::rc::Rc;
 use crate::Bytes;
 use crate::ast::{Assignment, Chain, Command, Document, Kind, Pipeline, Redirect};
 
-/// The definition of a function.
+/// Formats the definition of a function.
 pub fn function(name: &[u8], body: &Command) -> Bytes {
     let mut printer = Printer::default();
     printer.function(name, body);
@@ -16,26 +16,26 @@ pub fn function(name: &[u8], body: &Command) -> Bytes {
     printer.out
 }
 
-/// A function as the value of an environment variable, which must start with `() {`.
+/// Formats a function as the value of an environment variable, which must start with `() {`.
 pub fn exported_function(body: &Command) -> Bytes {
     b"() ".iter().copied().chain(function(b"", body).into_iter().skip_while(|&byte| byte != b'{')).collect()
 }
 
-/// Commands joined by `|`, on one line, as `jobs` shows them.
+/// Formats a pipeline on one line, as `jobs` shows it.
 pub fn stages(commands: &[Rc<Command>]) -> Bytes {
     let mut printer = Printer { is_one_line: true, ..Printer::default() };
     printer.stages(commands);
     printer.out
 }
 
-/// The same for a chain.
+/// Formats a chain on one line, as `jobs` shows it.
 pub fn chain(chain: &Chain) -> Bytes {
     let mut printer = Printer { is_one_line: true, ..Printer::default() };
     chain.pipelines.iter().for_each(|pipeline| printer.pipeline(pipeline));
     printer.out
 }
 
-/// A command as `BASH_COMMAND` has it: of `for` and `case` only the first line.
+/// Formats a command for `BASH_COMMAND`, which holds only the first line of `for` and `case`.
 pub fn head(command: &Command) -> Bytes {
     let mut printer = Printer::default();
     match command.kind {

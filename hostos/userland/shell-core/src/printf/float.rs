@@ -38,7 +38,7 @@ pub(super) fn format(text: &mut &[u8], letter: u8, precision: usize, keeps_point
 
 /// `0.DIGITS` times ten to the power of `point`.
 struct Decimal {
-    /// From 0 to 9, without zeros at either end.
+    /// The decimal digits (0 to 9), without leading or trailing zeros.
     digits: Vec<u8>,
     point: i64,
 }
@@ -94,7 +94,8 @@ impl Decimal {
         }
     }
 
-    /// Whether the nearest `long double` is above it; none if that is exact, or the number is too long to tell.
+    /// Returns whether the nearest `long double` is greater than this number, or `None` if they are equal or the number
+    /// is too long to decide.
     fn is_larger_in_binary(&self) -> Option<bool> {
         let length = self.digits.len() as i64;
         let numerator = u128::from(self.text(0..length).parse::<u64>().ok()?);

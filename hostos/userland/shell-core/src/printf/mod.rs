@@ -12,8 +12,8 @@ use crate::{Bytes, Error, Host, Result, assign, quote};
 /// The largest width or precision.
 const MAX_WIDTH: u128 = 100_000_000;
 
-/// The output, and whether there was no error. The format repeats until the arguments are used up. Errors go to the
-/// host, since what was formatted before them is still printed.
+/// Formats the arguments, repeating the format until all are used. Returns the output and whether formatting succeeded.
+/// Errors are reported to the host, because the output before an error is still printed.
 pub fn format(host: &mut dyn Host, format: &[u8], arguments: &[Bytes]) -> (Bytes, bool) {
     let mut formatter = Formatter { host, arguments, out: Bytes::new(), is_valid: true };
     loop {
@@ -124,7 +124,7 @@ impl<'a> Formatter<'a> {
         self.integer_within(-i128::from(u64::MAX)..=u64::MAX.into())
     }
 
-    /// Warns of a number outside the range.
+    /// Reads the next argument as an integer, and warns if it is outside `range`.
     fn integer_within(&mut self, range: std::ops::RangeInclusive<i128>) -> i128 {
         let argument = self.argument();
         if let [b'\'' | b'"', rest @ ..] = argument {
@@ -187,7 +187,7 @@ impl<'a> Formatter<'a> {
     }
 }
 
-/// Whether a number is negative, and the text after its sign.
+/// Returns whether a number is negative, and the text after its sign.
 fn split_sign(text: &[u8]) -> (bool, &[u8]) {
     match text.trim_ascii_start() {
         [sign @ (b'-' | b'+'), rest @ ..] => (*sign == b'-', rest),

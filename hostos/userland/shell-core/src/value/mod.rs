@@ -13,7 +13,7 @@ use crate::{Bytes, Encoding, quote};
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub enum Value {
-    /// It is declared, but not assigned.
+    /// The variable is declared but has no value.
     #[default]
     Unset,
     /// A string.
@@ -41,12 +41,12 @@ impl Key {
 }
 
 impl Value {
-    /// An array without gaps.
+    /// Creates an indexed array without gaps.
     pub fn list(items: impl IntoIterator<Item = Bytes>) -> Self {
         Self::Indexed((0..).zip(items).collect())
     }
 
-    /// The string, or element 0.
+    /// Returns the string, or element 0.
     pub fn text(&self) -> Option<&[u8]> {
         self.get(&Key::Index(0))
     }
@@ -76,7 +76,7 @@ impl Value {
         }
     }
 
-    /// The index after the highest.
+    /// Returns the highest index plus one.
     pub(crate) fn end(&self) -> i64 {
         match self {
             Self::Indexed(items) => items.last_key_value().map_or(0, |(index, _)| index.saturating_add(1)),
@@ -94,7 +94,7 @@ impl Value {
         item.map(Vec::as_slice)
     }
 
-    /// The string or an element, which is created if it is missing.
+    /// Returns the string or an element, which is created if it is missing.
     pub(crate) fn entry(&mut self, key: Option<&Key>) -> &mut Bytes {
         match (self, key) {
             (Self::Text(text), _) => text,
@@ -116,7 +116,7 @@ impl Value {
         }
     }
 
-    /// As `set` prints it.
+    /// Formats the value as `set` prints it.
     pub fn quoted(&self, encoding: Encoding) -> Bytes {
         if let Self::Text(text) = self {
             return quote::if_needed(text, encoding);

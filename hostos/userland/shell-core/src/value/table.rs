@@ -1,5 +1,5 @@
-//! Associative arrays. Their order is unspecified, yet it shows in what scripts print and write, so it is the one
-//! that bash has: by FNV-1 hash, and in a bucket the newest first.
+//! Associative arrays. Their order is unspecified but visible in scripts' output, so it matches bash: by FNV-1 hash,
+//! with the newest entry first in each bucket.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ impl Table {
         self.buckets.get(&self.bucket(key))?.iter().find(|entry| entry.0 == key).map(|entry| &entry.1)
     }
 
-    /// The value of a key, which is added if it is new.
+    /// Returns the value of a key, which is added if it is new.
     pub fn entry(&mut self, key: &[u8]) -> &mut Bytes {
         if self.count >= self.width * 2 {
             self.width *= 4;

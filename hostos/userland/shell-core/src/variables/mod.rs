@@ -16,21 +16,21 @@ use crate::{Bytes, Error, Result};
 #[non_exhaustive]
 pub struct Variables {
     scopes: Vec<Scope>,
-    /// A name whose local variables are passed over, while `declare -g` assigns it.
+    /// The name that `declare -g` is assigning. Lookups skip local variables of this name.
     pub forced_global: Option<String>,
 }
 
-/// The variables of one function call or command. The default is that of a function.
+/// The variables of one function call or command. `Default` creates a function scope.
 #[derive(Default)]
 #[non_exhaustive]
 pub struct Scope {
-    /// It holds the assignments before a command's name.
+    /// Whether the scope holds the assignments that precede a command's name.
     is_temporary: bool,
     variables: HashMap<String, Variable, BuildHasherDefault<NameHasher>>,
 }
 
 impl Scope {
-    /// For the assignments before a command's name.
+    /// Creates a scope for the assignments that precede a command's name.
     pub fn temporary() -> Self {
         Self { is_temporary: true, ..Self::default() }
     }
@@ -49,22 +49,22 @@ impl Variables {
         visible.iter().enumerate().rev().find_map(|(level, scope)| Some((level, scope.variables.get(name)?)))
     }
 
-    /// The innermost variable of this name.
+    /// Returns the innermost variable of this name.
     pub fn get(&self, name: &str) -> Option<&Variable> {
         self.find(name).map(|(_, variable)| variable)
     }
 
-    /// Its value as a string.
+    /// Returns the named variable's value as a string.
     pub fn text(&self, name: &str) -> Option<&[u8]> {
         self.get(name)?.value.text()
     }
 
-    /// Whether it exists and has the attribute.
+    /// Returns whether the named variable exists and has the attribute.
     pub fn has(&self, name: &str, attribute: Attribute) -> bool {
         self.get(name).is_some_and(|variable| variable.has(attribute))
     }
 
-    /// The innermost variable of this name, or a new global one.
+    /// Returns the innermost variable of this name, or a new global one.
     pub fn entry(&mut self, name: &str) -> &mut Variable {
         match self.find(name) {
             Some((level, _)) => self.scopes[level].variables.get_mut(name).expect("it was just found"),
@@ -93,17 +93,18 @@ impl Variables {
         self.scopes.iter().rposition(|scope| !scope.is_temporary).unwrap_or(0)
     }
 
-    /// Whether there is a scope for local variables.
+    /// Returns whether there is a scope for local variables.
     pub fn is_in_function(&self) -> bool {
         self.function_level() > 0
     }
 
-    /// Whether the running function has declared this name.
+    /// Returns whether the running function has declared this name.
     pub fn is_local(&self, name: &str) -> bool {
         self.is_in_function() && self.scopes[self.function_level()].variables.contains_key(name)
     }
 
-    /// Declares a name in the running function. It is exported if the variable that it hides is.
+    /// Declares a local variable in the running function. If the shadowed variable is exported, the local variable is
+    /// too.
     pub fn make_local(&mut self, name: &str, inherits: bool) -> Result<()> {
         let mut local = Variable::default();
         match self.find(name) {
@@ -136,7 +137,8 @@ impl Variables {
         }
     }
 
-    /// A local variable of the running function stays local. Removing any other reveals the one that it hid.
+    /// Unsets a variable. A local variable of the running function stays local. Unsetting any other variable reveals
+    /// the variable that it shadowed.
     pub fn remove(&mut self, name: &str) {
         match self.find(name) {
             Some((level @ 1.., _)) if level == self.function_level() => {
@@ -154,19 +156,19 @@ impl Variables {
             .map(|(name, variable)| (name.as_str(), variable))
     }
 
-    /// All that are not hidden.
+    /// Returns all variables that are not shadowed.
     pub fn visible(&self) -> BTreeMap<&str, &Variable> {
         self.outermost_first().collect()
     }
 
-    /// The environment of programs. Arrays cannot be part of it.
+    /// Returns the exported variables for a program's environment. Arrays cannot be exported.
     pub fn exported(&self) -> BTreeMap<&str, &[u8]> {
         let exported = self.outermost_first().filter(|(_, it)| it.has(Attribute::Exported) && !it.is_array());
         exported.filter_map(|(name, variable)| Some((name, variable.value.text()?))).collect()
     }
 }
 
-/// Names are short and looked up for nearly every word, where the default hasher would dominate a loop's time.
+/// A fast hasher for short names. Nearly every word needs a lookup, so the default hasher would dominate a loop's time.
 #[derive(Default)]
 struct NameHasher {
     hash: u64,

@@ -7,25 +7,25 @@ use crate::{Bytes, Encoding, quote};
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Attribute {
-    /// `-a`.
+    /// The variable is an indexed array (`-a`).
     Indexed,
-    /// `-A`.
+    /// The variable is an associative array (`-A`).
     Associative,
-    /// `-i`.
+    /// The variable is an integer (`-i`).
     Integer,
-    /// `-n`: its value names another variable.
+    /// The value names another variable (`-n`).
     Reference,
-    /// `-r`.
+    /// The variable is read-only (`-r`).
     ReadOnly,
-    /// `-t`, which means nothing for a variable.
+    /// The trace attribute (`-t`), which has no effect on a variable.
     Traced,
-    /// `-x`.
+    /// The variable is exported to programs (`-x`).
     Exported,
-    /// `-l`.
+    /// Assigned values are converted to lower case (`-l`).
     Lower,
-    /// `-u`.
+    /// Assigned values are converted to upper case (`-u`).
     Upper,
-    /// Its value comes from [`crate::Host::computed`].
+    /// The value comes from [`crate::Host::computed`].
     Computed,
 }
 
@@ -46,13 +46,13 @@ pub const ATTRIBUTES: [(u8, Attribute); 9] = [
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Variable {
-    /// Changing it directly bypasses the attributes.
+    /// The variable's value. Changing it directly bypasses the attributes.
     pub value: Value,
     attributes: u16,
 }
 
 impl Variable {
-    /// An array has the attribute of its kind without being declared so.
+    /// Returns whether the variable has the attribute. An array value implies the matching array attribute.
     pub fn has(&self, attribute: Attribute) -> bool {
         match (attribute, &self.value) {
             (Attribute::Indexed, Value::Indexed(_)) | (Attribute::Associative, Value::Associative(_)) => true,
@@ -60,7 +60,7 @@ impl Variable {
         }
     }
 
-    /// Adds or removes an attribute. A string that becomes an array is its element 0.
+    /// Adds or removes an attribute. When a string variable becomes an array, the string becomes element 0.
     pub fn set(&mut self, attribute: Attribute, on: bool) {
         self.attributes &= !(1 << attribute as u8);
         self.attributes |= u16::from(on) << attribute as u8;
@@ -72,17 +72,17 @@ impl Variable {
         }
     }
 
-    /// Of either kind, assigned or not.
+    /// Returns whether the variable is an indexed or associative array, even if it has no value.
     pub fn is_array(&self) -> bool {
         self.has(Attribute::Indexed) || self.has(Attribute::Associative)
     }
 
-    /// Whether it has been assigned.
+    /// Returns whether the variable has a value.
     pub fn is_set(&self) -> bool {
         !matches!(self.value, Value::Unset)
     }
 
-    /// Makes it an empty array, and returns the former value.
+    /// Replaces the value with an empty array, and returns the previous value.
     pub(crate) fn clear(&mut self) -> Value {
         let empty = if self.has(Attribute::Associative) {
             Value::Associative(Table::default())
@@ -118,7 +118,7 @@ impl Variable {
         }
     }
 
-    /// The `declare` command that creates it.
+    /// Formats the `declare` command that would recreate the variable.
     pub fn declaration(&self, name: &str, encoding: Encoding) -> Bytes {
         [format!("declare -{:-<1} ", self.letters()).into_bytes(), self.assignment(name, encoding)].concat()
     }
