@@ -10,7 +10,7 @@ use crate::{Client, Entry, Zone};
 #[derive(Default)]
 pub(crate) struct Directory {
     entries: BTreeMap<String, Entry>,
-    /// By network and lower-case name; an address appears once for each record that names it.
+    /// The addresses by network and lower-case name. An address appears once for each record that names it.
     index: BTreeMap<(String, String), Vec<IpAddr>>,
 }
 

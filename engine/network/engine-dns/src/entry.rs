@@ -11,14 +11,14 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     pub records: Vec<Record>,
-    /// Set for a container: it also sends queries.
+    /// The settings for the entry's own queries. Only containers have them.
     pub client: Option<Client>,
 }
 
 /// The names of an address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// The id of the network whose members can resolve them.
+    /// The id of the network whose members can resolve the names.
     pub network: String,
     pub address: IpAddr,
     pub names: Vec<String>,
@@ -33,9 +33,9 @@ pub struct Client {
     pub namespace: PathBuf,
     /// Its networks, in the order in which they are searched.
     pub zones: Vec<Zone>,
-    /// The servers for all other names.
+    /// The upstream servers, for names that are in none of the zones.
     pub upstreams: Vec<IpAddr>,
-    /// Those of `--dns`, which replace `upstreams` and are queried from the container's namespace.
+    /// The servers from `--dns`, which replace `upstreams` and are queried from the container's namespace.
     #[serde(default)]
     pub named_servers: Vec<IpAddr>,
 }
@@ -47,9 +47,9 @@ pub struct Zone {
     pub network: String,
     /// The network's name, which may follow any name in it: `db.app`.
     pub name: String,
-    /// Reverse queries for these are never forwarded.
+    /// The network's subnets. Reverse queries for them are never forwarded.
     pub subnets: Vec<Subnet>,
-    /// `--link`: from a lower-case alias to the name it stands for.
+    /// The aliases of `--link`, in lower case, each with the name that it stands for.
     pub links: BTreeMap<String, String>,
 }
 

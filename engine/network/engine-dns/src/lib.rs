@@ -5,8 +5,8 @@
 //! each container, also while no engine runs, and exits after the last container. On a machine on a workstation it
 //! stays, and serves the workstation's names to the whole machine.
 //!
-//! They talk over a unix socket: one JSON line per change, answered by an empty line or an error message. An engine
-//! may meet the process of an earlier release, so fields may be added but never changed.
+//! The engine and the resolver talk over a unix socket: one JSON line per change, answered by an empty line or an error
+//! message. The resolver may be of an earlier release than the engine, so fields may be added but never changed.
 
 mod directory;
 mod entry;

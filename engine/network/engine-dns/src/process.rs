@@ -22,12 +22,12 @@ use crate::directory::Directory;
 use crate::entry::Change;
 use crate::workstation;
 
-/// How often containers are checked that no engine looks after.
+/// The interval between checks for orphaned containers that have exited.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the process waits for another container after the last one.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// The whole program. Its standard input is the listening socket.
+/// Runs the resolver process. Its standard input is the listening socket.
 pub fn run(_args: Vec<OsString>) -> ExitCode {
     // Started as /proc/self/exe, it would be listed as "exe".
     let _ = rustix::thread::set_name(c"engine-dns");
@@ -56,7 +56,7 @@ struct Served {
     _server: DnsServer,
     /// The inode of its network namespace.
     namespace: u64,
-    /// The engine that would report its end is gone.
+    /// Whether the engine that would report the container's exit is gone.
     orphaned: bool,
 }
 
@@ -102,7 +102,7 @@ impl Process {
         }
     }
 
-    /// The limit applies only if there would be something to do then: to exit, or to sweep.
+    /// Waits for `event`. `limit` applies only if the process would then have to exit or to sweep.
     async fn wait<T>(&self, limit: Duration, event: impl Future<Output = T>) -> Result<T, Elapsed> {
         if self.is_idle() || self.has_orphans() { timeout(limit, event).await } else { Ok(event.await) }
     }

@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// Keeps a process that dies at once from being restarted in a tight loop.
 const RESTART_DELAY: Duration = Duration::from_millis(200);
 
-/// Costs nothing until a container needs names. Clones share one process.
+/// A handle to the resolver process, which starts only when a container needs it. Clones share one process.
 #[derive(Clone)]
 pub struct Resolver {
     /// Where the socket is.
@@ -41,7 +41,7 @@ impl Resolver {
         Self { directory, state: Arc::default() }
     }
 
-    /// On a machine on a workstation, has the workstation's names served from now on; blocks until they are.
+    /// Starts serving the workstation's names, if this machine runs on a workstation. Blocks until they are served.
     pub fn serve_workstation(&self) -> io::Result<()> {
         if hostos_names::workstation::own_addresses().is_empty() {
             return Ok(());
@@ -117,7 +117,7 @@ impl Resolver {
         Ok((stream, Some(command.spawn()?)))
     }
 
-    /// Passes replies on until the connection ends, then replaces it if it is still needed.
+    /// Forwards replies until the connection ends, then reconnects if a resolver is still needed.
     fn supervise(&self, reader: UnixStream, replies: mpsc::SyncSender<String>, child: Option<Child>) {
         let _ = BufReader::new(reader).lines().map_while(Result::ok).try_for_each(|line| replies.send(line));
         drop(replies);
@@ -145,7 +145,7 @@ struct Connection {
 }
 
 impl Connection {
-    /// Returns the process's message if it could not apply the change.
+    /// Sends a change. Returns the resolver's error message if the change could not be applied.
     fn send(&self, key: &str, entry: Option<Entry>) -> io::Result<Option<String>> {
         let line = serde_json::to_string(&Change { key: key.to_owned(), entry })? + "\n";
         (&self.stream).write_all(line.as_bytes())?;

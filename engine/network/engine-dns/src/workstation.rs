@@ -1,5 +1,5 @@
-//! The workstation's names for all that query QEMU's name server: the machine, the default bridge, and the containers'
-//! own resolvers. They come by DNS rather than in `/etc/hosts`, so that the names of containers take precedence.
+//! Serves the workstation's names to all clients of QEMU's name server: the machine, the default bridge, and the
+//! containers' own resolvers. It uses DNS rather than `/etc/hosts`, so that the names of containers take precedence.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use engine_net::dual_stack::{DnsServer, Interception, Names, PrivateLink, Reverse, Subnet};
 
-/// The key of the entry that requests it. It is no container's id.
+/// The key of the entry that requests the workstation's names. It cannot be a container's id.
 pub(crate) const KEY: &str = "workstation";
 
 /// The addresses of QEMU's user network.
@@ -17,16 +17,17 @@ const INTERCEPTION: Interception = Interception {
     local: Ipv4Addr::new(10, 0, 2, 15),
     bypass: Ipv4Addr::new(10, 0, 2, 53),
 };
-/// QEMU's other name server, the only one that works if the workstation's are all IPv6.
+/// QEMU's IPv6 name server, the only one that works if all of the workstation's name servers are IPv6.
 const SERVER6: Ipv6Addr = Ipv6Addr::new(0xfec0, 0, 0, 0, 0, 0, 0, 3);
 
-/// Both end when this is dropped.
+/// The name server and the rules that guard QEMU's network. Dropping this value removes both.
 pub(crate) struct Served {
     _server: DnsServer,
     _guards: [PrivateLink; 2],
 }
 
-/// Also closes QEMU's network to neighbours: QEMU passes a datagram from any source on to the workstation's loopback.
+/// Starts the name server. Also closes QEMU's network to neighbours, because QEMU forwards datagrams from any source to
+/// the workstation's loopback.
 pub(crate) fn serve() -> io::Result<Served> {
     let guard = |subnet| PrivateLink::guard(subnet).map_err(io::Error::other);
     let guards = [guard(Subnet::new(INTERCEPTION.server, 24))?, guard(Subnet::new(SERVER6, 64))?];
@@ -51,7 +52,7 @@ impl Names for Workstation {
         [vec![INTERCEPTION.bypass.into()], others, vec![SERVER6.into()]].concat()
     }
 
-    /// Clients see one server, so a third must get its turn before they give up.
+    /// Returns a delay short enough to reach a third upstream before clients, which see only one server, time out.
     fn head_start(&self) -> Duration {
         Duration::from_millis(1500)
     }

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use nix::net::if_::{if_indextoname, if_nametoindex};
 
-/// Bytes of a file.
+/// The maximum size of a rules file, in bytes.
 const LARGEST: u64 = 1 << 20;
 
 /// Runs the program that the first argument names.
@@ -70,7 +70,8 @@ fn read(path: Option<&str>) -> io::Result<String> {
     Ok(text_input::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes)).into_owned())
 }
 
-/// Rules see `eth0`, never its alternative name `ens3`. Other interfaces may be created later.
+/// Resolves an alternative name such as `ens3` to `eth0`, the only name that rules see. Unknown names are kept, since
+/// the interface may be created later.
 fn kernel_name(name: &str) -> String {
     match if_nametoindex(name).and_then(if_indextoname) {
         Ok(found) if !found.is_empty() => found.to_string_lossy().into_owned(),

@@ -7,8 +7,7 @@ use crate::dual_stack::mac::{mac_of, parse_mac};
 use crate::dual_stack::model::Network;
 use crate::dual_stack::{Subnet, route};
 
-/// Makes the network's bridge what it should be: there, up, with the gateways'
-/// addresses. What is right already stays as it is.
+/// Ensures that the network's bridge exists, is up and has the gateways' addresses. Changes only what differs.
 pub fn ensure(network: &Network) -> Result<(), NetError> {
     let mut socket = route::open()?;
     let name = &network.bridge;
@@ -40,7 +39,7 @@ pub fn ensure(network: &Network) -> Result<(), NetError> {
     Ok(())
 }
 
-/// IPv6 is on where the network has addresses of it; a bridge that the engine did not make stays as it is.
+/// Enables IPv6 on the bridge if the network has IPv6 addresses. A bridge that the engine did not create is left alone.
 fn set_up_ipv6(network: &Network) -> Result<(), NetError> {
     if network.foreign_bridge {
         return Ok(());
@@ -81,18 +80,17 @@ pub fn addresses(name: &str) -> Result<Vec<(IpAddr, u8)>, NetError> {
     Ok(route::addresses_of(&mut socket, index)?)
 }
 
-/// Subnets this host routes somewhere, which a new network must not cover.
+/// Returns the subnets that this host has routes to, which a new network must not overlap.
 pub fn used_subnets() -> Result<Vec<Subnet>, NetError> {
     Ok(route::routed_subnets(&mut route::open()?)?)
 }
 
-/// `--ip-forward`
+/// Enables IPv4 forwarding, for `--ip-forward`.
 pub fn enable_forwarding() -> Result<(), NetError> {
     set_sysctl("/proc/sys/net/ipv4/ip_forward", "1")
 }
 
-/// The same for IPv6, once there is a network that needs it. New interfaces take the second setting,
-/// and those that are there the first.
+/// Enables IPv6 forwarding, once a network needs it. Existing and future interfaces each have their own sysctl.
 pub fn enable_forwarding6() -> Result<(), NetError> {
     set_sysctl("/proc/sys/net/ipv6/conf/default/forwarding", "1")?;
     set_sysctl("/proc/sys/net/ipv6/conf/all/forwarding", "1")

@@ -1,8 +1,8 @@
-//! Connections the kernel remembers, and making it forget some.
+//! Lists and deletes the kernel's conntrack entries.
 //!
-//! A remembered connection keeps the translation it began with, as long as packets
-//! come. So a client which keeps sending would for ever reach the address a container
-//! had before, or none at all. A TCP client would retransmit for a quarter of an hour.
+//! A tracked connection keeps its first NAT translation for as long as packets arrive. So a client that keeps sending
+//! would always reach a container's former address, or nothing at all. A TCP client would retransmit for a quarter of
+//! an hour.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -31,17 +31,17 @@ const NUMBER: u16 = 1;
 const SOURCE_PORT: u16 = 2;
 const DESTINATION_PORT: u16 = 3;
 
-/// A remembered connection.
+/// A conntrack entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Connection {
     pub client: SocketAddr,
-    /// What the client called.
+    /// The original destination of the connection.
     pub called: SocketAddr,
-    /// Who serves it; another than was called where a rule redirected it.
+    /// The actual destination. It differs from `called` if a rule redirected the connection.
     pub server: SocketAddr,
 }
 
-/// One direction of a connection: from, to.
+/// Parses the source and destination of one direction of a connection.
 fn direction(nested: &[u8], protocol: Protocol) -> Option<(SocketAddr, SocketAddr)> {
     let (mut addresses, mut ports) = ([None::<IpAddr>; 2], [0u16; 2]);
     let port = |value: &[u8]| value.try_into().map_or(0, u16::from_be_bytes);
@@ -60,8 +60,8 @@ fn direction(nested: &[u8], protocol: Protocol) -> Option<(SocketAddr, SocketAdd
     Some((SocketAddr::new(addresses[0]?, ports[0]), SocketAddr::new(addresses[1]?, ports[1])))
 }
 
-/// Has the kernel forget the UDP connections that are stale when all have been listed. That takes
-/// it some ten milliseconds, however few there are.
+/// Lists the UDP conntrack entries, then deletes the stale ones. This takes about ten milliseconds, however few there
+/// are.
 pub fn forget(ipv6: bool, mut is_stale: impl FnMut(&Connection) -> bool) -> Result<(), NetError> {
     forget_where(ipv6, Protocol::Udp, &mut |connection, _| is_stale(connection))
 }
@@ -78,7 +78,7 @@ pub(crate) fn forget_served_by(servers: &BTreeSet<IpAddr>) -> Result<(), NetErro
     forget_where(false, Protocol::Tcp, &mut |connection, _| servers.contains(&connection.server.ip()))
 }
 
-/// `is_stale` also learns whether the server has answered.
+/// Deletes the conntrack entries that `is_stale` selects. `is_stale` also receives whether the server has answered.
 fn forget_where(
     ipv6: bool,
     protocol: Protocol,

@@ -3,8 +3,8 @@
 
 use std::net::IpAddr;
 
-/// `/etc/hosts`: Docker's fixed lines, then `entries` (address, names), in order. Without
-/// `ipv6` the lines of IPv6 are left out: the loopback has no `::1` then.
+/// Renders `/etc/hosts`: Docker's fixed lines, then `entries` (address, names), in order. Without `ipv6` the IPv6 lines
+/// are omitted, since the loopback then has no `::1`.
 #[must_use]
 pub fn hosts(ipv6: bool, entries: &[(String, String)]) -> String {
     let mut text = String::from("127.0.0.1\tlocalhost\n");
@@ -32,7 +32,7 @@ pub fn merge_hosts(current: &str, old: &str, new: &str) -> String {
     kept.chain(added).flat_map(|line| [line, "\n"]).collect()
 }
 
-/// `/etc/hostname`
+/// Renders `/etc/hostname`.
 #[must_use]
 pub fn hostname(name: &str) -> String {
     format!("{name}\n")
@@ -43,7 +43,7 @@ pub(crate) fn needs_zone(server: IpAddr) -> bool {
     matches!(server, IpAddr::V6(server) if server.is_unicast_link_local())
 }
 
-/// The interface that the resolv.conf `host` names for a server.
+/// Returns the interface that `host`, the text of a resolv.conf, specifies for a server.
 pub(crate) fn zone_of(host: &str, server: IpAddr) -> Option<&str> {
     host.lines().find_map(|line| {
         let word = line.split(['#', ';']).next()?.trim_start().strip_prefix("nameserver")?;
@@ -52,7 +52,8 @@ pub(crate) fn zone_of(host: &str, server: IpAddr) -> Option<&str> {
     })
 }
 
-/// Gives the servers in a [`Resolver::host_text`] the interfaces that the resolv.conf `host` names for them.
+/// Adds interface suffixes to the servers in `text`, the output of [`Resolver::host_text`]. The suffixes come from
+/// `host`, the host's resolv.conf.
 #[must_use]
 pub fn with_zones(text: &str, host: &str) -> String {
     let zone = |line: &str| zone_of(host, line.strip_prefix("nameserver ")?.parse().ok()?);
@@ -63,18 +64,18 @@ pub fn with_zones(text: &str, host: &str) -> String {
     text.lines().map(complete).collect()
 }
 
-/// What matters of a resolv.conf.
+/// The settings of a resolv.conf that the engine uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Resolver {
     pub servers: Vec<IpAddr>,
-    /// The user named the servers: they are taken as they are, on whatever address.
+    /// Whether the user specified the servers. If so, they are used whatever their addresses are.
     pub named: bool,
     pub search: Vec<String>,
     pub options: Vec<String>,
 }
 
 impl Resolver {
-    /// Reads the host's file; servers on its loopback are of no use elsewhere.
+    /// Parses the host's resolv.conf. Servers on the host's loopback are unreachable from other namespaces.
     #[must_use]
     pub fn parse(text: &str) -> Self {
         let mut resolver = Self::default();
@@ -95,7 +96,7 @@ impl Resolver {
         resolver
     }
 
-    /// `--dns`, `--dns-search`, `--dns-opt` each replace what the host has.
+    /// Replaces the host's settings with those of `--dns`, `--dns-search` and `--dns-opt`.
     #[must_use]
     pub fn overridden(mut self, servers: &[IpAddr], search: &[String], options: &[String]) -> Self {
         if !servers.is_empty() {
@@ -111,7 +112,7 @@ impl Resolver {
         self
     }
 
-    /// Servers a container can reach by itself; public ones if none is left.
+    /// Returns the servers that a container can reach directly, or public servers if there are none.
     #[must_use]
     pub fn reachable_servers(&self, ipv6: bool) -> Vec<IpAddr> {
         let is_reachable = |ip: &IpAddr| !ip.is_loopback() && !needs_zone(*ip) && (ip.is_ipv4() || ipv6);
@@ -119,7 +120,7 @@ impl Resolver {
         if reachable.is_empty() { vec![[8, 8, 8, 8].into(), [8, 8, 4, 4].into()] } else { reachable }
     }
 
-    /// The file for a container on the default bridge: the servers themselves.
+    /// Renders resolv.conf for a container on the default bridge, which queries the servers directly.
     #[must_use]
     pub fn text(&self, ipv6: bool) -> String {
         if self.named {
@@ -128,13 +129,13 @@ impl Resolver {
         self.render(&self.reachable_servers(ipv6))
     }
 
-    /// The file for a container on the host's network: servers as they are.
+    /// Renders resolv.conf for a container on the host's network, with the servers unchanged.
     #[must_use]
     pub fn host_text(&self) -> String {
         self.render(&self.servers)
     }
 
-    /// The file for a container with the engine's own resolver.
+    /// Renders resolv.conf for a container that uses the engine's resolver.
     #[must_use]
     pub fn embedded_text(&self) -> String {
         let mut with_ndots = self.clone();

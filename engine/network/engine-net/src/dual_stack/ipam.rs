@@ -1,4 +1,4 @@
-//! Who gets which addresses. Pure: state in, answer out.
+//! Allocates subnets and addresses. Pure.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use crate::dual_stack::model::Pool;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Source {
     pub base: Subnet,
-    /// Prefix length of each piece.
+    /// The prefix length of each subnet.
     pub size: u8,
 }
 
 impl Source {
-    /// Its subnets in order, the first 65,536 of them; none if the size does not fit.
+    /// Returns the range's subnets in order, at most 65,536. There are none if `size` does not fit the range.
     pub fn subnets(self) -> impl Iterator<Item = Subnet> {
         const MAX_SUBNETS: u128 = 1 << 16;
         let piece = Subnet::new(self.base.address(), self.size);
@@ -42,7 +42,8 @@ pub fn pick_subnet(sources: &[Source], used: &[Subnet], ipv6: bool) -> Result<Su
     pick_around(sources, used, routes, ipv6)
 }
 
-/// A VPN may route all private ranges. Then the widest routes give way, since they are the least likely to be full.
+/// Picks a subnet that avoids the workstation's routes. If a VPN routes all private ranges, the widest routes are
+/// ignored, since they are the least likely to be full.
 fn pick_around(
     sources: &[Source],
     used: &[Subnet],
@@ -77,8 +78,8 @@ impl Pool {
         pool
     }
 
-    /// Gives `owner` an address: the wanted one, or the lowest that is free, so that a
-    /// container that comes back finds its old one unless another took it.
+    /// Allocates `wanted` to `owner`, or else the lowest free address. A restarted container thus gets its old address
+    /// unless another has taken it.
     pub fn allocate(&mut self, owner: &str, wanted: Option<IpAddr>) -> Result<IpAddr, NetError> {
         let address = match wanted {
             Some(address) if !self.subnet.contains(address) => {
@@ -96,7 +97,7 @@ impl Pool {
         Ok(address)
     }
 
-    /// Takes an address back, if it is `owner`'s.
+    /// Releases an address if it belongs to `owner`.
     pub fn release(&mut self, address: IpAddr, owner: &str) {
         if self.taken.get(&address).is_some_and(|taken_by| taken_by == owner) {
             Arc::make_mut(&mut self.taken).remove(&address);
@@ -112,7 +113,7 @@ impl Pool {
         self.free_from = 0;
     }
 
-    /// Whether a container could have this address of the subnet, and none has it.
+    /// Whether this address of the subnet is assignable and not in use.
     #[must_use]
     pub fn is_free(&self, address: IpAddr) -> bool {
         !self.taken.contains_key(&address)
@@ -121,7 +122,7 @@ impl Pool {
             && !self.is_reserved(address)
     }
 
-    /// Addresses that mean the network as a whole: the first, and in IPv4 the last.
+    /// Whether this is the network address or, in IPv4, the broadcast address.
     #[must_use]
     pub fn is_reserved(&self, address: IpAddr) -> bool {
         let all_are_hosts = self.subnet.size() <= 2;
@@ -129,7 +130,7 @@ impl Pool {
             && (address == self.subnet.address() || (address.is_ipv4() && address == self.subnet.last()))
     }
 
-    /// Where addresses come from unless the user chooses one.
+    /// Returns the range from which addresses are allocated when the user does not choose one.
     fn dynamic(&self) -> Subnet {
         self.range.unwrap_or(self.subnet)
     }

@@ -6,15 +6,15 @@ pub use engine_types::network::mac_of;
 
 use crate::dual_stack::Subnet;
 
-/// The IPv6 address that Docker gives a container of the default bridge: that with its MAC address at the
-/// end, if the subnet leaves room for it.
+/// Returns the IPv6 address that Docker gives a container on the default bridge: the subnet followed by the MAC
+/// address. Returns `None` if the subnet is too small for that.
 #[must_use]
 pub fn address_by_mac(subnet: Subnet, mac: &str) -> Option<IpAddr> {
     let number = parse_mac(mac)?.into_iter().fold(0, |number, byte| number << 8 | u128::from(byte));
     if subnet.is_ipv6() && subnet.prefix() <= 80 { subnet.nth(number) } else { None }
 }
 
-/// [`mac_of`] as the kernel takes it.
+/// Returns the result of [`mac_of`] as bytes, for the kernel.
 pub(crate) fn mac_bytes(address: impl Into<IpAddr>) -> [u8; 6] {
     parse_mac(&mac_of(address)).unwrap_or_default()
 }

@@ -25,10 +25,9 @@
 //! files::{hosts, hostname, Resolver}                    contents of the three files
 //! ```
 //!
-//! Except for [`pods`], it keeps no state of its own: what is in [`model`] is given in, changed and
-//! kept by `engined`. All calls but the resolver and the monitor are blocking
-//! and short (a millisecond at most, but for `disconnect` and bridge removal).
-//! Host-side calls act in the network namespace of the calling thread.
+//! Except for [`pods`], this module has no state: `engined` stores the values of [`model`] and passes them in. All
+//! calls except those of the resolver and the monitor block, for at most a millisecond (`disconnect` and bridge removal
+//! take longer). Host-side calls act in the network namespace of the calling thread.
 
 pub mod bridge;
 pub mod conntrack;

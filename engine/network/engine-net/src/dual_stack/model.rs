@@ -13,36 +13,36 @@ use crate::dual_stack::subnet::Subnet;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Network {
-    /// 64 hexadecimal digits.
+    /// The network's id: 64 hexadecimal digits.
     pub id: String,
     pub name: String,
     /// The bridge interface: `docker0`, or `br-` and 12 digits of the id.
     pub bridge: String,
-    /// IPv4 addresses; none in a network of IPv6 alone.
+    /// The IPv4 address pool. An IPv6-only network has none.
     pub pool: Option<Pool>,
     /// IPv6 addresses.
     pub pool6: Option<Pool>,
     pub mtu: u32,
-    /// No way out and no published ports.
+    /// Whether the network has no external connectivity and no published ports.
     pub internal: bool,
     /// Containers of this network may talk to each other.
     pub icc: bool,
     pub masquerade: bool,
-    /// The address published ports bind to unless they name one; else all of both families.
+    /// The default host address of published ports. `None` means all addresses of both families.
     pub host_address: Option<IpAddr>,
-    /// False for docker0: there, only links resolve.
+    /// Whether containers use the engine's resolver. False for docker0, where only links resolve.
     pub embedded_dns: bool,
-    /// The bridge was there before (`-b`): neither made nor deleted.
+    /// Whether the user supplied the bridge (`-b`). If so, the engine neither creates nor deletes it.
     pub foreign_bridge: bool,
 }
 
 impl Network {
-    /// The pools there are, that of IPv4 first.
+    /// Returns the network's pools, IPv4 first.
     pub fn pools(&self) -> impl Iterator<Item = &Pool> {
         self.pool.iter().chain(&self.pool6)
     }
 
-    /// The pool that an address is from, or would be.
+    /// Returns the pool of the address's family.
     pub fn pool_of(&mut self, address: IpAddr) -> Option<&mut Pool> {
         if address.is_ipv4() { self.pool.as_mut() } else { self.pool6.as_mut() }
     }
@@ -57,19 +57,19 @@ pub struct Pool {
     pub gateway: Option<IpAddr>,
     /// `--ip-range`, `--fixed-cidr`: dynamic addresses come from here.
     pub range: Option<Subnet>,
-    /// `--aux-address`: name → address never given out.
+    /// The reserved addresses of `--aux-address`, by name. They are never allocated.
     pub auxiliary: BTreeMap<String, IpAddr>,
-    /// Address → endpoint id. Shared by copies, and known only while the engine runs.
+    /// The endpoint id of each allocated address. Clones share the map, and it is not persisted.
     #[serde(skip)]
     pub taken: Arc<BTreeMap<IpAddr, String>>,
-    /// No address before this place of the range is free: a search need not begin at its start.
+    /// The offset in the range at which the search for a free address starts. No address before it is free.
     #[serde(skip)]
     pub(crate) free_from: u128,
 }
 
 impl Pool {
-    /// Where containers send what is for elsewhere: to the bridge, or to the router that has one of the
-    /// names by which Docker knows it.
+    /// Returns the containers' default gateway: the bridge, or an auxiliary address with one of Docker's names for a
+    /// router.
     #[must_use]
     pub fn router(&self) -> Option<IpAddr> {
         self.auxiliary.get(self.router_name()).copied().or(self.gateway)

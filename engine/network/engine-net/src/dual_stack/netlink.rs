@@ -25,12 +25,12 @@ const BUFFER: i32 = 4 << 20;
 #[derive(Debug, Clone)]
 pub(crate) struct Message {
     bytes: Vec<u8>,
-    /// What it does, for the error message.
+    /// A description of the operation, for the error message.
     purpose: String,
 }
 
 impl Message {
-    /// `kind` is the message type, `fixed` the family's own header.
+    /// Starts a message of type `kind`. `fixed` is the netlink family's own header.
     pub(crate) fn new(kind: u16, flags: u16, fixed: &[u8], purpose: impl Into<String>) -> Self {
         let mut bytes = vec![0; HEADER];
         bytes[4..6].copy_from_slice(&kind.to_ne_bytes());
@@ -50,19 +50,19 @@ impl Message {
         self
     }
 
-    /// A text with its closing zero.
+    /// Appends a NUL-terminated string attribute.
     pub(crate) fn text(&mut self, kind: u16, text: &str) -> &mut Self {
         let mut bytes = text.as_bytes().to_vec();
         bytes.push(0);
         self.attribute(kind, &bytes)
     }
 
-    /// A number in network order, as netfilter wants them.
+    /// Appends a number attribute in network byte order, as netfilter requires.
     pub(crate) fn big(&mut self, kind: u16, number: u32) -> &mut Self {
         self.attribute(kind, &number.to_be_bytes())
     }
 
-    /// Attributes within an attribute.
+    /// Appends a nested attribute, whose contents `fill` writes.
     pub(crate) fn nest(&mut self, kind: u16, fill: impl FnOnce(&mut Self)) -> &mut Self {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&[0, 0]);
@@ -73,7 +73,7 @@ impl Message {
         self
     }
 
-    /// Bytes as they are, for headers within attributes.
+    /// Appends raw bytes, for headers within attributes.
     pub(crate) fn raw(&mut self, bytes: &[u8]) -> &mut Self {
         self.bytes.extend_from_slice(bytes);
         self
@@ -91,7 +91,7 @@ impl Message {
     }
 }
 
-/// A refused message.
+/// The error for a message that the kernel rejected.
 #[derive(Debug, thiserror::Error)]
 #[error("could not {purpose}")]
 pub struct NetlinkError {
@@ -119,7 +119,7 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    /// `libc::NETLINK_ROUTE`, `libc::NETLINK_NETFILTER` or `libc::NETLINK_GENERIC`.
+    /// Opens a socket for `libc::NETLINK_ROUTE`, `libc::NETLINK_NETFILTER` or `libc::NETLINK_GENERIC`.
     pub(crate) fn open(protocol: i32) -> io::Result<Self> {
         // SAFETY: no pointers.
         let fd = unsafe { libc::socket(libc::AF_NETLINK, libc::SOCK_RAW | libc::SOCK_CLOEXEC, protocol) };
@@ -140,7 +140,7 @@ impl Socket {
         Ok(Self { fd, sequence: 1 })
     }
 
-    /// Joins a multicast group and never blocks.
+    /// Joins a multicast group and makes the socket non-blocking.
     pub(crate) fn subscribe(self, group: i32) -> io::Result<OwnedFd> {
         // Without an address of its own a socket is passed over.
         // SAFETY: all-zero is a valid address: the kernel chooses.
@@ -159,8 +159,8 @@ impl Socket {
         Ok(self.fd)
     }
 
-    /// Sends all messages at once and takes their acknowledgements; the first
-    /// refusal is the result. Later messages are tried all the same.
+    /// Sends all messages at once, reads their acknowledgements, and returns the first error. The kernel still tries
+    /// the messages after a failed one.
     pub(crate) fn batch(&mut self, messages: &mut [Message]) -> Result<(), NetlinkError> {
         let first = self.sequence;
         let mut bytes = Vec::new();
@@ -189,8 +189,7 @@ impl Socket {
         result
     }
 
-    /// Sends a transaction, of which only refusals and the last message's
-    /// acknowledgement come back.
+    /// Sends a transaction. The kernel replies only with errors and with the last message's acknowledgement.
     pub(crate) fn transaction(&mut self, messages: &mut [Message]) -> Result<(), NetlinkError> {
         let first = self.sequence;
         let last = messages.len() - 2;

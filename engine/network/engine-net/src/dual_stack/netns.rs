@@ -1,9 +1,7 @@
 //! A container's network namespace, held by a file.
 //!
-//! Made before the container, so that its interfaces are ready when its program
-//! starts, and found again by path after the engine was away. Whatever must
-//! happen inside happens on a thread of its own, since a namespace belongs to a
-//! thread.
+//! The namespace is created before the container, so that its interfaces are ready when the program starts. A restarted
+//! engine finds it by its path. Operations inside it run on a separate thread, since a namespace belongs to a thread.
 #![allow(unsafe_code, reason = "setns and mount")]
 
 use std::ffi::CString;
@@ -41,7 +39,7 @@ pub(crate) struct BridgePort {
 }
 
 impl Netns {
-    /// Makes a new namespace, loopback up, IPv6 off but for it, pinned at `path`.
+    /// Creates a namespace pinned at `path`. Its loopback is up, and IPv6 is disabled on all other interfaces.
     pub fn create(path: &Path) -> Result<Self, NetError> {
         let at = |source| NetError::Namespace { path: path.to_owned(), source };
         create_mount_point(path).map_err(at)?;
@@ -66,7 +64,7 @@ impl Netns {
         }
     }
 
-    /// A namespace that exists: a pinned one, or `/proc/PID/ns/net`.
+    /// Opens an existing namespace: a pinned one, or `/proc/PID/ns/net`.
     pub fn open(path: &Path) -> Result<Self, NetError> {
         let at = |source| NetError::Namespace { path: path.to_owned(), source };
         let file = File::open(path).map_err(at)?;
@@ -84,8 +82,8 @@ impl Netns {
         Self::open(path)
     }
 
-    /// Unpins the namespace; with its last user its interfaces go, in the
-    /// background of the kernel. Never delete a veth by hand: that takes long.
+    /// Unpins the namespace. After its last user exits, the kernel deletes its interfaces in the background. Never
+    /// delete a veth explicitly, which is slow.
     pub fn remove(path: &Path) -> io::Result<()> {
         let text = c_path(path)?;
         // SAFETY: text outlives the call.
@@ -199,7 +197,7 @@ impl Netns {
         Ok(())
     }
 
-    /// IPv6 is off for each interface until it has an address of it.
+    /// Sets the interface's sysctls. IPv6 stays disabled on an interface until it has an IPv6 address.
     fn set_sysctls(&self, endpoint: &Endpoint) -> Result<(), NetError> {
         let ipv6 = format!("net/ipv6/conf/{}/disable_ipv6", endpoint.interface);
         let ipv6 = endpoint.address6.map(|_| (ipv6, "0".to_owned()));
@@ -232,8 +230,8 @@ impl Netns {
         Ok(self.lock().batch(&mut [set_mac])?)
     }
 
-    /// Takes the interface of a network away. Takes the kernel some 30 ms: only
-    /// for `network disconnect`, and for a namespace that outlives its container.
+    /// Deletes an endpoint's interface. This takes about 30 ms, so use it only for `network disconnect` and for a
+    /// namespace that outlives its container.
     pub fn disconnect(&self, endpoint: &Endpoint) -> Result<(), NetError> {
         match self.lock().batch(&mut [route::delete_link(&endpoint.interface)]) {
             Err(error) if error.errno() == Some(libc::ENODEV) => Ok(()),
@@ -271,7 +269,7 @@ impl Netns {
         Err(NetError::NoInterface("eth0 to eth999 are all taken".into()))
     }
 
-    /// Sockets bound inside: UDP and TCP at the same address.
+    /// Binds a UDP and a TCP socket to `address` inside the namespace.
     pub fn bind_dns(&self, address: (Ipv4Addr, u16)) -> io::Result<(UdpSocket, TcpListener)> {
         inside(&self.file, || {
             let udp = UdpSocket::bind(address)?;
@@ -287,7 +285,7 @@ impl Netns {
         inside(&self.file, work)
     }
 
-    /// [`Netns::run`] for this crate's own operations.
+    /// Runs `work` inside the namespace like [`Netns::run`], but with this crate's error type.
     pub(crate) fn enter(&self, work: impl FnOnce() -> Result<(), NetError> + Send) -> Result<(), NetError> {
         self.run(|| Ok(work())).map_err(|source| NetError::Namespace { path: self.path.clone(), source })?
     }
@@ -296,7 +294,7 @@ impl Netns {
         self.file.as_fd()
     }
 
-    /// The route socket inside.
+    /// Locks the namespace's route socket.
     pub(crate) fn lock(&self) -> std::sync::MutexGuard<'_, Socket> {
         self.inside.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }

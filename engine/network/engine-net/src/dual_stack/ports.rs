@@ -1,8 +1,7 @@
 //! Host ports, held so that no other program takes them.
 //!
-//! Packets to a published port are redirected before any socket sees them; the
-//! socket here keeps the number taken, finds out if it is, and serves by a
-//! [`Relay`] whom the firewall cannot redirect.
+//! Packets to a published port are redirected before any socket sees them. The socket reserves the port and detects
+//! conflicts. Through a [`Relay`], it also serves the clients that the firewall cannot redirect.
 
 use std::collections::HashMap;
 use std::io;
@@ -25,7 +24,7 @@ const CLOSING: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub struct Ports {
     held: Mutex<HashMap<(Protocol, u16), Vec<Held>>>,
-    /// When ports were released, as far as they may still be closing.
+    /// The release time of each port whose socket may still be open.
     released: Mutex<HashMap<(Protocol, u16), Instant>>,
     allows_absent_addresses: bool,
 }
@@ -40,7 +39,7 @@ struct Held {
 
 #[derive(Debug)]
 pub(crate) enum Socket {
-    /// Where the firewall redirects, its queue stays empty.
+    /// A TCP listener. It receives no connections that the firewall redirects.
     Tcp(TcpListener),
     Udp(UdpSocket),
 }
@@ -51,7 +50,7 @@ impl Ports {
         Self::default()
     }
 
-    /// Also reserves ports on IPv4 addresses that the host does not have at the moment.
+    /// Creates a `Ports` that can also reserve ports on IPv4 addresses that the host does not currently have.
     pub(crate) fn with_absent_addresses() -> Self {
         Self { allows_absent_addresses: true, ..Self::default() }
     }
@@ -115,7 +114,7 @@ impl Ports {
         Err(NetError::NoFreePort)
     }
 
-    /// Has what arrives at the socket of a reserved port carried to `target`. Needs a tokio runtime.
+    /// Relays the traffic that reaches a reserved port's socket to `target`. Needs a tokio runtime.
     pub fn relay(&self, protocol: Protocol, ip: IpAddr, port: u16, target: SocketAddr) -> io::Result<()> {
         let mut all = self.lock();
         if let Some(held) = all.get_mut(&(protocol, port)).and_then(|all| all.iter_mut().find(|h| h.ip == ip))
@@ -157,7 +156,7 @@ impl Ports {
     }
 }
 
-/// The kernel's own range, as Docker takes it.
+/// Returns the kernel's ephemeral port range, which Docker uses too.
 fn ephemeral() -> RangeInclusive<u16> {
     let text = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
     let mut words = text.split_whitespace().filter_map(|word| word.parse().ok());

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::dual_stack::netlink::{ACK, Message, NetlinkError, Socket};
 use crate::dual_stack::route::link_header;
 
-/// Until a bridge forwards to its new port.
+/// Waits until a bridge forwards to its new port.
 pub(crate) fn wait_for_port(socket: &mut Socket, port: &str, bridge: u32) -> Result<(), NetlinkError> {
     // In this order: since Linux 6.8 the query completes the pending work, and the port gives the bridge its carrier.
     wait(|| {
@@ -18,7 +18,7 @@ pub(crate) fn wait_for_port(socket: &mut Socket, port: &str, bridge: u32) -> Res
     })
 }
 
-/// Until an interface answers solicitations for its new address.
+/// Waits until an interface answers solicitations for its new address.
 pub(crate) fn wait_for_ipv6(
     socket: &mut Socket,
     interface: u32,
@@ -27,7 +27,8 @@ pub(crate) fn wait_for_ipv6(
     wait(|| Ok(is_running(socket, &mut link_query(interface))? && is_local(socket, address)))
 }
 
-/// Gives up after about a quarter of a second, without an error: a bridge with STP takes much longer, and then works.
+/// Polls `is_ready` for about a quarter of a second. A timeout is not an error, because a bridge with STP takes much
+/// longer and then works.
 fn wait(mut is_ready: impl FnMut() -> Result<bool, NetlinkError>) -> Result<(), NetlinkError> {
     for _ in 0..1000 {
         if is_ready()? {
@@ -50,7 +51,7 @@ fn is_running(socket: &mut Socket, query: &mut Message) -> Result<bool, NetlinkE
     Ok(flags & libc::IFF_RUNNING != 0)
 }
 
-/// The local route is the last thing that an address gets.
+/// Whether an address has its local route, which is the last step of its setup.
 fn is_local(socket: &mut Socket, address: Ipv6Addr) -> bool {
     // `struct rtmsg` begins with the family and the prefix length, and has the type at 7.
     let mut header = [0; 12];

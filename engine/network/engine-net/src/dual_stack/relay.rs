@@ -3,8 +3,8 @@
 //! between containers that may not talk to each other, and everywhere when the engine
 //! keeps no firewall.
 //!
-//! The container sees the host's address. Tasks of this process do it, so that it
-//! costs nothing until a client comes; it ends with the port's release.
+//! The container sees the host's address as the source. The relay runs as tasks of this process, so it costs nothing
+//! until a client connects. It stops when the port is released.
 
 use std::collections::HashMap;
 use std::io;
@@ -18,19 +18,19 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use crate::dual_stack::ports::Socket;
 
-/// How long the container has to take a connection.
+/// The timeout for connecting to the container.
 const CONNECT: Duration = Duration::from_secs(10);
-/// Connections of one port at once; further ones wait in the listener's queue.
+/// The maximum number of concurrent connections per port. Further connections wait in the listener's queue.
 const CONNECTIONS: usize = 4096;
-/// UDP clients of one port at once; what further ones send is lost, as UDP may lose it.
+/// The maximum number of concurrent UDP clients per port. Datagrams of further clients are dropped.
 const CLIENTS: usize = 1024;
-/// A UDP client that gets no answer for so long is forgotten.
+/// The time without a reply after which a UDP client is forgotten.
 const IDLE: Duration = Duration::from_secs(90);
 /// A pause when the process has no descriptors left.
 const PAUSE: Duration = Duration::from_millis(50);
 const LARGEST_DATAGRAM: usize = 65_535;
 
-/// Runs until it is dropped.
+/// A running relay, which stops when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Relay {
     task: AbortHandle,

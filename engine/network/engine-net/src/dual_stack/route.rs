@@ -15,7 +15,7 @@ const VETH_INFO_PEER: u16 = 1;
 pub(crate) const IFLA_INFO_KIND: u16 = 1;
 pub(crate) const IFLA_INFO_DATA: u16 = 2;
 
-/// `struct ifinfomsg`
+/// Encodes a `struct ifinfomsg`.
 pub(crate) fn link_header(index: u32, up: bool) -> [u8; 16] {
     let mut header = [0; 16];
     header[4..8].copy_from_slice(&index.to_ne_bytes());
@@ -57,8 +57,8 @@ pub(crate) fn add_bridge(name: &str, mtu: u32, mac: [u8; 6]) -> Message {
     message
 }
 
-/// One end of a veth pair on the bridge and up; the other, down, in the
-/// namespace `peer_namespace`: the kernel refuses a peer that is up already.
+/// A veth pair to create. One end is on the bridge and up. The other is in `peer_namespace` and down, because the
+/// kernel rejects a peer that is already up.
 pub(crate) struct Veth<'a> {
     pub(crate) name: &'a str,
     pub(crate) bridge: u32,
@@ -92,16 +92,16 @@ pub(crate) fn add_veth(veth: &Veth<'_>) -> Message {
     message
 }
 
-/// A veth uses one queue each way. Unless it is told so, the kernel creates one for each CPU and removes the others
-/// again, which visits the sysfs of every container.
+/// Limits a veth to one queue in each direction. By default the kernel creates a queue for each CPU and then removes
+/// the extra ones, which visits the sysfs of every container.
 fn use_one_queue(link: &mut Message) {
     for kind in [libc::IFLA_NUM_TX_QUEUES, libc::IFLA_NUM_RX_QUEUES] {
         link.attribute(kind, &1u32.to_ne_bytes());
     }
 }
 
-/// Lets a frame go back out of the port it came in by. Where the kernel filters
-/// bridged packets, a container reaches its own published port only so.
+/// Enables hairpin mode, in which a frame may leave by the port that it arrived on. If the kernel filters bridged
+/// packets, a container needs this to reach its own published port.
 pub(crate) fn set_hairpin(name: &str) -> Message {
     const MODE: u16 = 4;
     set_port_option(name, MODE, true, format!("set the bridge port {name} to hairpin mode"))
@@ -130,7 +130,7 @@ pub(crate) fn family(address: IpAddr) -> u8 {
     (if address.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 }) as u8
 }
 
-/// The address as the kernel has it.
+/// Returns the address's bytes in network order.
 pub(crate) fn bytes(address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(v4) => v4.octets().to_vec(),
@@ -143,7 +143,7 @@ pub(crate) fn address_of(bytes: &[u8]) -> Option<IpAddr> {
     v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(|octets| Ipv6Addr::from(octets).into())).ok()
 }
 
-/// Give the address to the interface with this index.
+/// Builds the message that adds an address to the interface with this index.
 pub(crate) fn add_address(index: u32, address: IpAddr, prefix: u8) -> Message {
     let mut header = [0; 8];
     header[0] = family(address);
@@ -199,7 +199,7 @@ pub(crate) fn delete_default_route(ipv6: bool) -> Message {
     Message::new(libc::RTM_DELROUTE, 0, &default_route(ipv6), "delete the default route")
 }
 
-/// Name → index of an interface, in the socket's namespace.
+/// Returns the index of the named interface in the socket's namespace.
 pub(crate) fn index_of(socket: &mut Socket, name: &str) -> Result<Option<u32>, NetlinkError> {
     Ok(find_link(socket, name)?.map(|link| link.index))
 }
@@ -228,12 +228,12 @@ pub(crate) fn find_link(socket: &mut Socket, name: &str) -> Result<Option<FoundL
     Ok(found)
 }
 
-/// The addresses with prefix of the interface with this index, those of IPv6 that it made itself left out.
+/// Returns an interface's addresses with their prefix lengths, except self-assigned IPv6 addresses.
 pub(crate) fn addresses_of(socket: &mut Socket, index: u32) -> Result<Vec<(IpAddr, u8)>, NetlinkError> {
     addresses(socket, Some(index))
 }
 
-/// The same; without an index, of all interfaces.
+/// Returns the addresses of the interface `index`, or of all interfaces, except self-assigned IPv6 addresses.
 pub(crate) fn addresses(socket: &mut Socket, index: Option<u32>) -> Result<Vec<(IpAddr, u8)>, NetlinkError> {
     let mut found = Vec::new();
     let mut message = Message::new(libc::RTM_GETADDR, DUMP, &[0; 8], "list addresses");
@@ -284,9 +284,9 @@ pub(crate) fn open() -> Result<Socket, NetlinkError> {
         .map_err(|error: io::Error| NetlinkError::new("open a netlink socket", error))
 }
 
-/// Index of an interface of this thread's own namespace, the quick way for one that
-/// is there: for the name of another the kernel runs modprobe, twice. (Not by
-/// `/sys/class/net`, which shows the namespace of the process that mounted it.)
+/// Returns the index of an interface in this thread's namespace. This is fast only if the interface exists: otherwise
+/// the kernel runs modprobe twice. `/sys/class/net` is no alternative, since it shows the namespace of the process that
+/// mounted it.
 #[allow(unsafe_code, reason = "if_nametoindex has no std wrapper")]
 pub(crate) fn index_of_name(name: &str) -> Option<u32> {
     let name = std::ffi::CString::new(name).ok()?;

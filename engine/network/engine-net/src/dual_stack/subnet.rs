@@ -19,7 +19,7 @@ pub struct Subnet {
 pub struct SubnetError(pub(crate) String);
 
 impl Subnet {
-    /// Clears the host bits; a prefix longer than the address counts as its length.
+    /// Creates a subnet, clearing the host bits. `prefix` is capped at the length of the address.
     #[must_use]
     pub fn new(address: impl Into<IpAddr>, prefix: u8) -> Self {
         let address = address.into();
@@ -27,7 +27,7 @@ impl Subnet {
         Self { base: from_number(number(address) & mask(address, prefix), address), prefix }
     }
 
-    /// The subnet and the very address written: `10.1.0.5/16` → (10.1.0.0/16, 10.1.0.5).
+    /// Parses a subnet, and also returns the address as written: `10.1.0.5/16` → (10.1.0.0/16, 10.1.0.5).
     pub fn parse_with_address(text: &str) -> Result<(Self, IpAddr), SubnetError> {
         let wrong = || SubnetError(text.to_owned());
         let (address, prefix) = text.split_once('/').ok_or_else(wrong)?;
@@ -54,7 +54,7 @@ impl Subnet {
         self.base.is_ipv6()
     }
 
-    /// A single address.
+    /// Whether the subnet consists of a single address.
     #[must_use]
     pub fn is_host(self) -> bool {
         self.prefix == width(self.base)
@@ -65,7 +65,7 @@ impl Subnet {
         from_number(mask(self.base, self.prefix), self.base)
     }
 
-    /// The last address; for IPv4 that of broadcasts.
+    /// Returns the last address, which in IPv4 is the broadcast address.
     #[must_use]
     pub fn last(self) -> IpAddr {
         from_number(number(self.base) | (self.size() - 1), self.base)
@@ -77,7 +77,7 @@ impl Subnet {
         1u128.checked_shl(u32::from(width(self.base) - self.prefix)).unwrap_or(u128::MAX)
     }
 
-    /// False for an address of the other family.
+    /// Whether the subnet contains `address`. False for an address of the other family.
     #[must_use]
     pub fn contains(self, address: IpAddr) -> bool {
         self.overlaps(Self::new(address, u8::MAX))
@@ -96,14 +96,14 @@ impl Subnet {
         (offset < self.size()).then(|| from_number(number(self.base) + offset, self.base))
     }
 
-    /// How many places after the network address it is.
+    /// Returns the offset of `address` from the network address.
     #[must_use]
     pub fn offset_of(self, address: IpAddr) -> Option<u128> {
         self.contains(address).then(|| number(address) - number(self.base))
     }
 }
 
-/// Bits of an address.
+/// Returns the length of an address in bits.
 fn width(address: IpAddr) -> u8 {
     if address.is_ipv4() { 32 } else { 128 }
 }
@@ -115,7 +115,7 @@ fn number(address: IpAddr) -> u128 {
     }
 }
 
-/// An address of the same family as `like`.
+/// Converts a number to an address of the same family as `like`.
 fn from_number(number: u128, like: IpAddr) -> IpAddr {
     match like {
         IpAddr::V4(_) => Ipv4Addr::from(number as u32).into(),

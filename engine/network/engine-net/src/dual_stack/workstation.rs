@@ -2,7 +2,7 @@
 
 use hostos_api::workstation::{NETWORK_PATH, Network, TAKEN_PORTS_PATH};
 
-/// Empty unless this host is such a machine.
+/// Returns the workstation's network, which is empty unless this machine runs on a workstation.
 #[must_use]
 pub fn network() -> Network {
     std::fs::read(NETWORK_PATH).ok().and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()

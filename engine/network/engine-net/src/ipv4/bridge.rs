@@ -8,7 +8,7 @@ use crate::NetError;
 use crate::dual_stack::bridge;
 use crate::model::Network;
 
-/// Makes the network's bridge what it should be: there, up, with the gateway's address.
+/// Ensures that the network's bridge exists, is up and has the gateway's address.
 pub fn ensure(network: &Network) -> Result<(), NetError> {
     bridge::ensure(&network.widen()).map_err(NetError::narrow)
 }
@@ -24,13 +24,13 @@ pub fn addresses(name: &str) -> Result<Vec<(Ipv4Addr, u8)>, NetError> {
     Ok(all.into_iter().filter_map(|(address, prefix)| Some((v4(address)?, prefix))).collect())
 }
 
-/// IPv4 subnets this host routes somewhere, which a new network must not cover.
+/// Returns the IPv4 subnets that this host has routes to, which a new network must not overlap.
 pub fn used_subnets() -> Result<Vec<Subnet>, NetError> {
     let all = bridge::used_subnets().map_err(NetError::narrow)?;
     Ok(all.into_iter().filter(|subnet| !subnet.is_ipv6()).map(|inner| Subnet { inner }).collect())
 }
 
-/// `--ip-forward`
+/// Enables IPv4 forwarding, for `--ip-forward`.
 pub fn enable_forwarding() -> Result<(), NetError> {
     bridge::enable_forwarding().map_err(NetError::narrow)
 }

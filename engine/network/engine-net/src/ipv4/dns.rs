@@ -7,32 +7,32 @@ use std::sync::Arc;
 use super::v4;
 use crate::{Netns, Reverse, dual_stack};
 
-/// What the engine knows of names, as one container may see them. Asked again
-/// for each question, so that it may change at any time.
+/// The names that one container can resolve. The server consults this trait for each query, so the names may change at
+/// any time.
 pub trait Names: Send + Sync + 'static {
-    /// The addresses of a name, `None` if it is no container's. An empty list
-    /// is a name without IPv4 address.
+    /// Returns the addresses of a name, or `None` if no container has that name. The list is empty if the name has no
+    /// IPv4 address.
     fn addresses(&self, name: &str) -> Option<Vec<Ipv4Addr>>;
     /// The name of an address.
     fn name_of(&self, address: Ipv4Addr) -> Reverse;
-    /// Servers to pass other questions on to; none on internal networks.
+    /// Returns the servers to which all other queries are forwarded. Internal networks have none.
     fn upstreams(&self) -> Vec<IpAddr>;
 }
 
-/// A running resolver; dropping it ends it.
+/// A running resolver, which stops when it is dropped.
 #[derive(Debug)]
 pub struct DnsServer {
     inner: dual_stack::DnsServer,
 }
 
 impl DnsServer {
-    /// Serves 127.0.0.11:53 of the namespace from here. Needs a tokio runtime.
+    /// Serves 127.0.0.11:53 in `namespace` from this process. Needs a tokio runtime.
     pub fn start(namespace: &Netns, names: Arc<dyn Names>) -> io::Result<Self> {
         dual_stack::DnsServer::start(&namespace.inner, Arc::new(Widened { names }))
             .map(|inner| Self { inner })
     }
 
-    /// Are both sockets still served?
+    /// Whether the UDP and TCP sockets are both still served.
     #[must_use]
     pub fn is_serving(&self) -> bool {
         self.inner.is_serving()

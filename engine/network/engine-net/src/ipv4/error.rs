@@ -52,7 +52,7 @@ pub enum NetError {
 }
 
 impl NetError {
-    /// The error of an operation whose arguments were IPv4.
+    /// Converts the dual-stack error of an operation whose arguments were IPv4.
     pub(super) fn narrow(error: dual_stack::NetError) -> Self {
         use dual_stack::NetError as Wide;
         match error {

@@ -11,7 +11,7 @@ pub fn hosts(entries: &[(String, String)]) -> String {
     files::hosts(true, entries)
 }
 
-/// What matters of a resolv.conf.
+/// The settings of a resolv.conf that the engine uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Resolver {
     pub servers: Vec<IpAddr>,
@@ -20,37 +20,37 @@ pub struct Resolver {
 }
 
 impl Resolver {
-    /// Reads the host's file.
+    /// Parses the host's resolv.conf.
     #[must_use]
     pub fn parse(text: &str) -> Self {
         Self::narrow(files::Resolver::parse(text))
     }
 
-    /// `--dns`, `--dns-search`, `--dns-opt` each replace what the host has.
+    /// Replaces the host's settings with those of `--dns`, `--dns-search` and `--dns-opt`.
     #[must_use]
     pub fn overridden(self, servers: &[IpAddr], search: &[String], options: &[String]) -> Self {
         Self::narrow(self.widen().overridden(servers, search, options))
     }
 
-    /// Servers a container can reach by itself; public ones if none is left.
+    /// Returns the servers that a container can reach directly, or public servers if there are none.
     #[must_use]
     pub fn reachable_servers(&self) -> Vec<IpAddr> {
         self.widen().reachable_servers(false)
     }
 
-    /// The file for a container on the default bridge: the servers themselves.
+    /// Renders resolv.conf for a container on the default bridge, which queries the servers directly.
     #[must_use]
     pub fn text(&self) -> String {
         self.widen().text(false)
     }
 
-    /// The file for a container on the host's network: servers as they are.
+    /// Renders resolv.conf for a container on the host's network, with the servers unchanged.
     #[must_use]
     pub fn host_text(&self) -> String {
         self.widen().host_text()
     }
 
-    /// The file for a container with the engine's own resolver.
+    /// Renders resolv.conf for a container that uses the engine's resolver.
     #[must_use]
     pub fn embedded_text(&self) -> String {
         self.widen().embedded_text()

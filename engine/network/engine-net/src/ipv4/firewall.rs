@@ -33,12 +33,12 @@ impl Firewall {
         self.inner.apply(&rules).map_err(NetError::narrow)
     }
 
-    /// Are all our rules still there? Another program may have flushed them.
+    /// Checks that all our rules still exist. Another program may have flushed them.
     pub fn intact(&self) -> Result<bool, NetError> {
         self.inner.intact().map_err(NetError::narrow)
     }
 
-    /// Puts the tables back if they are not what was applied last. True if they were not.
+    /// Restores the tables if they differ from what was last applied. Returns whether they differed.
     pub fn heal(&self) -> Result<bool, NetError> {
         self.inner.heal().map_err(NetError::narrow)
     }

@@ -1,4 +1,4 @@
-//! Who gets which IPv4 addresses. Pure: state in, answer out.
+//! Allocates IPv4 subnets and addresses. Pure.
 
 use std::net::Ipv4Addr;
 

@@ -16,7 +16,7 @@ pub mod subnet;
 
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Docker's: `02:42` and the four bytes of the address.
+/// Returns the MAC address that Docker derives from an address: `02:42` and the address's four bytes.
 #[must_use]
 pub fn mac_of(address: Ipv4Addr) -> String {
     crate::dual_stack::mac_of(address)
@@ -26,7 +26,7 @@ fn v4(address: IpAddr) -> Option<Ipv4Addr> {
     if let IpAddr::V4(v4) = address { Some(v4) } else { None }
 }
 
-/// An address that was computed from IPv4 arguments.
+/// Unwraps an address that must be IPv4 because it was computed from IPv4 arguments.
 fn known_v4(address: IpAddr) -> Ipv4Addr {
     v4(address).expect("IPv4 arguments give IPv4 results")
 }

@@ -14,23 +14,23 @@ pub use crate::dual_stack::model::{Link, Protocol};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Network {
-    /// 64 hexadecimal digits.
+    /// The network's id: 64 hexadecimal digits.
     pub id: String,
     pub name: String,
     /// The bridge interface: `docker0`, or `br-` and 12 digits of the id.
     pub bridge: String,
     pub pool: Pool,
     pub mtu: u32,
-    /// No way out and no published ports.
+    /// Whether the network has no external connectivity and no published ports.
     pub internal: bool,
     /// Containers of this network may talk to each other.
     pub icc: bool,
     pub masquerade: bool,
-    /// The address published ports bind to unless they name one.
+    /// The default host address of published ports.
     pub host_address: Option<Ipv4Addr>,
-    /// False for docker0: there, only links resolve.
+    /// Whether containers use the engine's resolver. False for docker0, where only links resolve.
     pub embedded_dns: bool,
-    /// The bridge was there before (`-b`): neither made nor deleted.
+    /// Whether the user supplied the bridge (`-b`). If so, the engine neither creates nor deletes it.
     pub foreign_bridge: bool,
 }
 
@@ -42,15 +42,15 @@ pub struct Pool {
     pub gateway: Option<Ipv4Addr>,
     /// `--ip-range`, `--fixed-cidr`: dynamic addresses come from here.
     pub range: Option<Subnet>,
-    /// `--aux-address`: name → address never given out.
+    /// The reserved addresses of `--aux-address`, by name. They are never allocated.
     pub auxiliary: BTreeMap<String, Ipv4Addr>,
-    /// Address → endpoint id.
+    /// The endpoint id of each allocated address.
     pub taken: BTreeMap<Ipv4Addr, String>,
-    /// Where the last search ended, so that an address rests before reuse.
+    /// The address at which the last search ended. Continuing from there delays the reuse of addresses.
     pub last: Option<Ipv4Addr>,
 }
 
-/// A container's place in a network.
+/// A container's attachment to a network.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Endpoint {
@@ -60,7 +60,7 @@ pub struct Endpoint {
     pub address: Option<Ipv4Addr>,
     pub prefix: u8,
     pub gateway: Option<Ipv4Addr>,
-    /// `02:42:ac:11:00:02`
+    /// The MAC address, such as `02:42:ac:11:00:02`.
     pub mac: String,
     /// The interface on the host, `veth` and 7 digits.
     pub host_interface: String,
@@ -100,7 +100,7 @@ impl Network {
 }
 
 impl Pool {
-    /// Without the owners of its addresses, which no operation reads.
+    /// Converts to a dual-stack pool. The owners of addresses are omitted, since no operation reads them.
     pub(super) fn widen(&self) -> wide::Pool {
         wide::Pool {
             subnet: self.subnet.inner,

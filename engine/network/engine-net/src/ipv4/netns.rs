@@ -15,17 +15,17 @@ pub struct Netns {
 }
 
 impl Netns {
-    /// Makes a new namespace, loopback up, pinned at `path`.
+    /// Creates a namespace pinned at `path`, with its loopback up.
     pub fn create(path: &Path) -> Result<Self, NetError> {
         dual_stack::Netns::create(path).map(|inner| Self { inner }).map_err(NetError::narrow)
     }
 
-    /// A namespace that exists: a pinned one, or `/proc/PID/ns/net`.
+    /// Opens an existing namespace: a pinned one, or `/proc/PID/ns/net`.
     pub fn open(path: &Path) -> Result<Self, NetError> {
         dual_stack::Netns::open(path).map(|inner| Self { inner }).map_err(NetError::narrow)
     }
 
-    /// Unpins the namespace; its interfaces go with its last user.
+    /// Unpins the namespace. The kernel deletes its interfaces after its last user exits.
     pub fn remove(path: &Path) -> io::Result<()> {
         dual_stack::Netns::remove(path)
     }
@@ -46,7 +46,7 @@ impl Netns {
         self.inner.connect(&endpoint.widen(), &network.widen(), routes).map_err(NetError::narrow)
     }
 
-    /// Takes the interface of a network away.
+    /// Deletes an endpoint's interface.
     pub fn disconnect(&self, endpoint: &Endpoint) -> Result<(), NetError> {
         self.inner.disconnect(&endpoint.widen()).map_err(NetError::narrow)
     }
@@ -61,7 +61,7 @@ impl Netns {
         self.inner.free_interface().map_err(NetError::narrow)
     }
 
-    /// Sockets bound inside: UDP and TCP at the same address.
+    /// Binds a UDP and a TCP socket to `address` inside the namespace.
     pub fn bind_dns(&self, address: (Ipv4Addr, u16)) -> io::Result<(UdpSocket, TcpListener)> {
         self.inner.bind_dns(address)
     }

@@ -18,13 +18,13 @@ pub struct Subnet {
 }
 
 impl Subnet {
-    /// Clears the host bits; a prefix above 32 counts as 32.
+    /// Creates a subnet, clearing the host bits. `prefix` is capped at 32.
     #[must_use]
     pub fn new(address: Ipv4Addr, prefix: u8) -> Self {
         Self { inner: dual_stack::Subnet::new(address, prefix) }
     }
 
-    /// The subnet and the very address written: `10.1.0.5/16` → (10.1.0.0/16, 10.1.0.5).
+    /// Parses a subnet, and also returns the address as written: `10.1.0.5/16` → (10.1.0.0/16, 10.1.0.5).
     pub fn parse_with_address(text: &str) -> Result<(Self, Ipv4Addr), SubnetError> {
         let (subnet, address) = dual_stack::Subnet::parse_with_address(text)?;
         Ok((Self { inner: subnet }, v4(address).ok_or_else(|| SubnetError(text.to_owned()))?))

@@ -8,7 +8,8 @@ use engine_net::dual_stack::{Netns, load_host_firewall};
 use crate::rig::{self, HOST, HOST6, Host, Rig, WORLD, rig};
 use crate::{firewall, port};
 
-/// Rules of `INPUT`, or with a table and a chain in front; `NO` rejects. Each is tried on the ports 80, 81, 82 and 80.
+/// The rules to test. They go into `INPUT` unless they start with a table and a chain, and `NO` means reject. Each is
+/// tried on the ports 80, 81, 82 and 80.
 const CASES: &[&str] = &[
     "-p tcp --dport 81 NO",
     "-p tcp ! --dport 81: NO",
@@ -61,7 +62,7 @@ fn load_with_iptables(rig: &Rig, text: &str, ipv6: bool) {
     rig::run(if ipv6 { "ip6tables-restore" } else { "iptables-restore" }, &[path.to_str().unwrap()]);
 }
 
-/// The test's own namespace, listening on some ports.
+/// Listens on these ports in the test's own namespace.
 fn serve_on_host(ports: &[u16]) {
     let namespace = Arc::new(Netns::open(std::path::Path::new("/proc/thread-self/ns/net")).unwrap());
     let host = Host { namespace, address: HOST, address6: None };

@@ -1,4 +1,4 @@
-//! Who reaches the name server that stands in for the host's.
+//! Tests which clients reach the name server that intercepts the host's queries.
 
 use std::net::Ipv4Addr;
 use std::process::Command;
@@ -9,7 +9,7 @@ use engine_net::dual_stack::{DnsServer, Interception};
 use crate::Fixed;
 use crate::rig::{self, rig};
 
-/// The kernel accepts a connection to a socket that can be reached, so the server need not get a turn.
+/// The server's task need not run, because the kernel accepts connections to any reachable socket.
 #[tokio::test]
 async fn the_host_and_its_containers_do_but_no_neighbour() {
     let Some(rig) = rig() else { return };

@@ -94,7 +94,7 @@ async fn ipv6_has_ports_ways_and_walls_too() {
     firewall.remove().unwrap();
 }
 
-/// What a program sees that listens on the loopback.
+/// Connects to a listener on the IPv6 loopback, and returns the peer's address.
 fn rig_loopback() -> std::io::Result<String> {
     let listener = std::net::TcpListener::bind("[::1]:0")?;
     let client = std::net::TcpStream::connect(listener.local_addr()?)?;
@@ -251,7 +251,7 @@ async fn a_flushed_firewall_comes_back_and_the_users_chain_is_theirs() {
     firewall.remove().unwrap();
 }
 
-/// With these upstream servers.
+/// Fixed names for a resolver under test, with configurable upstream servers.
 struct Fixed {
     upstreams: Vec<IpAddr>,
 }

@@ -20,7 +20,7 @@ fn configure(rig: &Rig, cni: Option<CniDirectories>) {
     Settings::new("10.244.0.0/16".parse().unwrap(), 1450, cni).write(rig.dir.path()).unwrap();
 }
 
-/// A pod that serves port 80, to which these ports of the host lead.
+/// Attaches a pod that serves port 80, and publishes that port on `host_ports`.
 fn attach(rig: &Rig, network: &PodNetwork, id: &str, host_ports: &[u16]) -> Result<Host, PodError> {
     let ports: Vec<_> = host_ports.iter().map(|number| port("", *number)).collect();
     attach_with(rig, network, id, &ports)

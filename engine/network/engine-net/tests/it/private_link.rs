@@ -1,4 +1,4 @@
-//! Who is forwarded into a private link, such as that of a machine to its workstation.
+//! Tests which packets are forwarded into a private link, such as a machine's link to its workstation.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
@@ -12,7 +12,8 @@ fn sh(host: &Host, script: &str) {
     assert!(host.namespace.run(run).unwrap().success(), "{script}");
 }
 
-/// The near end of network `id`, or the far one. VXLAN stands in for a network card, which is neither bridge nor veth.
+/// Returns a script that sets up one end of network `id`. VXLAN stands in for a network card, which is neither bridge
+/// nor veth.
 fn link(id: u8, end: u8, remote: impl std::fmt::Display) -> String {
     format!(
         "ip link add card{id} type vxlan id {id} remote {remote} dstport 4789

@@ -15,7 +15,7 @@ pub(crate) const HOST: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 pub(crate) const WORLD: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 9);
 pub(crate) const HOST6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1);
 pub(crate) const WORLD6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 9);
-/// Both ways out.
+/// Default routes for both IPv4 and IPv6.
 pub(crate) const OUT: DefaultRoutes = DefaultRoutes { ipv4: true, ipv6: true };
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(700);
 
@@ -26,7 +26,7 @@ pub(crate) struct Rig {
     pools: Mutex<std::collections::BTreeMap<String, Network>>,
 }
 
-/// Something with a network namespace.
+/// A simulated host or container, with its own network namespace.
 pub(crate) struct Host {
     pub(crate) namespace: Arc<Netns>,
     pub(crate) address: Ipv4Addr,
@@ -62,7 +62,7 @@ pub(crate) fn rig() -> Option<Rig> {
 }
 
 impl Rig {
-    /// Without a second subnet it has no IPv6.
+    /// Creates a network. It has no IPv6 if `subnet6` is empty.
     pub(crate) fn network(&self, name: &str, subnet: &str, subnet6: &str) -> Network {
         let network = Network {
             id: name.into(),
@@ -123,7 +123,7 @@ impl Rig {
 }
 
 impl Host {
-    /// Sends every client on this port its address.
+    /// Listens on `port`, and replies to each client with the client's address.
     pub(crate) fn serve(&self, port: u16) {
         // Of both families.
         let listener = self.namespace.run(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, port))).unwrap();
@@ -146,7 +146,7 @@ pub(crate) fn gateway(network: &Network) -> Option<Ipv4Addr> {
     Some(gateway)
 }
 
-/// The address under which the server sees us.
+/// Connects to a server, and returns the source address that the server saw.
 pub(crate) fn request(address: impl Into<IpAddr>, port: u16) -> io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&SocketAddr::new(address.into(), port), TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;

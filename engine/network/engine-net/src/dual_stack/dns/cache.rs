@@ -14,9 +14,9 @@ const SOA: u16 = 6;
 const OPT: u16 = 41;
 /// EDNS options that do not affect an answer: cookie, keepalive and padding.
 const HOP_BY_HOP: [u16; 3] = [10, 11, 12];
-/// Bytes in each of the two generations.
+/// The size of each of the cache's two generations, in bytes.
 const GENERATION: usize = 2 << 20;
-/// What an entry takes besides its messages.
+/// The bytes that an entry occupies in addition to its messages.
 const OVERHEAD: usize = 192;
 
 /// A query in lower case, without id and EDNS options.
@@ -28,7 +28,8 @@ pub(super) struct Key {
 }
 
 impl Key {
-    /// `None` if the response may be meant for this client alone, as with a signature or a client subnet.
+    /// Returns the cache key of a query, or `None` if the response may be specific to this client, as with a signature
+    /// or a client subnet.
     pub(super) fn of(query: &[u8], question: &Question, tcp: bool) -> Option<Self> {
         let (head, mut rest) = query.split_at(question.end);
         let mut reduced = head.to_vec();
@@ -49,7 +50,7 @@ impl Key {
         rest.is_empty().then_some(Self { query: reduced, question_end: question.end, tcp })
     }
 
-    /// What to send upstream, with a random id.
+    /// Builds the query to send upstream, with a random id.
     pub(super) fn query(&self) -> Vec<u8> {
         [&RandomState::new().hash_one(self).to_be_bytes()[..2], &self.query[2..]].concat()
     }
@@ -71,7 +72,7 @@ impl Key {
     }
 }
 
-/// When the newer generation is full, it replaces the older one.
+/// A cache with two generations. When the newer generation is full, it replaces the older one.
 #[derive(Default)]
 pub(super) struct Cache {
     newer: HashMap<Key, Entry>,
@@ -170,7 +171,7 @@ mod tests {
         zone::respond(query, &parse(query).unwrap(), answer, false)
     }
 
-    /// For how many seconds a response is served.
+    /// Returns the number of seconds for which a response is served from the cache.
     fn lifetime(response: &[u8]) -> usize {
         let (mut cache, now) = (Cache::default(), Instant::now());
         let key = key(&query("a.test", A)).unwrap();

@@ -1,4 +1,4 @@
-//! Queries upstream servers in order. One that is slow may still answer after the next was queried.
+//! Queries upstream servers in order. A slow server may still answer after the next has been queried.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ mod tests {
 
     const HOUR: u64 = 3_600_000;
 
-    /// Each server has a delay in milliseconds and a response code.
+    /// Returns the response code that wins among `servers`, each given as a delay in milliseconds and a code.
     async fn code(servers: &[(u64, Option<u8>)], head_start: u64) -> Option<u8> {
         let exchange = |(delay, code): (u64, Option<u8>)| async move {
             tokio::time::sleep(Duration::from_millis(delay)).await;

@@ -1,4 +1,4 @@
-//! As much of DNS as answering one question takes. `simple-dns` rejects questions of types that it does not know, which
+//! The minimum of DNS parsing that answering one question needs. `simple-dns` rejects questions of unknown types, which
 //! a forwarder must pass on.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -17,7 +17,7 @@ pub(super) const TRUNCATED: u8 = 2;
 /// A query's only question.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Question {
-    /// Lower case, without the final dot.
+    /// The queried name, in lower case and without the final dot.
     pub(super) name: String,
     pub(super) kind: u16,
     /// Where the question ends in the message.
@@ -32,7 +32,7 @@ pub(super) enum Code {
     Refused = 5,
 }
 
-/// The question of an ordinary query; `None` for anything we do not speak of.
+/// Parses the question of a standard query. Returns `None` for any other message.
 pub(super) fn parse(message: &[u8]) -> Option<Question> {
     let head = message.get(..HEADER)?;
     let is_query = head[2] & 0xf8 == 0;
@@ -111,7 +111,7 @@ pub fn reverse_address(name: &str) -> Option<IpAddr> {
     parts.next().is_none().then(|| Ipv4Addr::from(octets).into())
 }
 
-/// An answer without a question's name: for queries that could not be read.
+/// Builds an error response without a question, for a query that could not be parsed.
 pub(super) fn refuse(query: &[u8]) -> Option<Vec<u8>> {
     let mut out = query.get(..HEADER)?.to_vec();
     if out[2] & 0x80 != 0 {
@@ -123,7 +123,7 @@ pub(super) fn refuse(query: &[u8]) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// A name as its labels.
+/// Encodes a name as a sequence of DNS labels.
 pub fn encode_name(name: &str) -> Vec<u8> {
     let mut out = Vec::new();
     for label in name.split('.').filter(|label| !label.is_empty() && label.len() < 64) {

@@ -1,9 +1,8 @@
-//! The resolver at 127.0.0.11 inside each container on a network of its own.
+//! The resolver at 127.0.0.11 inside each container on a user-defined network.
 //!
-//! It is bound there, in the container's network namespace: no redirection, so
-//! nothing a container does to its own firewall breaks it. Names of containers
-//! are answered here; everything else is passed on, byte for byte
-//! unless [`Names::cache_limit`] turns on the cache.
+//! Its sockets are bound to free ports in the container's network namespace, and a NAT rule there redirects port 53 to
+//! them. Queries for containers' names are answered here. All others are forwarded, byte for byte unless
+//! [`Names::cache_limit`] turns on the cache.
 
 mod cache;
 mod failover;

@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 const PER_CLIENT: usize = 256;
-/// From this total on, only clients with less than [`GUARANTEED`] are admitted.
+/// The total usage from which only clients that use less than [`GUARANTEED`] are admitted.
 const BUSY: usize = 1024;
 const GUARANTEED: usize = 12;
-/// Has room for the guaranteed share of each address of a node's pod range.
+/// The overall limit. It leaves room for the guaranteed share of each address in a node's pod range.
 const TOTAL: usize = BUSY + 256 * GUARANTEED;
 
 /// Counts pending queries, or connections, by the client's address.
@@ -23,7 +23,7 @@ struct Usage {
     by_client: HashMap<IpAddr, usize>,
 }
 
-/// Counts until it is dropped.
+/// One unit of a client's quota, which is released on drop.
 pub(super) struct Permit {
     quota: Quota,
     client: IpAddr,

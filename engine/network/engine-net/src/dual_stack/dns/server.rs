@@ -22,21 +22,21 @@ use crate::dual_stack::netns::{self, Netns};
 use crate::dual_stack::nft;
 
 const ADDRESS: (Ipv4Addr, u16) = (Ipv4Addr::new(127, 0, 0, 11), 53);
-/// How long an upstream server has.
+/// How long to wait for an upstream server's response.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(4);
-/// An idle TCP client is sent away after this.
+/// The time after which an idle TCP client is disconnected.
 const TCP_IDLE: Duration = Duration::from_secs(30);
 
-/// What the engine knows of names, as one container may see them. Asked again
-/// for each question, so that it may change at any time.
+/// The names that one container can resolve. The server consults this trait for each query, so the names may change at
+/// any time.
 pub trait Names: Send + Sync + 'static {
-    /// The addresses of a name, `None` if it is no container's.
+    /// Returns the addresses of a name, or `None` if no container has that name.
     fn addresses(&self, name: &str) -> Option<Vec<IpAddr>>;
     /// The name of an address.
     fn name_of(&self, address: IpAddr) -> Reverse;
-    /// Servers to pass other questions on to; none on internal networks.
+    /// Returns the servers to which all other queries are forwarded. Internal networks have none.
     fn upstreams(&self) -> Vec<IpAddr>;
-    /// How long a server has before the next one is queried too.
+    /// Returns how long to wait for a server before the next server is queried too.
     fn head_start(&self) -> Duration {
         UPSTREAM_TIMEOUT
     }
@@ -49,7 +49,7 @@ pub trait Names: Send + Sync + 'static {
     fn zone_answer(&self, _name: &str, _kind: u16) -> Option<Answer> {
         None
     }
-    /// For how long at most a response of an upstream server is reused; `None` for no cache.
+    /// Returns the maximum time for which an upstream response is cached, or `None` to disable the cache.
     fn cache_limit(&self) -> Option<Duration> {
         None
     }
@@ -59,13 +59,13 @@ pub trait Names: Send + Sync + 'static {
     }
 }
 
-/// What is known of an address.
+/// The result of a reverse lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reverse {
     Name(String),
     /// In one of our networks, but unused.
     Nobody,
-    /// Not ours: ask elsewhere.
+    /// The address is outside our networks, so the query is forwarded.
     Foreign,
 }
 
@@ -74,13 +74,13 @@ pub enum Reverse {
 pub struct Interception {
     /// The name server that clients query.
     pub server: Ipv4Addr,
-    /// An address of this host, where their queries go instead.
+    /// The address of this host to which the clients' queries are redirected.
     pub local: Ipv4Addr,
     /// An unused address under which this host still reaches the server.
     pub bypass: Ipv4Addr,
 }
 
-/// A running resolver; dropping it ends it.
+/// A running resolver, which stops when it is dropped.
 #[derive(Debug)]
 pub struct DnsServer {
     tasks: JoinSet<()>,
@@ -89,10 +89,10 @@ pub struct DnsServer {
 }
 
 impl DnsServer {
-    /// Serves 127.0.0.11:53 of the namespace from here. Needs a tokio runtime.
+    /// Serves 127.0.0.11:53 in `namespace` from this process. Needs a tokio runtime.
     ///
-    /// The sockets have other ports, to which a rule redirects: a name server in the container must be able to bind
-    /// port 53 of all addresses. Only on a kernel without NAT they have that port themselves.
+    /// The sockets are bound to free ports, and a rule redirects port 53 to them, so that a name server in the
+    /// container can still bind port 53 on all addresses. They bind port 53 directly only if the kernel lacks NAT.
     pub fn start(namespace: &Netns, names: Arc<dyn Names>) -> io::Result<Self> {
         let (mut udp, mut tcp) = namespace.bind_dns((ADDRESS.0, 0))?;
         let targets = [(Protocol::Udp, udp.local_addr()?.port()), (Protocol::Tcp, tcp.local_addr()?.port())];
@@ -130,7 +130,7 @@ impl DnsServer {
         Ok(Self { tasks, _rules: None })
     }
 
-    /// Are both sockets still served?
+    /// Whether the UDP and TCP sockets are both still served.
     #[must_use]
     pub fn is_serving(&self) -> bool {
         self.tasks.len() == 2
@@ -215,7 +215,7 @@ async fn serve_client(mut client: TcpStream, resolver: &Resolver) -> io::Result<
 
 enum Local {
     Answer(Vec<u8>),
-    /// With the aliases that lead out of our zone, if the name is in it.
+    /// The query goes upstream. For a name in our zone, the answer holds the aliases that lead out of the zone.
     Forward(Question, Option<Answer>),
     Ignore,
 }
@@ -276,7 +276,8 @@ impl Resolver {
         }
     }
 
-    /// Forwards the query, or else one for the name that `partial` ends in: stub resolvers do not follow an alias.
+    /// Forwards the query. If there is a `partial` answer, resolves the target of its last alias instead, because stub
+    /// resolvers do not follow aliases.
     async fn complete(
         &self,
         query: &[u8],
@@ -351,7 +352,7 @@ fn host_interface(server: IpAddr) -> Option<u32> {
     rustix::net::netdevice::name_to_index(&socket, zone).ok().or_else(|| zone.parse().ok())
 }
 
-/// A socket for each question, so that its port is as hard to guess as its id.
+/// Queries a server over UDP. Each query has its own socket, so that its port is as hard to guess as its id.
 async fn query_udp(server: SocketAddr, query: &[u8], namespace: Option<&Path>) -> io::Result<Vec<u8>> {
     let any: IpAddr =
         if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };

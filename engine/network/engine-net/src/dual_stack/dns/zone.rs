@@ -7,22 +7,22 @@ use super::message::{
     Code, HEADER, INTERNET, LONGEST_DATAGRAM, LONGEST_STREAM, Question, RawRecord, TRUNCATED, take_record,
 };
 
-/// Of containers' names, in seconds; Docker's figure.
+/// The TTL of containers' names in seconds, as in Docker.
 const TTL: u32 = 600;
 const AUTHORITATIVE: u8 = 4;
 /// An EDNS record without options, which accepts datagrams of 1,232 bytes.
 const EDNS: [u8; 11] = [0, 0, 41, 0x04, 0xd0, 0, 0, 0, 0, 0, 0];
-/// Crosses every tunnel without fragments.
+/// The largest EDNS datagram, which is small enough to cross every tunnel without fragmentation.
 const LONGEST_EDNS_DATAGRAM: usize = 1232;
 
 /// A resource record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// Lower case, without the final dot.
+    /// The record's name, in lower case and without the final dot.
     pub name: String,
     /// Its type, such as [`A`].
     pub kind: u16,
-    /// As it is sent, with names from [`encode_name`].
+    /// The record's data in wire format, with names encoded by [`encode_name`].
     pub data: Vec<u8>,
 }
 
@@ -34,13 +34,13 @@ pub struct Answer {
     pub is_missing: bool,
     /// The zone is not loaded: SERVFAIL.
     pub has_failed: bool,
-    /// Of all records, in seconds.
+    /// The TTL of all records, in seconds.
     pub ttl: u32,
     pub answers: Vec<Record>,
     pub authority: Vec<Record>,
-    /// Left out where they do not fit.
+    /// The additional records, which are omitted if they do not fit.
     pub additional: Vec<Record>,
-    /// The target of the last alias, whose addresses upstream servers are to add.
+    /// The target of the last alias, if its addresses must still be requested from upstream servers.
     pub unresolved: Option<String>,
 }
 
@@ -114,7 +114,7 @@ pub(super) fn respond(query: &[u8], question: &Question, answer: &Answer, tcp: b
     out
 }
 
-/// Returns false if the message would be longer than `room`.
+/// Appends a record. Returns false if the message would be longer than `room`.
 fn append(out: &mut Vec<u8>, question: &Question, record: &Record, ttl: u32, room: usize) -> bool {
     let name =
         if record.name == question.name { vec![0xc0, HEADER as u8] } else { encode_name(&record.name) };

@@ -81,7 +81,8 @@ fn map_name(service: &Service) -> String {
     format!("service-{}", service.id)
 }
 
-/// None for a service without backends: its clients reach the namespace itself, which refuses them at once.
+/// Returns the rules of a service. A service without backends has none, so its clients reach the namespace itself and
+/// are refused at once.
 fn rules(service: &Service) -> Vec<Vec<Expression>> {
     let Some(&first) = service.backends.first() else { return Vec::new() };
     let by_address =

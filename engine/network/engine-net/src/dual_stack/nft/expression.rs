@@ -15,30 +15,30 @@ use crate::dual_stack::route::bytes;
 /// A condition or an action; a rule is a list of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Expression {
-    /// The interface it came in by is (not) this one.
+    /// The input interface is this one or, with `false`, is another.
     InputIs(String, bool),
     OutputIs(String, bool),
-    /// It came in by a bridge, as the packets of containers do.
+    /// The packet arrived through a bridge, as the packets of containers do.
     InputIsBridge,
     InputIsVeth,
-    /// No route to its source leaves by the interface that it came in by. Only before routing.
+    /// No route to the packet's source uses the input interface. Valid only before routing.
     SourceIsForged,
     /// The frame carries packets of a family; for the bridge family, which sees all frames.
     Carries(Family),
     SourceIn(Subnet, bool),
     DestinationIn(Subnet, bool),
-    /// One of this host's own addresses.
+    /// The destination is one of this host's addresses.
     DestinationIsLocal,
     Protocol(Protocol),
     DestinationPort(u16),
     SourcePort(u16),
-    /// Established or related.
+    /// The connection is established or related.
     Established,
-    /// Its destination was rewritten, by a published port or by a rule of another program.
+    /// The connection's destination was rewritten, by a published port or by another program's rule.
     Redirected,
-    /// To where a map of published ports leads from here; else the next rule follows.
+    /// Redirects the packet according to a map of published ports. Without a match, the next rule follows.
     RedirectBy(Set),
-    /// A container with published ports called one of them.
+    /// A container is connecting to one of its own published ports.
     CallsItself,
     /// The address is a member of the named set.
     SourceInSet(&'static str),
@@ -47,9 +47,10 @@ pub(super) enum Expression {
     AddSourceTo(&'static str),
     /// The UDP datagram is VXLAN with this network identifier.
     VniIs(u32),
-    /// It is long enough to have one.
+    /// The datagram is long enough to contain a VNI.
     HasVni,
-    /// To each address of a map with the keys `0..count` in turn, and to another port if one is given.
+    /// Redirects connections to the addresses of a map with the keys `0..count` in turn. Also changes the port if one
+    /// is given.
     RoundRobin {
         map: String,
         count: u32,
@@ -75,7 +76,7 @@ const VERDICT: u16 = 2;
 /// The first register of 16 bytes.
 const FIRST: u32 = 1;
 const VERDICT_REGISTER: u32 = 0;
-/// The first of the registers of 4 bytes, which lie in the same place.
+/// The first of the 4-byte registers, which overlap the 16-byte registers.
 const WORDS: u32 = 8;
 
 const META_INPUT_NAME: u32 = 6;
@@ -95,7 +96,7 @@ const NOT_EQUAL: u32 = 1;
 const AT_LEAST: u32 = 5;
 
 impl Expression {
-    /// Appends the kernel's expressions for this one.
+    /// Appends the kernel's encoding of this expression.
     pub(super) fn encode(&self, family: Family, list: &mut Message) {
         match self {
             InputIs(name, yes) => interface(list, META_INPUT_NAME, name, *yes),
@@ -195,7 +196,7 @@ fn meta(list: &mut Message, key: u32, register: u32) {
     });
 }
 
-/// Register 1 equals, or does not equal, these bytes.
+/// Appends a test that register 1 equals, or does not equal, `value`.
 fn compare(list: &mut Message, value: &[u8], equal: bool) {
     compare_by(list, if equal { EQUAL } else { NOT_EQUAL }, value);
 }
@@ -214,7 +215,7 @@ fn load(list: &mut Message, register: u32, header: u32, offset: u32, length: u32
     });
 }
 
-/// Keeps the bits of `mask` of the bytes in register 1.
+/// Appends a bitwise AND of register 1 with `mask`.
 fn keep_bits(list: &mut Message, mask: &[u8]) {
     expression(list, "bitwise", |data| {
         data.big(1, FIRST).big(2, FIRST).big(3, mask.len() as u32);
@@ -227,14 +228,14 @@ fn keep_bits(list: &mut Message, mask: &[u8]) {
     });
 }
 
-/// An end of a packet's way.
+/// The source or the destination of a packet.
 #[derive(Clone, Copy)]
 enum End {
     Source,
     Destination,
 }
 
-/// Where a family's header has the address, and how long that is.
+/// Returns the offset and length of an address in the family's IP header.
 fn address_field(family: Family, end: End) -> (u32, u32) {
     match (family, end) {
         (Family::Ip6, End::Source) => (8, 16),
@@ -244,7 +245,7 @@ fn address_field(family: Family, end: End) -> (u32, u32) {
     }
 }
 
-/// Loads an address; the number of words it takes.
+/// Loads an address into `register`, and returns its length in words.
 fn load_end(list: &mut Message, family: Family, end: End, register: u32) -> u32 {
     let (offset, length) = address_field(family, end);
     load(list, register, NETWORK_HEADER, offset, length);
@@ -264,13 +265,13 @@ fn transport(list: &mut Message, offset: u32, port: u16) {
     compare(list, &port.to_be_bytes(), true);
 }
 
-/// The VNI has 3 bytes, after 8 of UDP and 4 of VXLAN's flags.
+/// Appends a comparison of the VNI: the 3 bytes after the UDP header (8 bytes) and VXLAN's flags (4 bytes).
 fn vni(list: &mut Message, operator: u32, number: u32) {
     load(list, FIRST, TRANSPORT_HEADER, 12, 3);
     compare_by(list, operator, &number.to_be_bytes()[1..]);
 }
 
-/// Any of these bits of the connection's state or status is set.
+/// Appends a test that any of `bits` is set in the connection's state or status.
 fn conntrack(list: &mut Message, key: u32, bits: u32) {
     expression(list, "ct", |data| {
         data.big(1, FIRST).big(2, key);
@@ -279,7 +280,8 @@ fn conntrack(list: &mut Message, key: u32, bits: u32) {
     compare(list, &[0; 4], false);
 }
 
-/// Looks up what lies in the words, and puts the value there. The rule ends if nothing is found.
+/// Appends a lookup of the key in the 4-byte registers, which also receive the value. The rule ends if the key is not
+/// found.
 fn look_up(list: &mut Message, set: &str, value: Option<u32>) {
     expression(list, "lookup", |data| {
         data.text(1, set).big(2, WORDS);
@@ -289,7 +291,7 @@ fn look_up(list: &mut Message, set: &str, value: Option<u32>) {
     });
 }
 
-/// The key is laid out as in [`super::published`].
+/// Appends destination NAT through a map. The key is laid out as in [`super::published`].
 fn redirect(list: &mut Message, family: Family, map: Set) {
     let mut word = WORDS;
     if map == Set::OnAddress {

@@ -53,7 +53,8 @@ fn replace(table: &Table, family: Family) -> Vec<Message> {
     batch
 }
 
-/// With iptables' priorities, but NAT comes just before the engine's: the first translation counts.
+/// Returns a chain's hook with iptables' priority. NAT chains run just before the engine's, because the first
+/// translation wins.
 fn hook(table: &str, number: u32) -> Hook {
     let (kind, priority) = match (table, number) {
         ("nat", INPUT | POSTROUTING) => ("nat", 99),
@@ -65,7 +66,7 @@ fn hook(table: &str, number: u32) -> Hook {
     Hook { kind, number, priority }
 }
 
-/// A chain's rules with their lines in the file, and those that are added.
+/// Returns a chain's rules with their line numbers in the file. Rules that we add have no line number.
 fn rules_of(table: &Table, chain: &Chain, family: Family) -> Vec<(Option<usize>, Vec<Step>)> {
     let own =
         chain.rules.iter().flat_map(|rule| rule.variants.iter().map(|it| (Some(rule.line), it.clone())));
@@ -101,8 +102,8 @@ fn accept_udp(from: u16, to: u16) -> Vec<Step> {
     vec![equals(PROTOCOL, &[17]), equals(Field::Transport(0), &ports), Step::Accept]
 }
 
-/// What leaves a bridge of the engine, and what enters one as a reply or through a published port; also the
-/// traffic of pods and Services.
+/// Returns rules that accept packets from the engine's bridges, replies and published-port traffic to those bridges,
+/// and the traffic of pods and Services.
 fn container_traffic() -> Vec<Vec<Step>> {
     let is_reply = any_bit(Field::Connection(0), &6u32.to_ne_bytes());
     let inward = [is_reply, is_redirected()].map(|condition| accept_bridges(OUTPUT_NAME, &[condition]));
@@ -114,7 +115,7 @@ fn container_traffic() -> Vec<Vec<Step>> {
     [accept_bridges(INPUT_NAME, &[]), inward.concat(), kubernetes].concat()
 }
 
-/// A rule for each form that the names of the engine's bridges have.
+/// Returns an accept rule for each naming pattern of the engine's bridges.
 fn accept_bridges(field: Field, conditions: &[Step]) -> Vec<Vec<Step>> {
     let bridges = [
         vec![equals(field, b"docker0\0")],

@@ -1,10 +1,9 @@
 //! The firewall: one nftables table of each family, replaced atomically.
 //!
-//! [`rules`] says which rules a set of networks and links needs, [`published`]
-//! keeps the published ports in maps, [`expression`] encodes rules and
-//! [`transaction`] makes netlink batches of it all. A port that comes or goes is an
-//! element of a map: what it costs does not depend on how many others there are.
-//! The chain `DOCKER-USER` is made once and never emptied: it is the users'.
+//! [`rules`] computes the rules for a set of networks and links, [`published`] keeps the published ports in maps,
+//! [`expression`] encodes rules, and [`transaction`] builds the netlink batches. Each port is one element of a map, so
+//! the cost of adding or removing it does not depend on the number of ports. The chain `DOCKER-USER` belongs to the
+//! user: it is created once and never flushed.
 //!
 //! Everything is written over netlink; neither `nft` nor `iptables` is run.
 
@@ -40,7 +39,7 @@ pub const TABLE: &str = "engine";
 /// The users' own chain, run before ours for everything forwarded.
 pub const USER_CHAIN: &str = "DOCKER-USER";
 
-/// Whether the kernel shows packets that stay on a bridge to the firewall.
+/// Whether the kernel passes bridged packets through the IP firewall.
 pub(crate) fn bridged_packets_are_filtered(ipv6: bool) -> bool {
     let tables = if ipv6 { "ip6tables" } else { "iptables" };
     std::fs::read_to_string(format!("/proc/sys/net/bridge/bridge-nf-call-{tables}"))
@@ -90,21 +89,21 @@ impl Firewall {
         wanted.refresh(&Published::default(), &Published::default())
     }
 
-    /// Writes the tables for these networks and everything that was opened, before too.
-    /// The same rules again cost nothing.
+    /// Writes the tables for these networks and for all openings so far. Does nothing if the rules are unchanged.
     pub fn set_networks(&self, networks: Vec<Network>) -> Result<(), NetError> {
         let mut wanted = self.lock();
         wanted.networks = networks;
         wanted.refresh(&Published::default(), &Published::default())
     }
 
-    /// Names bridges with the source address of their outgoing packets, for the next [`Firewall::set_networks`].
+    /// Sets the source address of each bridge's outgoing packets. It takes effect with the next
+    /// [`Firewall::set_networks`].
     pub fn set_sources(&self, sources: Vec<(String, std::net::Ipv4Addr)>) {
         self.lock().sources = sources;
     }
 
-    /// Closes what a container had open and opens something else, in one transaction. Before
-    /// networks were set it is only noted.
+    /// Removes the `closed` openings and adds the `opened` ones in one transaction. Until networks are set, the change
+    /// is only recorded.
     pub fn change(&self, closed: &Openings, opened: &Openings) -> Result<(), NetError> {
         if closed.is_empty() && opened.is_empty() {
             return Ok(());
@@ -122,8 +121,8 @@ impl Firewall {
         wanted.refresh(&gone, &new)
     }
 
-    /// Names a bridge behind which a subnet is also in use, as that of the ingress network is. Clients from that
-    /// subnet are masqueraded, or replies would never reach them.
+    /// Declares that a subnet, such as the ingress network's, is also in use behind a bridge. Clients from that subnet
+    /// are masqueraded, or replies would never reach them.
     pub fn set_shadowed(&self, shadowed: Option<(String, Subnet)>) -> Result<(), NetError> {
         let mut wanted = self.lock();
         wanted.shadowed = shadowed;
@@ -133,13 +132,13 @@ impl Firewall {
         wanted.refresh(&Published::default(), &Published::default())
     }
 
-    /// Where a UDP port of the host leads, if it is published.
+    /// Returns the target of a UDP port of the host, if the port is published.
     #[must_use]
     pub fn leads(&self, called: SocketAddr) -> Option<SocketAddr> {
         self.lock().published.leads(called)
     }
 
-    /// Are all our rules still there? Another program may have flushed them.
+    /// Checks that all our rules still exist. Another program may have flushed them.
     pub fn intact(&self) -> Result<bool, NetError> {
         let wanted = self.lock();
         let Some(chains) = wanted.applied.as_ref() else { return Ok(true) };
@@ -147,7 +146,7 @@ impl Firewall {
         Ok(transaction::count_rules(TABLE)? == expected)
     }
 
-    /// Puts the tables back if they are not what was applied last. True if they were not.
+    /// Restores the tables if they differ from what was last applied. Returns whether they differed.
     pub fn heal(&self) -> Result<bool, NetError> {
         if self.intact()? {
             return Ok(false);
@@ -171,7 +170,7 @@ impl Firewall {
 }
 
 impl Wanted {
-    /// Changes only the maps where the rules stay as they are.
+    /// Updates the kernel's tables. If the rules are unchanged, only the maps are written.
     fn refresh(&mut self, gone: &Published, new: &Published) -> Result<(), NetError> {
         let now = Circumstances {
             publishes: self.published.was_used(),

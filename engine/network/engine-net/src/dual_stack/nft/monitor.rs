@@ -12,14 +12,14 @@ use crate::dual_stack::netlink::Socket;
 /// `NFNLGRP_NFTABLES`
 const GROUP: i32 = 7;
 
-/// Notices changes in the network namespace of the thread that made it.
+/// Watches for firewall changes in the network namespace of the thread that created it.
 #[derive(Debug)]
 pub struct Monitor {
     socket: AsyncFd<OwnedFd>,
 }
 
 impl Monitor {
-    /// Needs a tokio runtime.
+    /// Subscribes to firewall changes. Needs a tokio runtime.
     pub fn new() -> io::Result<Self> {
         let socket = Socket::open(libc::NETLINK_NETFILTER)?.subscribe(GROUP)?;
         // SAFETY: the descriptor is owned by the result and closed after it.

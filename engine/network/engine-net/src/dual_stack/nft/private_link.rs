@@ -1,4 +1,4 @@
-//! Keeps neighbours from using this host as their router into a link that only it is meant to reach.
+//! Prevents neighbours from routing through this host into a link that is private to it.
 
 use super::expression::Expression::{
     Accept, DestinationIn, Drop, Established, InputIsBridge, InputIsVeth, SourceIn, SourceIsForged,
@@ -10,14 +10,15 @@ use crate::dual_stack::{NetError, Subnet};
 
 const TABLE: &str = "engine-private-link";
 
-/// The rules last until this is dropped.
+/// The rules that guard a private link. They are removed on drop.
 #[derive(Debug)]
 pub struct PrivateLink {
     _rules: Socket,
 }
 
 impl PrivateLink {
-    /// Forwards into `subnet` only replies and what containers send: by a bridge, or by a veth as some CNI plugins have it.
+    /// Restricts forwarding into `subnet` to replies and to packets from containers. Those arrive through a bridge or,
+    /// with some CNI plugins, a veth.
     ///
     /// # Errors
     /// The kernel refuses the rules, as it does for a second subnet of the same family.

@@ -1,10 +1,9 @@
 //! Published ports as elements of the kernel's maps and sets. Pure.
 //!
-//! A map leads from what a client calls to where a container serves it: from
-//! (address, protocol, port), or for ports on all addresses from (protocol, port), to
-//! (address, port). A set holds the containers with published ports, as (address,
-//! address): one that calls itself must see another caller than itself, else it takes
-//! the answer for its own packet and drops it.
+//! A map translates a host port to a container's (address, port). Its key is (address, protocol, port), or (protocol,
+//! port) for ports on all addresses. A set holds the containers with published ports, as (address, address). A
+//! container that connects to itself must be masqueraded, or it would see its own address as the source and drop the
+//! packet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -13,12 +12,12 @@ use super::rules::Family;
 use crate::dual_stack::model::{Protocol, PublishedPort};
 use crate::dual_stack::route::{address_of, bytes};
 
-/// The kernel's sets that we keep, of each family.
+/// The nftables sets that we maintain for each family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Set {
     /// Ports on one address of the host.
     OnAddress,
-    /// Ports on all of them.
+    /// Ports on all addresses of the host.
     OnAll,
     /// Containers that may call themselves.
     Callers,
@@ -40,7 +39,7 @@ impl Set {
     }
 }
 
-/// A key with its value; empty for members of a set. Each part is padded to four bytes.
+/// A key with its value, which is empty for members of a set. Each field is padded to four bytes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Element {
     pub(super) key: Vec<u8>,
@@ -57,12 +56,12 @@ pub(super) struct Published {
 }
 
 impl Published {
-    /// Whether there ever was a published port. Until then its rules are left out.
+    /// Whether a port has ever been published. Until then, the rules for published ports are omitted.
     pub(super) fn was_used(&self) -> bool {
         self.used
     }
 
-    /// Adds ports; what is new in the sets.
+    /// Adds ports, and returns the elements that are new in the sets.
     pub(super) fn add(&mut self, ports: &[PublishedPort]) -> Self {
         let mut new = Self::default();
         for port in ports.iter().filter(|port| is_redirected(port)) {
@@ -81,7 +80,7 @@ impl Published {
         new
     }
 
-    /// Takes ports away; what has gone from the sets.
+    /// Removes ports, and returns the elements that left the sets.
     pub(super) fn remove(&mut self, ports: &[PublishedPort]) -> Self {
         let mut gone = Self::default();
         for port in ports.iter().filter(|port| is_redirected(port)) {
@@ -100,7 +99,7 @@ impl Published {
         gone
     }
 
-    /// Where a UDP port of the host leads.
+    /// Returns the target of a published UDP port of the host.
     pub(super) fn leads(&self, called: SocketAddr) -> Option<SocketAddr> {
         let family = Family::of(called.ip());
         let port = [[Protocol::Udp.number(), 0, 0, 0], padded(called.port())].concat();
@@ -124,7 +123,8 @@ impl Published {
     }
 }
 
-/// Packets stay in their family; a relay carries what must change it.
+/// Whether the firewall can redirect this port. NAT cannot change the address family, so a relay serves ports that need
+/// that.
 fn is_redirected(port: &PublishedPort) -> bool {
     port.host_ip.is_ipv4() == port.container_ip.is_ipv4()
 }

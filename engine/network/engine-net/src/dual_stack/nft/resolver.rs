@@ -12,10 +12,10 @@ use super::transaction;
 use crate::dual_stack::netlink::Socket;
 use crate::dual_stack::{Interception, NetError, Subnet, model};
 
-/// Not the firewall's table, which an engine inside the container writes.
+/// The table in a container. It is separate from the firewall's table, which an engine inside the container writes.
 const TABLE: &str = "engine-dns";
 
-/// Not `TABLE`, which an outer engine writes if this one runs in a container.
+/// The table on the host. It is separate from `TABLE`, which an outer engine writes if this engine runs in a container.
 const HOST_TABLE: &str = "engine-dns-host";
 
 /// Redirects `port` of `address` to another port for each protocol, in the calling thread's namespace.

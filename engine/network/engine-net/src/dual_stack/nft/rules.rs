@@ -1,8 +1,7 @@
 //! Which rules a set of networks and links needs. Pure.
 //!
-//! Everything into a bridge that does not come from that bridge is dropped,
-//! unless it answers, or was redirected by a published port: this one rule per
-//! network keeps networks apart and unpublished ports closed to neighbours.
+//! A packet that enters a bridge from outside is dropped, unless it is a reply or a published port redirected it. This
+//! one rule per network isolates networks and keeps unpublished ports closed to neighbours.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -73,11 +72,11 @@ pub(super) fn hook(kind: &'static str, number: u32, priority: i32) -> Option<Hoo
 pub(super) struct Circumstances {
     /// There are, or were, published ports.
     pub(super) publishes: bool,
-    /// The kernel shows us packets between neighbours on a bridge, of IPv4 and of IPv6.
+    /// Whether bridged packets pass through the firewall, for IPv4 and for IPv6.
     pub(super) sees_bridged: (bool, bool),
 }
 
-/// All chains.
+/// Computes all chains of the firewall.
 pub(super) fn chains(networks: &[Network], links: &BTreeSet<Link>, now: Circumstances) -> Vec<Chain> {
     let mut all = routed(Family::Ip, networks, now);
     all.extend(routed(Family::Ip6, networks, now));
@@ -90,7 +89,7 @@ pub(super) fn chains(networks: &[Network], links: &BTreeSet<Link>, now: Circumst
     all
 }
 
-/// Hides the clients from an IPv4 subnet that reach published ports behind a bridge.
+/// Masquerades the clients from an IPv4 subnet that connect to published ports behind a bridge.
 pub(super) fn masquerade_clients(chains: &mut [Chain], bridge: &str, clients: Subnet) {
     for chain in chains.iter_mut().filter(|chain| (chain.family, chain.name) == (Family::Ip, "postrouting")) {
         chain.rules.push(vec![
@@ -102,7 +101,7 @@ pub(super) fn masquerade_clients(chains: &mut [Chain], bridge: &str, clients: Su
     }
 }
 
-/// Gives what is masqueraded on leaving a bridge this source address instead.
+/// Replaces the masquerading of a bridge's outgoing packets with source NAT to `address`.
 pub(super) fn set_source(chains: &mut [Chain], bridge: &str, address: std::net::Ipv4Addr) {
     let leaving = [OutputIs(bridge.into(), false), Masquerade];
     let rules =
@@ -112,7 +111,7 @@ pub(super) fn set_source(chains: &mut [Chain], bridge: &str, address: std::net::
     }
 }
 
-/// The chains for packets that this host routes, of one family; without rules if no network has it.
+/// Returns one family's chains for routed packets. They are empty if no network uses the family.
 fn routed(family: Family, networks: &[Network], now: Circumstances) -> Vec<Chain> {
     let chain = |name, hook, rules| Chain { family, name, hook, rules };
     let own: Vec<(&Network, &Pool)> =
@@ -192,9 +191,9 @@ fn forward(own: &[(&Network, &Pool)]) -> Vec<Vec<Expression>> {
     chain
 }
 
-/// With icc off, containers of a bridge reach each other only by links. Such
-/// traffic is bridged, so it is met in the bridge family; a network is identified by
-/// its addresses, as not every kernel can match a bridge's name.
+/// Returns the rules that let containers of a bridge with icc off reach each other only through links. Such traffic is
+/// bridged, so the rules are in the bridge family. They match addresses, since not every kernel can match a bridge's
+/// name.
 fn between_containers(networks: &[Network], links: &BTreeSet<Link>) -> Vec<Vec<Expression>> {
     let mut chain = Vec::new();
     for network in networks.iter().filter(|network| !network.icc) {

@@ -24,7 +24,7 @@ use super::transaction::{self, NEW_ELEMENTS};
 use crate::dual_stack::route::{address_of, bytes};
 use crate::dual_stack::{NetError, Subnet, model};
 
-/// Not the firewall's table: a failure here must not cost the rules of bridges.
+/// The filter's table. It is separate from the firewall's, so that a failure here does not affect the bridges' rules.
 const TABLE: &str = "engine-overlay";
 const NODES: &str = "nodes";
 const DROPPED: &str = "dropped";
@@ -64,7 +64,7 @@ impl SenderFilter {
         if self.ipv6 { Ok(()) } else { transaction::remove(TABLE, &[Family::Ip6]) }
     }
 
-    /// Whether its rules are still there. Another program may have flushed them.
+    /// Whether the filter's rules still exist. Another program may have flushed them.
     pub fn is_installed(&self) -> Result<bool, NetError> {
         let chains = self.families().iter().flat_map(|family| self.chains(*family));
         Ok(transaction::count_rules(TABLE)? == chains.map(|chain| chain.rules.len()).sum::<usize>())

@@ -1,7 +1,7 @@
 //! An IPv4 nftables table as a value, for callers that compute their rules as a whole.
 //!
-//! [`Installed::apply`] sends only the chains and members that differ, in one transaction. So a change costs what it
-//! changes, and what rules have added to a set stays.
+//! [`Installed::apply`] sends only the chains and members that differ, in one transaction. So the cost is proportional
+//! to the change, and elements that rules have added to a set are preserved.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -18,10 +18,10 @@ use crate::dual_stack::NetError;
 use crate::dual_stack::model::Protocol;
 use crate::dual_stack::netlink::{APPEND, CREATE, Message};
 
-/// Conditions, then actions.
+/// A rule: its conditions, followed by its actions.
 pub type Rule = Vec<Statement>;
 
-/// Chains and sets by name. A name keeps its hook, or its key and kind, for as long as it is in the table.
+/// Chains and sets by name. A chain's hook and a set's key and kind must not change while they are in the table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Table {
     pub chains: BTreeMap<String, Chain>,
@@ -30,7 +30,7 @@ pub struct Table {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chain {
-    /// Without one, only other chains lead here.
+    /// Where packets enter the chain. A chain without a hook is reached only from other chains.
     pub hook: Option<Hook>,
     pub rules: Vec<Rule>,
 }
@@ -45,7 +45,7 @@ pub enum Hook {
     Forward,
     /// Destination NAT of arriving packets, with a priority. The engine's published ports have -100.
     Prerouting(i32),
-    /// The same for this host's own packets.
+    /// Destination NAT of locally generated packets, with a priority.
     Output(i32),
     /// Source NAT.
     Postrouting,
@@ -54,11 +54,11 @@ pub enum Hook {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Set {
-    /// For [`Statement::InSet`].
+    /// A plain set, for [`Statement::InSet`].
     Members(Key, Vec<Member>),
-    /// For [`Statement::Dispatch`]: each member has a chain.
+    /// A map from members to chains, for [`Statement::Dispatch`].
     Map(Key, BTreeMap<Member, String>),
-    /// For [`Statement::Remember`]: source addresses, each kept for this long.
+    /// A set of source addresses that expire after this time, for [`Statement::Remember`].
     Recent(Duration),
 }
 
@@ -83,7 +83,7 @@ impl Table {
 #[derive(Debug)]
 pub struct Installed {
     name: &'static str,
-    /// `None` while the kernel's state is unknown.
+    /// The table that was last applied, or `None` while the kernel's state is unknown.
     applied: Option<Table>,
 }
 
@@ -93,7 +93,7 @@ impl Installed {
         Self { name, applied: None }
     }
 
-    /// Makes the kernel's table this one. The first call replaces whatever an earlier process left.
+    /// Updates the kernel's table to match `table`. The first call replaces whatever an earlier process left.
     pub fn apply(&mut self, table: Table) -> Result<(), NetError> {
         let changed = self.applied.take().map(|old| transaction::commit(changes(self.name, &old, &table)));
         // A change fails if another program has altered the table.
@@ -125,7 +125,8 @@ impl Installed {
     }
 }
 
-/// Chains and sets are created before anything refers to them, and deleted when nothing does any more.
+/// Returns the messages that turn `old` into `new`. Chains and sets are created before their first reference, and
+/// deleted after their last.
 fn changes(table: &str, old: &Table, new: &Table) -> Vec<Message> {
     let (mut first, mut batch, mut last) = (Vec::new(), Vec::new(), Vec::new());
     let empty = |name| about(table, DELETE_RULE, 0, name, "empty the firewall chain");
@@ -185,7 +186,7 @@ fn change_members(
     members: &Members<'_>,
     except: &Members<'_>,
 ) -> Vec<Message> {
-    /// A list has a length of 16 bits, and a chain's name up to 256 bytes.
+    /// The number of members that fit into one list, whose length has 16 bits. A chain's name takes up to 256 bytes.
     const MAX_PER_MESSAGE: usize = 200;
     let adds = kind == NEW_ELEMENTS;
     let differing: Vec<_> =

@@ -1,7 +1,7 @@
 //! One netlink batch for the whole table.
 //!
-//! Table and chains are made if missing, our chains emptied and filled again:
-//! to every packet the change is one moment, and the users' chain stays.
+//! The table and its chains are created if missing, and our chains are flushed and refilled. The change is atomic, and
+//! the user's chain is preserved.
 
 use std::borrow::Borrow;
 use std::time::Duration;
@@ -45,7 +45,7 @@ fn header(family: u8) -> [u8; 4] {
     [family, 0, 0, 0]
 }
 
-/// The batch marks name the subsystem in network order.
+/// Builds the message that begins or ends a batch. It names the subsystem in network byte order.
 fn mark(kind: u16) -> Message {
     Message::new(kind, 0, &[0, 0, 0, 10], "replace the firewall table")
 }
@@ -72,7 +72,7 @@ pub(super) fn replace(chains: &[Chain], published: &Published) -> Result<(), Net
     }
 }
 
-/// Takes elements out of the maps and puts others in.
+/// Removes the elements of `gone` from the maps, and adds those of `new`.
 pub(super) fn exchange(gone: &Published, new: &Published) -> Result<(), NetError> {
     let mut batch = Vec::new();
     for (kind, published) in [(DELETE_ELEMENTS, gone), (NEW_ELEMENTS, new)] {
@@ -87,7 +87,7 @@ fn is_missing(error: &NetError) -> bool {
     matches!(error, NetError::Netlink(error) if lacks(error))
 }
 
-/// No such table, or no such family in this kernel.
+/// Whether the error means that the table does not exist, or that the kernel lacks the family.
 fn lacks(error: &NetlinkError) -> bool {
     matches!(error.errno(), Some(libc::ENOENT | libc::EOPNOTSUPP | libc::EAFNOSUPPORT))
 }
@@ -227,7 +227,7 @@ pub(super) fn empty_set(family: Family, name: &str, shape: Shape) -> [Message; 2
     [create, about(DELETE_ELEMENTS, 0, family, name, "empty the firewall's set")]
 }
 
-/// Creates a set of addresses. With a size and a timeout, it is one that rules add to.
+/// Creates a set of addresses. A size and a timeout make it a dynamic set, to which rules can add.
 pub(super) fn new_address_set(
     table: &str,
     family: Family,
@@ -284,7 +284,7 @@ fn elements(kind: u16, family: Family, published: &Published) -> Vec<Message> {
         .collect()
 }
 
-/// Messages that add or delete elements. A list of them has a length of 16 bits.
+/// Builds the messages that add or delete elements. Several may be needed, since a list's length has 16 bits.
 pub(super) fn change_set(
     table: &str,
     kind: u16,
@@ -349,13 +349,13 @@ fn has_table(family: Family) -> bool {
     listed.is_ok() && found
 }
 
-/// A text among attributes, without its closing zero.
+/// Returns a string attribute without its terminating NUL.
 fn text_of(body: &[u8], wanted: u16) -> Option<&[u8]> {
     let (_, value) = attributes(body).find(|(kind, _)| *kind == wanted)?;
     Some(value.strip_suffix(&[0]).unwrap_or(value))
 }
 
-/// How many rules a table holds, the users' chain left out.
+/// Counts the rules of a table, except those in the user's chain.
 pub(super) fn count_rules(table: &str) -> Result<usize, NetError> {
     let mut socket = open()?;
     let mut count = 0;

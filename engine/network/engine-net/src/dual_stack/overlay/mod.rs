@@ -37,7 +37,7 @@ const BRIDGE: &str = "br0";
 /// The interface on which clients of published ports arrive.
 pub const UPLINK: &str = "uplink";
 
-/// What is fixed for the life of an overlay on a machine.
+/// The settings that are fixed for the lifetime of an overlay on a machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
     /// The VXLAN network identifier.
@@ -50,7 +50,7 @@ pub struct Settings {
     pub prefix: u8,
 }
 
-/// What changes as tasks and machines come and go.
+/// The state of an overlay that changes as tasks and machines come and go.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Topology {
     /// The source address of the connections that this machine balances.
@@ -66,7 +66,7 @@ pub struct Topology {
 /// A group of containers that share connections.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Service {
-    /// Unique in the network.
+    /// The service's id, which is unique in the network.
     pub id: String,
     /// The virtual IP.
     pub address: Option<Ipv4Addr>,
@@ -80,9 +80,9 @@ pub struct Service {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServicePort {
     pub protocol: Protocol,
-    /// What clients connect to.
+    /// The port that clients connect to.
     pub published: u16,
-    /// Where the backends listen.
+    /// The port on which the backends listen.
     pub target: u16,
 }
 
@@ -94,9 +94,9 @@ pub struct Overlay {
     /// The index of the bridge.
     bridge: u32,
     tunnel: Option<Tunnel>,
-    /// `None` while the kernel's state is unknown.
+    /// The topology that was last applied, or `None` while the kernel's state is unknown.
     applied: Option<Topology>,
-    /// Opened for the first ping.
+    /// The ping socket, which is opened on first use.
     pings: Option<UdpSocket>,
 }
 
@@ -139,23 +139,25 @@ impl Overlay {
         Ok(route::index_of(&mut self.namespace.lock(), UPLINK)?.is_some())
     }
 
-    /// Gives a container an interface. Other machines expect its MAC address to be [`crate::dual_stack::mac_of`] its address.
+    /// Gives a container an interface. Other machines expect the MAC address that [`crate::dual_stack::mac_of`] derives
+    /// from its IP address.
     pub fn connect(&self, container: &Netns, endpoint: &Endpoint) -> Result<(), NetError> {
         let port = BridgePort { bridge: self.bridge, mtu: self.settings.mtu, hairpin: false };
         container.plug_into(&mut self.namespace.lock(), port, endpoint, DefaultRoutes::default())
     }
 
-    /// [`crate::dual_stack::bridge::close_port`] for this overlay's bridge.
+    /// Takes down a port of this overlay's bridge, like [`crate::dual_stack::bridge::close_port`].
     pub fn close_port(&self, name: &str) -> Result<(), NetError> {
         Ok(route::set_down(&mut self.namespace.lock(), name)?)
     }
 
-    /// Applies what differs. After an error the next call applies everything.
+    /// Applies the changes since the last topology. After an error, the next call applies the whole topology.
     pub fn update(&mut self, new: &Topology) -> Result<(), NetError> {
         self.update_over(None, new)
     }
 
-    /// [`Overlay::update`] for an overlay that is encrypted if it has an underlay, which must be the same for life.
+    /// Applies a topology like [`Overlay::update`]. With an underlay the overlay is encrypted. Every call must pass the
+    /// same underlay.
     pub fn update_over(&mut self, underlay: Option<&Underlay>, new: &Topology) -> Result<(), NetError> {
         if self.applied.as_ref() == Some(new) {
             return Ok(());
@@ -181,7 +183,8 @@ impl Overlay {
         Ok(())
     }
 
-    /// The bridge answers ARP for the virtual IPs, so each machine balances its own containers' connections.
+    /// Assigns the bridge's addresses. The bridge answers ARP for the virtual IPs, so each machine balances its own
+    /// containers' connections.
     fn set_addresses(&self, topology: &Topology) -> Result<(), NetError> {
         let own = topology.balancer.map(|address| (IpAddr::V4(address), self.settings.prefix));
         let virtual_ips = topology.services.iter().filter_map(|service| Some((service.address?.into(), 32)));
@@ -203,7 +206,7 @@ impl Overlay {
     }
 }
 
-/// Deletes the device first: the kernel would delete it with its namespace, but at some later time.
+/// Deletes `device`, then its namespace. The kernel would delete the device with the namespace, but only later.
 fn remove_namespace(path: &Path, device: &str) -> Result<(), NetError> {
     if let Ok(namespace) = Netns::open(path) {
         let deleted = namespace.lock().batch(&mut [route::delete_link(device)]);
@@ -237,8 +240,8 @@ fn set_rules(old: Option<&Topology>, new: &Topology) -> Result<(), NetError> {
     Ok(())
 }
 
-/// A task that is lost with its machine closes no connection. Once such a connection is forgotten, the client's next
-/// segment is balanced again, and whatever receives it answers with a reset.
+/// Deletes the conntrack entries of backends that are gone, since a task lost with its machine closes no connection.
+/// The client's next segment is then balanced again, and its receiver answers with a reset.
 fn reset_clients_of(gone: &[Ipv4Addr]) {
     if !gone.is_empty()
         && let Err(error) = conntrack::forget_served_by(&gone.iter().copied().map(IpAddr::V4).collect())

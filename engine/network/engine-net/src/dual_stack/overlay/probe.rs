@@ -12,9 +12,9 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with};
 use super::Overlay;
 use crate::dual_stack::{NetError, conntrack, route};
 
-/// The kernel fills in the identifier and the checksum.
+/// An ICMP echo request. The kernel fills in the identifier and the checksum.
 const ECHO_REQUEST: [u8; 8] = [8, 0, 0, 0, 0, 0, 0, 0];
-/// The most that one call reads.
+/// The maximum number of replies that one call reads.
 const MAX_ANSWERS: usize = 1024;
 
 impl Overlay {
@@ -42,7 +42,7 @@ impl Overlay {
     }
 }
 
-/// A ping socket. A raw one would also get the containers' pings, which could crowd out the answers.
+/// Opens a ping socket. A raw socket would also receive the containers' pings, which could crowd out the replies.
 fn open() -> io::Result<UdpSocket> {
     let group = rustix::process::getegid().as_raw();
     std::fs::write("/proc/sys/net/ipv4/ping_group_range", format!("{group} {group}"))?;

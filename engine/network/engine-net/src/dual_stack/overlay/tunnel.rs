@@ -24,7 +24,8 @@ const IFLA_VXLAN_PROXY: u16 = 11;
 pub(crate) const IFLA_VXLAN_PORT: u16 = 15;
 const IFLA_VXLAN_LOCAL6: u16 = 17;
 const IFLA_BRPORT_LEARNING: u16 = 8;
-/// Without it, one frame from the interface of an ended container would draw its successor's traffic away from the tunnel.
+/// The flag that pins a forwarding entry to its port. Without it, one frame from an exited container's interface would
+/// divert its successor's traffic from the tunnel.
 const NTF_STICKY: u8 = 0x40;
 
 #[derive(Debug)]
@@ -32,7 +33,7 @@ pub(super) struct Tunnel {
     index: u32,
     /// The index of the bridge.
     bridge: u32,
-    /// The addresses that have entries; without a machine where the entries may be incomplete.
+    /// The addresses that have entries, each with its machine. The machine is `None` if the entries may be incomplete.
     peers: BTreeMap<Ipv4Addr, Option<IpAddr>>,
 }
 
@@ -66,7 +67,7 @@ impl Tunnel {
         }
     }
 
-    /// The device, if it exists, as a port of `bridge`.
+    /// Finds the VXLAN device, if it exists, as a port of `bridge`.
     pub(super) fn find(namespace: &Netns, bridge: u32) -> Result<Option<Self>, NetError> {
         let mut socket = namespace.lock();
         let Some(index) = route::index_of(&mut socket, DEVICE)? else { return Ok(None) };
@@ -91,7 +92,7 @@ impl Tunnel {
         Ok(Some(Self { index, bridge, peers }))
     }
 
-    /// Returns the addresses that it removed.
+    /// Updates the entries of remote addresses, and returns the addresses that were removed.
     pub(super) fn set_peers(
         &mut self,
         namespace: &Netns,
@@ -115,10 +116,11 @@ impl Tunnel {
         Ok(gone)
     }
 
-    /// Sets, or without a machine deletes: address to MAC, MAC to machine, and MAC to this port of the bridge.
+    /// Builds the messages that map the address to its MAC, the MAC to `machine`, and the MAC to this bridge port.
+    /// Without a machine, they delete those entries.
     ///
-    /// The bridge gets the first too. The balancer would otherwise learn each backend by ARP, and by default the kernel
-    /// keeps only 1,024 learned entries for all namespaces together.
+    /// The bridge gets the address-to-MAC entry too. The balancer would otherwise learn each backend by ARP, and by
+    /// default the kernel keeps only 1,024 learned entries for all namespaces together.
     fn entries(&self, address: Ipv4Addr, machine: Option<IpAddr>) -> [Message; 4] {
         let (kind, flags, purpose) = match machine {
             Some(machine) => (libc::RTM_NEWNEIGH, CREATE | REPLACE, format!("tunnel {address} to {machine}")),
@@ -141,7 +143,7 @@ impl Tunnel {
     }
 }
 
-/// `struct ndmsg`
+/// Encodes a `struct ndmsg`.
 pub(crate) fn header(family: i32, index: u32, state: u16, flags: u8) -> Vec<u8> {
     [&[family as u8, 0, 0, 0][..], &index.to_ne_bytes(), &state.to_ne_bytes(), &[flags, 0]].concat()
 }

@@ -17,7 +17,7 @@ use crate::dual_stack::bridge::set_sysctl;
 use crate::dual_stack::netlink::{Message, NetlinkError, Socket};
 use crate::dual_stack::{NetError, Netns, route};
 
-/// Each overlay has its own MTU, so the device sets no limit.
+/// The MTU of the WireGuard device. It is high enough to be no limit, since each overlay has its own MTU.
 const MTU: u32 = 65520;
 
 /// An open underlay. Dropping it changes nothing in the kernel.
@@ -52,7 +52,7 @@ impl Underlay {
         super::remove_namespace(path, DEVICE)
     }
 
-    /// What other machines need to accept this one.
+    /// Returns this machine's public key, which other machines need to accept its packets.
     pub fn public_key(&mut self) -> Result<Key, NetError> {
         self.control.read()?.public_key.ok_or_else(|| NetError::NoInterface(DEVICE.into()))
     }
@@ -90,7 +90,7 @@ impl Underlay {
     }
 }
 
-/// Its UDP socket stays in the namespace of the calling thread.
+/// Creates the WireGuard device in `namespace`. Its UDP socket stays in the namespace of the calling thread.
 fn create_device(namespace: &Netns) -> Result<(), NetlinkError> {
     let mut message = wireguard::new_device(DEVICE, MTU);
     message.attribute(libc::IFLA_NET_NS_FD, &namespace.descriptor().as_raw_fd().to_ne_bytes());

@@ -36,14 +36,14 @@ const ALLOWED_FAMILY: u16 = 1;
 const ALLOWED_ADDRESS: u16 = 2;
 const ALLOWED_PREFIX: u16 = 3;
 
-/// With a keepalive both sides start handshakes. So a session begins as soon as the second side has the other's key,
-/// and resumes when one side's handshakes count as replays because its clock was set back.
+/// The keepalive interval, which makes both sides start handshakes. So a session begins as soon as both have the
+/// other's key. It also resumes if one side's clock was set back, which makes that side's handshakes look like replays.
 const KEEPALIVE_SECONDS: u16 = 25;
 
 /// A Curve25519 key.
 pub type Key = [u8; 32];
 
-/// What the kernel has.
+/// The state of a WireGuard device, as the kernel reports it.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Device {
     pub(crate) public_key: Option<Key>,
@@ -58,7 +58,7 @@ pub(crate) enum Change {
 }
 
 impl Device {
-    /// A peer that stays is not touched, and so keeps its session.
+    /// Returns the changes that lead to `desired`. An unchanged peer is left alone, so it keeps its session.
     pub(crate) fn changes(&self, desired: &BTreeMap<Key, IpAddr>) -> Vec<Change> {
         let gone = self.peers.keys().filter(|key| !desired.contains_key(*key));
         let new = desired.iter().filter(|(key, address)| self.peers.get(*key) != Some(&Some(**address)));
@@ -67,7 +67,7 @@ impl Device {
             .collect()
     }
 
-    /// Takes in one message of a dump. A peer may continue in the next.
+    /// Parses one message of a dump. A peer may continue in the next message.
     fn absorb(&mut self, body: &[u8]) {
         let key = |list: &[u8], kind| Key::try_from(find(list, kind)?).ok();
         let list = body.get(4..).unwrap_or_default();
@@ -86,7 +86,7 @@ fn find(list: &[u8], kind: u16) -> Option<&[u8]> {
     attributes(list).find(|(own, _)| *own == kind).map(|(_, value)| value)
 }
 
-/// Reaches the device in the namespace where it was opened.
+/// A netlink connection to the WireGuard device of the namespace in which it was opened.
 #[derive(Debug)]
 pub(crate) struct Control {
     socket: Socket,
@@ -123,7 +123,7 @@ impl Control {
         Ok(device)
     }
 
-    /// Gives a device that has no key pair a new one, and its port.
+    /// Generates a key pair and sets the port, unless the device already has a key pair.
     pub(crate) fn ensure_identity(&mut self, port: u16) -> Result<(), NetlinkError> {
         if self.read()?.public_key.is_some() {
             return Ok(());
@@ -136,7 +136,7 @@ impl Control {
         self.socket.batch(&mut [request])
     }
 
-    /// All peers listen on `port`.
+    /// Applies one change to the device's peers, all of which listen on `port`.
     pub(crate) fn apply(&mut self, change: &Change, port: u16) -> Result<(), NetlinkError> {
         self.socket.batch(&mut [change_message(self.target, change, port)])
     }
@@ -152,7 +152,7 @@ impl Control {
     }
 }
 
-/// For a route socket.
+/// Builds the message, for a route socket, that creates a WireGuard device.
 pub(crate) fn new_device(name: &str, mtu: u32) -> Message {
     let purpose = "create a WireGuard device, which needs the kernel module wireguard";
     let mut message =
@@ -164,7 +164,8 @@ pub(crate) fn new_device(name: &str, mtu: u32) -> Message {
     message
 }
 
-/// Unlike /dev/urandom, this device waits until the generator is seeded. The kernel clamps the key.
+/// Reads a private key from /dev/random, which unlike /dev/urandom waits until the generator is seeded. The kernel
+/// clamps the key.
 fn random_key() -> io::Result<Key> {
     let mut key = Key::default();
     std::fs::File::open("/dev/random")?.read_exact(&mut key)?;
@@ -177,7 +178,7 @@ fn message(target: Target, command: u8, flags: u16, purpose: String) -> Message 
     message
 }
 
-/// A peer has the same address inside the tunnel as outside.
+/// Builds the message for a change. A peer has the same address inside the tunnel as outside.
 fn change_message(target: Target, change: &Change, port: u16) -> Message {
     match *change {
         Change::Remove(key) => peer_message(target, &key, None),
@@ -187,7 +188,8 @@ fn change_message(target: Target, change: &Change, port: u16) -> Message {
     }
 }
 
-/// Sets a peer's endpoint and the addresses that it may use, which are of the same family, or removes it.
+/// Builds the message that sets a peer's endpoint and allowed addresses, which are of the same family. Without
+/// `addresses`, it removes the peer.
 fn peer_message(target: Target, key: &Key, addresses: Option<(SocketAddr, Subnet)>) -> Message {
     let (flags, purpose) = match addresses {
         None => (REMOVE_PEER, "remove a WireGuard peer".to_owned()),

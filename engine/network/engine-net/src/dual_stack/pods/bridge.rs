@@ -32,7 +32,7 @@ pub(super) struct PodBridge {
 }
 
 impl PodBridge {
-    /// Holds the host ports of running pods again.
+    /// Reserves the host ports of running pods again.
     pub(super) fn resume(attachments: &Attachments) -> Self {
         let last = attachments.values().filter_map(|attachment| attachment.address).max();
         let mut ports = HostPorts::new();
@@ -114,7 +114,8 @@ pub(super) fn connect(
     namespace.connect(&endpoint, network, DefaultRoutes { ipv4: true, ipv6: false })
 }
 
-/// Ends the UDP flows to these host ports that lead to a pod which is `gone`, or else to the host itself.
+/// Deletes the conntrack entries of UDP flows from these host ports to the pod `gone` or, if that is `None`, to the
+/// host itself.
 pub(super) fn forget_flows(ports: &[HostPort], gone: Option<Ipv4Addr>) {
     let udp = || ports.iter().filter(|port| port.protocol == Protocol::Udp);
     if udp().next().is_none() {
@@ -133,7 +134,8 @@ pub(super) fn forget_flows(ports: &[HostPort], gone: Option<Ipv4Addr>) {
     }
 }
 
-/// Addresses are given out in turn: other nodes may still send a Service's traffic to one that was just freed.
+/// Picks the next free address in rotation, because other nodes may still send a Service's traffic to an address that
+/// was just freed.
 fn next_address(
     range: Subnet,
     last: Option<Ipv4Addr>,
@@ -146,7 +148,7 @@ fn next_address(
     offsets.filter_map(|offset| nth(range, offset)).find(|address| !is_taken(*address))
 }
 
-/// A node that registers again may get another range.
+/// Removes the bridge's addresses except `own`. A node that registers again may get another range.
 fn remove_other_addresses(own: Option<(IpAddr, u8)>) -> Result<(), NetError> {
     let index = route::index_of_name(BRIDGE).ok_or_else(|| NetError::NoInterface(BRIDGE.into()))?;
     for (address, prefix) in bridge::addresses(BRIDGE)?.into_iter().filter(|found| Some(*found) != own) {
@@ -156,7 +158,8 @@ fn remove_other_addresses(own: Option<(IpAddr, u8)>) -> Result<(), NetError> {
     Ok(())
 }
 
-/// A pod's reply to a neighbour that called it through a Service stays on the bridge, and must be translated there.
+/// Passes bridged packets through the firewall. A pod's reply to a neighbour that called it through a Service stays on
+/// the bridge, and must be translated there.
 fn filter_bridged_packets() {
     const SETTING: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
     if bridged_packets_are_filtered(false) {

@@ -1,8 +1,8 @@
 //! CNI plugins: programs that get a JSON configuration on stdin and the pod in their environment.
 //!
-//! The first file of the configuration directory lists them. `ADD` runs them in order, each with the result of the one
-//! before; `DEL` runs them in reverse with the last result. What `ADD` used is stored for `DEL`, because the file may
-//! change or go in between.
+//! The first file in the configuration directory lists the plugins. `ADD` runs them in order, each with the previous
+//! result; `DEL` runs them in reverse with the last result. The configuration that `ADD` used is stored for `DEL`,
+//! because the file may change or disappear in between.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
@@ -18,14 +18,14 @@ use serde_json::{Value, json};
 use super::{CniDirectories, Pod, PodError, store};
 use crate::dual_stack::Subnet;
 
-/// For one program. kubelet waits four minutes for a sandbox.
+/// The timeout for one plugin. kubelet waits four minutes for a sandbox.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const OUTPUT_LIMIT: u64 = 1 << 20;
 
 /// A valid configuration.
 pub(super) struct Network {
     directory: PathBuf,
-    /// Each with the list's name and version.
+    /// The configuration of each plugin, with the list's name and version added.
     plugins: Vec<Value>,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct Call {
     directory: PathBuf,
     plugins: Vec<Value>,
     arguments: String,
-    /// Null until a plugin has answered.
+    /// The latest plugin's result, or null until a plugin has answered.
     result: Value,
 }
 
@@ -58,7 +58,7 @@ impl Network {
         Ok(Self { directory: directories.plugins.clone(), plugins })
     }
 
-    /// Gives each plugin the facts that it has declared a capability for.
+    /// Prepares the call for a pod. Each plugin receives the runtime values for which it declares a capability.
     pub(super) fn call(mut self, pod: &Pod<'_>, ranges: &[Subnet]) -> Call {
         let ports = pod.ports.iter().map(|port| {
             json!({
@@ -184,7 +184,8 @@ fn addresses(result: &Value) -> Vec<IpAddr> {
     all
 }
 
-/// Returns status, stdout and stderr. They are files in memory: a pipe would stay open in a daemon that a plugin starts.
+/// Runs a plugin, and returns its status, stdout and stderr. The output goes to in-memory files, because a daemon that
+/// the plugin starts would keep a pipe open.
 fn exchange(command: &mut Command, input: &[u8]) -> io::Result<(ExitStatus, Vec<u8>, Vec<u8>)> {
     let file = || io::Result::Ok(File::from(memfd_create("cni", MemfdFlags::CLOEXEC)?));
     let (mut stdin, stdout, stderr) = (file()?, file()?, file()?);

@@ -14,23 +14,23 @@ use crate::dual_stack::{NetError, Subnet, route};
 
 /// The device's name.
 pub const DEVICE: &str = "kube-wg";
-/// Swarm's WireGuard has 4790, and RDMA 4791.
+/// The device's UDP port. Swarm's WireGuard uses 4790, and RDMA 4791.
 pub const PORT: u16 = 4792;
-/// What WireGuard over IPv4 adds to a packet.
+/// The bytes that WireGuard over IPv4 adds to a packet.
 pub const OVERHEAD: u32 = 60;
 
 /// The address and the pod range of each other node, by its public key.
 pub type Peers = BTreeMap<Key, (Ipv4Addr, Subnet)>;
 
-/// Keeps the device as it is wanted. Dropping it changes nothing in the kernel.
+/// Manages the WireGuard device. Dropping this value changes nothing in the kernel.
 #[derive(Debug, Default)]
 pub struct Tunnel {
     applied: Peers,
 }
 
 impl Tunnel {
-    /// Exchanges packets with these nodes and no others; sessions with those that stay continue. `own` is this node's
-    /// range. Returns its public key, and the way into the device.
+    /// Makes these nodes the only peers, and keeps the sessions of unchanged peers. `own` is this node's range. Returns
+    /// this node's public key, and the route into the device.
     pub fn set(&mut self, uplink: Uplink, own: Subnet, peers: Peers) -> Result<(Key, Way), NetError> {
         let mut routes = route::open()?;
         if route::index_of_name(DEVICE).is_none() {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use crate::dual_stack::model::Protocol;
 use crate::dual_stack::{NetError, Subnet};
 
-/// The messages reach users as events of a pod, or as a condition of its node.
+/// An error of the pod network. Users see its message as an event of a pod, or as a condition of the node.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PodError {

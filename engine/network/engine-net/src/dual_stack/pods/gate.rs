@@ -48,14 +48,14 @@ impl Gate {
         self.directory.with_extension("sock")
     }
 
-    /// Those of all pods on the bridge, and of those that wait. Pods that an older engine connected have none.
+    /// Returns the claims of all connected and waiting pods. Pods that an older engine connected have no claim.
     pub fn claims(&self) -> Result<Vec<Claim>, PodError> {
         let paths = store::list(&self.directory)?;
         let complete = paths.iter().filter(|path| path.extension().is_some_and(|it| it == "json"));
         complete.filter_map(|path| store::read(path).transpose()).collect()
     }
 
-    /// Returns when the pod may be connected.
+    /// Blocks until the pod may be connected.
     pub(super) fn pass(&self, pod: &Pod<'_>, address: Ipv4Addr) -> Result<(), PodError> {
         // Not the engine's copy of the settings, which outlasts Kubernetes' removal.
         let settings = store::read::<Settings>(&self.directory.with_file_name(SETTINGS_FILE))?;

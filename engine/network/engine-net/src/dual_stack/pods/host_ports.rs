@@ -1,7 +1,8 @@
 //! Pods' host ports: the rules that redirect them, and the sockets that keep them taken.
 //!
-//! The sockets carry nothing. With them a pod cannot take a port from a daemon or a container, nor they from the pod.
-//! A program that listens only on a loopback address, as systemd-resolved does, keeps it, and the pod gets the others.
+//! The sockets carry no traffic. They prevent pods, daemons and containers from taking each other's ports. A program
+//! that listens only on a loopback address, as systemd-resolved does, keeps that address, and the pod gets all other
+//! addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -79,7 +80,8 @@ impl HostPorts {
         }
     }
 
-    /// The rules that lead to a pod at `target`. An address counts only while the node has it.
+    /// Returns the rules that redirect host ports to the pod at `target`. A host address applies only while the node
+    /// has it.
     pub(super) fn redirects(&self, pod: &str, ports: &[HostPort], target: Ipv4Addr) -> Vec<Vec<Statement>> {
         let only = |ip: IpAddr| Some(DestinationIn(Subnet::new(ip, 32), true));
         let mut rules = Vec::new();
@@ -131,7 +133,7 @@ fn ip_of(port: &HostPort) -> IpAddr {
     port.host_ip.map_or(ANY, |ip| ip.to_canonical())
 }
 
-/// Those of IPv4, except loopback. The pods' bridge has one.
+/// Returns the node's IPv4 addresses except loopback. They include the address of the pods' bridge.
 fn node_addresses() -> Result<BTreeSet<IpAddr>, NetError> {
     let all = route::addresses(&mut route::open()?, None)?;
     Ok(all.into_iter().map(|(ip, _)| ip).filter(|ip| ip.is_ipv4() && !ip.is_loopback()).collect())

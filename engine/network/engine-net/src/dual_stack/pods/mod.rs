@@ -47,7 +47,7 @@ pub struct Settings {
     /// The pods of all nodes. Packets to them are not masqueraded.
     pub pods: Subnet,
     pub mtu: u32,
-    /// If set, plugins connect the pods.
+    /// The CNI directories, if plugins rather than the bridge connect the pods.
     pub cni: Option<CniDirectories>,
     /// Pods of the bridge wait at the [`gate`].
     #[serde(default)]
@@ -95,7 +95,7 @@ pub struct Pod<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostPort {
     pub protocol: Protocol,
-    /// `None` for all of the node's addresses.
+    /// The address on which the port is open, or `None` for all of the node's addresses.
     pub host_ip: Option<IpAddr>,
     pub host_port: u16,
     pub container_port: u16,
@@ -152,7 +152,7 @@ impl PodNetwork {
         self.replace_node(&mut state, node)
     }
 
-    /// Whether pods can be attached, or why not. Also restores rules that another program has flushed.
+    /// Checks that pods can be attached. Also restores rules that another program has flushed.
     pub fn check(&self) -> Result<(), PodError> {
         let mut state = self.refreshed()?;
         let State { node, attachments, bridge } = &mut *state;
@@ -248,7 +248,8 @@ impl PodNetwork {
         Ok(())
     }
 
-    /// The state with kubed's latest settings. Their file is gone after a reboot, so the last ones are stored.
+    /// Locks the state and loads kubed's latest settings into it. The settings are also stored, since kubed's file does
+    /// not survive a reboot.
     fn refreshed(&self) -> Result<MutexGuard<'_, State>, PodError> {
         let mut state = self.lock();
         if let Some(settings) = store::read::<Settings>(&self.settings_file)? {
@@ -281,7 +282,7 @@ pub fn remove(exec_root: &Path) -> Result<(), PodError> {
     store::remove(&exec_root.join(SETTINGS_FILE))
 }
 
-/// The address at a place in an IPv4 range.
+/// Returns the address at `offset` in an IPv4 range.
 fn nth(range: Subnet, offset: u128) -> Option<Ipv4Addr> {
     match range.nth(offset)? {
         IpAddr::V4(address) => Some(address),

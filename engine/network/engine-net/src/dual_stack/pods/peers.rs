@@ -1,4 +1,4 @@
-//! The ways from this node to the pods of others: a route where they share a link, else a VXLAN tunnel.
+//! The routes from this node to other nodes' pods: direct if the nodes share a link, otherwise through a VXLAN tunnel.
 //!
 //! In the tunnel each node has the first address of its range and the MAC address that follows from it, so nothing is
 //! learned or exchanged. Our routes carry a protocol number of their own, by which a later process finds them.
@@ -16,9 +16,9 @@ use crate::dual_stack::{NetError, Subnet};
 const TUNNEL: &str = "kube-vxlan";
 /// The port of swarm's overlays, which firewalls between members already allow.
 pub const PORT: u16 = 4789;
-/// Swarm's identifiers start at 4096.
+/// The tunnel's VXLAN network identifier. Swarm's identifiers start at 4096.
 pub const VNI: u32 = 244;
-/// What VXLAN adds to a packet.
+/// The bytes that VXLAN adds to a packet.
 pub const OVERHEAD: u32 = 50;
 
 /// The interface that has the node's address.
@@ -26,14 +26,14 @@ pub const OVERHEAD: u32 = 50;
 #[non_exhaustive]
 pub struct Uplink {
     pub address: Ipv4Addr,
-    /// The addresses on its link.
+    /// The subnet of the interface's link.
     pub subnet: Subnet,
     pub mtu: u32,
     index: u32,
 }
 
 impl Uplink {
-    /// Finds it in the namespace of the calling thread.
+    /// Finds the interface that has `address`, in the namespace of the calling thread.
     pub fn find(address: Ipv4Addr) -> Result<Self, NetError> {
         let mut socket = route::open()?;
         let mut found = None;
@@ -65,19 +65,19 @@ pub enum Way {
     /// Towards the uplink, with the node's address as their source: for addresses that rules translate.
     Uplink,
     Unreachable,
-    /// Into the interface with this index, which knows the nodes itself.
+    /// Into the interface with this index, which selects the node itself.
     Interface(u32),
 }
 
-/// Keeps the kernel's routes as they are wanted. Dropping it changes nothing in the kernel.
+/// Manages the kernel's routes to pods. Dropping this value changes nothing in the kernel.
 #[derive(Debug, Default)]
 pub struct Routes {
     applied: Option<(Uplink, Option<Subnet>, Vec<(Subnet, Way)>)>,
 }
 
 impl Routes {
-    /// Makes these the node's routes, and restores any that went with their link. `own` is the node's range, without
-    /// which there is no tunnel. A route that fails does not hold up the others.
+    /// Sets the node's routes, and restores any that disappeared with their link. `own` is the node's range, without
+    /// which there is no tunnel. A route that fails does not block the others.
     pub fn set(
         &mut self,
         uplink: Uplink,
@@ -182,7 +182,8 @@ fn add_route(uplink: Uplink, tunnel: Option<u32>, range: Subnet, way: Way) -> Ve
     }
 }
 
-/// Our routes have a metric, so they neither replace nor override a route of the host to the same range.
+/// Builds a route message. Our routes have a metric, so they neither replace nor override a route of the host to the
+/// same range.
 fn route_message(verb: u16, flags: u16, range: Subnet, [scope, kind]: [u8; 2], route_flags: u32) -> Message {
     const METRIC: u32 = 2440;
     let head = [libc::AF_INET as u8, range.prefix(), 0, 0, libc::RT_TABLE_MAIN, POD_ROUTES, scope, kind];
@@ -193,7 +194,8 @@ fn route_message(verb: u16, flags: u16, range: Subnet, [scope, kind]: [u8; 2], r
     message
 }
 
-/// Returns the index of the device for a node with this range. Without a range there is none, and no open port.
+/// Sets up the VXLAN device for a node with the range `own`, and returns its index. Without a range there is no device,
+/// and no open port.
 fn set_tunnel(socket: &mut Socket, uplink: Uplink, own: Option<Subnet>) -> Result<Option<u32>, NetError> {
     const IFLA_VXLAN_LOCAL: u16 = 4;
     let address = own.map(Subnet::address);
@@ -237,7 +239,7 @@ fn set_tunnel(socket: &mut Socket, uplink: Uplink, own: Option<Subnet>) -> Resul
     Ok(Some(index))
 }
 
-/// An attribute of a message whose own header has this length.
+/// Finds an attribute in a message whose fixed header is `header` bytes long.
 fn attribute(body: &[u8], header: usize, wanted: u16) -> Option<&[u8]> {
     attributes(body.get(header..)?).find_map(|(kind, value)| (kind == wanted).then_some(value))
 }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{CniDirectories, HostPort, PodError, Settings, cni};
 use crate::dual_stack::Subnet;
 
-/// What the engine was told about this node.
+/// The node's settings, as kubed and kubelet reported them.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Node {
     pub(super) ranges: Vec<Subnet>,
@@ -26,7 +26,7 @@ impl Node {
         self.settings.as_ref()?.cni.as_ref()
     }
 
-    /// The range of the bridge. Outside a cluster it has the default that other runtimes have.
+    /// Returns the range of the bridge. Outside a cluster, this is the same default as in other runtimes.
     pub(super) fn range(&self) -> Result<Subnet, PodError> {
         let default = self.settings.is_none().then(|| Subnet::new(Ipv4Addr::new(10, 88, 0, 0), 16));
         self.ranges.iter().copied().find(|range| !range.is_ipv6()).or(default).ok_or(PodError::NoRange)
@@ -68,7 +68,7 @@ impl Store {
         write(&self.node, node)
     }
 
-    /// Deletes the files that were not written completely.
+    /// Reads all attachments, and deletes the files that were not written completely.
     pub(super) fn attachments(&self) -> Result<BTreeMap<String, Attachment>, PodError> {
         let mut all = BTreeMap::new();
         for path in list(&self.attachments)? {
@@ -121,7 +121,7 @@ pub(super) fn write(path: &Path, value: &impl Serialize) -> Result<(), PodError>
     bytes.and_then(|bytes| replace(path, &bytes)).map_err(|error| failed("write", path, error))
 }
 
-/// Only root may read the file: a plugin's configuration can hold credentials.
+/// Replaces a file. Only root may read it, because a plugin's configuration can hold credentials.
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
     replace_file::replace(path, bytes, 0o600, Durability::Unsynced)

@@ -30,7 +30,7 @@ pub enum Statement {
     SourceIsLocal,
     DestinationIsLocal,
     ProtocolIs(Protocol),
-    /// The protocol and the destination port.
+    /// The packet has this protocol and destination port.
     PortIs(Protocol, u16),
     /// The UDP datagram is VXLAN with this network identifier.
     VniIs(u32),
@@ -40,7 +40,7 @@ pub enum Statement {
     Redirected,
     /// The connection's mark has one of these bits.
     Marked(u32),
-    /// True at random, for one packet in so many.
+    /// Matches at random, with a probability of one in this number.
     OneIn(u32),
     InSet(Key, String),
     /// Goes to the chain that the named map has for the packet, if it has one.
@@ -49,10 +49,10 @@ pub enum Statement {
     Remember(String),
     /// Sets bits of the connection's mark.
     Mark(u32),
-    /// Clears them.
+    /// Clears bits of the connection's mark.
     Unmark(u32),
     RedirectTo(SocketAddrV4),
-    /// With a random source port, so that connections which start together do not collide.
+    /// Masquerades with a random source port, so that connections which start together do not collide.
     Masquerade,
     /// Answers with a TCP reset, which unlike ICMP has no rate limit.
     Reset,
@@ -61,15 +61,15 @@ pub enum Statement {
     Accept,
     Drop,
     Goto(String),
-    /// As `Goto`, but the next rule follows unless that chain decides.
+    /// Runs another chain. Unlike with `Goto`, the next rule follows if that chain has no verdict.
     Jump(String),
     SourceBetween(RangeInclusive<Ipv4Addr>),
     DestinationBetween(RangeInclusive<Ipv4Addr>),
-    /// The number of an IP protocol that has ports, and the destination port.
+    /// The packet has this IP protocol number and a destination port in this range.
     PortBetween(u8, RangeInclusive<u16>),
 }
 
-/// What of a packet is looked up in a set.
+/// The fields of a packet that are looked up in a set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Key {
@@ -151,7 +151,7 @@ impl Statement {
 }
 
 impl Key {
-    /// Each part takes a word.
+    /// Loads the key into the registers, one word for each field.
     fn load(self, list: &mut Message) {
         let mut word = WORDS;
         if matches!(self, Self::Source | Self::SourceAndDestination) {
@@ -172,7 +172,7 @@ fn address_between(list: &mut Message, end: End, range: &RangeInclusive<Ipv4Addr
     between(list, &range.start().octets(), &range.end().octets());
 }
 
-/// Register 1 is within these bounds, which are in network order.
+/// Appends a test that register 1 is within these bounds, which are in network byte order.
 fn between(list: &mut Message, low: &[u8], high: &[u8]) {
     const AT_MOST: u32 = 3;
     if low == high {
@@ -191,7 +191,7 @@ fn numbers(list: &mut Message, name: &str, attributes: &[(u16, u32)]) {
     });
 }
 
-/// Gives the bits of `mask` in the connection's mark this value.
+/// Sets the bits of `mask` in the connection's mark to `value`.
 fn set_mark(list: &mut Message, mask: u32, value: u32) {
     numbers(list, "ct", &[(1, FIRST), (2, CONNTRACK_MARK)]);
     expression(list, "bitwise", |data| {
