@@ -1,19 +1,19 @@
-//! The one rule for trying again. Pure.
+//! The exponential backoff for all retries. Pure.
 //!
-//! Each attempt doubles the pause before the next one, up to a limit. A refusal counts as silence: the next attempt
-//! comes when it would have come anyway. Only success or a new carrier starts the series again.
+//! Each attempt doubles the pause before the next one, up to a limit. A rejection is treated like no response, and does
+//! not bring the next attempt forward. Only success or a new carrier resets the backoff.
 
 use std::time::{Duration, Instant};
 
 use rand::Rng as _;
 use rand::rngs::SmallRng;
 
-/// The first pause and the longest.
+/// The initial and the maximum pause of a backoff.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pace(Duration, Duration);
 
 impl Pace {
-    /// For what a boot waits for.
+    /// The pace for requests that the boot waits for.
     pub(crate) const URGENT: Self = Self(Duration::from_millis(500), Duration::from_secs(8));
     pub(crate) const NORMAL: Self = Self(Duration::from_secs(1), Duration::from_secs(60));
 }
@@ -26,7 +26,7 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// The first attempt is due at once.
+    /// Creates a backoff whose first attempt is due at once.
     pub(crate) fn new(pace: Pace, now: Instant) -> Self {
         Self { pace, attempts: 0, due: now }
     }

@@ -16,14 +16,14 @@ const UNSUPPORTED: [&str; 6] = ["bond", "bridge", "ifname", "rd.route", "team", 
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CommandLine {
-    /// One for each card.
+    /// The configuration of each card.
     pub(crate) files: Vec<NetworkFile>,
     pub(crate) dns: Vec<IpAddr>,
     pub(crate) hostname: Option<String>,
 }
 
 impl CommandLine {
-    /// An argument with a mistake is left out as a whole, with a warning.
+    /// Parses a kernel command line. An invalid argument is ignored as a whole, with a warning.
     pub(crate) fn parse(line: &str) -> (Self, Vec<String>) {
         let line = line.replace('"', "");
         let arguments = line.split_whitespace().filter_map(|word| word.split_once('='));

@@ -11,10 +11,10 @@ use crate::file::{Identity, LinkFacts, NetDev, NetworkFile, Stacking};
 use crate::links::Link;
 use crate::names;
 
-/// Where files are looked for; of two with the same name the later directory's counts.
+/// The directories that are searched for files. A file overrides one of the same name in an earlier directory.
 const DIRECTORIES: &[&str] = &["/usr/lib/systemd/network", "/run/systemd/network", "/etc/systemd/network"];
 
-/// Every file, sorted by name.
+/// All network configuration files, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Configuration {
     files: Vec<(NetworkFile, Stacking)>,
@@ -26,7 +26,7 @@ pub struct Configuration {
 }
 
 impl Configuration {
-    /// That of this machine, and what is wrong with it in sentences.
+    /// Reads this machine's configuration, and returns it with any warnings.
     #[must_use]
     pub fn read() -> (Self, Vec<String>) {
         let (mut all, mut warnings) = Self::below(&DIRECTORIES.iter().map(PathBuf::from).collect::<Vec<_>>());
@@ -44,14 +44,14 @@ impl Configuration {
         warnings
     }
 
-    /// The virtual links that are configured as soon as they appear. A pattern is not enough for that: it may also fit
-    /// the links of containers and VPNs.
+    /// Returns the exact names of virtual links that are configured as soon as they appear. Patterns do not qualify,
+    /// since they may also match the links of containers and VPNs.
     pub(crate) fn full_names(&self) -> Vec<&str> {
         let matched = self.files.iter().flat_map(|(file, _)| file.matching.full_names());
         matched.chain(self.netdevs.iter().map(|netdev| netdev.name.as_str())).collect()
     }
 
-    /// That of these directories.
+    /// Reads the configuration in these directories, and returns it with any warnings.
     #[must_use]
     pub fn below(directories: &[PathBuf]) -> (Self, Vec<String>) {
         let mut paths: BTreeMap<String, PathBuf> = BTreeMap::new();
@@ -96,13 +96,14 @@ impl Configuration {
         (all, warnings)
     }
 
-    /// The first file that is for a link.
+    /// Returns the first file that matches a link.
     #[must_use]
     pub fn find(&self, link: &Link) -> Option<&NetworkFile> {
         self.matching(&Device { link: link.clone(), ..Device::default() }).first().map(|&(file, _)| file)
     }
 
-    /// The file that a link is configured by. What other software creates is left alone, unless a file means just that.
+    /// Returns the file that configures a link. Links that other software creates are left alone, unless a file matches
+    /// them specifically.
     pub(crate) fn declared(&self, device: &Device) -> Option<&(NetworkFile, Stacking)> {
         let name = device.link.name.as_str();
         let is_engines = name.starts_with("docker")

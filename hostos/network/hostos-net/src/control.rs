@@ -8,12 +8,12 @@ use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Only root may connect to it.
+/// The path of the control socket. Only root may connect to it.
 pub const CONTROL_SOCKET: &str = "/run/systemd/netif/control";
 
 pub(crate) const DONE: &str = "done";
 
-/// For a request and its reply.
+/// The timeout for a request and its reply.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
 const USAGE: &str = "Usage: networkctl [list | status] [LINK...] | reload | reconfigure LINK...\n\n\

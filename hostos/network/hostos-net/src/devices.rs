@@ -1,4 +1,4 @@
-//! Links that are built from others, through rtnetlink: what they are part of, and creating and deleting them.
+//! Inspects, creates and deletes stacked links, such as bonds and VLANs, through rtnetlink.
 
 use std::path::Path;
 
@@ -18,11 +18,11 @@ use crate::names;
 pub(crate) struct Device {
     pub(crate) link: Link,
     pub(crate) alternative_names: Vec<String>,
-    /// The hardware's own address: a port of a bond has the bond's as its current one.
+    /// The permanent hardware address. The current address of a bond's port is that of the bond.
     pub(crate) permanent: Vec<u8>,
-    /// Such as `bond`; empty for hardware.
+    /// The kind of virtual link, such as `bond`. It is empty for hardware.
     pub(crate) kind: String,
-    /// The bond or bridge that it is a port of.
+    /// The index of the bond or bridge that this link is a port of.
     pub(crate) controller: Option<u32>,
     /// The link that a VLAN is on.
     pub(crate) parent: Option<u32>,
@@ -82,7 +82,7 @@ fn failed(what: String) -> impl Fn(rtnetlink::Error) -> NetworkError {
 }
 
 impl Links {
-    /// Gives hardware its predictable names as alternative ones.
+    /// Adds a physical link's predictable names as alternative names.
     pub(crate) async fn add_names(&self, device: &mut Device) {
         for name in names::predictable(Path::new("/sys"), &device.link.name, &device.permanent) {
             // Firmware may give two cards the same index or slot: the first keeps the name.
@@ -93,7 +93,7 @@ impl Links {
         }
     }
 
-    /// Creates a link; a VLAN on `parent`.
+    /// Creates a link. For a VLAN, `parent` is the underlying link.
     pub(crate) async fn create(&self, netdev: &NetDev, parent: Option<u32>) -> Result<(), NetworkError> {
         let options = netdev.options.iter().map(|(number, bytes)| DefaultNla::new(*number, bytes.clone()));
         let data = match netdev.kind.as_str() {
@@ -113,12 +113,12 @@ impl Links {
         request.execute().await.map_err(failed(format!("create the {} {}", netdev.kind, netdev.name)))
     }
 
-    /// Its VLANs go with it, and its ports are released.
+    /// Deletes a link, which also deletes its VLANs and releases its ports.
     pub(crate) async fn delete(&self, link: &Link) -> Result<(), NetworkError> {
         self.handle.link().del(link.index).execute().await.map_err(failed(format!("delete {}", link.name)))
     }
 
-    /// Makes `port` a port of a bond or bridge, or of none. It is down afterwards, unless a bond brings it up.
+    /// Attaches `port` to a bond or bridge, or detaches it. The port is down afterwards, unless a bond brings it up.
     pub(crate) async fn set_controller(
         &self,
         port: &Link,

@@ -2,10 +2,10 @@
 
 use crate::is_name;
 
-/// More labels and pointers than a valid name can have: pointers may form a loop.
+/// The limit on labels and pointers per name, since pointers may form a loop. No valid name has more.
 const MAX_STEPS: usize = 255;
 
-/// Names that would break a file are left out, and the list ends where it is damaged.
+/// Decodes a list of domains, up to the first damaged entry. Names that are unsafe to write into a file are omitted.
 pub(crate) fn decode(bytes: &[u8]) -> Vec<String> {
     let mut found = Vec::new();
     let mut at = 0;
@@ -16,7 +16,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Vec<String> {
     found
 }
 
-/// A name, and where the next one begins.
+/// Decodes the name at `at`, and returns it with the offset of the next name.
 fn name_at(bytes: &[u8], mut at: usize) -> Option<(String, usize)> {
     let mut labels = Vec::new();
     let mut next = None;

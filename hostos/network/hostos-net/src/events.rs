@@ -18,10 +18,10 @@ const FAMILY: usize = 16;
 const INDEX: usize = 20;
 const FLAGS: usize = 24;
 const ATTRIBUTES: usize = 32;
-/// The kernel writes a link's name as its first attribute.
+/// The offset of a link's name, which the kernel writes as the first attribute.
 const NAME: usize = ATTRIBUTES + 4;
 
-/// A filter's size is limited. With more names than this, every event passes.
+/// The maximum number of names in a filter, whose size is limited. With more names, every event passes.
 const MAX_NAMES: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,18 +41,18 @@ pub(crate) enum Event {
 
 #[derive(Debug)]
 pub(crate) struct Events {
-    /// A netlink socket, which is read like one of UDP.
+    /// A netlink socket, wrapped as a `UdpSocket` for reading.
     socket: UdpSocket,
 }
 
 impl Events {
-    /// The events of one link and its IPv6 addresses.
+    /// Subscribes to the events of one link and its IPv6 addresses.
     pub(crate) fn of_link(index: u32) -> io::Result<Self> {
         let program = [load(BPF_W, INDEX as u32), compare(index.to_be(), 0, 1), ACCEPT, DROP];
         Self::open(libc::RTMGRP_LINK | libc::RTMGRP_IPV6_IFADDR, &program)
     }
 
-    /// The events of all hardware.
+    /// Subscribes to the events of all physical links.
     pub(crate) fn of_cards() -> io::Result<Self> {
         Self::open(libc::RTMGRP_LINK, &cards_filter(&[]))
     }

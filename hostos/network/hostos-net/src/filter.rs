@@ -19,7 +19,7 @@ pub(crate) const fn load(size: u32, offset: u32) -> sock_filter {
     statement(libc::BPF_LD | size | libc::BPF_ABS, offset)
 }
 
-/// Skips `equal` instructions if the loaded number is `value`, and otherwise `different` ones.
+/// Skips `equal` instructions if the loaded number is `value`, and `different` instructions otherwise.
 pub(crate) const fn compare(value: u32, equal: u8, different: u8) -> sock_filter {
     sock_filter { jt: equal, jf: different, ..statement(libc::BPF_JMP | libc::BPF_JEQ, value) }
 }

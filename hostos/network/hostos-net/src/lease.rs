@@ -29,15 +29,15 @@ pub struct Lease {
     pub hostname: Option<String>,
     /// Time servers.
     pub ntp: Vec<Ipv4Addr>,
-    /// Largest packet of the network.
+    /// The network's MTU.
     #[serde(default)]
     pub mtu: Option<u16>,
-    /// Who granted it.
+    /// The server that granted the lease.
     pub server: Ipv4Addr,
-    /// When, in seconds since 1970 by the machine's clock.
+    /// When the lease was granted, in seconds since 1970 by the machine's clock.
     #[serde(default)]
     pub granted: u64,
-    /// For how long, from the moment it was granted.
+    /// How long the lease lasts from the moment it was granted.
     pub duration: Duration,
     /// Renew after this long.
     pub renew_after: Duration,
@@ -45,7 +45,7 @@ pub struct Lease {
     pub rebind_after: Duration,
 }
 
-/// A lease with its search list. Stored, it also reads as a plain [`Lease`].
+/// A lease with its search list. Its stored form can also be read as a plain [`Lease`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Grant {
     #[serde(flatten)]
@@ -63,11 +63,11 @@ impl From<Lease> for Grant {
 /// A route that a DHCP server names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseRoute {
-    /// The network.
+    /// The address of the destination network.
     pub destination: Ipv4Addr,
-    /// Length of its prefix.
+    /// The prefix length of the destination network.
     pub prefix: u8,
-    /// Through whom; 0.0.0.0 stands for a network on the link itself.
+    /// The next hop, or 0.0.0.0 for a network on the link itself.
     pub gateway: Ipv4Addr,
 }
 
@@ -79,14 +79,14 @@ impl Lease {
         (address.to_bits() ^ self.address.to_bits()).checked_shr(host).unwrap_or(0) == 0
     }
 
-    /// Whether it still holds at `now`, in seconds since 1970. A clock that went back since makes no
-    /// lease longer than it is, so that is no reason to give the address up.
+    /// Whether the lease is still valid at `now`, in seconds since 1970. A clock that has gone back does not invalidate
+    /// the lease.
     #[must_use]
     pub fn holds_at(&self, now: u64) -> bool {
         now.saturating_sub(self.granted) < self.duration.as_secs()
     }
 
-    /// How old it is at `now`, in seconds since 1970.
+    /// Returns the lease's age at `now`, which is in seconds since 1970.
     #[must_use]
     pub fn age_at(&self, now: u64) -> Duration {
         Duration::from_secs(now.saturating_sub(self.granted))
@@ -100,13 +100,13 @@ pub struct LeaseStore {
 }
 
 impl LeaseStore {
-    /// Keeps leases in `dir`, which is made when the first one is saved.
+    /// Creates a store in `dir`. The directory is created when the first lease is saved.
     #[must_use]
     pub fn new(dir: &Path) -> Self {
         Self { dir: dir.to_owned() }
     }
 
-    /// The last lease of the link `name`; a file that does not read counts as none.
+    /// Loads the last lease of the link `name`. An unreadable file counts as no lease.
     #[must_use]
     pub fn load(&self, name: &str) -> Option<Lease> {
         self.load_grant(name).map(|grant| grant.lease)
@@ -116,8 +116,8 @@ impl LeaseStore {
         serde_json::from_slice(&fs::read(self.path(name)).ok()?).ok()
     }
 
-    /// Remembers `lease`. A power cut soon after may leave nothing readable, which costs a question to the server: no
-    /// reason to have each boot wait for its disk.
+    /// Saves `lease` without syncing, so that the boot does not wait for the disk. Losing the file in a power cut costs
+    /// only a request to the server.
     pub fn save(&self, name: &str, lease: &Lease) -> io::Result<()> {
         self.save_grant(name, &lease.clone().into())
     }
@@ -127,7 +127,7 @@ impl LeaseStore {
         replace_file::replace(&self.path(name), serde_json::to_vec(grant)?, 0o666, Durability::Unsynced)
     }
 
-    /// Forgets the lease of the link `name`: its server has taken it back.
+    /// Deletes the lease of the link `name`, after its server has revoked it.
     pub fn forget(&self, name: &str) {
         // A lease that stays is requested once more, and refused.
         let _ = fs::remove_file(self.path(name));

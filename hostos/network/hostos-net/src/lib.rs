@@ -1,9 +1,9 @@
 //! The network of a machine: links, addresses, routes, DHCP, router advertisements and the resolver
 //! file, as `.network` and `.netdev` files declare them.
 //!
-//! Everything goes through rtnetlink and plain sockets; no helper program is started. IPv6 addresses
-//! come from router advertisements, which the kernel follows by itself, or from a DHCPv6 server where these say so;
-//! name servers in them are read here.
+//! Everything goes through rtnetlink and plain sockets; no helper program is started. IPv6 addresses come from router
+//! advertisements, which the kernel handles, or from DHCPv6 if the advertisements say so. This crate reads the name
+//! servers in advertisements.
 
 mod backoff;
 mod command_line;
@@ -35,13 +35,13 @@ pub use manager::{Network, NetworkPaths, NetworkUpError, Online};
 #[doc(hidden)]
 pub type Places = NetworkPaths;
 
-/// Whether this may stand in a file as the name of a host or domain.
+/// Whether `text` is safe to write into a file as a host or domain name.
 pub(crate) fn is_name(text: &str) -> bool {
     let harmless = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
     !text.is_empty() && text.len() <= 253 && text.chars().all(harmless)
 }
 
-/// Never returns if there is no deadline.
+/// Sleeps until the deadline, or for ever if there is none.
 pub(crate) async fn sleep_until(deadline: Option<std::time::Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline.into()).await,

@@ -2,23 +2,24 @@
 
 use std::time::{Duration, Instant};
 
-/// A server that grants no time at all must not cause a flood of requests.
+/// The minimum lease time, so that a server that grants no time cannot cause a flood of requests.
 const SHORTEST_LEASE: Duration = Duration::from_secs(20);
 const SHORTEST_RENEWAL: Duration = Duration::from_secs(2);
-/// The protocols' word for "for ever". A damaged file may hold more.
+/// The maximum lease time, which means "infinite" in both protocols. A damaged file may hold a larger value.
 const LONGEST_LEASE: Duration = Duration::from_secs(u32::MAX as u64);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lifetime {
-    /// From here on, the server that granted the lease is asked to extend it.
+    /// The time from which the client requests an extension from the lease's server.
     pub(crate) renew: Instant,
-    /// From here on, any server is.
+    /// The time from which the client requests an extension from any server.
     pub(crate) rebind: Instant,
     pub(crate) end: Instant,
 }
 
 impl Lifetime {
-    /// From a server's three times, which began `age` ago. A zero leaves the choice to the client.
+    /// Computes the deadlines from a server's renewal, rebinding and lease times, which began `age` ago. A zero leaves
+    /// the choice to the client.
     pub(crate) fn new(
         renew: Duration,
         rebind: Duration,

@@ -18,15 +18,15 @@ use crate::file::{Prefix, StaticAddress};
 /// Why the network is not as configured.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
-    /// No netlink.
+    /// The netlink socket could not be opened.
     #[error("cannot talk to the kernel's network")]
     Netlink(#[source] io::Error),
     /// One request failed.
     #[error("cannot {what}")]
     Request {
-        /// Such as `bring up eth0`.
+        /// The operation that failed, such as `bring up eth0`.
         what: String,
-        /// Why.
+        /// The error from rtnetlink.
         source: rtnetlink::Error,
     },
 }
@@ -41,25 +41,25 @@ impl NetworkError {
 /// A network interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Link {
-    /// Number of the interface.
+    /// The interface's index.
     pub index: u32,
-    /// Such as `eth0`.
+    /// The interface's name, such as `eth0`.
     pub name: String,
     /// Hardware address; empty if it has none.
     pub mac: Vec<u8>,
-    /// Whether it is an Ethernet device made of hardware (or of a hypervisor), not of software.
+    /// Whether this is an Ethernet card, real or emulated, rather than a virtual link.
     pub physical: bool,
-    /// Whether the interface is up and has a carrier: packets can be sent. The kernel's own word that it is
-    /// running comes up to a second later, as it batches such events.
+    /// Whether the interface is up and has a carrier, so that packets can be sent. The kernel's running flag follows up
+    /// to a second later, because it batches such events.
     pub carrier: bool,
 }
 
-/// A connection to the kernel's network.
+/// An rtnetlink connection to the kernel.
 #[derive(Debug)]
 pub struct Links {
     pub(crate) handle: Handle,
     connection: JoinHandle<()>,
-    /// Held while something is listed: the kernel answers EBUSY to a second list on the same socket.
+    /// The lock held during a dump. The kernel answers EBUSY to a second dump on the same socket.
     pub(crate) dumps: Mutex<()>,
 }
 
@@ -70,7 +70,7 @@ impl Drop for Links {
 }
 
 impl Links {
-    /// Must be called inside a tokio runtime.
+    /// Opens the connection. Must be called inside a tokio runtime.
     pub fn connect() -> Result<Self, NetworkError> {
         let (connection, handle, _) = rtnetlink::new_connection().map_err(NetworkError::Netlink)?;
         Ok(Self { handle, connection: tokio::spawn(connection), dumps: Mutex::default() })
@@ -104,7 +104,7 @@ impl Links {
         self.handle.link().set(message).execute().await.map_err(failed)
     }
 
-    /// Gives an interface another hardware address or packet size. It is down while the first changes.
+    /// Changes an interface's hardware address or MTU. The interface is down while its address changes.
     pub async fn reshape(
         &self,
         link: &Link,
@@ -123,7 +123,7 @@ impl Links {
         Ok(())
     }
 
-    /// An IPv6 address of `link` that reaches beyond it and is not still being probed.
+    /// Returns a global IPv6 address of `link` that is no longer tentative.
     pub async fn global_ipv6(&self, link: &Link) -> Result<Option<(Ipv6Addr, u8)>, NetworkError> {
         let failed =
             |source| NetworkError::Request { what: format!("list the addresses of {}", link.name), source };
@@ -226,7 +226,7 @@ impl Links {
         request.execute().await.map_err(failed)
     }
 
-    /// Takes every IPv4 address but those in `keep` from `link`.
+    /// Removes all IPv4 addresses of `link` except those in `keep`.
     pub async fn remove_other_ipv4(&self, link: &Link, keep: &[Ipv4Addr]) -> Result<(), NetworkError> {
         let failed =
             |source| NetworkError::Request { what: format!("list the addresses of {}", link.name), source };
@@ -253,7 +253,7 @@ impl Links {
         Ok(())
     }
 
-    /// Addresses of the machine but those of loopback and link-local ones, in the kernel's order.
+    /// Returns the machine's addresses in the kernel's order, except loopback and link-local addresses.
     pub async fn addresses(&self) -> Result<Vec<IpAddr>, NetworkError> {
         let failed = |source| NetworkError::Request { what: "list the addresses".to_owned(), source };
         let one = self.dumps.lock().await;
@@ -269,7 +269,7 @@ impl Links {
         Ok(all.filter(|address| global(*address)).collect())
     }
 
-    /// Waits until `link` has a carrier, at most `limit`. False if it has none then.
+    /// Waits up to `limit` for `link` to have a carrier, and returns whether it has one.
     pub async fn wait_for_carrier(&self, link: &Link, limit: Duration) -> Result<bool, NetworkError> {
         let end = tokio::time::Instant::now() + limit;
         let pause = (limit / 1000).max(Duration::from_millis(10));

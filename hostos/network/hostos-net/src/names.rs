@@ -15,7 +15,7 @@ pub(crate) fn pci_address(interface: &Path) -> Option<String> {
     split_address(address).map(|_| address.to_owned())
 }
 
-/// Domain, bus, slot and function.
+/// Splits a PCI address into domain, bus, slot and function.
 fn split_address(address: &str) -> Option<[u32; 4]> {
     if address.len() < "0000:00:00.0".len() {
         return None;
@@ -63,7 +63,7 @@ fn by_location(sys: &Path, interface: &Path) -> Option<Vec<String>> {
     Some(names.into_iter().flatten().collect())
 }
 
-/// From the header type in its configuration space.
+/// Whether a PCI card has several functions, according to the header type in its configuration space.
 fn has_functions(card: &Path) -> bool {
     use std::os::unix::fs::FileExt as _;
     let mut byte = [0];

@@ -25,33 +25,33 @@ const OPTION_ROUTE: u8 = 24;
 const OPTION_SERVERS: u8 = 25;
 const OPTION_DOMAINS: u8 = 31;
 
-/// Bytes before the options.
+/// The length of an advertisement's header, which the options follow.
 const HEADER: usize = 16;
 
-/// What one advertisement says of names.
+/// The DNS settings in one advertisement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Names {
     /// Name servers.
     pub servers: Vec<IpAddr>,
     /// Search domains.
     pub domains: Vec<String>,
-    /// For how long.
+    /// How long the servers and domains are valid.
     pub lifetime: Duration,
 }
 
-/// What one advertisement says of more than routes.
+/// The DHCPv6 flags and DNS settings of an advertisement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Advertisement {
-    /// There are addresses from a DHCPv6 server.
+    /// Whether addresses are available by DHCPv6.
     pub managed: bool,
-    /// Such a server knows other things.
+    /// Whether settings other than addresses are available by DHCPv6.
     pub other: bool,
     /// Name servers and domains, if any.
     pub names: Option<Names>,
 }
 
 impl Advertisement {
-    /// Nothing if the ICMPv6 message is none.
+    /// Parses an ICMPv6 message, or returns `None` if it is not a router advertisement.
     #[must_use]
     pub fn parse(message: &[u8]) -> Option<Self> {
         if *message.first()? != ADVERTISEMENT {
@@ -62,7 +62,7 @@ impl Advertisement {
     }
 }
 
-/// What an ICMPv6 message says of names; nothing if it is not an advertisement or says nothing.
+/// Parses the DNS settings of an ICMPv6 message. Returns `None` if it is not an advertisement or has no such settings.
 #[must_use]
 pub fn parse(message: &[u8]) -> Option<Names> {
     if *message.first()? != ADVERTISEMENT {
@@ -112,10 +112,10 @@ impl Route {
     }
 }
 
-/// The parts of an advertisement that come and go one by one.
+/// The entries of an advertisement that are added and withdrawn individually.
 #[derive(Debug)]
 pub(crate) struct Contents {
-    /// A lifetime of zero withdraws its entry.
+    /// The DNS entries with their lifetimes. A lifetime of zero withdraws an entry.
     pub(crate) names: Vec<(Name, Duration)>,
     pub(crate) routes: Vec<Route>,
 }
@@ -154,19 +154,19 @@ fn padded(bytes: &[u8]) -> Ipv6Addr {
     std::array::from_fn::<u8, 16, _>(|index| bytes.get(index).copied().unwrap_or(0)).into()
 }
 
-/// Hears the advertisements on one link.
+/// Receives the router advertisements on one link.
 #[derive(Debug)]
 pub struct Listener {
-    /// A raw socket, which is read like one of UDP.
+    /// A raw socket, wrapped as a `UdpSocket` for reading.
     socket: UdpSocket,
 }
 
 impl Listener {
-    /// Must be called inside a tokio runtime, best before the link is up: the first advertisement comes
-    /// at once.
+    /// Starts listening on `link`. Call it inside a tokio runtime, and preferably before the link is up, since the
+    /// first advertisement arrives at once.
     ///
     /// # Errors
-    /// There is no IPv6, or no right to listen.
+    /// IPv6 is unavailable, or the process lacks permission to listen.
     pub fn open(link: &str) -> io::Result<Self> {
         let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
         let fd = socket(AddressFamily::Inet6, SockType::Raw, flags, SockProtocol::IcmpV6)?;
@@ -176,10 +176,10 @@ impl Listener {
         Ok(Self { socket: UdpSocket::from_std(fd.into())? })
     }
 
-    /// The next advertisement that says something of names.
+    /// Waits for the next advertisement that has DNS settings.
     ///
     /// # Errors
-    /// The socket is of no use any more.
+    /// The socket has failed permanently.
     pub async fn next(&self) -> io::Result<Names> {
         loop {
             if let Some(names) = self.receive().await?.names {
@@ -191,7 +191,7 @@ impl Listener {
     /// The next advertisement.
     ///
     /// # Errors
-    /// The socket is of no use any more.
+    /// The socket has failed permanently.
     pub async fn receive(&self) -> io::Result<Advertisement> {
         Ok(self.receive_with_contents().await?.0)
     }
@@ -237,7 +237,7 @@ impl Listener {
     }
 }
 
-/// RFC 4861, section 6.1.2: no router has forwarded it, and it comes from an address that only the link knows.
+/// Whether an advertisement was not forwarded and has a link-local source (RFC 4861, section 6.1.2).
 fn is_from_the_link(from: Option<Ipv6Addr>, hops: Option<i32>) -> bool {
     hops == Some(255) && from.is_some_and(|from| from.is_unicast_link_local())
 }

@@ -13,7 +13,7 @@ pub fn text(servers: &[IpAddr], search: &[String]) -> String {
     render(servers, search)
 }
 
-/// The same for servers that may have a zone.
+/// Renders a `resolv.conf` whose servers may have a zone.
 pub(crate) fn render(servers: &[impl Display], search: &[String]) -> String {
     let mut text = String::new();
     for server in servers {

@@ -1,4 +1,4 @@
-//! Routes: those that leases and files request.
+//! Adds and removes the routes that leases and files request.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
@@ -18,7 +18,7 @@ const PREFIX_METRIC: u32 = 256;
 const ANY_METRIC: u32 = 0;
 
 impl Links {
-    /// Sends what `route` says through `link`. `metric` counts unless the route has its own; lower wins.
+    /// Adds `route` on `link`. `metric` applies unless the route has its own; the lowest metric wins.
     pub async fn add_route(
         &self,
         link: &Link,
@@ -62,7 +62,7 @@ impl Links {
         self.remove_route(link, &route, metric, protocol).await
     }
 
-    /// Forgets the IPv4 routes that [`Links::add_route`] made on `link`.
+    /// Removes the IPv4 routes that [`Links::add_route`] added on `link`.
     pub async fn remove_routes(&self, link: &Link) -> Result<(), NetworkError> {
         let mut request = RouteMessageBuilder::<Ipv4Addr>::new().build();
         // The builder's defaults are for new routes; a question must leave them open.
@@ -146,7 +146,7 @@ fn ipv6(link: &Link, route: &StaticRoute, metric: u32, protocol: RouteProtocol) 
     with_mtu(builder.build(), route.mtu)
 }
 
-/// The kernel refuses destinations with bits behind their prefix.
+/// Clears the host bits of an address. The kernel rejects destinations that have any set.
 fn network(address: Ipv4Addr, bits: u8) -> Ipv4Addr {
     let mask = u32::MAX.checked_shl(32 - u32::from(bits)).unwrap_or(0);
     Ipv4Addr::from(u32::from(address) & mask)
@@ -159,9 +159,8 @@ fn with_mtu(mut message: RouteMessage, mtu: Option<u32>) -> RouteMessage {
     message
 }
 
-/// Announces the machine to the gateway with one packet, so that a client behind it need not request
-/// the machine's hardware address first. It goes to the discard port: nothing listens, the neighbours'
-/// tables are what counts.
+/// Sends one packet to the gateway's discard port to fill the neighbour tables. The first client behind the gateway
+/// then need not wait for address resolution.
 pub(crate) fn greet(from: IpAddr, router: IpAddr) {
     if let Ok(socket) = UdpSocket::bind(SocketAddr::from((from, 0))) {
         let _ = socket.send_to(&[0], SocketAddr::from((router, 9)));

@@ -1,9 +1,10 @@
-//! Accounts of the machine, read from passwd and group: a static program has no other way to them.
+//! The machine's accounts, read directly from passwd and group, since a static program has no other way to look them
+//! up.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Someone who may log in.
+/// An account that may log in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Account {
     pub(crate) name: String,
@@ -14,7 +15,7 @@ pub(crate) struct Account {
     pub(crate) shell: PathBuf,
 }
 
-/// The account called `name`; nothing if there is none or it may not log in.
+/// Finds the account `name`. Returns `None` if it does not exist or may not log in.
 pub(crate) fn find(etc: &Path, name: &str) -> Option<Account> {
     let passwd = fs::read_to_string(etc.join("passwd")).ok()?;
     let group = fs::read_to_string(etc.join("group")).unwrap_or_default();

@@ -6,10 +6,10 @@ use std::sync::{Arc, Weak};
 use etc_files::sshd::Settings;
 
 const DEFAULT_TOTAL: usize = 256;
-/// Less than the total, so that one address cannot lock the others out.
+/// The default limit per source address. It is less than the total, so that one address cannot lock the others out.
 const DEFAULT_PER_SOURCE: usize = 128;
 
-/// Counts a client until it is dropped.
+/// A token for a client that has not logged in yet. The client is counted until the token is dropped.
 pub(crate) type Startup = Arc<IpAddr>;
 
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub(crate) struct Startups {
 }
 
 impl Startups {
-    /// The error is the keyword whose limit is reached. `chance` is a random number below 100.
+    /// Admits a client, or returns the keyword whose limit is reached. `chance` is a random number below 100.
     pub(crate) fn admit(
         &mut self,
         client: IpAddr,

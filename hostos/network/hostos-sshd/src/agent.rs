@@ -17,7 +17,7 @@ use crate::accounts::Account;
 use crate::forward::{self, CONNECTIONS};
 use crate::identity::with_rights_of;
 
-/// Closed and removed when dropped.
+/// The socket of a forwarded agent. It is closed and removed on drop.
 pub(crate) struct Agent {
     account: Arc<Account>,
     directory: PathBuf,
@@ -41,7 +41,7 @@ impl Agent {
         Ok(Self { account: Arc::clone(account), directory, socket, task })
     }
 
-    /// What `SSH_AUTH_SOCK` names.
+    /// Returns the socket's path, for `SSH_AUTH_SOCK`.
     pub(crate) fn socket(&self) -> &Path {
         &self.socket
     }

@@ -1,4 +1,4 @@
-//! `ssh-agent-relay`: passes connections to the containers' agent socket on to the one that the workstation forwards.
+//! `ssh-agent-relay`: relays connections from the containers' agent socket to the socket that the workstation forwards.
 //!
 //! A container holds the socket that it mounted, not its path, and a forwarded socket is new with every ssh session.
 #![allow(unsafe_code, reason = "a descriptor that arrives by number is taken over")]
@@ -18,11 +18,12 @@ use tokio::time::{sleep, timeout};
 
 use crate::forward::CONNECTIONS;
 
-/// Containers that start with the machine are up before the workstation has logged in.
+/// How long to wait for the forwarded socket. Containers that start with the machine are up before the workstation has
+/// logged in.
 const UPSTREAM_LIMIT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The whole program. Its argument is the forwarded socket; the supervisor passes the other.
+/// Runs the relay. Its argument is the forwarded socket, and the supervisor passes the listening socket.
 #[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let Some(upstream) = args.into_iter().nth(1) else {

@@ -1,4 +1,5 @@
-//! Users' certificates, as `ssh-keygen -s` signs them: whether one opens an account, and what it allows.
+//! User certificates, as `ssh-keygen -s` signs them: whether a certificate may log in to an account, and with which
+//! rights.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -12,7 +13,7 @@ use crate::accounts::Account;
 use crate::keys;
 use crate::rights::Rights;
 
-/// The rights of a client at `peer` that holds the certificate's key. The error names what refuses it.
+/// Returns the rights of a client at `peer` that holds the certificate's key. The error names the check that failed.
 pub(crate) fn authorized(
     certificate: &Certificate,
     account: &Account,
@@ -61,7 +62,7 @@ fn check_issuer(certificate: &Certificate, settings: &Settings, now: Timestamp) 
     Ok(())
 }
 
-/// Each line of an `AuthorizedPrincipalsFile` is a name, after options like those of a key.
+/// Searches an `AuthorizedPrincipalsFile` for one of `principals`. Each line is a name, which key options may precede.
 fn search(list: &str, principals: &[String], peer: IpAddr, now: Timestamp) -> Option<Rights> {
     keys::entries(list).find_map(|line| {
         let line = line.split('#').next()?.trim_end();
@@ -73,7 +74,7 @@ fn search(list: &str, principals: &[String], peer: IpAddr, now: Timestamp) -> Op
     })
 }
 
-/// Leaves the rights that the certificate grants too.
+/// Reduces `rights` to those that the certificate also grants.
 fn restrict(mut rights: Rights, certificate: &Certificate, peer: IpAddr) -> Result<Rights, &'static str> {
     for (name, value) in certificate.critical_options().iter() {
         match name.as_str() {

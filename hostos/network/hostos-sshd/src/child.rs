@@ -1,4 +1,4 @@
-//! A program that runs for a client, as the client's account, and what goes in and out of it.
+//! Runs a program under a client's account, and relays its input and output.
 #![allow(unsafe_code, reason = "the account is taken on between fork and exec")]
 
 use std::io;
@@ -29,14 +29,14 @@ const STDERR: u32 = 1;
 pub(crate) enum Task {
     /// The account's shell, as a login shell.
     Shell,
-    /// A line for the account's shell.
+    /// A command line for the account's shell.
     Command(Vec<u8>),
     /// The sftp server.
     Sftp,
 }
 
 impl Task {
-    /// What a key's option `command` names.
+    /// Returns the task for a key's option `command`.
     pub(crate) fn forced(command: &str) -> Self {
         if command == "internal-sftp" { Self::Sftp } else { Self::Command(command.into()) }
     }
@@ -53,11 +53,11 @@ pub(crate) enum Control {
 pub(crate) struct Request {
     pub(crate) account: Arc<Account>,
     pub(crate) task: Task,
-    /// What the client requested, if its key allows one command only.
+    /// The task that the client requested, if a forced command replaces it.
     pub(crate) instead_of: Option<Task>,
-    /// What the client sets.
+    /// The environment variables that the client sets.
     pub(crate) environment: Vec<(String, String)>,
-    /// The file with what the machine sets for everyone, as `/etc/environment`.
+    /// The file with the machine-wide environment, such as `/etc/environment`.
     pub(crate) machine_environment: PathBuf,
     pub(crate) terminal: Option<terminal::Request>,
     pub(crate) ends: Ends,
@@ -144,7 +144,7 @@ fn environment(command: &mut Command, request: &Request) {
     }
 }
 
-/// Makes the child a session of its own that belongs to the account, controlling the terminal.
+/// Makes the child run as `account` in a new session, with a controlling terminal if `terminal` is set.
 fn take_on(command: &mut Command, account: &Account, terminal: bool) {
     let groups: Vec<libc::gid_t> = account.groups.clone();
     let (uid, gid) = (account.uid, account.gid);
@@ -256,7 +256,7 @@ fn obey(order: Control, pid: Option<u32>, terminal: Option<&Terminal>) {
     }
 }
 
-/// The client is gone: send the program SIGHUP.
+/// Sends SIGHUP to the program after its client has disconnected.
 fn hang_up(pid: Option<u32>) {
     if let Some(group) = group(pid) {
         let _ = killpg(group, Signal::SIGHUP);

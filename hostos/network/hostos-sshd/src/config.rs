@@ -10,14 +10,15 @@ use russh::keys::PrivateKey;
 use russh::{MethodKind, Preferred, kex};
 use tracing::warn;
 
-/// `sshd -t`.
+/// Checks the configuration, for `sshd -t`.
 pub(crate) fn test(path: &str) -> ExitCode {
     let config = Config::read(&Disk, path);
     config.problems.iter().for_each(|problem| eprintln!("{problem}"));
     ExitCode::from(if config.error.is_some() { 255 } else { 0 })
 }
 
-/// Follows the files. As with a running OpenSSH, an edit that is not valid leaves the rules before it in force.
+/// A configuration that follows changes of its files. As with a running OpenSSH, an invalid edit leaves the previous
+/// rules in force.
 pub(crate) struct Watched {
     path: String,
     last_read: Config,

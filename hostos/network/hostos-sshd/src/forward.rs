@@ -1,4 +1,4 @@
-//! Connections that a client asks to have made from this machine.
+//! Outgoing connections that this machine opens for a client.
 
 use std::fs;
 use std::io;
@@ -18,15 +18,15 @@ use crate::accounts::Account;
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(20);
 
-/// Forwarded connections of one kind and client at a time.
+/// The maximum number of concurrent forwarded connections, per kind and client.
 pub(crate) const CONNECTIONS: usize = 256;
 
-/// To `host:port`, where the machine knows the host's address.
+/// Forwards a channel to `host:port`. This machine resolves the host name.
 pub(crate) async fn tcp(channel: Channel<Msg>, host: String, port: u32, reply: ChannelOpenHandle) {
     join(channel, timeout(CONNECT_LIMIT, connect(host, port)).await, reply).await;
 }
 
-/// The first address that answers, as in OpenSSH.
+/// Connects to the first of the host's addresses that answers, as OpenSSH does.
 async fn connect(host: String, port: u32) -> io::Result<TcpStream> {
     let port = u16::try_from(port).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
     let deadline = Instant::now() + CONNECT_LIMIT;
@@ -36,7 +36,7 @@ async fn connect(host: String, port: u32) -> io::Result<TcpStream> {
     TcpStream::connect(addresses.as_slice()).await
 }
 
-/// To a socket that `account` may write to.
+/// Forwards a channel to a unix socket, if `account` may write to it.
 pub(crate) async fn unix(
     channel: Channel<Msg>,
     path: String,
@@ -63,12 +63,13 @@ async fn join<S: AsyncRead + AsyncWrite + Unpin, E>(
     }
 }
 
-/// Until both sides have ended.
+/// Copies data both ways until both sides have closed.
 pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Unpin>(channel: Channel<Msg>, mut stream: S) {
     let _ = copy_bidirectional(&mut channel.into_stream(), &mut stream).await;
 }
 
-/// The server connects as root, so it must ask itself what the kernel would have asked.
+/// Whether `account` may write to `path`. The server connects as root, so it must do the kernel's permission check
+/// itself.
 fn may_write(path: &Path, account: &Account) -> bool {
     let Ok(path) = path.canonicalize() else { return false };
     let mut ancestors = path.ancestors();

@@ -1,4 +1,4 @@
-//! The key by which clients know the machine: given by its config, or made once.
+//! The machine's host key, which its config provides or which is generated once.
 
 use std::fs::{self, File};
 use std::io;
@@ -31,7 +31,7 @@ pub fn fingerprint() -> io::Result<String> {
     Ok(format!("{} (ED25519)", key.fingerprint(HashAlg::Sha256)))
 }
 
-/// The key at `path`, made first if there is none.
+/// Loads the key at `path`, generating it first if it is missing.
 pub(crate) fn load_or_make(path: &Path) -> Result<PrivateKey, HostKeyError> {
     // PID 1 and the server may both find none, and must not make one each.
     let _turn = path.parent().map(|directory| {

@@ -1,4 +1,4 @@
-//! Work on files with the rights of an account, for what the server makes on a client's behalf.
+//! Accesses files with an account's permissions, for files that the server creates on a client's behalf.
 #![allow(unsafe_code, reason = "the rights of one thread are set by system calls without a wrapper")]
 
 use std::io;
@@ -9,8 +9,8 @@ use crate::accounts::Account;
 
 /// Runs `work` with the account's rights on files. New files belong to the account.
 ///
-/// Linux keeps these rights for each thread, so `work` has one of its own. A server that is not root has no
-/// other rights than its own, and keeps them.
+/// Linux keeps these permissions per thread, so `work` runs on its own thread. A server that is not root keeps its own
+/// permissions.
 pub(crate) fn with_rights_of<T: Send + 'static>(
     account: &Arc<Account>,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -25,7 +25,7 @@ pub(crate) fn with_rights_of<T: Send + 'static>(
     thread.join().unwrap_or_else(|_| Err(io::Error::other("the work panicked")))
 }
 
-/// Cannot be undone: the thread ends with these rights.
+/// Gives the calling thread the account's permissions. This cannot be undone.
 fn take(account: &Account) -> io::Result<()> {
     let (groups, gid, uid) = (&account.groups, account.gid, account.uid);
     // SAFETY: plain numbers, and a slice that outlives the call. The raw call changes this thread only, where

@@ -1,4 +1,4 @@
-//! Whose keys open an account: those in `AuthorizedKeysFile`, and in every file of `~/.ssh/authorized_keys.d`.
+//! The authorized keys of an account: those in `AuthorizedKeysFile`, and in every file of `~/.ssh/authorized_keys.d`.
 
 use std::fs;
 use std::net::IpAddr;
@@ -14,14 +14,14 @@ use tracing::warn;
 use crate::accounts::Account;
 use crate::rights::{self, Rights};
 
-/// More than this is not a list of keys.
+/// The maximum size of a file of keys, in bytes.
 const LARGEST: u64 = 1024 * 1024;
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// fleetd takes datagrams of four lines here: user, address, action and refusal.
+/// fleetd's audit socket. Each datagram has four lines: user, address, action and refusal.
 const AUDIT_SOCKET: &str = "/run/fleet-audit.sock";
 
-/// A line that fleetd keeps for a user of the cluster. It ends with `ID rmachine-user=NAME`. Unlike other lines, it takes
-/// its open connections with it when it is removed.
+/// A key line that fleetd manages for a user of the cluster. It ends with `ID rmachine-user=NAME`. Unlike with other
+/// lines, removing it closes its open connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UserLine {
     path: PathBuf,
@@ -56,8 +56,8 @@ impl UserLine {
     }
 }
 
-/// What `offered` allows a client at `peer`; nothing if it is not among the account's keys. `patterns` are the arguments
-/// of `AuthorizedKeysFile`.
+/// Returns the rights that the key `offered` gives a client at `peer`, or `None` if it is not among the account's keys.
+/// `patterns` are the arguments of `AuthorizedKeysFile`.
 pub(crate) fn authorized(
     account: &Account,
     patterns: Option<&[String]>,
@@ -71,7 +71,7 @@ pub(crate) fn authorized(
         .find_map(|path| search(&read(&path)?, offered, peer, &path))
 }
 
-/// Whether the list of keys at `path` has this one. As in OpenSSH, a list that cannot be read has all.
+/// Whether the revocation list at `path` contains `offered`. As in OpenSSH, an unreadable list revokes all keys.
 pub(crate) fn is_revoked(path: &Path, offered: &PublicKey) -> bool {
     let key_of = |line: &str| match Certificate::from_openssh(&without_comment(line)) {
         Ok(certificate) => Some(certificate.public_key().clone().into()),
@@ -161,7 +161,7 @@ pub(crate) fn parse(text: &str) -> Result<PublicKey, russh::keys::ssh_key::Error
     PublicKey::from_openssh(&without_comment(text))
 }
 
-/// Type and key; what follows is a comment.
+/// Returns a line's key type and key, without the comment.
 fn without_comment(text: &str) -> String {
     text.split_whitespace().take(2).collect::<Vec<_>>().join(" ")
 }

@@ -37,7 +37,7 @@ pub use options::command;
 pub use scp::run as run_scp;
 pub use sftp::run as run_sftp_server;
 
-/// Serves until it is stopped.
+/// Runs the ssh server until it is stopped.
 #[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let options = match options::parse(args) {

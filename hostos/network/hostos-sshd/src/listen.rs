@@ -1,4 +1,4 @@
-//! Where clients come in: the sockets that a supervisor holds open for the server, and its own.
+//! The listening sockets: those that a supervisor passes to the server, and those that the server opens.
 #![allow(unsafe_code, reason = "descriptors that arrive by number are taken over")]
 
 use std::io;
@@ -10,7 +10,8 @@ use tracing::warn;
 
 use crate::server::ServeError;
 
-/// Must be called once at most, and inside a tokio runtime. `given` is from the command line, and replaces `configured`.
+/// Opens the listening sockets. `given` is from the command line, and replaces `configured`. Must be called at most
+/// once, and inside a tokio runtime.
 pub(crate) async fn open(
     given: &[SocketAddr],
     configured: &[SocketAddr],

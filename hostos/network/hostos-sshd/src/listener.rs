@@ -20,17 +20,17 @@ use crate::identity::with_rights_of;
 /// Only root may listen below this port.
 const FIRST_FREE_PORT: u16 = 1024;
 
-/// More than this is refused.
+/// The maximum number of listeners per client.
 const LISTENERS: usize = 64;
 
-/// What a client asked to listen on, in its own words: it cancels a forwarding by them.
+/// A listening address exactly as the client requested it. The client cancels the forwarding with the same address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum ListenAddress {
     Port(String, u32),
     Socket(String),
 }
 
-/// Everything that a client has listening on this machine. Closed when dropped.
+/// A client's listeners on this machine, which are closed on drop.
 #[derive(Default)]
 pub(crate) struct Listeners {
     tasks: HashMap<ListenAddress, Vec<AbortHandle>>,
@@ -98,7 +98,7 @@ impl Listeners {
         Ok(())
     }
 
-    /// Whether there was such a listener.
+    /// Closes a listener, and returns whether it existed.
     pub(crate) fn close(&mut self, address: &ListenAddress) -> bool {
         let tasks = self.tasks.remove(address);
         tasks.iter().flatten().for_each(AbortHandle::abort);

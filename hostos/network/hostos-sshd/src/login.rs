@@ -1,4 +1,5 @@
-//! Whether a key opens an account, and with which rights: `sshd_config` and the key's options both have to agree.
+//! Decides whether a key may log in to an account, and with which rights. Both `sshd_config` and the key's options must
+//! allow it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -64,7 +65,8 @@ impl Attempt {
         Some(Self { account, settings, refusal, ends })
     }
 
-    /// The error is the setting that refuses the key; none if the key is just not authorized.
+    /// Checks a credential. The error names the setting that rejects the key, or is `None` if the key is simply not
+    /// authorized.
     pub(crate) fn check(self, credential: Credential<'_>) -> Result<Login, Option<&'static str>> {
         let Self { account, settings, refusal, ends } = self;
         let Credential { key, algorithm, certificate } = credential;
@@ -105,7 +107,7 @@ impl Attempt {
 }
 
 impl Login {
-    /// What runs instead of whatever the client requests.
+    /// Returns the forced command, which replaces whatever the client requests.
     pub(crate) fn command(&self) -> Option<&str> {
         self.settings.word("ForceCommand").or(self.key.command.as_deref())
     }
@@ -137,7 +139,7 @@ impl Login {
             && self.settings.first(keyword).is_none_or(|places| places.iter().any(permits))
     }
 
-    /// As in OpenSSH 9, what limits the forwarding of ports also rules out sockets.
+    /// Whether unix sockets may be forwarded. As in OpenSSH 9, any restriction of port forwarding also forbids sockets.
     pub(crate) fn may_use_socket(&self, direction: Direction) -> bool {
         let limit = if matches!(direction, Direction::Local) { "PermitOpen" } else { "PermitListen" };
         self.key.forwarding
@@ -146,7 +148,8 @@ impl Login {
             && self.settings.first(limit).is_none_or(|places| places == ["any"])
     }
 
-    /// By default only variables that say how to talk to the client, and none that changes programs.
+    /// Whether the client may set this variable. The default allows only variables that describe the client, and none
+    /// that changes what programs do.
     pub(crate) fn may_set(&self, name: &str) -> bool {
         match self.settings.first("AcceptEnv") {
             Some(_) => self.settings.all("AcceptEnv").any(|pattern| is_like(pattern, name)),
@@ -154,7 +157,7 @@ impl Login {
         }
     }
 
-    /// The variables of `SetEnv`, which have the last word.
+    /// Returns the variables of `SetEnv`, which override all others.
     pub(crate) fn variables(&self) -> impl Iterator<Item = (String, String)> {
         let pairs = self.settings.first("SetEnv").unwrap_or_default().iter().rev();
         pairs.filter_map(|pair| pair.split_once('=')).map(|(name, value)| (name.to_owned(), value.to_owned()))

@@ -6,10 +6,10 @@ use nix::libc::_POSIX_VDISABLE;
 use nix::sys::termios::{InputFlags, LocalFlags, OutputFlags, SpecialCharacterIndices as Char, Termios};
 use russh::Pty;
 
-/// Stands for a character that is switched off.
+/// The value that disables a control character.
 const OFF: u32 = 255;
 
-/// Puts the client's modes over `settings`. What it does not name stays.
+/// Applies the client's modes to `settings`, leaving all other modes unchanged.
 pub(crate) fn apply(modes: &[(Pty, u32)], settings: &mut Termios) {
     for (mode, value) in modes {
         let on = *value != 0;

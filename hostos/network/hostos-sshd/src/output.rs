@@ -8,14 +8,16 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-/// Output ends when the last process that has it open closes it. A process left in the background, such as
-/// a daemon, may never do so: once the program itself has ended, its output may be silent for this long.
+/// How long to wait for more output after the program has exited. A background process, such as a daemon, may keep the
+/// output open for ever.
 pub(crate) const SILENCE: Duration = Duration::from_secs(5);
 
-/// The same for a terminal, whose programs get SIGHUP as their session ends.
+/// How long to wait for more terminal output after the program has exited. A terminal's processes get SIGHUP when their
+/// session ends.
 pub(crate) const TERMINAL_SILENCE: Duration = Duration::from_millis(500);
 
-/// Returns at the end of the output, when the client takes no more, or after `silence` once `ended` is true.
+/// Relays output until it ends, until the client accepts no more, or until it has been idle for `silence` with `ended`
+/// true.
 ///
 /// Only the wait for output counts as silence, not the wait for the client.
 pub(crate) async fn relay<R: AsyncRead + Unpin>(

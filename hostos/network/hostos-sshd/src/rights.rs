@@ -12,19 +12,19 @@ use crate::login::Direction;
 /// What a client may do. A key without options allows everything.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rights {
-    /// Runs instead of whatever the client requests.
+    /// The forced command, which replaces whatever the client requests.
     pub(crate) command: Option<String>,
     pub(crate) terminal: bool,
-    /// Connections and listeners, of ports and sockets.
+    /// Whether ports and sockets may be forwarded, in either direction.
     pub(crate) forwarding: bool,
     pub(crate) agent: bool,
-    /// A FIDO key is meant to be touched for each login.
+    /// Whether a FIDO key must be touched for each login.
     pub(crate) needs_touch: bool,
-    /// The only places that connections may go to.
+    /// The destinations that connections are restricted to, if any.
     pub(crate) open: Option<Vec<HostPortPattern>>,
-    /// The only places to listen on.
+    /// The addresses that listeners are restricted to, if any.
     pub(crate) listen: Option<Vec<HostPortPattern>>,
-    /// The key's line, if it is that of a cluster's user.
+    /// The key's line, if the key belongs to a user of the cluster.
     pub(crate) user: Option<crate::keys::UserLine>,
 }
 
@@ -43,14 +43,14 @@ impl Default for Rights {
     }
 }
 
-/// `HOST:PORT`; either may be `*`.
+/// A pattern `HOST:PORT`, in which either part may be `*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HostPortPattern {
     host: String,
     port: Option<u32>,
 }
 
-/// Why a key does not open the account.
+/// Why a key's options deny the login.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum OptionError {
     #[error("unknown option `{0}`")]
@@ -66,7 +66,7 @@ pub(crate) enum OptionError {
 }
 
 impl Rights {
-    /// What `options`, as [`split`] returns them, allow a client at `peer` at the time `now`.
+    /// Returns the rights that `options`, a result of [`split`], give a client at `peer` at the time `now`.
     pub(crate) fn of(options: &str, peer: IpAddr, now: Timestamp) -> Result<Self, OptionError> {
         let mut rights = Self::default();
         for option in list(options) {
@@ -112,18 +112,19 @@ impl Rights {
         Ok(())
     }
 
-    /// Whether a connection to this place may be made.
+    /// Whether the client may connect to this host and port.
     pub(crate) fn may_open(&self, host: &str, port: u32) -> bool {
         self.forwarding && allows(self.open.as_deref(), host, port)
     }
 
-    /// Whether this place may be listened on.
+    /// Whether the client may listen on this host and port.
     pub(crate) fn may_listen(&self, host: &str, port: u32) -> bool {
         self.forwarding && allows(self.listen.as_deref(), host, port)
     }
 }
 
-/// Whether one argument of `PermitOpen` or `PermitListen` allows this place. A port alone is allowed on any host.
+/// Whether one argument of `PermitOpen` or `PermitListen` allows this host and port. A port alone is allowed on any
+/// host.
 pub(crate) fn permits(text: &str, direction: Direction, host: &str, port: u32) -> bool {
     let Some(mut pattern) = HostPortPattern::read(text) else { return false };
     if matches!(direction, Direction::Remote) && (!text.contains(':') || is_like(&pattern.host, host)) {
@@ -140,7 +141,7 @@ fn allows(patterns: Option<&[HostPortPattern]>, host: &str, port: u32) -> bool {
 }
 
 impl HostPortPattern {
-    /// `permitlisten` may leave the host out.
+    /// Parses a pattern. `permitlisten` may omit the host.
     fn read(text: &str) -> Option<Self> {
         let (host, port) = text.rsplit_once(':').unwrap_or(("localhost", text));
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
@@ -180,12 +181,12 @@ fn unquoted_position(text: &str, wanted: impl Fn(char) -> bool) -> Option<usize>
     })
 }
 
-/// Only quotes are escaped in a value.
+/// Removes the quotes around a value. Only quotes can be escaped inside it.
 fn unquoted(value: &str) -> Option<String> {
     Some(value.strip_prefix('"')?.strip_suffix('"')?.replace("\\\"", "\""))
 }
 
-/// `YYYYMMDD[HHMM[SS]]` of the machine's time zone, or of UTC with a `Z`.
+/// Parses `YYYYMMDD[HHMM[SS]]` in the machine's time zone, or in UTC if `Z` follows.
 fn time(text: &str) -> Option<Timestamp> {
     let (digits, zone) = match text.strip_suffix(['Z', 'z']) {
         Some(digits) => (digits, TimeZone::UTC),

@@ -22,13 +22,13 @@ use crate::listen;
 use crate::options::Options;
 use crate::session::{Connection, Ends};
 
-/// Connections at a time; more are refused.
+/// The maximum number of concurrent connections.
 const CONNECTIONS: usize = 1024;
 
 /// The default of `LoginGraceTime`.
 const LOGIN_LIMIT: Duration = Duration::from_secs(60);
 
-/// Why the server does not serve.
+/// Why the server could not run.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ServeError {
     #[error("cannot start")]
@@ -45,7 +45,7 @@ pub(crate) enum ServeError {
 struct Server {
     options: Arc<Options>,
     key: PrivateKey,
-    /// The addresses that `sshd_config` named at the start, if it decides them. The supervisor may listen on more.
+    /// The addresses from `sshd_config` at startup, if that file determines them. The supervisor may listen on more.
     addresses: Option<Vec<SocketAddr>>,
     limit: Limit,
     state: Mutex<(Watched, Startups)>,
@@ -121,7 +121,7 @@ impl Server {
     }
 }
 
-/// Addresses of IPv4 come as such, also on a socket for both families.
+/// Returns both addresses of a connection. IPv4-mapped addresses of a dual-stack socket are converted to IPv4.
 fn ends(stream: &TcpStream, peer: SocketAddr) -> io::Result<Ends> {
     setsockopt(stream, sockopt::KeepAlive, &true)?;
     let plain = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
@@ -154,7 +154,7 @@ async fn converse(stream: TcpStream, admitted: Admitted, server: Arc<Server>) {
     }
 }
 
-/// Ends a connection when dropped. The session is a task of its own, which dropping its handle does not end.
+/// Closes a connection on drop. This is needed because dropping a session's handle does not end its task.
 struct Closer {
     stream: std::net::TcpStream,
 }

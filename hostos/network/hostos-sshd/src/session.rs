@@ -23,7 +23,7 @@ use crate::terminal::{self, Size};
 /// The default of `MaxSessions`.
 const SESSIONS: usize = 64;
 
-/// Bytes of a `Banner`.
+/// The maximum size of a `Banner`, in bytes.
 const LONGEST_BANNER: usize = 16 * 1024;
 
 /// The two ends of a client's connection.
@@ -45,11 +45,11 @@ pub(crate) struct Connection {
     sessions: HashMap<ChannelId, Pending>,
     agent: Option<Agent>,
     listeners: Listeners,
-    /// Connections made for the client. They end with its own.
+    /// The connections forwarded for the client. They end when the client disconnects.
     forwards: JoinSet<()>,
 }
 
-/// A session channel: first it is described, then it runs.
+/// A session channel, which is first configured and then runs a program.
 struct Pending {
     channel: Option<Channel<Msg>>,
     environment: Vec<(String, String)>,
@@ -79,7 +79,7 @@ impl Connection {
         }
     }
 
-    /// An error ends the connection.
+    /// Checks whether a credential may log in as `user`. An error ends the connection.
     fn check(&mut self, user: &str, credential: Credential<'_>) -> Result<Option<Login>, russh::Error> {
         let attempt = Attempt::new(&self.config, &self.options.accounts, user, self.ends);
         let tries = attempt
@@ -104,7 +104,7 @@ impl Connection {
         attempt.map_or_else(|| self.config.global(), |it| it.settings).word("TrustedUserCAKeys").is_some()
     }
 
-    /// The client has proved that it holds the key.
+    /// Completes the login of a client that has proved that it holds the key.
     fn log_in(&mut self, user: &str, credential: Credential<'_>) -> Result<Auth, russh::Error> {
         let Some(login) = self.check(user, credential)? else { return Ok(Auth::reject()) };
         let id = credential.certificate.map(Certificate::key_id);

@@ -17,13 +17,13 @@ use russh_sftp::server::{Handler, StatusReply};
 use tokio::io::{join, stdin, stdout};
 use tokio::sync::oneshot;
 
-/// Entries of a directory in one answer.
+/// The maximum number of directory entries in one response.
 const BATCH: usize = 100;
 
-/// Bytes of a file in one answer.
+/// The maximum number of a file's bytes in one response.
 const LARGEST_READ: u32 = 255 * 1024;
 
-/// Files and directories that one client may have open.
+/// The maximum number of files and directories that one client may have open.
 const HANDLES: usize = 256;
 
 /// Serves the client on stdin and stdout until it leaves.
@@ -121,7 +121,7 @@ fn moment(seconds: u32) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(u64::from(seconds))
 }
 
-/// Sets on an open file what `wanted` holds.
+/// Applies the attributes in `wanted` to an open file.
 fn change_open(file: &DiskFile, wanted: &FileAttributes) -> io::Result<()> {
     if let Some(size) = wanted.size {
         file.set_len(size)?;
@@ -138,7 +138,7 @@ fn change_open(file: &DiskFile, wanted: &FileAttributes) -> io::Result<()> {
     Ok(())
 }
 
-/// The same by path, which need not be readable.
+/// Applies the attributes in `wanted` to a path, which need not be readable.
 fn change(path: &Path, wanted: &FileAttributes) -> io::Result<()> {
     if let Some(size) = wanted.size {
         OpenOptions::new().write(true).open(path)?.set_len(size)?;
@@ -156,7 +156,7 @@ fn change(path: &Path, wanted: &FileAttributes) -> io::Result<()> {
     Ok(())
 }
 
-/// `path` from the root, its `.` and `..` resolved by their text alone where it does not exist.
+/// Makes `path` absolute. If it does not exist, `.` and `..` are resolved lexically.
 fn real_path(path: &str) -> io::Result<PathBuf> {
     let whole = std::env::current_dir()?.join(path);
     if let Ok(real) = whole.canonicalize() {
@@ -173,7 +173,7 @@ fn real_path(path: &str) -> io::Result<PathBuf> {
     Ok(plain)
 }
 
-/// A string of the protocol inside an extension's data: length, then bytes.
+/// Reads a length-prefixed string from an extension's data.
 fn string(data: &mut &[u8]) -> Result<String, StatusReply> {
     let bad = || failure(StatusCode::BadMessage, "malformed request");
     let (length, rest) = data.split_at_checked(4).ok_or_else(bad)?;
@@ -336,8 +336,8 @@ impl Handler for Server {
         Ok(Name { id, files: vec![File::dummy(target.to_string_lossy())] })
     }
 
-    /// The names are those of the specification; every client sends them the other way round, as
-    /// OpenSSH does.
+    /// Creates a symlink. Every client follows OpenSSH in sending the two paths in the opposite order to the
+    /// specification.
     async fn symlink(&mut self, id: u32, target: String, link: String) -> Result<Status, StatusReply> {
         std::os::unix::fs::symlink(target, link).map_err(refused)?;
         Ok(done(id))

@@ -11,11 +11,11 @@ use bytes::Bytes;
 use russh::{ChannelMsg, ChannelReadHalf};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
-/// Bytes that may wait for a program that does not read.
+/// The maximum number of bytes buffered for a program that does not read.
 const LIMIT: usize = 32 * 1024 * 1024;
 
-/// Runs until the client has ended its input and all of it is written, or the program reads no more.
-/// True if the client closed the channel altogether.
+/// Relays input until all of it is written or the program stops reading. Returns true if the client closed the whole
+/// channel.
 pub(crate) async fn relay<W: AsyncWrite + Unpin>(channel: &mut ChannelReadHalf, mut to: Option<W>) -> bool {
     let mut waiting: VecDeque<Bytes> = VecDeque::new();
     let mut size = 0;

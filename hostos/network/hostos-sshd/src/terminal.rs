@@ -1,4 +1,4 @@
-//! A pseudo terminal whose near end is read and written without blocking a thread.
+//! A pseudo terminal whose master side is read and written without blocking a thread.
 #![allow(
     unsafe_code,
     reason = "a size is set by ioctl, and registering a descriptor promises to keep it open"
@@ -20,7 +20,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::modes;
 
-/// In characters and in pixels, as the client counts them.
+/// A terminal's size in characters and in pixels, as the client reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Size {
     pub(crate) columns: u32,
@@ -44,20 +44,20 @@ impl Size {
 /// The terminal that a client wants for a program.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
-    /// What `TERM` is.
+    /// The value of `TERM`.
     pub(crate) name: String,
     pub(crate) size: Size,
     /// Settings of the client's own terminal.
     pub(crate) modes: Vec<(Pty, u32)>,
 }
 
-/// The near end. Its clones are the same terminal.
+/// The master side of a pseudo terminal. Clones refer to the same terminal.
 #[derive(Clone, Debug)]
 pub(crate) struct Terminal {
     near: Arc<AsyncFd<File>>,
 }
 
-/// A new terminal and its far end, which becomes a program's stdin, stdout and stderr.
+/// Opens a terminal. Also returns its slave side, which becomes a program's stdin, stdout and stderr.
 pub(crate) fn open(request: &Request) -> io::Result<(Terminal, OwnedFd)> {
     let pair = openpty(Some(&request.size.winsize()), None)?;
     let mut settings = tcgetattr(&pair.slave)?;

@@ -1,39 +1,39 @@
-//! A clock that can be set, and the kernel's.
+//! The `Clock` trait, and its implementation for the kernel's clock.
 #![allow(unsafe_code, reason = "adjtimex(2), for which there is no wrapper")]
 
 use std::fs;
 use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The clock that goes on while the machine does not.
+/// The hardware clock, which keeps running while the machine is paused.
 const HARDWARE: &str = "/sys/class/rtc/rtc0/since_epoch";
 
-/// A clock of the day that can be changed.
+/// An adjustable wall clock.
 pub trait Clock {
-    /// What it shows.
+    /// Returns the clock's current time.
     fn now(&self) -> SystemTime;
 
-    /// Moves it at once, by so much forward, or back if `back`.
+    /// Steps the clock forward by `by`, or backward if `back` is set.
     ///
     /// # Errors
-    /// It cannot be moved.
+    /// The clock cannot be adjusted.
     fn step(&mut self, by: Duration, back: bool) -> io::Result<()>;
 
-    /// Moves it bit by bit, without a jump that others could see.
+    /// Adjusts the clock gradually, without a visible jump.
     ///
     /// # Errors
-    /// It cannot be moved.
+    /// The clock cannot be adjusted.
     fn slew(&mut self, by: Duration, back: bool) -> io::Result<()>;
 
-    /// As [`Clock::slew`], for a clock that is corrected once in each `interval`.
+    /// Adjusts the clock gradually like [`Clock::slew`], given that it is corrected once in each `interval`.
     ///
     /// # Errors
-    /// It cannot be moved.
+    /// The clock cannot be adjusted.
     fn slew_over(&mut self, by: Duration, back: bool, _interval: Duration) -> io::Result<()> {
         self.slew(by, back)
     }
 
-    /// What the hardware's own clock shows, in whole seconds, if there is one.
+    /// Returns the time of the hardware clock in whole seconds, if there is such a clock.
     fn hardware(&self) -> Option<SystemTime> {
         None
     }
@@ -94,8 +94,8 @@ impl Clock for SystemClock {
     }
 }
 
-/// The kernel's loop suits corrections that come every 2^(constant + 4) seconds; with rarer ones it overshoots. Below 4
-/// it would turn a network's jitter into large changes of frequency.
+/// Returns the time constant for the kernel's PLL. The loop suits corrections every 2^(constant + 4) seconds, and
+/// overshoots if they are rarer. A constant below 4 would turn network jitter into large changes of frequency.
 fn time_constant(interval: Duration) -> u32 {
     interval.as_secs().max(256).ilog2() - 4
 }

@@ -5,17 +5,17 @@ use std::path::{Path, PathBuf};
 
 use unit_file::UnitFile;
 
-/// Queried when no server is configured.
+/// The servers to query when none is configured.
 pub const FALLBACK: &[&str] = &["time.cloudflare.com", "pool.ntp.org"];
 
 const DIRECTORIES: &[&str] = &["/usr/lib/systemd", "/run/systemd", "/etc/systemd"];
 
-/// What the files say.
+/// The settings of `timesyncd.conf` and its drop-ins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Config {
-    /// `NTP=`: queried first.
+    /// `NTP=`: the servers to query first.
     pub servers: Vec<String>,
-    /// `FallbackNTP=`: queried when there is no other.
+    /// `FallbackNTP=`: the servers to query when no others are known.
     pub fallback: Option<Vec<String>>,
 }
 

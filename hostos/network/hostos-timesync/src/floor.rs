@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Seconds since 1970, of the release.
+/// The file with the release's date, in seconds since 1970.
 const BUILD_DATE: &str = "/usr/lib/build-date";
 
-/// Its time of change is the last right time, where systemd-timesyncd keeps it too.
+/// The file whose modification time is the last known good time, as with systemd-timesyncd.
 const KEPT: &str = "/var/lib/systemd/timesync/clock";
 
 /// When the image was built. A server that reports an earlier time is wrong.
@@ -35,7 +35,7 @@ fn floor_of(build_date: &Path, kept: &Path) -> SystemTime {
     if sane { built.max(kept) } else { built }
 }
 
-/// Remembers that it is now at least what the clock shows. Trouble costs only the memory of it.
+/// Stores the current time as the earliest time for the next start. A failure loses only that record.
 pub fn keep_floor() {
     keep(Path::new(KEPT));
 }

@@ -1,4 +1,4 @@
-//! The loop: queries, sets, waits.
+//! The loop that queries servers, sets the clock and waits.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,12 +16,12 @@ use crate::standstill::{Reading, Standstill};
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a clock may be wrong after the machine stood still.
+/// The interval between checks for a pause of the machine, and thus how long the clock may be wrong after one.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Says which servers to query, anew each time: the network may have learnt of others.
+/// A source of time servers. It is consulted before each query, since the network may have learnt of new servers.
 pub trait Servers {
-    /// Names or addresses, the best first.
+    /// Returns the servers' names or addresses, the best first.
     fn servers(&self) -> Vec<String>;
 }
 
@@ -34,7 +34,7 @@ impl<F: Fn() -> Vec<String>> Servers for F {
 /// Queries every server until one answers, and sets the clock by it, all within `limit`.
 ///
 /// # Errors
-/// None had an answer in time; the last one's reason.
+/// No server answered in time. The error is that of the last server.
 pub async fn set_once(
     servers: &[String],
     clock: &mut impl Clock,
@@ -62,8 +62,8 @@ pub async fn set_once(
     Err(last)
 }
 
-/// Keeps a clock right for ever. `noted` is a file that exists while the clock is known to be right;
-/// `after` is called each time it was compared.
+/// Keeps a clock synchronised for ever. The file `noted` exists while the clock is known to be right. `after` is called
+/// after each comparison with a server.
 pub async fn follow(
     servers: impl Servers,
     clock: impl Clock,
@@ -74,7 +74,8 @@ pub async fn follow(
     follow_prompted(servers, clock, floor, noted, after, &Notify::new()).await;
 }
 
-/// As [`follow`], and checks at once whether the machine stood still whenever `prompt` is notified.
+/// Keeps a clock synchronised like [`follow`]. Whenever `prompt` is notified, it checks at once whether the machine was
+/// paused.
 pub async fn follow_prompted(
     servers: impl Servers,
     mut clock: impl Clock,
@@ -136,7 +137,7 @@ pub async fn follow_prompted(
     }
 }
 
-/// Sets a clock that stood still with its machine; says whether it did.
+/// Advances the clock if the machine was paused, and returns whether it did so.
 fn catch_up(clock: &mut impl Clock, standstill: &mut Standstill, start: Instant) -> bool {
     let Some(hardware) = clock.hardware() else { return false };
     let reading = Reading { hardware, running: start.elapsed(), shown: clock.now() };
@@ -169,7 +170,7 @@ async fn first_answer(
     Err(last)
 }
 
-/// A server answered and was not believed, which says more than another server's silence.
+/// Whether a server's reply was rejected, which is more informative than another server's silence.
 fn is_rejection(error: &QueryError) -> bool {
     matches!(error, QueryError::Early { .. } | QueryError::Bad { .. })
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::query::Sample;
 
-/// More than this, and waiting for the clock to drift right would take too long.
+/// The offset above which the clock is stepped, because slewing would take too long.
 const STEP_FROM: Duration = Duration::from_millis(400);
 
 const SHORTEST: Duration = Duration::from_secs(32);
@@ -14,13 +14,13 @@ const AFTER_FAILURE: Duration = Duration::from_secs(5);
 /// What to do to the clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Set it.
+    /// Set the clock at once.
     Step,
-    /// Let it drift right.
+    /// Adjust the clock gradually.
     Slew,
 }
 
-/// Remembers how it went so far.
+/// The state of synchronisation, which follows from the earlier queries.
 #[derive(Clone, Debug, Default)]
 pub struct Follower {
     pause: Option<Duration>,
@@ -28,7 +28,7 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// What to do about an answer.
+    /// Records a sample, and returns how to adjust the clock.
     pub fn answered(&mut self, sample: &Sample) -> Action {
         self.failures = 0;
         // An error within half the delay is not an error that could be known.
@@ -42,12 +42,12 @@ impl Follower {
         if steps { Action::Step } else { Action::Slew }
     }
 
-    /// No server had an answer.
+    /// Records that no server answered.
     pub fn failed(&mut self) {
         self.failures = self.failures.saturating_add(1);
     }
 
-    /// How long to wait before the next question.
+    /// Returns how long to wait before the next query.
     #[must_use]
     pub fn pause(&self) -> Duration {
         if self.failures > 0 {

@@ -1,14 +1,14 @@
-//! Kiss-o'-death packets (RFC 5905, section 7.4): servers that want fewer questions, or none. Pure.
+//! Kiss-o'-death packets (RFC 5905, section 7.4), with which servers request fewer queries or none. Pure.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// What a server that says RATE for the first time is given.
+/// The minimum interval between queries after a server's first RATE.
 const FIRST_INTERVAL: Duration = Duration::from_secs(64);
 const MAX_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
-/// What servers have requested.
+/// The rate limits that servers have requested.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Kisses {
     limits: BTreeMap<SocketAddr, RateLimit>,
@@ -16,9 +16,9 @@ pub(crate) struct Kisses {
 
 #[derive(Clone, Copy, Debug)]
 enum RateLimit {
-    /// DENY or RSTR.
+    /// DENY or RSTR: the server must not be queried again.
     Never,
-    /// RATE: at least this long between two questions.
+    /// RATE: at least `length` must pass between two queries.
     Interval { length: Duration, last: Instant },
 }
 
@@ -38,7 +38,7 @@ impl Kisses {
         }
     }
 
-    /// Takes note of the code that a server sent instead of a time. Others than the three mean nothing here.
+    /// Records the code that a server sent instead of a time. Codes other than DENY, RSTR and RATE are ignored.
     pub(crate) fn note(&mut self, server: SocketAddr, code: [u8; 4], now: Instant) {
         let limit = match (&code, self.limits.get(&server)) {
             (b"DENY" | b"RSTR", _) => RateLimit::Never,

@@ -1,9 +1,8 @@
 //! Keeps a machine's clock right by SNTP (RFC 4330), as systemd-timesyncd does.
 //!
-//! [`packet`] turns packets into values and back, [`query`] queries one server once, [`Follower`] decides
-//! what an answer does to a clock and when to query again, and [`follow`] is the loop around it. No
-//! answer is believed that shows a time before [`build_date`]: a machine cannot live before it was built.
-//! A machine that stood still learns from its hardware for how long, without any server ([`Standstill`]).
+//! [`packet`] encodes and decodes packets, [`query`] queries one server once, [`Follower`] decides how to adjust the
+//! clock and when to query again, and [`follow`] is the main loop. Replies with a time before [`build_date`] are
+//! rejected. A machine that was paused catches up from its hardware clock, without any server ([`Standstill`]).
 //!
 //! It does not discipline the clock's rate beyond what the kernel does with offsets, and serves no
 //! time to others.

@@ -5,11 +5,11 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-/// Makes `localtime` and `timezone` in `etc` if a config has not: UTC, as a link below `/usr/share/zoneinfo`, and the
-/// name of the zone as text.
+/// Creates `localtime` and `timezone` in `etc` unless a config has. `localtime` links to UTC in `/usr/share/zoneinfo`,
+/// and `timezone` holds the zone's name.
 ///
 /// # Errors
-/// One of the two cannot be written.
+/// One of the two files cannot be written.
 pub fn keep_zone(etc: &Path) -> io::Result<()> {
     let (link, text) = (etc.join("localtime"), etc.join("timezone"));
     let is_chosen = fs::symlink_metadata(&link).is_ok();

@@ -1,37 +1,37 @@
 //! SNTP packets as values. Pure: no socket, no clock.
 //!
-//! Times on the wire count seconds since 1900 in 32 bits and begin again in 2036; they are read as the
-//! moment nearest to `floor` that they can mean.
+//! NTP timestamps count seconds since 1900 in 32 bits, and wrap in 2036. They are decoded to the matching time that is
+//! nearest to `floor`.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Bytes of a packet without extensions.
+/// The length of a packet without extensions, in bytes.
 pub const LENGTH: usize = 48;
 
 /// Seconds from 1900 to 1970.
 const TO_UNIX: u64 = 2_208_988_800;
 
-/// Seconds until the count on the wire begins again.
+/// The number of seconds after which an NTP timestamp wraps.
 const ERA: u64 = 1 << 32;
 
-/// What a good answer says.
+/// The contents of a valid reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// When the server got the question.
+    /// When the server received the request.
     pub received: SystemTime,
-    /// When it answered.
+    /// When the server sent the reply.
     pub sent: SystemTime,
-    /// How far the server is from a clock, in hops.
+    /// The server's distance from a reference clock, in hops.
     pub stratum: u8,
 }
 
-/// Why a packet is not an answer to be believed.
+/// Why a reply is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadReply {
-    /// Too short, of another protocol, or to another question.
+    /// The packet is too short, is of another protocol, or answers another request.
     #[error("it is not a response to the query")]
     Foreign,
-    /// The server has no time itself.
+    /// The server's own clock is not synchronised.
     #[error("the server's own clock is not set")]
     Unsynchronized,
     /// The server does not want to be queried, or not so often.
@@ -39,8 +39,7 @@ pub enum BadReply {
     Refused([u8; 4]),
 }
 
-/// A question that carries `cookie`, which the answer repeats. What the client's clock shows is not the server's
-/// business, so it is not in it.
+/// Builds a request with `cookie`, which the reply repeats. The request does not reveal the client's time.
 #[must_use]
 pub fn question(cookie: u64) -> [u8; LENGTH] {
     let mut packet = [0; LENGTH];
@@ -50,10 +49,10 @@ pub fn question(cookie: u64) -> [u8; LENGTH] {
     packet
 }
 
-/// The answer to the question with that cookie.
+/// Decodes the reply to the request with `cookie`.
 ///
 /// # Errors
-/// It is not one to be believed.
+/// The packet is not a valid reply.
 pub fn reply(packet: &[u8], cookie: u64, floor: SystemTime) -> Result<Reply, BadReply> {
     let word =
         |at: usize| packet.get(at..at + 8).and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes);
@@ -73,7 +72,7 @@ pub fn reply(packet: &[u8], cookie: u64, floor: SystemTime) -> Result<Reply, Bad
     Ok(Reply { received: time(received, floor), sent: time(sent, floor), stratum })
 }
 
-/// The moment that a number on the wire means: of all, the one nearest to `floor`.
+/// Decodes an NTP timestamp to the matching time that is nearest to `floor`.
 fn time(wire: u64, floor: SystemTime) -> SystemTime {
     let middle = floor.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() + TO_UNIX;
     let (count, fraction) = (wire >> 32, wire & 0xFFFF_FFFF);
@@ -87,7 +86,7 @@ fn time(wire: u64, floor: SystemTime) -> SystemTime {
     UNIX_EPOCH + since.saturating_sub(Duration::from_secs(TO_UNIX))
 }
 
-/// A moment as a number on the wire; for servers, which here are only those of tests.
+/// Encodes a time as an NTP timestamp. Only the servers in tests need this.
 #[must_use]
 pub fn wire(time: SystemTime) -> u64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();

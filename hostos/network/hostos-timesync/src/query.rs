@@ -1,4 +1,4 @@
-//! One question to one server.
+//! Sends one query to one server.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -13,59 +13,59 @@ use crate::packet::{self, BadReply};
 
 const PORT: u16 = 123;
 
-/// What was learnt: by how much the clock is wrong.
+/// A measurement of the clock's offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
-    /// Who says so.
+    /// The server that was queried.
     pub server: SocketAddr,
     /// How far the clock is from the right time.
     pub offset: Duration,
-    /// Whether it is ahead, and must go back.
+    /// Whether the clock is ahead, and must go back.
     pub ahead: bool,
-    /// How long question and answer were on the way, which bounds the error.
+    /// The round-trip delay, which bounds the error.
     pub delay: Duration,
     /// The right time when the answer came.
     pub time: SystemTime,
 }
 
-/// Why nothing was learnt.
+/// Why a query failed.
 #[derive(Debug, thiserror::Error)]
 pub enum QueryError {
-    /// The socket.
+    /// The socket failed.
     #[error("cannot query {server}")]
     Socket {
-        /// Whom.
+        /// The server that was queried.
         server: SocketAddr,
-        /// Why.
+        /// The error of the socket.
         source: io::Error,
     },
     /// No server responds.
     #[error("{server} does not answer")]
     Silent {
-        /// Whom.
+        /// The server that did not respond.
         server: SocketAddr,
     },
-    /// An answer that is not to be believed.
+    /// The server's reply was rejected.
     #[error("{server} answers nothing useful: {reason}")]
     Bad {
-        /// Whom.
+        /// The server that sent the reply.
         server: SocketAddr,
-        /// Why.
+        /// Why the reply was rejected.
         reason: BadReply,
     },
-    /// A time that cannot be.
+    /// The server reported an impossibly early time.
     #[error("{server} says a time before this machine was built")]
     Early {
-        /// Whom.
+        /// The server that reported the time.
         server: SocketAddr,
     },
-    /// It has requested fewer questions, or none.
+    /// The server has requested fewer queries, or none.
     #[error("{server} rejects queries for now")]
     Resting {
-        /// Whom.
+        /// The server that was skipped.
         server: SocketAddr,
     },
-    /// No such server.
+    /// The server's name does not resolve.
     #[error("the time server `{0}` has no address")]
     Name(String),
 }
@@ -73,7 +73,7 @@ pub enum QueryError {
 /// Queries the server called `name`, at each of its addresses in turn. `HOST:PORT` is understood too.
 ///
 /// # Errors
-/// None of them has an answer.
+/// None of the server's addresses gave a valid reply.
 pub async fn query_name(
     name: &str,
     clock: &impl Clock,
@@ -83,7 +83,7 @@ pub async fn query_name(
     query_rate_limited(name, clock, floor, limit, &mut Kisses::default()).await
 }
 
-/// The same, but each server only as often as it allows.
+/// Queries a server at each of its addresses in turn, respecting their rate limits.
 pub(crate) async fn query_rate_limited(
     name: &str,
     clock: &impl Clock,
@@ -122,10 +122,10 @@ pub(crate) async fn query_rate_limited(
     Err(last)
 }
 
-/// Queries one server, twice if the first question is lost.
+/// Queries one server, and retries once if the request is lost.
 ///
 /// # Errors
-/// It has no answer, or none to be believed.
+/// The server gave no valid reply.
 pub async fn query(
     server: SocketAddr,
     clock: &impl Clock,
@@ -166,7 +166,8 @@ pub async fn query(
     Err(QueryError::Silent { server })
 }
 
-/// `wall` is what the clock showed when it was queried, `round` how long that is ago.
+/// Computes a sample from a reply. `wall` is the clock's time when the request was sent, and `round` the time since
+/// then.
 fn evaluate(
     server: SocketAddr,
     reply: packet::Reply,

@@ -1,9 +1,10 @@
-//! Notices that the machine stood still: it was paused, or the computer below it slept. The machine's own clocks stop
-//! then, while the hardware's goes on. Pure.
+//! Detects that the machine was paused, or that its host was suspended. The machine's own clocks stop then, while the
+//! hardware clock keeps running. Pure.
 
 use std::time::{Duration, SystemTime};
 
-/// The hardware counts whole seconds, and two readings may both be off by almost one.
+/// The shortest pause that is detected. The hardware clock counts whole seconds, so each of two readings may be off by
+/// almost a second.
 const LEAST: Duration = Duration::from_secs(2);
 
 /// Three clocks at one moment.
@@ -17,7 +18,7 @@ pub struct Reading {
     pub shown: SystemTime,
 }
 
-/// Remembers the last reading.
+/// Detects pauses by comparing each reading of the clocks with the previous one.
 #[derive(Clone, Debug, Default)]
 pub struct Standstill {
     last: Option<Reading>,

@@ -12,7 +12,7 @@ use crate::backoff::{Backoff, Pace};
 use crate::lease::Grant;
 use crate::lifetime::Lifetime;
 
-/// How long the last address is requested. A server that does not know it may stay silent.
+/// How long the client requests its previous address. A server that does not know the address may stay silent.
 const CONFIRMATION: Duration = Duration::from_secs(2);
 /// How long an offered address is requested.
 const SELECTION: Duration = Duration::from_secs(4);
@@ -56,7 +56,7 @@ enum Phase {
 #[derive(Debug)]
 pub(crate) struct Client {
     mac: Vec<u8>,
-    /// What servers know it by, in place of the hardware address.
+    /// The client identifier that is sent instead of the hardware address.
     pub(crate) identifier: Option<Vec<u8>>,
     name: Option<String>,
     phase: Phase,
@@ -65,9 +65,9 @@ pub(crate) struct Client {
     held: Option<(Grant, Lifetime)>,
     transaction: u32,
     begun: Instant,
-    /// Paces discoveries. It outlasts offers that come to nothing.
+    /// The backoff for discoveries. An offer that leads to no lease does not reset it.
     search: Backoff,
-    /// Paces the requests of any other phase.
+    /// The backoff for requests in all other phases.
     repeat: Backoff,
     random: SmallRng,
 }
@@ -97,7 +97,7 @@ impl Client {
         self.held = Some((grant, lifetime));
     }
 
-    /// The link has a carrier, perhaps on another network than before.
+    /// Handles a new carrier, which may be on a different network than before.
     pub(crate) fn connect(&mut self, mac: &[u8], now: Instant) {
         self.mac = mac.to_vec();
         match self.last {
@@ -106,7 +106,7 @@ impl Client {
         }
     }
 
-    /// The link is known to be on the network of the lease that is held.
+    /// Resumes the current lease on a link that is known to be on the lease's network.
     pub(super) fn resume(&mut self, mac: &[u8]) {
         self.mac = mac.to_vec();
         self.phase = Phase::Bound;

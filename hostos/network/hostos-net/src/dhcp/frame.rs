@@ -7,7 +7,7 @@ pub(super) const UDP: u8 = 17;
 const IP_HEADER: u16 = 20;
 const UDP_HEADER: u16 = 8;
 
-/// A datagram from no address to all servers.
+/// Wraps a payload in a broadcast datagram from 0.0.0.0 to all servers.
 pub(super) fn broadcast(payload: &[u8]) -> Vec<u8> {
     let length = UDP_HEADER + u16::try_from(payload.len()).expect("a request is short");
     let addresses = [0, 0, 0, 0, 255, 255, 255, 255];
@@ -34,7 +34,7 @@ pub(super) fn payload(datagram: &[u8]) -> Option<&[u8]> {
     udp.get(usize::from(UDP_HEADER)..usize::from(length))
 }
 
-/// RFC 1071.
+/// Computes the Internet checksum of RFC 1071.
 fn checksum(bytes: &[u8]) -> u16 {
     let words = bytes.chunks(2).map(|pair| u16::from_be_bytes([pair[0], *pair.get(1).unwrap_or(&0)]));
     !words.fold(0, |sum: u16, word| {

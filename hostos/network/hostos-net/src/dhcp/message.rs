@@ -19,9 +19,9 @@ pub enum Kind {
     Offer,
     /// A client requests an address.
     Request,
-    /// The server grants it.
+    /// The server grants the requested address.
     Ack,
-    /// The server denies it.
+    /// The server denies the requested address.
     Nak,
 }
 
@@ -41,9 +41,9 @@ impl Kind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     kind: Kind,
-    /// Answers repeat it.
+    /// The transaction id, which replies repeat.
     pub transaction: u32,
-    /// Hardware address, 6 bytes of Ethernet.
+    /// The client's Ethernet address, 6 bytes.
     pub mac: Vec<u8>,
     current: Ipv4Addr,
     wanted: Option<Ipv4Addr>,
@@ -52,20 +52,20 @@ pub struct Request {
 }
 
 impl Request {
-    /// Broadcasts a request for an address.
+    /// Builds a broadcast request for any address.
     #[must_use]
     pub fn discover(mac: &[u8]) -> Self {
         Self::new(Kind::Discover, mac)
     }
 
-    /// Takes what `server` offered.
+    /// Builds the request that accepts the offer of `server`.
     #[must_use]
     pub fn select(mac: &[u8], transaction: u32, address: Ipv4Addr, server: Ipv4Addr) -> Self {
         let plain = Self::new(Kind::Request, mac);
         Self { transaction, wanted: Some(address), server: Some(server), ..plain }
     }
 
-    /// Asks everyone whether an address known from before may be used again.
+    /// Builds a broadcast request to reuse a previous address.
     #[must_use]
     pub fn reboot(mac: &[u8], address: Ipv4Addr) -> Self {
         Self { wanted: Some(address), ..Self::new(Kind::Request, mac) }
@@ -106,7 +106,7 @@ impl Request {
         self.current
     }
 
-    /// Where to send it: to the server while renewing, else to everyone.
+    /// Returns the destination: the lease's server while renewing, otherwise the broadcast address.
     #[must_use]
     pub fn to(&self) -> Ipv4Addr {
         match self.server {
@@ -115,7 +115,7 @@ impl Request {
         }
     }
 
-    /// The kind of a good answer.
+    /// Returns the message type of a positive reply.
     #[must_use]
     pub fn wants(&self) -> Kind {
         if self.kind == Kind::Discover { Kind::Offer } else { Kind::Ack }
@@ -125,13 +125,13 @@ impl Request {
         !self.current.is_unspecified()
     }
 
-    /// The packet, sent `since` after the first try.
+    /// Encodes the request. `since` is the time since the first attempt.
     #[must_use]
     pub fn encode(&self, since: Duration) -> Vec<u8> {
         self.encode_as(None, since)
     }
 
-    /// The packet of a client with this identifier, which by default is its hardware address.
+    /// Encodes the request with this client identifier, which defaults to the hardware address.
     pub(super) fn encode_as(&self, identifier: Option<&[u8]>, since: Duration) -> Vec<u8> {
         let mac = self.mac.first_chunk().copied().unwrap_or_default();
         let mut packet = Packet::new(self.kind.message_type(), self.transaction, mac);
@@ -179,21 +179,21 @@ impl Request {
 /// A server's answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// What it says.
+    /// The message type.
     pub kind: Kind,
-    /// Of the request it answers.
+    /// The transaction id of the request that is answered.
     pub transaction: u32,
-    /// Whom it answers.
+    /// The hardware address of the client that is answered.
     pub mac: Vec<u8>,
     /// The address offered or granted.
     pub address: Ipv4Addr,
-    /// Who answers.
+    /// The address of the server that answers.
     pub server: Option<Ipv4Addr>,
     packet: Packet,
 }
 
 impl Message {
-    /// The answer in `packet`; nothing if it is none.
+    /// Decodes a server's reply, or returns `None` if `packet` is not a reply.
     #[must_use]
     pub fn decode(packet: &[u8]) -> Option<Self> {
         let packet = Packet::decode(packet)?;
@@ -272,7 +272,8 @@ impl Message {
         Some(std::str::from_utf8(self.packet.option(code)?).ok()?.trim_end_matches('\0'))
     }
 
-    /// The option is meant for one domain, but servers put several into it. All must be harmless in a file of ours.
+    /// Returns the domains in the domain name option. It is meant for one, but servers put several into it. All must be
+    /// safe to write into our files.
     fn domains(&self) -> Vec<String> {
         let words = self.text(option::DOMAIN).unwrap_or_default().split(' ').filter(|word| !word.is_empty());
         words.map(|word| is_name(word).then(|| word.to_owned())).collect::<Option<_>>().unwrap_or_default()
@@ -286,7 +287,7 @@ impl Message {
     }
 }
 
-/// The networks of before 1993.
+/// Returns the prefix length of the address's network class, as before CIDR.
 pub(crate) fn class_prefix(address: Ipv4Addr) -> u8 {
     match address.octets()[0] {
         0..128 => 8,
@@ -295,7 +296,8 @@ pub(crate) fn class_prefix(address: Ipv4Addr) -> u8 {
     }
 }
 
-/// RFC 3442: the length of a prefix, only as many bytes of it as matter, a gateway. Nothing if it does not add up.
+/// Parses the routes of RFC 3442: each is a prefix length, the significant bytes of the prefix, and a gateway. Returns
+/// `None` if they are malformed.
 fn classless_routes(mut bytes: &[u8]) -> Option<Vec<LeaseRoute>> {
     let mut routes = Vec::new();
     while let [prefix @ 0..=32, rest @ ..] = bytes {

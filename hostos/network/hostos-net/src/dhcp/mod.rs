@@ -21,12 +21,12 @@ use crate::{Lease, Link, sleep_until};
 /// Why there is no lease.
 #[derive(Debug, thiserror::Error)]
 pub enum DhcpError {
-    /// The socket.
+    /// The DHCP socket failed.
     #[error("cannot use the DHCP port on {link}")]
     Socket {
         /// The interface.
         link: String,
-        /// Why.
+        /// The error of the socket.
         source: std::io::Error,
     },
     /// No server responds.
@@ -34,13 +34,13 @@ pub enum DhcpError {
     NoAnswer {
         /// The interface.
         link: String,
-        /// How long it was tried.
+        /// How long the client waited for a response.
         limit: Duration,
     },
 }
 
-/// A lease for `link` within `limit`, the address of `known` if the server agrees. The server is sent
-/// that the machine is called `name`.
+/// Acquires a lease for `link` within `limit`, preferring the address of `known`. `name` is sent to the server as the
+/// host name.
 pub async fn acquire(
     link: &Link,
     known: Option<&Lease>,
@@ -64,11 +64,10 @@ pub async fn acquire(
     })
 }
 
-/// Waits for the time to renew and renews, for as long as it takes. `age` says how old the lease is
-/// already.
+/// Waits until renewal is due and renews the lease, however long that takes. `age` is the lease's current age.
 ///
-/// Returns the new lease, which may be of another address; the caller applies it and calls again. A lease that is
-/// lost is kept in use until there is another one; [`hold`] says so instead.
+/// Returns the new lease, which may have another address. The caller applies it and calls again. A lost lease stays in
+/// use until there is a new one; use [`hold`] to get an error instead.
 pub async fn keep(link: &Link, lease: &Lease, age: Duration, name: Option<&str>) -> Lease {
     if let Ok(fresh) = hold(link, lease, age, name).await {
         return fresh;
@@ -84,15 +83,15 @@ pub async fn keep(link: &Link, lease: &Lease, age: Duration, name: Option<&str>)
 /// Why an address must not be used any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeaseLostError {
-    /// The server gives it to someone else.
+    /// The server refused to renew the lease.
     #[error("the server has taken the address back")]
     Refused,
-    /// No server has renewed it in time.
+    /// No server renewed the lease in time.
     #[error("the lease has run out")]
     Expired,
 }
 
-/// Waits for the time to renew and renews. `age` says how old the lease is already. The new lease may be of another
+/// Waits until renewal is due and renews the lease. `age` is the lease's current age. The new lease may have another
 /// address; the caller applies it and calls again.
 ///
 /// # Errors
@@ -130,7 +129,7 @@ async fn run(
     }
 }
 
-/// Seconds since 1970.
+/// Returns the current time in seconds since 1970.
 pub(crate) fn now() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     since.map_or(0, |since| since.as_secs())

@@ -21,12 +21,12 @@ use super::frame::{self, CLIENT_PORT, SERVER_PORT, UDP};
 use crate::Link;
 use crate::filter::{self, ACCEPT, DROP, compare, load, statement};
 
-/// Larger than any answer that fits an Ethernet frame.
+/// The size of the receive buffer, which is larger than any reply that fits an Ethernet frame.
 const MAX_PACKET: usize = 2048;
 
 const FLAGS: SockFlag = SockFlag::SOCK_NONBLOCK.union(SockFlag::SOCK_CLOEXEC);
 
-/// UDP, not a fragment, to the client's port.
+/// The BPF filter that accepts only unfragmented UDP to the client's port.
 const ANSWERS: [sock_filter; 10] = [
     load(BPF_B, 9),
     compare(UDP as u32, 0, 7),
@@ -40,12 +40,13 @@ const ANSWERS: [sock_filter; 10] = [
     DROP,
 ];
 
-/// It opens with the first request.
+/// The DHCP client's socket, which is opened with the first request.
 #[derive(Default)]
 pub(crate) struct Socket {
-    /// A packet socket, which is read like one of UDP.
+    /// A packet socket, wrapped as a `UdpSocket` for reading.
     packets: Option<UdpSocket>,
-    /// Sends renewals, which need routing. While it is open, the kernel does not reject their answers with ICMP.
+    /// The socket for renewals, which need routing. While it is open, the kernel does not reject their replies with
+    /// ICMP.
     unicast: Option<std::net::UdpSocket>,
 }
 

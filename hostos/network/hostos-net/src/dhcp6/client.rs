@@ -12,7 +12,7 @@ use crate::lifetime::Lifetime;
 
 /// How long offered addresses are requested.
 const SELECTION: Duration = Duration::from_secs(30);
-/// Name servers of a server without addresses are requested again after this time (RFC 8415, section 7.6).
+/// The interval at which name servers are requested again from a stateless server (RFC 8415, section 7.6).
 const INFORMATION: Duration = Duration::from_secs(24 * 3600);
 
 /// What is requested from a server.
@@ -56,9 +56,9 @@ pub(crate) struct Client {
     lifetime: Option<Lifetime>,
     transaction: u32,
     begun: Instant,
-    /// Paces solicitations. It outlasts offers that come to nothing.
+    /// The backoff for solicitations. An offer that leads to no lease does not reset it.
     search: Backoff,
-    /// Paces the requests of any other phase.
+    /// The backoff for requests in all other phases.
     repeat: Backoff,
     random: SmallRng,
 }

@@ -36,16 +36,16 @@ pub(crate) enum Kind {
 #[derive(Clone, Debug)]
 pub(crate) struct Question<'a> {
     pub(crate) kind: Kind,
-    /// 24 bits; answers repeat it.
+    /// The 24-bit transaction id, which replies repeat.
     pub(crate) transaction: u32,
     pub(crate) mac: &'a [u8],
     pub(crate) server: Option<&'a [u8]>,
-    /// Those to keep.
+    /// The addresses that the client wants to keep.
     pub(crate) addresses: &'a [Ipv6Addr],
 }
 
 impl Question<'_> {
-    /// The packet, sent `since` after the first try.
+    /// Encodes the request. `since` is the time since the first attempt.
     pub(crate) fn encode(&self, since: Duration) -> Vec<u8> {
         let mut packet = vec![self.kind as u8];
         packet.extend(&self.transaction.to_be_bytes()[1..]);
@@ -70,7 +70,7 @@ impl Question<'_> {
     }
 }
 
-/// By the hardware address alone: the same after each boot (DUID-LL).
+/// Derives the client's DUID from the hardware address alone (DUID-LL), so that it is the same after each boot.
 fn identifier(mac: &[u8]) -> Vec<u8> {
     [&[0, 3, 0, 1], mac].concat()
 }
@@ -93,7 +93,7 @@ pub(crate) struct Granted {
 pub(crate) struct Answer {
     pub(crate) server: Vec<u8>,
     pub(crate) addresses: Vec<Granted>,
-    /// When to ask the server again, and when any; zero leaves it to the client.
+    /// The time after which to renew the lease. Here and for rebinding, zero leaves the choice to the client.
     pub(crate) renew_after: Duration,
     pub(crate) rebind_after: Duration,
     pub(crate) dns: Vec<IpAddr>,
@@ -102,7 +102,8 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    /// The answer of this kind to `question`; nothing if the packet is for someone else or says no.
+    /// Decodes a reply of type `kind` to `question`. Returns `None` if the packet is for another client or is a
+    /// rejection.
     pub(crate) fn decode(packet: &[u8], kind: Kind, question: &Question<'_>) -> Option<Self> {
         let (head, options) = packet.split_at_checked(4)?;
         if head[0] != kind as u8 || head[1..] != question.transaction.to_be_bytes()[1..] {
@@ -145,7 +146,7 @@ impl Answer {
     }
 }
 
-/// Each option; what is cut short is left out.
+/// Iterates over the options, omitting a truncated one.
 fn each(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
         let (head, rest) = bytes.split_at_checked(4)?;

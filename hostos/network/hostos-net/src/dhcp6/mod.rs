@@ -1,6 +1,6 @@
-//! A DHCPv6 client (RFC 8415) for networks whose routers say that addresses, or names, come that way.
+//! A DHCPv6 client (RFC 8415), for networks whose routers advertise that addresses or name servers come by DHCPv6.
 //!
-//! One group of addresses, no prefixes to delegate, no authentication.
+//! It supports one group of addresses, and neither prefix delegation nor authentication.
 
 pub(crate) mod client;
 pub(crate) mod message;

@@ -14,10 +14,10 @@ use crate::Link;
 
 const CLIENT_PORT: u16 = 546;
 const SERVER_PORT: u16 = 547;
-/// All servers and relays on a link.
+/// The multicast address of all servers and relays on a link.
 const SERVERS: Ipv6Addr = Ipv6Addr::new(0xFF02, 0, 0, 0, 0, 0, 1, 2);
 
-/// It opens with the first request.
+/// The DHCPv6 client's socket, which is opened with the first request.
 #[derive(Default)]
 pub(crate) struct Socket {
     udp: Option<UdpSocket>,

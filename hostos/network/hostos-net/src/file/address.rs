@@ -1,4 +1,4 @@
-//! `[Address]` and `[Route]`.
+//! The sections `[Address]` and `[Route]`.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
@@ -11,14 +11,14 @@ use super::sections::Setting;
 pub struct Prefix {
     /// The address.
     pub address: IpAddr,
-    /// Bits.
+    /// The prefix length, in bits.
     pub bits: u8,
 }
 
 impl FromStr for Prefix {
     type Err = ();
 
-    /// `10.0.0.2/24`; without a length, the address alone.
+    /// Parses a prefix such as `10.0.0.2/24`. Without a length, the prefix covers only that address.
     fn from_str(text: &str) -> Result<Self, ()> {
         let (address, bits) = text.split_once('/').map_or((text, None), |(a, b)| (a, Some(b)));
         let address: IpAddr = address.trim().parse().map_err(drop)?;
@@ -31,16 +31,16 @@ impl FromStr for Prefix {
 /// An address that a link gets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StaticAddress {
-    /// Which.
+    /// The address with its prefix length.
     pub prefix: Prefix,
-    /// `Peer=`: the other end.
+    /// `Peer=`: the address at the other end of the link.
     pub peer: Option<IpAddr>,
-    /// `Broadcast=`; worked out unless given.
+    /// `Broadcast=`: the broadcast address, which is computed if it is not set.
     pub broadcast: Option<Ipv4Addr>,
 }
 
 impl StaticAddress {
-    /// Only an address.
+    /// Creates an address without peer or broadcast settings.
     #[must_use]
     pub fn plain(prefix: Prefix) -> Self {
         Self { prefix, peer: None, broadcast: None }
@@ -50,22 +50,22 @@ impl StaticAddress {
 /// A route that a link gets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StaticRoute {
-    /// Where to; nothing means everywhere.
+    /// The destination network, or `None` for a default route.
     pub destination: Option<Prefix>,
-    /// Through whom.
+    /// The next hop.
     pub gateway: Option<IpAddr>,
-    /// Lower wins.
+    /// The route's metric. The lowest metric wins.
     pub metric: Option<u32>,
-    /// The address to speak as.
+    /// The preferred source address.
     pub source: Option<IpAddr>,
-    /// The gateway is on the link, whatever the addresses say.
+    /// Whether the gateway is directly reachable even if it is outside the link's subnets.
     pub on_link: bool,
-    /// Largest packet.
+    /// The route's MTU.
     pub mtu: Option<u32>,
 }
 
 impl StaticRoute {
-    /// Everywhere, through `gateway`.
+    /// Creates a default route through `gateway`.
     #[must_use]
     pub fn default_through(gateway: IpAddr) -> Self {
         Self {
@@ -78,7 +78,7 @@ impl StaticRoute {
         }
     }
 
-    /// Whether it is one of IPv4; nothing if it says neither where to nor through whom.
+    /// Whether this is an IPv4 route. Returns `None` if it has neither a destination nor a gateway.
     #[must_use]
     pub fn is_ipv4(&self) -> Option<bool> {
         let destination = self.destination.map(|prefix| prefix.address);
@@ -115,7 +115,7 @@ pub(super) fn address(settings: &[Setting], warnings: &mut Vec<Warning>) -> Opti
     found.map(|prefix| StaticAddress { prefix, peer, broadcast })
 }
 
-/// The route of a `[Route]` section, if it says enough.
+/// Parses a `[Route]` section. Returns `None` if it is incomplete.
 pub(super) fn route(settings: &[Setting], warnings: &mut Vec<Warning>) -> Option<StaticRoute> {
     let mut route = StaticRoute {
         destination: None,

@@ -2,7 +2,7 @@
 
 use super::sections::Setting;
 
-/// RFC 8415 allows so many bytes after a DUID's type.
+/// The maximum number of bytes after a DUID's type, according to RFC 8415.
 const MAX_DUID: usize = 128;
 const VENDOR_TYPE: u16 = 2;
 /// The first byte of an identifier that consists of an IAID and a DUID.
@@ -17,7 +17,7 @@ pub(crate) struct ClientId {
 }
 
 impl ClientId {
-    /// False if the option is not one of these.
+    /// Applies a setting. Returns false if it is not an option of the client identifier.
     pub(super) fn set(&mut self, setting: &Setting) -> Result<bool, String> {
         let value = setting.value.as_str();
         match setting.key.as_str() {

@@ -7,28 +7,28 @@ use super::sections::Setting;
 /// What is known of a link.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LinkFacts {
-    /// Such as `eth0`.
+    /// The link's name, such as `eth0`.
     pub name: String,
     /// Hardware address.
     pub mac: Vec<u8>,
-    /// Such as `virtio_net`; empty if there is none.
+    /// The link's driver, such as `virtio_net`. It is empty if there is none.
     pub driver: String,
-    /// Such as `ether`.
+    /// The link's type, such as `ether`.
     pub kind: String,
 }
 
-/// What else is known of a link.
+/// The properties of a link that `[Match]` needs in addition to `LinkFacts`.
 #[derive(Debug, Default)]
 pub(crate) struct Identity<'a> {
     pub(crate) alternative_names: &'a [String],
     pub(crate) permanent: &'a [u8],
-    /// Such as `bond`; empty for hardware.
+    /// The kind of virtual link, such as `bond`. It is empty for hardware.
     pub(crate) kind: &'a str,
-    /// Such as `pci-0000:00:03.0`.
+    /// The device's path, such as `pci-0000:00:03.0`.
     pub(crate) path: String,
 }
 
-/// Patterns; all that are given must fit.
+/// The conditions of a `[Match]` section. A link must meet all of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Match {
     names: Vec<String>,
@@ -37,7 +37,7 @@ pub struct Match {
     kinds: Vec<String>,
     netdev_kinds: Vec<String>,
     paths: Vec<String>,
-    /// An option that cannot be evaluated here: the file is for no link.
+    /// Whether the section has an option that cannot be evaluated. If so, the file matches no link.
     impossible: bool,
 }
 
@@ -72,7 +72,7 @@ impl Match {
         }
     }
 
-    /// Whether nothing is said.
+    /// Whether the section has no conditions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.macs.is_empty() && self.has_no_pattern()
@@ -84,13 +84,13 @@ impl Match {
             .all(|it| it.is_empty())
     }
 
-    /// Whether it means every link there is.
+    /// Whether the section matches every link.
     #[must_use]
     pub fn is_for_all(&self) -> bool {
         self.names.iter().any(|name| name == "*") && self.drivers.is_empty() && self.macs.is_empty()
     }
 
-    /// Whether a link is meant.
+    /// Whether the section matches `link`.
     #[must_use]
     pub fn fits(&self, link: &LinkFacts) -> bool {
         self.fits_identity(link, &Identity::default())
@@ -117,14 +117,14 @@ impl Match {
     }
 }
 
-/// Whether a pattern fits one of the texts. A list that begins with `!` means all but what it names.
+/// Whether a pattern matches one of the texts. A leading `!` inverts the list.
 fn any(patterns: &[String], texts: &[&str]) -> bool {
     let Some(first) = patterns.first() else { return true };
     let fits = |pattern: &String| texts.iter().any(|text| matches(pattern.trim_start_matches('!'), text));
     patterns.iter().any(fits) != first.starts_with('!')
 }
 
-/// `52:54:00:12:34:56`, `52-54-00-12-34-56` or `5254.0012.3456`.
+/// Parses a MAC address: `52:54:00:12:34:56`, `52-54-00-12-34-56` or `5254.0012.3456`.
 pub(crate) fn mac(text: &str) -> Option<Vec<u8>> {
     let digits: String = text.chars().filter(|c| !":-.".contains(*c)).collect();
     if digits.len() != 12 || !digits.is_ascii() {

@@ -1,8 +1,8 @@
-//! `.network` files, as systemd-networkd reads them: which links they are for, and what those become.
+//! `.network` files, as systemd-networkd reads them: which links they match, and how those links are configured.
 //!
-//! Pure. Understood are `[Match]`, `[Link]`, `[Network]`, `[Address]`, `[Route]`, `[DHCPv4]` (or
-//! `[DHCP]`), `[DHCPv6]` and `[IPv6AcceptRA]` with the options that machines need; any other option is a
-//! [`Warning`], never an error: a machine with half a network is better than one without.
+//! Pure. It supports `[Match]`, `[Link]`, `[Network]`, `[Address]`, `[Route]`, `[DHCPv4]` (or `[DHCP]`), `[DHCPv6]` and
+//! `[IPv6AcceptRA]`, with the options that machines need. Any other option is a [`Warning`], never an error, because a
+//! partly configured network is better than none.
 
 mod address;
 mod client_id;
@@ -23,12 +23,12 @@ pub(crate) use stacking::Stacking;
 
 use self::sections::{Setting, settings};
 
-/// Something in a file that is not done.
+/// A warning about a part of a file that is not applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {
-    /// Line, from 1.
+    /// The line number, counted from 1.
     pub line: usize,
-    /// One sentence.
+    /// The problem, in one sentence.
     pub message: String,
 }
 
@@ -38,66 +38,66 @@ impl std::fmt::Display for Warning {
     }
 }
 
-/// What the links that a file is for become.
+/// A parsed `.network` file: the configuration of the links that it matches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NetworkFile {
-    /// Its name, such as `10-static.network`.
+    /// The file's name, such as `10-static.network`.
     pub name: String,
-    /// Which links.
+    /// The conditions that select the links.
     pub matching: Match,
-    /// `Unmanaged=`: leave them alone.
+    /// `Unmanaged=`: whether to leave the links unconfigured.
     pub unmanaged: bool,
-    /// `RequiredForOnline=`.
+    /// `RequiredForOnline=`: whether the boot waits for the link.
     pub required: bool,
-    /// `MTUBytes=`.
+    /// `MTUBytes=`: the link's MTU.
     pub mtu: Option<u32>,
-    /// `MACAddress=` of `[Link]`.
+    /// `MACAddress=` of `[Link]`: the hardware address to set.
     pub mac: Option<Vec<u8>>,
     /// Whether to request an IPv4 address.
     pub dhcp4: bool,
-    /// Addresses of their own.
+    /// The static addresses.
     pub addresses: Vec<StaticAddress>,
-    /// Routes, default gateways among them.
+    /// The static routes, including default gateways.
     pub routes: Vec<StaticRoute>,
-    /// Name servers, before those that are learnt.
+    /// The static name servers, which precede those learnt from the network.
     pub dns: Vec<IpAddr>,
     /// Search domains.
     pub domains: Vec<String>,
     /// Time servers.
     pub ntp: Vec<String>,
-    /// Whether an IPv6 address is made from the link alone.
+    /// Whether the link gets an IPv6 link-local address.
     pub link_local: bool,
-    /// Whether routers may give it addresses; nothing leaves it as the kernel has it.
+    /// Whether to accept router advertisements. `None` keeps the kernel's setting.
     pub accept_ra: Option<bool>,
-    /// What is taken from, and sent to, a DHCP server.
+    /// The settings of the DHCPv4 client.
     pub dhcp: DhcpSettings,
-    /// What is taken from routers.
+    /// Whether to use the name servers in router advertisements.
     pub ra_dns: bool,
-    /// Whether a DHCPv6 server is asked, and what is taken from it.
+    /// The settings of the DHCPv6 client.
     pub dhcp6: Dhcp6Settings,
 }
 
-/// When a DHCPv6 server is asked.
+/// When the DHCPv6 client starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dhcp6Start {
-    /// Not at all.
+    /// The client never starts.
     Never,
-    /// When a router says that there is one.
+    /// The client starts when a router advertises a DHCPv6 server.
     Advertised,
-    /// With the first advertisement, whatever it says.
+    /// The client starts with the first advertisement, whatever its flags.
     Always,
-    /// At once: there may be no router.
+    /// The client starts at once, since there may be no router.
     Alone,
 }
 
 /// `[DHCPv6]`, and `DHCPv6Client=` of `[IPv6AcceptRA]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dhcp6Settings {
-    /// When.
+    /// When the DHCPv6 client starts.
     pub start: Dhcp6Start,
-    /// Take its name servers.
+    /// Whether to use the name servers from DHCPv6.
     pub use_dns: bool,
-    /// Take its time servers.
+    /// Whether to use the time servers from DHCPv6.
     pub use_ntp: bool,
 }
 
@@ -107,26 +107,26 @@ impl Default for Dhcp6Settings {
     }
 }
 
-/// `[DHCPv4]`.
+/// The settings of the section `[DHCPv4]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DhcpSettings {
-    /// Take its name servers.
+    /// Whether to use the lease's name servers.
     pub use_dns: bool,
-    /// Take its routes.
+    /// Whether to use the lease's routes.
     pub use_routes: bool,
-    /// Take its time servers.
+    /// Whether to use the lease's time servers.
     pub use_ntp: bool,
-    /// Take the name it gives the machine.
+    /// Whether to use the lease's host name.
     pub use_hostname: bool,
-    /// Take its domain for searching.
+    /// Whether to use the lease's domain as a search domain.
     pub use_domains: bool,
-    /// Take the MTU it names.
+    /// Whether to use the lease's MTU.
     pub use_mtu: bool,
-    /// Metric of its routes.
+    /// The metric of the lease's routes.
     pub route_metric: Option<u32>,
-    /// Send it the machine's name.
+    /// Whether to send the machine's host name to the server.
     pub send_hostname: bool,
-    /// This name instead of the machine's.
+    /// The host name to send instead of the machine's.
     pub hostname: Option<String>,
 }
 
@@ -148,7 +148,7 @@ impl Default for DhcpSettings {
 }
 
 impl NetworkFile {
-    /// What becomes of a link that no file is for: it requests an address.
+    /// Returns the configuration for a link that no file matches, which is to use DHCP.
     #[must_use]
     pub fn automatic() -> Self {
         Self {
@@ -173,7 +173,7 @@ impl NetworkFile {
         }
     }
 
-    /// Reads a file. Drop-ins are texts that come after the first.
+    /// Parses a file. `texts` holds the file itself, followed by its drop-ins.
     #[must_use]
     pub fn parse(name: &str, texts: &[&str]) -> (Self, Vec<Warning>) {
         let (file, _, warnings) = Self::parse_with_stacking(name, texts);

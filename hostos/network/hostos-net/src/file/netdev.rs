@@ -20,23 +20,23 @@ const VLAN_ID: u16 = 1;
 /// How an option's text becomes an attribute.
 #[derive(Clone, Copy)]
 enum Value {
-    /// The position of a word among these, in so many bytes.
+    /// One of these words, encoded as its index in this many bytes.
     Choice(&'static str, usize),
-    /// Up to this number, in so many bytes.
+    /// A number up to this maximum, encoded in this many bytes.
     Number(u32, usize),
-    /// In so many bytes.
+    /// A boolean, encoded in this many bytes.
     Flag(usize),
-    /// In units of so many milliseconds.
+    /// A duration, encoded in units of this many milliseconds.
     Span(u128),
     VlanProtocol,
-    /// They add up over several lines.
+    /// A list of addresses, which accumulates over several lines.
     Addresses,
 }
 
 const MODES: &str = "balance-rr active-backup balance-xor broadcast 802.3ad balance-tlb balance-alb";
 const ACTIVE_BACKUP: u8 = 1;
 
-/// Section, key, and the attribute's number in `if_link.h`.
+/// The supported options: section, key, the attribute's number in `if_link.h`, and its encoding.
 const OPTIONS: &[(&str, &str, u16, Value)] = &[
     ("Bond", "Mode", BOND_MODE, Value::Choice(MODES, 1)),
     ("Bond", "MIIMonitorSec", BOND_MII_MONITOR, Value::Span(1)),
@@ -74,12 +74,12 @@ pub(crate) struct NetDev {
     pub(crate) kind: String,
     pub(crate) mtu: Option<u32>,
     pub(crate) mac: Option<Vec<u8>>,
-    /// The attributes of its kind.
+    /// The netlink attributes that are specific to the link's kind.
     pub(crate) options: BTreeMap<u16, Vec<u8>>,
 }
 
 impl NetDev {
-    /// Reads a file and its drop-ins; nothing if they do not declare a link that can be created.
+    /// Parses a file and its drop-ins. Returns `None` if they do not declare a link that can be created.
     pub(crate) fn parse(texts: &[&str]) -> (Option<Self>, Vec<Warning>) {
         let (mut device, mut warnings) = (Self::default(), Vec::new());
         let mut sections: Vec<_> = texts.iter().flat_map(|text| settings(text, &mut warnings)).collect();

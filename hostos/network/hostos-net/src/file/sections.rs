@@ -1,5 +1,4 @@
-//! A file cut into its sections, which may repeat: each `[Address]` and each `[Route]` is one of its
-//! own.
+//! Splits a file into its sections. Sections may repeat: each `[Address]` and each `[Route]` is separate.
 
 use unit_file::UnitFile;
 
@@ -11,7 +10,7 @@ pub(super) struct Section {
     pub(super) settings: Vec<Setting>,
 }
 
-/// `Key=Value` and where it stands.
+/// A `Key=Value` setting with its line number.
 #[derive(Clone, Debug)]
 pub(super) struct Setting {
     pub(super) key: String,
@@ -69,7 +68,7 @@ impl Setting {
         is_valid.then(|| self.value.clone()).ok_or_else(|| self.bad("a link's name of up to 15 characters"))
     }
 
-    /// Adds each word to `list`; nothing at all empties it.
+    /// Adds each word of the value to `list`. An empty value clears the list.
     pub(super) fn list<T>(&self, list: &mut Vec<T>, read: impl Fn(&str) -> Option<T>) -> Result<(), String> {
         if self.value.is_empty() {
             list.clear();

@@ -3,23 +3,23 @@
 use super::client_id::ClientId;
 use super::sections::Setting;
 
-/// What a link is a port of, and what it carries.
+/// The bond or bridge that a link belongs to, and the VLANs on the link.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stacking {
     /// `Bond=` or `Bridge=`: the kind, and the name.
     pub(crate) controller: Option<(&'static str, String)>,
-    /// `PrimarySlave=`.
+    /// `PrimarySlave=`: whether the link is its bond's primary port.
     pub(crate) is_primary: bool,
-    /// `VLAN=`.
+    /// `VLAN=`: the names of the VLANs on the link.
     pub(crate) vlans: Vec<String>,
-    /// `ConfigureWithoutCarrier=`.
+    /// `ConfigureWithoutCarrier=`: whether to configure the link before it has a carrier.
     pub(crate) without_carrier: bool,
-    /// It is here because the fields of the public `NetworkFile` are fixed.
+    /// The DHCP client identifier. It is here because no field can be added to the public `NetworkFile`.
     pub(crate) client_id: ClientId,
 }
 
 impl Stacking {
-    /// False if the option is not one of these.
+    /// Applies a setting. Returns false if it is not a stacking option.
     pub(super) fn set(&mut self, setting: &Setting) -> Result<bool, String> {
         match setting.key.as_str() {
             "Bond" | "Bridge" if setting.value.is_empty() => self.controller = None,

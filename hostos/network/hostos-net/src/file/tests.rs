@@ -1,4 +1,4 @@
-//! What files mean.
+//! Tests of the parser for `.network` files.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What the links have learnt of names and time, put together and written down.
+//! Merges the DNS and time settings that the links have learnt, and writes the resolver file.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -9,24 +9,24 @@ use tracing::warn;
 use super::NetworkPaths;
 use crate::resolver;
 
-/// glibc's resolver reads no more.
+/// The maximum number of name servers that glibc's resolver reads.
 const MAX_SERVERS: usize = 3;
 
 /// QEMU's second name server. Only its first one knows the workstation's names, and musl takes whichever answers first.
 const QEMU_SERVER6: Ipv6Addr = Ipv6Addr::new(0xfec0, 0, 0, 0, 0, 0, 0, 3);
 
-/// What one source on one link says.
+/// The DNS and time settings from one source on one link.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Facts {
     pub(super) dns: Vec<IpAddr>,
     pub(super) domains: Vec<String>,
     pub(super) ntp: Vec<String>,
     pub(super) hostname: Option<String>,
-    /// The servers may be out of reach, so those of other sources come first.
+    /// Whether the servers may be unreachable. If so, the servers of other sources come first.
     pub(super) is_doubted: bool,
 }
 
-/// Where facts come from; what a person wrote comes first.
+/// The origin of a set of facts. Static configuration takes precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
     File,
@@ -48,7 +48,7 @@ impl Learned {
         Self { places, facts: Mutex::default() }
     }
 
-    /// Takes what a source says now, and writes the resolver file anew.
+    /// Replaces the facts of one source, and rewrites the resolver file.
     pub(super) fn note(&self, source: Source, link: &str, facts: Facts) {
         let text = {
             let mut all = self.facts.lock().unwrap_or_else(PoisonError::into_inner);
@@ -95,7 +95,7 @@ fn text(all: &BTreeMap<(Source, String), Facts>) -> String {
     resolver::render(&servers, &domains)
 }
 
-/// A link-local address means nothing without its link.
+/// Formats a server's address. A link-local address gets its link as the zone.
 fn with_zone(server: IpAddr, link: &str) -> String {
     match server {
         IpAddr::V6(server) if server.is_unicast_link_local() && !link.is_empty() => {

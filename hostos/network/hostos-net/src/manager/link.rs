@@ -26,8 +26,8 @@ use crate::ra::{Listener, Route};
 use crate::routes::greet;
 use crate::{Lease, LeaseStore, dhcp, dhcp6, sleep_until};
 
-/// The kernel may hold a carrier's event back for a second. A boot must not wait for that, so a link that was just
-/// brought up is queried this often, with this pause.
+/// The number of carrier polls after a link is brought up, and the pause between them. The kernel may delay the carrier
+/// event by a second, and the boot must not wait for that.
 const FIRST_CARRIER: (u32, Duration) = (100, Duration::from_millis(10));
 
 /// What the tasks of all links share.
@@ -43,8 +43,9 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    /// Of two cards on one network, one without a cable must leave the traffic to the other. A card that is alone on
-    /// its network keeps its routes, or packets for a private network would go to the default gateway.
+    /// Records a link's leased network. If two cards share a network, an unplugged card must leave the traffic to the
+    /// other. A card that is alone on its network keeps its routes, or packets for a private network would go to the
+    /// default gateway.
     fn note_network(&self, link: &str, lease: &Lease) {
         let mut leased = self.leased.lock().unwrap_or_else(PoisonError::into_inner);
         leased.insert(link.to_owned(), lease.address);
@@ -54,7 +55,8 @@ impl Shared {
         }
     }
 
-    /// The same for a network that is known by an advertised prefix.
+    /// Records a link's advertised prefixes, so that an unplugged card leaves the traffic to another card on the same
+    /// network.
     fn note_prefixes(&self, link: &str, routes: &[Route]) {
         let prefixes: Vec<Route> = routes.iter().copied().filter(|route| route.router.is_none()).collect();
         if prefixes.is_empty() {
@@ -143,7 +145,7 @@ struct Task<'a> {
     plan: &'a Plan,
     shared: &'a Shared,
     links: Links,
-    /// As the kernel last described it.
+    /// The link as the kernel last described it.
     link: Link,
     /// The MTU from before any lease.
     own_mtu: Option<u32>,

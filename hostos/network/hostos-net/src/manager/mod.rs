@@ -1,8 +1,8 @@
 //! Brings a machine's network up as its `.network` files declare, and keeps it so.
 //!
-//! A link that no file is for requests an address, if it is made of hardware. Each link has a task of
-//! its own, which never gives up: a server that is away comes back, a cable is plugged in again. The kernel's events start and
-//! end these tasks (`running`) and drive them (`link`); the decisions are in `state`.
+//! A physical link that no file matches uses DHCP. Each link has its own task, which never gives up, since a server may
+//! return or a cable be plugged in again. The kernel's events start and end these tasks (`running`) and drive them
+//! (`link`); the decisions are in `state`.
 
 mod learned;
 mod link;
@@ -40,23 +40,23 @@ use self::learned::{Facts, Learned, Source};
 use self::link::Shared;
 use self::running::Running;
 
-/// How much longer a lease is waited for once a router has given an address of IPv6.
+/// How much longer to wait for a lease once a router has provided an IPv6 address.
 const LEASE_AFTER_IPV6: Duration = Duration::from_secs(10);
 
-/// Stands for the card that a machine without any is waiting for. No link has this index.
+/// The placeholder index for the card that a machine without cards is waiting for. No link has this index.
 const MISSING_LINK: u32 = 0;
 
-/// Files that the network keeps.
+/// The paths of the files that the network manager writes.
 #[derive(Clone, Debug)]
 pub struct NetworkPaths {
-    /// Leases, over reboots.
+    /// The directory that keeps leases across reboots.
     pub leases: PathBuf,
-    /// Where everything on the machine looks for name servers.
+    /// The machine's `resolv.conf`.
     pub resolv_conf: PathBuf,
 }
 
 impl NetworkPaths {
-    /// Those of a machine.
+    /// Returns the standard paths on a machine.
     #[must_use]
     pub fn machine() -> Self {
         Self { leases: "/var/lib/hostos/leases".into(), resolv_conf: "/run/resolv.conf".into() }
@@ -66,19 +66,19 @@ impl NetworkPaths {
 /// Why there is no network.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkUpError {
-    /// The kernel.
+    /// A request to the kernel failed.
     #[error(transparent)]
     Links(#[from] NetworkError),
-    /// A link that requested an address in vain, and no other has one.
+    /// DHCP failed on a link, and no other link has an address.
     #[error(transparent)]
     Dhcp(#[from] DhcpError),
-    /// Nothing to make a network of.
+    /// The machine has no network interface to configure.
     #[error("there is no network interface")]
     NoLink,
-    /// A cable.
+    /// The named link has no carrier.
     #[error("no link is connected: {0}")]
     NoCarrier(String),
-    /// Time is up.
+    /// No link got an address within this time.
     #[error("no link got an address within {} s", .0.as_secs())]
     TooLate(Duration),
 }
@@ -86,15 +86,15 @@ pub enum NetworkUpError {
 /// A link that has an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Online {
-    /// Its name.
+    /// The link's name.
     pub link: String,
-    /// Its address.
+    /// The link's address.
     pub address: IpAddr,
-    /// Bits of its network's prefix.
+    /// The prefix length of the link's network.
     pub prefix: u8,
 }
 
-/// What a link's task says.
+/// An event that a link's task reports.
 pub(crate) enum LinkEvent {
     Online(Online),
     /// The link with this index has no address, and keeps trying.
@@ -120,8 +120,8 @@ pub struct Network {
 }
 
 impl Network {
-    /// Has an address on one link at least when it returns, unless no link has to have one; the others
-    /// follow in the background. Must be called inside a tokio runtime.
+    /// Brings the network up, and returns once a link has an address or no link is required to have one. The other
+    /// links follow in the background. Must be called inside a tokio runtime.
     ///
     /// # Errors
     /// No link that must have an address got one within `limit`.
@@ -135,7 +135,7 @@ impl Network {
         Ok(network)
     }
 
-    /// Has every link configured in the background. Must be called inside a tokio runtime.
+    /// Starts configuring all links in the background. Must be called inside a tokio runtime.
     ///
     /// # Errors
     /// The kernel does not answer.
@@ -213,8 +213,8 @@ impl Network {
         Ok(())
     }
 
-    /// Returns once one link has an address, or none must have one. May be called again after an error: the
-    /// links' tasks go on.
+    /// Waits until a link has an address, unless no link is required to have one. It may be called again after an
+    /// error, since the links' tasks keep running.
     ///
     /// # Errors
     /// No link that must have an address got one within `limit`.
@@ -286,13 +286,13 @@ impl Network {
         self.is_waiting
     }
 
-    /// The link that had an address first; nothing if none must have one.
+    /// Returns the first link that got an address, or `None` if no link is required to have one.
     #[must_use]
     pub fn online(&self) -> Option<&Online> {
         self.online.as_ref()
     }
 
-    /// Time servers that the files and the network name, the files' first.
+    /// Returns the time servers from the files, followed by those learnt from the network.
     #[must_use]
     pub fn time_servers(&self) -> Vec<String> {
         self.learned.time_servers()

@@ -16,22 +16,22 @@ use crate::events::{Event, Events};
 use crate::file::NetworkFile;
 use crate::links::{Link, Links, NetworkError};
 
-/// What becomes of one link.
+/// The desired configuration of one link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) link: Link,
     pub(super) file: NetworkFile,
     pub(super) without_carrier: bool,
-    /// Its name for DHCP servers, in place of the hardware address.
+    /// The DHCP client identifier that is sent instead of the hardware address.
     pub(super) client_id: Option<Vec<u8>>,
-    /// The bond or bridge that it is a port of.
+    /// The index of the bond or bridge that the link is a port of.
     pub(super) controller: Option<u32>,
-    /// A boot does not wait for it, and its address is not the machine's.
+    /// Whether the link is auxiliary: the boot does not wait for it, and its address is not the machine's.
     pub(super) is_auxiliary: bool,
 }
 
 impl Plan {
-    /// For routes that have none of their own.
+    /// Returns the metric for routes that do not specify one.
     pub(super) fn metric(&self) -> u32 {
         100 + self.link.index
     }
@@ -41,16 +41,16 @@ impl Plan {
 pub(super) struct Running {
     shared: Shared,
     events: Arc<Events>,
-    /// The links for which it has been decided whether they are ours.
+    /// The links that have already been classified as managed or unmanaged.
     known: BTreeSet<u32>,
     configuration: Configuration,
-    /// By the index of the link.
+    /// The plan and the task of each link, by index.
     plans: BTreeMap<u32, (Plan, AbortHandle)>,
     tasks: JoinSet<()>,
 }
 
 impl Running {
-    /// `events` are those of the cards.
+    /// Creates an empty set of tasks. `events` reports changes of the physical links.
     pub(super) fn new(shared: Shared, events: Arc<Events>) -> Self {
         let configuration = Configuration::default();
         Self {
@@ -171,7 +171,7 @@ impl Running {
     }
 }
 
-/// Nothing if the link is none of ours.
+/// Returns the plan for a link, or `None` if we do not manage it.
 fn plan(configuration: &Configuration, devices: &[Device], device: &Device) -> Option<Plan> {
     let has_address = |file: &NetworkFile| file.dhcp4 || !file.addresses.is_empty();
     let (mut file, stacking) = match configuration.declared(device) {

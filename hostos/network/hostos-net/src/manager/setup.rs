@@ -10,10 +10,11 @@ use tokio::time::sleep;
 use super::running::Plan;
 use crate::links::{Links, NetworkError};
 
-/// How often a VLAN looks whether its parent's task has brought that up, and the pause between.
+/// How many times a VLAN checks whether its parent is up, and the pause between checks.
 const PARENT: (u32, Duration) = (500, Duration::from_millis(10));
 
-/// Shapes the link, removes what an earlier configuration left except the `leased` address, and brings it up.
+/// Sets the link's hardware address and MTU, removes an earlier configuration except for the `leased` address, and
+/// brings the link up.
 pub(super) async fn prepare(
     links: &Links,
     plan: &Plan,
@@ -47,7 +48,7 @@ pub(super) async fn prepare(
     links.set_up(link).await
 }
 
-/// Makes the kernel pass over the link's routes while it has no carrier.
+/// Makes the kernel ignore the link's routes while it has no carrier.
 pub(super) fn yield_when_unplugged(link: &str) {
     for family in ["ipv4", "ipv6"] {
         set_parameter(family, link, "ignore_routes_with_linkdown", "1");

@@ -1,6 +1,6 @@
 //! Builds what `.netdev` files declare: bonds and bridges with their ports, and VLANs.
 //!
-//! A step that fails is a warning, and the others are taken all the same.
+//! A failed step causes a warning, and the remaining steps still run.
 
 use std::collections::BTreeSet;
 use std::error::Error as _;
@@ -10,10 +10,10 @@ use crate::devices::Device;
 use crate::file::NetDev;
 use crate::links::{Links, NetworkError};
 
-/// Layers of links on links, such as a bridge on a VLAN on a bond.
+/// The maximum depth of stacked links, such as a bridge on a VLAN on a bond.
 const MAX_ROUNDS: usize = 6;
 
-/// Makes the links those of `configuration`, after `old` was in force, and returns them. Only links that `may_join`
+/// Changes the links from the configuration `old` to `configuration`, and returns them. Only links that `may_join`
 /// become ports.
 pub(super) async fn build(
     links: &Links,
@@ -79,7 +79,7 @@ impl Builder<'_> {
         self.named(name).filter(|it| it.kind == *kind && it.link.index != device.link.index)
     }
 
-    /// Most options cannot be changed on a link that is in use, so a changed one is created again.
+    /// Deletes outdated links. Most options cannot be changed on a link in use, so a changed link is created again.
     async fn remove_outdated(&mut self, old: &Configuration) -> Result<(), NetworkError> {
         for netdev in &old.netdevs {
             let Some(device) = self.named(&netdev.name) else { continue };
@@ -102,7 +102,7 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// True if the link is new.
+    /// Creates a link, and returns whether it is new.
     async fn create(&mut self, netdev: &NetDev, parent: Option<u32>) -> bool {
         match self.named(&netdev.name) {
             Some(device) if device.kind == netdev.kind => false,
@@ -113,7 +113,7 @@ impl Builder<'_> {
         }
     }
 
-    /// True if a port was added.
+    /// Attaches ports to their bonds and bridges. Returns whether any port was added.
     async fn add_ports(&mut self, may_join: &(dyn Fn(&Device) -> bool + Sync)) -> bool {
         let (mut is_changed, configuration) = (false, self.configuration);
         for port in self.devices.clone() {
@@ -137,7 +137,7 @@ impl Builder<'_> {
         is_changed
     }
 
-    /// True if a VLAN was added.
+    /// Creates the missing VLANs. Returns whether any was added.
     async fn add_vlans(&mut self) -> bool {
         let (mut is_changed, configuration) = (false, self.configuration);
         for netdev in configuration.netdevs.iter().filter(|netdev| netdev.kind == "vlan") {

@@ -1,4 +1,4 @@
-//! A link's life: lease, reboot, a server that is gone, another configuration, a router's word.
+//! A link's life cycle: a lease, a reboot, a missing server, a new configuration and router advertisements.
 
 use std::fs;
 use std::path::Path;
@@ -25,7 +25,7 @@ fn configuration(dir: &Path, text: &str) -> Configuration {
     configuration
 }
 
-/// Brings the network up, and hands it to `look` while it is.
+/// Brings the network up, and passes it to `look`.
 fn up(dir: &Path, text: &str, look: impl AsyncFnOnce(&Network)) -> Result<(), NetworkUpError> {
     let configuration = configuration(dir, text);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -192,7 +192,7 @@ fn a_link_that_need_not_be_online_holds_nothing_up() {
     });
 }
 
-/// Has the network come up in the background, and hands it to `look` while it does.
+/// Starts the network in the background, and passes it to `look` while it comes up.
 fn start(dir: &Path, text: &str, look: impl AsyncFnOnce(Network)) {
     let configuration = configuration(dir, text);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

@@ -18,22 +18,22 @@ use nix::sys::socket::{
 /// What a test can set at the other end, and learn from it.
 #[derive(Clone, Default)]
 pub(crate) struct Neighbour {
-    /// The DHCP server says nothing.
+    /// Whether the DHCP server ignores all requests.
     pub(crate) mute: Arc<AtomicBool>,
-    /// It takes its address back, and offers none.
+    /// Whether the DHCP server revokes its address and offers none.
     pub(crate) refuse: Arc<AtomicBool>,
-    /// It grants its address for four seconds only.
+    /// Whether the DHCP server grants leases of only four seconds.
     pub(crate) brief: Arc<AtomicBool>,
-    /// It names routes of their own, and the router among them.
+    /// Whether the DHCP server sends classless routes, including the default route.
     pub(crate) classless: Arc<AtomicBool>,
-    /// Addresses of IPv6 come from a server, not from the router.
+    /// Whether IPv6 addresses come from DHCPv6 rather than from the router.
     pub(crate) managed: Arc<AtomicBool>,
     /// The requests so far, each as its options.
     pub(crate) received: Arc<Mutex<Vec<Vec<(u8, Vec<u8>)>>>>,
     ended: Arc<AtomicBool>,
 }
 
-/// Address that the server gives away.
+/// The address that the DHCP server grants.
 pub(crate) const GIVEN: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 42);
 const SERVER: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 
@@ -47,7 +47,7 @@ struct EndOnDrop {
     ended: Arc<AtomicBool>,
 }
 
-/// Runs `test` in a new network namespace whose `veth0` leads to a neighbour. False where that cannot be.
+/// Runs `test` in a new network namespace whose `veth0` leads to a neighbour. Returns false if that cannot be set up.
 pub(crate) fn with_neighbour(test: impl FnOnce(&Neighbour) + Send + 'static) -> bool {
     let able = nix::unistd::geteuid().is_root() && Command::new("ip").arg("-V").output().is_ok();
     if !able {
@@ -191,8 +191,7 @@ fn reply(request: &[u8], kind: u8, seconds: u32, more: Vec<(u8, Vec<u8>)>) -> Ve
     packet
 }
 
-/// Advertises fd00:77::/64 and a name server in it. Where addresses are managed, none is to be
-/// made from that network.
+/// Advertises fd00:77::/64 and a name server in it. With `managed`, the prefix is not for autoconfiguration.
 fn advertise(managed: bool) {
     let (flags, prefix) = if managed { (0x80, 0x80) } else { (0, 0xC0) };
     let mut message = vec![134, 0, 0, 0, 64, flags, 7, 8, 0, 0, 0, 0, 0, 0, 0, 0];

@@ -6,7 +6,7 @@ use std::os::fd::AsRawFd as _;
 use nix::sys::socket::sockopt::{BindToDevice, Ipv6V6Only};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn6, bind, setsockopt, socket};
 
-/// What it grants.
+/// The address that the server grants.
 pub(crate) const GIVEN: &str = "fd00:77::4242";
 
 pub(crate) struct Server {
@@ -27,7 +27,7 @@ impl Server {
         Self { socket }
     }
 
-    /// Answers what has come.
+    /// Answers the pending requests.
     pub(crate) fn serve(&self) {
         let mut packet = [0; 2048];
         while let Ok((length, from)) = self.socket.recv_from(&mut packet) {

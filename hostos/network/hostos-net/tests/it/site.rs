@@ -85,7 +85,7 @@ pub(crate) fn dhcpd(version: u8, config: &str) -> Daemon {
     serve(&line, config, "Server starting service")
 }
 
-/// It advertises only on request. Each text is the options of one network.
+/// Starts radvd, which advertises only when solicited. Each element of `networks` holds the options of one network.
 pub(crate) fn radvd(networks: &[&str]) -> Daemon {
     let section =
         |(n, options)| format!("interface br{n} {{ AdvSendAdvert on; UnicastOnly on; {options} }};\n");

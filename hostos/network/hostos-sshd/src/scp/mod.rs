@@ -1,9 +1,9 @@
 //! The machine's side of the old scp protocol: clients before OpenSSH 9.0, and later ones with `-O`, run
 //! `scp -t` here to send files and `scp -f` to get them.
 //!
-//! Each record is answered by one byte: 0 for success, 1 for an error, 2 for the last error, both followed by a
-//! line of text. `C0644 5 name` is a file of 5 bytes, `D0755 0 name` begins a directory, `E` ends it, and
-//! `T1700000000 0 1700000000 0` has the times of what follows.
+//! Each record is answered by one byte: 0 for success, 1 for an error or 2 for a fatal error. A line of text follows an
+//! error. `C0644 5 name` is a file of 5 bytes, `D0755 0 name` begins a directory, `E` ends it, and `T1700000000 0
+//! 1700000000 0` has the times of the next entry.
 
 mod sink;
 mod source;
@@ -70,7 +70,7 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// The client, and how often one of the two sides has reported an error.
+/// The connection to the client, with a count of the errors that either side has reported.
 struct Peer<R, W> {
     input: R,
     output: W,
@@ -109,7 +109,7 @@ impl<R: BufRead, W: Write> Peer<R, W> {
         }
     }
 
-    /// Without its end.
+    /// Reads a line, and returns it without the newline.
     fn line(&mut self) -> io::Result<Vec<u8>> {
         let mut line = Vec::new();
         self.input.by_ref().take(64 * 1024).read_until(b'\n', &mut line)?;

@@ -1,4 +1,4 @@
-//! `scp -t`: takes files.
+//! `scp -t`: receives files.
 
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, FileTimes, OpenOptions, Permissions};
@@ -13,14 +13,14 @@ use nix::sys::stat::{Mode, umask};
 use super::source::reason;
 use super::{Options, Peer};
 
-/// How files are to be taken.
+/// The options for receiving files.
 struct Sink {
     recursive: bool,
     preserve: bool,
     umask: u32,
 }
 
-/// What a record announces.
+/// A file or directory that a record announces.
 struct Entry {
     mode: u32,
     size: u64,
@@ -41,7 +41,7 @@ pub(super) fn take<R: BufRead, W: Write>(peer: &mut Peer<R, W>, options: &Option
 }
 
 impl Sink {
-    /// Takes records until the client has no more, or ends the directory `target`.
+    /// Receives records until the client has no more, or ends the directory `target`.
     fn take<R: BufRead, W: Write>(&self, peer: &mut Peer<R, W>, target: &Path) -> io::Result<()> {
         peer.accept()?;
         let mut times = None;
@@ -151,8 +151,8 @@ impl Sink {
     }
 }
 
-/// Takes all `size` bytes, whatever becomes of them: the client sends them in any case. The outer error is the
-/// client's, the inner one the file's.
+/// Copies `size` bytes, and reads them all even if writing fails, since the client sends them anyway. The outer error
+/// is the client's, and the inner error the file's.
 fn copy(from: &mut impl Read, to: &mut File, size: u64) -> io::Result<io::Result<()>> {
     let mut buffer = vec![0; 64 * 1024];
     let mut left = size;
@@ -172,7 +172,7 @@ fn copy(from: &mut impl Read, to: &mut File, size: u64) -> io::Result<io::Result
 }
 
 impl Entry {
-    /// Reads `0644 5 name`. A name must not lead anywhere else.
+    /// Parses `0644 5 name`. Rejects names that would leave the directory.
     fn read(text: &[u8]) -> Option<Self> {
         let mut parts = text.splitn(3, |byte| *byte == b' ');
         let mut number = |radix| {

@@ -85,7 +85,7 @@ fn send_times<R: BufRead, W: Write>(peer: &mut Peer<R, W>, meta: &Metadata) -> i
     peer.accepted()
 }
 
-/// A name of more than one line travels as OpenSSH writes it.
+/// Encodes the record of a file or directory. Newlines in its name are escaped as in OpenSSH.
 fn record(kind: u8, meta: &Metadata, size: u64, path: &Path) -> Vec<u8> {
     // `.` and `..` have no name of their own.
     let whole = path
@@ -104,7 +104,7 @@ fn record(kind: u8, meta: &Metadata, size: u64, path: &Path) -> Vec<u8> {
     record
 }
 
-/// The kernel's words without the number that Rust adds.
+/// Returns an OS error's message without the number that Rust appends.
 pub(super) fn reason(error: &io::Error) -> String {
     error
         .raw_os_error()

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use crate::server::{Server, output, stdout};
 
-/// Sends a line to each client.
+/// Starts a server that sends a line to each client, and returns its port.
 fn greeter() -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("it is bound").port();

@@ -1,4 +1,4 @@
-//! What stands in front of a key in `authorized_keys`.
+//! Tests of the key options in `authorized_keys`.
 
 use std::fs;
 

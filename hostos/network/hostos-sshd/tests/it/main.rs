@@ -1,4 +1,4 @@
-//! The server as OpenSSH's own clients meet it, on loopback.
+//! Tests the server with OpenSSH's clients, on loopback.
 
 mod certificates;
 mod config;

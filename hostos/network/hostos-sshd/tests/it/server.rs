@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-/// Longer than any client here takes on a busy machine.
+/// The timeout for a client, which is long enough for a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Server {
@@ -17,12 +17,12 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Nothing, said so, where OpenSSH is missing.
+    /// Starts a server. If OpenSSH is missing, reports that and returns `None`.
     pub(crate) fn start() -> Option<Self> {
         Self::start_with("")
     }
 
-    /// The same with this `sshd_config`.
+    /// Starts a server with this `sshd_config`, unless OpenSSH is missing.
     pub(crate) fn start_with(config: &str) -> Option<Self> {
         if Command::new("ssh").arg("-V").stderr(Stdio::null()).status().is_err() {
             must_run::skip("there is no ssh");
@@ -73,7 +73,7 @@ impl Server {
         fs::read_to_string(self.path("key.pub")).expect("it was made")
     }
 
-    /// Lets the key in, with `options` in front of it.
+    /// Authorizes the client's key with these options.
     pub(crate) fn authorize(&self, options: &str) {
         let line = format!("{options} {}", self.public_key());
         fs::write(self.path("home/.ssh/authorized_keys"), line).expect("written");
@@ -88,7 +88,7 @@ impl Server {
             .env("SSH_AUTH_SOCK", "");
     }
 
-    /// `ssh` with these options of its own.
+    /// Builds an `ssh` command with these additional options.
     pub(crate) fn ssh(&self, options: &[&str]) -> Command {
         let mut command = Command::new("ssh");
         self.options(&mut command);
@@ -96,7 +96,7 @@ impl Server {
         command
     }
 
-    /// `scp` by its old protocol. `HOME:` stands for the account's home on the server.
+    /// Runs `scp` with its old protocol. `HOME:` stands for the account's home on the server.
     pub(crate) fn scp(&self, options: &[&str], paths: &[&str]) -> Output {
         let mut command = Command::new("scp");
         self.options(&mut command);
@@ -120,7 +120,7 @@ pub(crate) fn make_key(path: &Path, kind: &str) {
     assert!(made.expect("ssh-keygen is there").success());
 }
 
-/// Runs the command, which has a limit.
+/// Runs the command with a timeout.
 pub(crate) fn output(command: &mut Command) -> Output {
     let mut limited = Command::new("timeout");
     limited.arg(LIMIT.as_secs().to_string()).arg(command.get_program()).args(command.get_args());
@@ -133,14 +133,14 @@ pub(crate) fn output(command: &mut Command) -> Output {
     limited.stdin(Stdio::null()).output().expect("it runs")
 }
 
-/// What the command prints; it must succeed.
+/// Runs a command that must succeed, and returns its stdout.
 pub(crate) fn stdout(command: &mut Command) -> String {
     let output = output(command);
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).expect("it is text")
 }
 
-/// A program that scripts can run.
+/// Writes an executable file.
 pub(crate) fn write_program(path: &Path, text: &str) {
     fs::write(path, text).expect("written");
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("it is ours");

@@ -1,4 +1,4 @@
-//! A fake server on loopback, a fake clock, and what the one does to the other.
+//! Tests of synchronisation, with a fake server on loopback and a fake clock.
 
 mod chrony;
 
@@ -53,7 +53,7 @@ impl Clock for FakeClock {
     }
 }
 
-/// What a server does with a question.
+/// How the fake server handles requests.
 #[derive(Clone, Copy)]
 enum Behaviour {
     Good,

@@ -1,4 +1,4 @@
-//! What a link's file and leases amount to: settings for the kernel, and facts about names and time.
+//! Derives a link's kernel settings, and its DNS and time settings, from its file and leases.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -8,9 +8,9 @@ use crate::lease::Grant;
 use crate::manager::learned::Facts;
 use crate::{Lease, LeaseRoute};
 
-/// Every IPv4 host must accept packets of this size.
+/// The minimum MTU. Every IPv4 host must accept packets of this size.
 const SMALLEST_MTU: u16 = 576;
-/// Added to the metrics of an unconfirmed lease.
+/// The penalty added to the route metrics of an unconfirmed lease.
 pub(crate) const DOUBTED_METRIC: u32 = 1_000_000;
 
 /// One thing that the kernel holds for a link.
@@ -22,7 +22,7 @@ pub(crate) enum Setting {
     LeasedRoute(StaticRoute),
     /// A route of a lease that is unconfirmed, or whose cable is pulled. It ranks behind the routes of other links.
     DoubtedRoute(StaticRoute),
-    /// The same rank for the route to the network of that lease's address.
+    /// The route to the subnet of an unconfirmed or unplugged lease. It ranks behind the routes of other links.
     DoubtedNetwork(Prefix),
 }
 
@@ -43,7 +43,7 @@ impl Setting {
     }
 }
 
-/// In the order in which they can be added: a static route may need a leased address.
+/// Returns the link's settings in an order in which they can be added. A static route may need a leased address.
 pub(super) fn settings(
     file: &NetworkFile,
     grant: Option<&Grant>,
@@ -115,7 +115,7 @@ pub(super) fn only_if<T: Default>(is_used: bool, value: T) -> T {
     if is_used { value } else { T::default() }
 }
 
-/// Networks on the link first: gateways may be in them.
+/// Returns a lease's routes. On-link routes come first, since the gateways of other routes may depend on them.
 fn routes_of(lease: &Lease) -> Vec<StaticRoute> {
     let source = Some(IpAddr::V4(lease.address));
     // A gateway outside of the network is reached all the same: clouds hand out /32.

@@ -34,7 +34,8 @@ const CARRIER: Duration = Duration::from_secs(10);
 pub(super) const LEASE: Duration = Duration::from_secs(30);
 /// How long a server may take before a stored lease that still holds is used.
 const LEASE_KNOWN: Duration = Duration::from_secs(8);
-/// What the kernel has refused so often is tried again only when something else changes.
+/// The number of attempts for a setting that the kernel rejects. After that, it is retried only when something else
+/// changes.
 const RETRIES: u32 = 5;
 
 /// What the kernel says about a link.
@@ -42,9 +43,9 @@ const RETRIES: u32 = 5;
 pub(super) struct Status {
     pub(super) is_up: bool,
     pub(super) has_carrier: bool,
-    /// Reveals a loss of the carrier that was too short to be seen.
+    /// The number of carrier changes, which reveals a loss that was too short to observe.
     pub(super) carrier_changes: u32,
-    /// Another link receives its packets, so it must not request addresses.
+    /// Whether the link is a port. Its bond or bridge receives its packets, so it must not request addresses.
     pub(super) is_port: bool,
     pub(super) mac: Vec<u8>,
 }
@@ -111,7 +112,7 @@ pub(super) struct LinkState {
     inherited: Option<Ipv4Addr>,
     /// What we added, and must remove once it is no longer desired.
     owned: Vec<Setting>,
-    /// The part of that which need not be added again.
+    /// The settings in `owned` that need not be added again.
     settled: Vec<Setting>,
     refused: Vec<Setting>,
     retry: Backoff,
@@ -121,7 +122,8 @@ pub(super) struct LinkState {
 }
 
 impl LinkState {
-    /// `name` is sent to DHCP servers, and `stored` is the link's last lease with its age.
+    /// Creates a link's state machine. `name` is sent to DHCP servers, and `stored` is the link's last lease with its
+    /// age.
     pub(super) fn new(
         file: NetworkFile,
         without_carrier: bool,
@@ -161,7 +163,7 @@ impl LinkState {
         self
     }
 
-    /// Returns what to do, in order.
+    /// Handles an input, and returns the actions to perform in order.
     pub(super) fn step(&mut self, input: Input, now: Instant) -> Vec<Action> {
         let mut actions = Vec::new();
         let mut outputs = Vec::new();
@@ -197,7 +199,7 @@ impl LinkState {
         actions
     }
 
-    /// The kernel did not accept an [`Action::Add`].
+    /// Records that the kernel rejected an [`Action::Add`].
     pub(super) fn refuse(&mut self, setting: Setting, now: Instant) {
         if self.refused.is_empty() {
             self.retry.attempt(now, &mut self.random);
@@ -228,7 +230,7 @@ impl LinkState {
         self.dhcp6.awaits_answer()
     }
 
-    /// Whether an [`Input::Ipv6`] would be news.
+    /// Whether the link is still waiting for an [`Input::Ipv6`].
     pub(super) fn awaits_ipv6(&self) -> bool {
         let is_possible = self.file.accept_ra != Some(false) || self.file.dhcp6.start == Dhcp6Start::Alone;
         is_possible && !self.has_ipv6
@@ -332,7 +334,7 @@ impl LinkState {
         (is_pending && self.is_usable()).then(|| self.retry.due())
     }
 
-    /// Returns the addresses that it adds.
+    /// Appends the actions that lead to the desired settings, and returns the added addresses.
     fn reconcile(&mut self, now: Instant, actions: &mut Vec<Action>) -> Vec<IpAddr> {
         let is_doubted = self.is_lease_doubted || self.has_lost_carrier();
         let desired = desired::settings(&self.file, self.grant(), is_doubted, self.dhcp6.answer());
@@ -373,7 +375,8 @@ impl LinkState {
         }
     }
 
-    /// Reports the link's main address: the first of its file, and its lease's unless that one is of IPv4.
+    /// Reports the link's main address: the first static address, and also the leased address unless the static one is
+    /// IPv4.
     fn announce(&self, added: &[IpAddr], actions: &mut Vec<Action>) {
         let first = self.file.addresses.first().map(|address| address.prefix);
         if let Some(prefix) = first.filter(|prefix| added.contains(&prefix.address)) {

@@ -1,7 +1,7 @@
 //! What the routers of a link have advertised. The kernel takes addresses and routes from them by itself.
 //!
-//! When a carrier returns, the kernel neither solicits routers nor doubts what it has. So we solicit them, and once the
-//! network has answered, forget what no router has repeated.
+//! When a carrier returns, the kernel neither solicits routers nor revalidates its addresses and routes. So we solicit
+//! routers and, once the network has answered, remove whatever no router has advertised again.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -15,9 +15,9 @@ use crate::file::Dhcp6Start;
 use crate::manager::learned::Facts;
 use crate::ra::{Advertisement, Contents, Name, Route};
 
-/// They span a minute, since a switch may block a new port for half of that.
+/// The number of router solicitations. They span a minute, since a switch may block a new port for 30 seconds.
 const SOLICITATIONS: u32 = 7;
-/// A router answers within 3.5 s (RFC 4861, section 6.2.6).
+/// How long to wait for routers, which answer within 3.5 s (RFC 4861, section 6.2.6).
 const ANSWERS: Duration = Duration::from_secs(5);
 /// How many names, and how many routes, are remembered for a link.
 const MAX_ENTRIES: usize = 128;
@@ -25,16 +25,16 @@ const MAX_ENTRIES: usize = 128;
 #[derive(Debug, Default)]
 struct Heard {
     wanted: Wanted,
-    /// Each with the end of its lifetime, in the order of their arrival.
+    /// The advertised names with their expiry times, in order of arrival.
     names: Vec<(Name, Instant)>,
     routes: BTreeSet<Route>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Routers {
-    /// Since the carrier last came.
+    /// What routers have advertised since the carrier last came up.
     current: Heard,
-    /// Before that, perhaps on another network.
+    /// What routers advertised before the carrier last came up, perhaps on another network.
     earlier: Heard,
     forget_at: Option<Instant>,
     solicit: Option<Backoff>,
