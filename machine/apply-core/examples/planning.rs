@@ -31,7 +31,8 @@ fn main() {
     println!("{}", serde_json::Value::from_iter(medians));
 }
 
-/// A tenth of the machines each is new, surplus, replaced and relabelled, and all others are upgraded. Each has a unit.
+/// Builds a cluster in which 10 % of the machines are new, 10 % surplus, 10 % replaced and 10 % relabelled. All other
+/// machines are upgraded. Each machine has a unit.
 fn case(count: usize) -> (Desired, Observed) {
     let mut desired = Desired::default();
     let mut observed = Observed::default();

@@ -1,4 +1,4 @@
-//! The two sides that are compared. A value that the file lacks is not compared.
+//! The desired and the observed state of a cluster. A value that the file lacks is not compared.
 //!
 //! Options and contents may hold secrets, so these types have no `Debug`, and steps name only their keys.
 
@@ -14,9 +14,9 @@ pub type Labels = BTreeMap<String, String>;
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct Desired {
-    /// In the file's order, with at least one manager.
+    /// The machines, in the file's order, with at least one manager.
     pub machines: Vec<DesiredMachine>,
-    /// Those of one kind are stored in this order.
+    /// The desired objects. Objects of the same kind are stored in this order.
     pub objects: Vec<Object>,
     /// The kinds of which the file lists all objects, so that any other is surplus.
     pub listed: BTreeSet<Kind>,
@@ -27,17 +27,17 @@ pub struct Desired {
 #[non_exhaustive]
 pub struct DesiredMachine {
     pub name: MachineName,
-    /// The index of its entry in the file. The machines of an entry are created together.
+    /// The index of the machine's entry in the file. The machines of an entry are created together.
     pub group: usize,
     pub role: Role,
     pub labels: Option<Labels>,
-    /// By key, spelled as the observed ones are.
+    /// The options by key, in the same spelling as the observed options.
     pub options: BTreeMap<String, String>,
     pub release: Option<String>,
 }
 
 impl DesiredMachine {
-    /// A machine of which only the role matters.
+    /// Creates a desired machine that specifies only its role.
     pub fn new(name: MachineName, group: usize, role: Role) -> Self {
         Self { name, group, role, labels: None, options: BTreeMap::new(), release: None }
     }
@@ -61,22 +61,22 @@ pub struct Observed {
 pub struct ObservedMachine {
     pub name: MachineName,
     pub state: State,
-    /// The role that was last requested for it, which its vote follows.
+    /// The role that was last requested for the machine. Its vote in the store follows this role.
     pub role: Role,
-    /// Whether it is a voter of the store.
+    /// Whether the machine is a voter of the store.
     pub votes: bool,
-    /// Whether it is a voter that answers.
+    /// Whether the machine is a voter that answers.
     pub serves: bool,
     pub labels: Labels,
-    /// By key, each with what it takes to change it.
+    /// The options by key, each with the kind of change that a new value requires.
     pub options: BTreeMap<String, (String, Change)>,
     pub release: Option<String>,
-    /// Whether an upgrade has begun and not ended. It may hold up those of other machines.
+    /// Whether an upgrade has begun and not ended. Such an upgrade may block the upgrades of other machines.
     pub is_upgrading: bool,
 }
 
 impl ObservedMachine {
-    /// A healthy machine of this role.
+    /// Creates a healthy machine of this role.
     pub fn new(name: MachineName, role: Role) -> Self {
         Self {
             name,
@@ -92,22 +92,22 @@ impl ObservedMachine {
     }
 }
 
-/// Where a machine is in its life.
+/// The lifecycle state of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum State {
-    /// Its creation was interrupted.
+    /// The machine's creation was interrupted.
     Unfinished,
-    /// It is finished, but its entry into the cluster was interrupted.
+    /// The machine is created, but its entry into the cluster was interrupted.
     Joining,
     Running,
-    /// It is off, and its driver can start it.
+    /// The machine is off, and its driver can start it.
     Stopped,
-    /// It does not work, and needs its administrator.
+    /// The machine does not work, and needs its administrator.
     Down,
-    /// This workstation cannot tell whether it works. No plan touches it.
+    /// This workstation cannot tell whether the machine works. No plan touches it.
     Unknown,
-    /// Its removal or reinstallation was interrupted after it had left the cluster.
+    /// The machine's removal or reinstallation was interrupted after it had left the cluster.
     Departed,
 }
 
@@ -128,12 +128,12 @@ pub enum Change {
     Elsewhere,
 }
 
-/// What a cluster has besides machines, in the order in which the kinds are stored.
+/// The kinds of cluster objects other than machines, in the order in which they are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Kind {
     Backups,
-    /// Changing a user ends its credential, so that counts as a removal.
+    /// A user. Changing a user ends its credential, so that counts as a removal.
     User,
     Address,
     Kubernetes,
@@ -143,12 +143,12 @@ pub enum Kind {
     Service,
 }
 
-/// Something of a cluster that is stored as a whole.
+/// A cluster object, such as a stack or a user, that is stored as a whole.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Object {
     pub kind: Kind,
-    /// Empty if a cluster has only one of its kind.
+    /// The object's name, which is empty if a cluster can have only one object of this kind.
     pub name: String,
     /// Any text that differs exactly if the object must be stored again.
     pub content: String,

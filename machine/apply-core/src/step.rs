@@ -25,7 +25,7 @@ pub enum Step {
         name: MachineName,
         role: Role,
     },
-    /// Replaces all labels.
+    /// Replaces all labels of a machine.
     Label {
         name: MachineName,
         labels: Labels,
@@ -47,7 +47,7 @@ pub enum Step {
         name: MachineName,
         keys: Vec<String>,
     },
-    /// With `keys`, a later step creates the machine again.
+    /// Removes a machine. With `keys`, a later step creates the machine again.
     Remove {
         name: MachineName,
         keys: Vec<String>,
@@ -57,7 +57,7 @@ pub enum Step {
     Delete(Kind, String),
 }
 
-/// A difference that the plan leaves.
+/// A difference that the plan does not resolve.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Note {
@@ -85,7 +85,7 @@ pub enum Note {
 }
 
 impl Note {
-    /// Whether the run has failed to do what was requested.
+    /// Returns whether the run has failed to do what was requested.
     pub fn is_problem(&self) -> bool {
         match self {
             Self::NeedsPrune(_) | Self::Keeps { .. } | Self::NotCompared { .. } => false,

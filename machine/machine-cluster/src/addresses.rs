@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Managers that do not hear each other claim an address within this time of the first.
 const RIVAL_DELAY: Duration = Duration::from_secs(1);
 
-/// What the `chosen` machines report. It needs no quorum.
+/// Returns the floating addresses that the `chosen` machines report. It needs no quorum.
 pub fn list(kv: &Kv, chosen: impl Fn(&MachineName) -> bool) -> Result<Vec<Summary>, Failure> {
     let mut reports = Vec::new();
     let mut has_answer = false;
@@ -35,7 +35,7 @@ pub fn list(kv: &Kv, chosen: impl Fn(&MachineName) -> bool) -> Result<Vec<Summar
     Ok(summarize(reports))
 }
 
-/// Returns the name of the holder. A new address that gets none is removed again.
+/// Adds a floating address and returns the name of its holder. A new address that gets no holder is removed again.
 pub fn add(context: &Context, kv: &Kv, address: Ipv4Addr) -> Result<String, Failure> {
     let is_new = find(kv, address)?.is_none();
     kv.change_address(Method::PUT, address)?;
@@ -53,7 +53,7 @@ pub fn add(context: &Context, kv: &Kv, address: Ipv4Addr) -> Result<String, Fail
     held
 }
 
-/// Returns once the managers have given the address up.
+/// Removes a floating address, and waits until the managers have released it.
 pub fn remove(context: &Context, kv: &Kv, address: Ipv4Addr) -> Result<(), Failure> {
     kv.change_address(Method::DELETE, address)?;
     eventually(context, TIMEOUT, || match find(kv, address)? {

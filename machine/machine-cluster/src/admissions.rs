@@ -1,5 +1,5 @@
-//! Who belongs to a cluster. A restore must not set that back: a machine that was removed since the backup would be
-//! admitted again, and a token that was replaced would be valid again. The audit log stays too.
+//! A cluster's membership data, which a restore must not roll back: a machine that was removed since the backup would
+//! be admitted again, and a token that was replaced would be valid again. The audit log stays too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,8 @@ use crate::keyring::{Keyring, Secrets};
 const JOIN: &str = "/_coreos.com/fleet/join/";
 const MEMBERS: &str = "/_coreos.com/fleet/join/member/";
 pub(crate) const INVITATIONS: &str = "/_coreos.com/fleet/join/invitation/";
-/// A machine that has this mark in the backup may have been promoted since.
+/// The key prefix that marks a machine as only a worker. A machine that has this mark in the backup may have been
+/// promoted since.
 const ONLY_WORKERS: &str = "/_coreos.com/fleet/join/only-worker/";
 const SETTINGS: &str = "/_coreos.com/fleet/setting/";
 const RECORD: &str = "/_rmachine/cluster/record";
@@ -26,9 +27,9 @@ const MANAGERS: &str = "/_rmachine/cluster/public/manager/";
 const ROLES: &str = "/_rmachine/cluster/public/role/";
 const REPORTS: &str = "/_rmachine/cluster/report/";
 const NODES: &str = "/_rmachine/swarm/state/node/";
-/// What was closed to workers stays closed.
+/// The keys that restrict workers. A restore keeps these restrictions.
 const HARDENING: [&str; 2] = [swarm_node::rules::CONFINED_WORKERS, crate::hardening::CLOSED_PREFIXES];
-/// etcd allows 128.
+/// The maximum number of operations in one transaction. etcd allows 128.
 const OPS_PER_TXN: usize = 100;
 
 /// The keys about membership, with their values.
@@ -38,19 +39,19 @@ pub(crate) struct Admissions {
     entries: BTreeMap<String, String>,
 }
 
-/// What a restored store needs to fit the present machines.
+/// The changes that make a restored store match the current machines.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Corrections {
-    /// `None` deletes the key.
+    /// The values to write, by key. `None` deletes the key.
     writes: BTreeMap<String, Option<String>>,
     /// The ids of the backup's machines that are no longer in the cluster.
     pub(crate) former_machines: Vec<String>,
-    /// The backup was taken under another CA, and no former CA of the cluster has opened it.
+    /// Whether the backup was taken under another CA, and no former CA of the cluster could decrypt it.
     pub(crate) has_other_ca: bool,
 }
 
 impl Admissions {
-    /// As one member has them; it needs no quorum.
+    /// Reads the membership keys from one member, without needing a quorum.
     pub(crate) async fn read(client: &Client) -> kv_client::Result<Self> {
         let mut keys = BTreeMap::new();
         for prefix in [JOIN, SETTINGS, RECORD, PUBLIC, REPORTS, NODES, AUDIT, BACKUPS, UPLOADER]
@@ -67,7 +68,8 @@ impl Admissions {
         Ok(Self { entries: keys })
     }
 
-    /// `self` is the state before the restore, `machines` the ids in rmachine's record, `ca` the cluster's in PEM.
+    /// Computes the corrections for a restored store. `self` is the state before the restore, `machines` the ids in
+    /// rmachine's record, `ca` the cluster's in PEM.
     pub(crate) fn corrections(&self, restored: &Self, machines: &[String], ca: &str) -> Corrections {
         let present: BTreeSet<&str> =
             self.below(MEMBERS).chain(machines.iter().map(String::as_str)).collect();
@@ -130,8 +132,8 @@ impl Admissions {
         Corrections { writes, former_machines, has_other_ca: has_same_ca == Some(false) }
     }
 
-    /// The writes that keep promotions and demotions since the backup. They keep the nodes' reports too: a worker does not
-    /// repeat its own, and without it neither its role nor the CA can change.
+    /// Returns the writes that preserve promotions and demotions since the backup. They preserve the nodes' reports
+    /// too, because a worker does not repeat its report, and without that neither its role nor the CA can change.
     fn present_roles(&self, restored: &Self) -> BTreeMap<String, Option<String>> {
         let keep = |key: String| (key.clone(), self.entries.get(&key).cloned());
         let mut writes: BTreeMap<_, _> =
@@ -167,7 +169,7 @@ fn removed_id(key: &str) -> Option<&str> {
 }
 
 impl Corrections {
-    /// Keeps the secrets of a backup readable that was taken under a former CA of the cluster.
+    /// Keeps a backup's secrets readable if the backup was taken under a former CA of the cluster.
     pub(crate) fn open_secrets(&mut self, keyring: &Keyring, before: &Admissions, restored: &Admissions) {
         if !self.has_other_ca {
             return;

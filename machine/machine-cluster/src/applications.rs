@@ -1,7 +1,7 @@
 //! The record of the certificates that applications were issued, from which they are listed and revoked.
 //!
-//! It is in kv beside the machines' certificates: workers cannot read it, a restore does not set it back, and every
-//! manager's fleetd turns the revocations into its member's CRL. It holds no private key.
+//! The record is in kv beside the machines' certificates: workers cannot read it, a restore does not set it back, and
+//! every manager's fleetd turns the revocations into its member's CRL. It holds no private key.
 
 use std::collections::BTreeSet;
 
@@ -22,11 +22,11 @@ use crate::hardening::CLOSED_PREFIXES;
 
 const RECORDS: &str = "/_coreos.com/fleet/join/application/";
 const REVOKED: &str = "/_coreos.com/fleet/join/revoked/";
-/// In the cluster's directory: the certificates that this workstation has revoked.
+/// The file in the cluster's directory that lists the certificates which this workstation has revoked.
 const REMEMBERED: &str = "revoked-certificates.json";
-/// `status` must not wait long for a member that has just failed.
+/// The timeout for reading the record. `status` must not wait long for a member that has just failed.
 const READ_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(8);
-/// How long before an expiry `status` reports it, at most.
+/// The longest time before a certificate's expiry at which `status` warns of it.
 const NOTICE: Duration = Duration::days(30);
 
 /// One certificate, stored under its serial number.
@@ -37,12 +37,12 @@ pub struct Record {
     pub prefix: String,
     #[serde(flatten)]
     pub issued: Issued,
-    /// In PEM.
+    /// The certificate, in PEM.
     pub certificate: String,
 }
 
 impl Record {
-    /// For the application `name`, which may use the keys below `prefix`.
+    /// Creates the record for the application `name`, which may use the keys below `prefix`.
     pub fn new(name: String, prefix: String, issued: Issued, certificate: String) -> Self {
         Self { name, prefix, issued, certificate }
     }
@@ -81,7 +81,7 @@ impl State {
     }
 }
 
-/// The record of one cluster, through the member on one of its machines.
+/// A client for one cluster's application certificates, which uses the kv member on one machine.
 pub struct Applications<'a> {
     pub context: &'a Context,
     pub cluster: &'a MachineName,
@@ -89,12 +89,12 @@ pub struct Applications<'a> {
 }
 
 impl<'a> Applications<'a> {
-    /// `member` is the machine whose kv is queried.
+    /// Creates a client. `member` is the machine whose kv is queried.
     pub fn new(context: &'a Context, cluster: &'a MachineName, member: &'a MachineName) -> Self {
         Self { context, cluster, member }
     }
 
-    /// By name; of one name, the oldest first.
+    /// Lists the certificates, sorted by name and then from oldest to newest.
     pub fn list(&self) -> Result<Vec<(Record, State)>, Failure> {
         let ca = machine_store::read(&self.context.store.cluster(self.cluster).join("ca.pem"))?;
         let ca = String::from_utf8_lossy(&ca);
@@ -121,7 +121,8 @@ impl<'a> Applications<'a> {
         Ok(listed)
     }
 
-    /// Also closes a new prefix to workers. A renewal changes nothing for them.
+    /// Records a certificate, and closes its prefix to workers if the prefix is new. A renewal changes nothing for
+    /// workers.
     pub fn add(&self, record: &Record) -> Result<(), Failure> {
         if !self
             .list()?
@@ -141,7 +142,7 @@ impl<'a> Applications<'a> {
         Ok(machine_store::write_atomic(&file, serde_json::json!(all).to_string().as_bytes(), 0o600)?)
     }
 
-    /// After a recovery from a member that may have missed them.
+    /// Repeats this workstation's revocations, after a recovery from a member that may have missed them.
     pub(crate) fn repeat_revocations(&self) -> Result<(), Failure> {
         for issued in self.remembered()? {
             self.put(format!("{REVOKED}{}", issued.serial), &issued)?;
@@ -164,12 +165,13 @@ impl<'a> Applications<'a> {
             .map_err(|error| Failure::because(format!("{} is damaged", file.display()), &error))
     }
 
-    /// For `status`, which reports a store that does not answer by itself.
+    /// Returns the certificate problems for `status`. An unreachable store is not included, since `status` reports that
+    /// itself.
     pub fn problems(&self) -> Vec<String> {
         problems(self.cluster, &self.list().unwrap_or_default())
     }
 
-    /// Where applications reach the voting members.
+    /// Returns the endpoints at which applications reach the voting members.
     pub fn endpoints(&self) -> Result<Vec<String>, Failure> {
         let voters =
             self.call(async |client| client.members().await)?.into_iter().filter(|it| !it.is_learner);
@@ -190,7 +192,7 @@ impl<'a> Applications<'a> {
     }
 }
 
-/// One line for each application that needs a new certificate.
+/// Returns one line for each application that needs a new certificate.
 fn problems(cluster: &MachineName, listed: &[(Record, State)]) -> Vec<String> {
     let applications = listed.chunk_by(|(a, _), (b, _)| a.name == b.name);
     let lacking = applications.filter(|all| all.iter().all(|(_, state)| *state != State::Valid));

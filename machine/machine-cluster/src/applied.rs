@@ -1,5 +1,5 @@
-//! The digests by which `rmachine apply` compares what a cluster cannot report. They are in kv, where only administrators
-//! read them, because secrets go into them.
+//! The digests with which `rmachine apply` detects changes to settings that a cluster cannot report. They are in kv,
+//! where only administrators read them, because secrets go into them.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,9 @@ use scaled_timeout::scaled;
 
 use crate::connection::{self, Connection};
 
-/// By the name of a stack. Without its digest, a stack is merely deployed once more.
+/// The key prefix for the digests of stacks, by stack name. Without its digest, a stack is merely deployed once more.
 pub const STACKS: &str = "/_rmachine/apply/stacks/";
-/// By the id of a machine: its options, for the workstations that did not create it.
+/// The key prefix for each machine's options, by machine id. Workstations that did not create the machine read them.
 pub const MACHINES: &str = "/_rmachine/apply/machines/";
 
 /// A connection to a cluster's store.
@@ -21,12 +21,12 @@ pub struct Applied {
 }
 
 impl Applied {
-    /// It needs a quorum.
+    /// Connects to the cluster's store, which must have a quorum.
     pub fn open(context: &Context, cluster: &MachineName) -> Result<Self, Failure> {
         Ok(Self { connection: Connection::open(context, cluster, scaled(connection::TIMEOUT))? })
     }
 
-    /// The values below a prefix, by the rest of their keys.
+    /// Returns the values below a prefix, by the rest of their keys.
     pub fn list(&self, prefix: &str) -> Result<BTreeMap<String, String>, Failure> {
         let key = prefix.to_owned();
         let stored = self.connection.call(async |client| client.get_prefix(key).await)?;
@@ -43,7 +43,7 @@ impl Applied {
         }
     }
 
-    /// The ids that `image push` has recorded for an image, by architecture.
+    /// Returns the ids that `image push` has recorded for an image, by architecture.
     pub fn builds(&self, image: &str) -> Result<BTreeMap<String, String>, Failure> {
         swarm_store::keys::builds_of(image).map_or(Ok(BTreeMap::new()), |prefix| self.list(&prefix))
     }

@@ -29,7 +29,7 @@ use crate::{cluster, keyring, keys};
 
 const STATE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The first machine whose member of the store answers. If it has a new CA, that is copied first.
+/// Returns the first machine whose member of the store answers. If it has a new CA, that is copied first.
 pub fn reach_manager(context: &Context, cluster: &MachineName) -> Option<MachineName> {
     let kv = Kv::of(context, cluster).ok()?;
     let machines = cluster::machines(context, cluster).ok()?;
@@ -46,7 +46,7 @@ fn runs(machine: &&Machine) -> bool {
     machine.state(STATE_TIMEOUT).is_ok_and(|state| state == State::Running)
 }
 
-/// Whether a machine has roots, and the workstation's is not among them. It needs no answer from kv.
+/// Returns whether a machine has root certificates, none of which is the workstation's. It needs no answer from kv.
 pub(crate) fn is_unknown_to(context: &Context, cluster: &MachineName, machine: &Shell) -> bool {
     let own = std::fs::read_to_string(context.store.cluster(cluster).join("ca.pem")).unwrap_or_default();
     let roots = machine.root("cat /var/lib/fleet/tls/ca.pem").unwrap_or_default();
@@ -97,7 +97,7 @@ pub(crate) fn store(directory: &Path, authority: &Authority) -> Result<(), Failu
     Ok(())
 }
 
-/// The CA that this workstation trusts, with its key from the first manager that has it.
+/// Returns the CA that this workstation trusts, with its key from the first manager that has it.
 pub(crate) fn borrow(context: &Context, cluster: &MachineName) -> Result<Authority, Failure> {
     let root = machine_store::read(&context.store.cluster(cluster).join("ca.pem"))?;
     let read = |machine: &Machine| {

@@ -1,4 +1,4 @@
-//! Saves what one member of a store holds. It needs no majority for that, and neither does its machine need a client.
+//! Saves a snapshot of one store member. This needs neither a quorum nor a client on the member's machine.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::kv;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Writes a snapshot of the member on `machine` to `file`, which is the old one or the new one, never half of it.
+/// Writes a snapshot of the member on `machine` to `file`, which is replaced atomically.
 pub fn save(context: &Context, cluster: &MachineName, machine: &Machine, file: &Path) -> Result<(), Failure> {
     let name = &machine.record.name;
     tasks::runtime()?.block_on(async {
@@ -25,7 +25,7 @@ pub fn save(context: &Context, cluster: &MachineName, machine: &Machine, file: &
     })
 }
 
-/// A client of the member on `machine`. Call it inside a runtime.
+/// Creates a client of the member on `machine`. Call it inside a runtime.
 pub(crate) fn client(context: &Context, cluster: &MachineName, machine: &Machine) -> Result<Client, Failure> {
     let unreached = format!("machine `{}` has no kv that is reached", machine.record.name);
     let at = endpoint(machine, KV_PORT).ok_or_else(|| Failure::new(unreached.clone()))?;

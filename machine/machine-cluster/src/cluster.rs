@@ -17,18 +17,18 @@ use time::format_description::well_known::Rfc3339;
 use uuid::Uuid;
 
 const FILE: &str = "cluster.json";
-/// Addresses that the switch must give.
+/// The file that lists the addresses which the switch reserves for members.
 pub(crate) const RESERVED: &str = "reserved";
-/// While it exists, the switch leaves the requests of firmware to the boot server.
+/// A marker file. While it exists, the switch leaves the firmware's requests to the boot server.
 pub const PXE: &str = "pxe.address";
-/// Joining machines wait for each other.
+/// The timeout for the cluster's lock, for which joining machines queue.
 const LOCK_LIMIT: Duration = Duration::from_secs(30);
 
 pub fn lock(context: &Context, name: &MachineName) -> Result<Lock, Failure> {
     Ok(context.store.lock_cluster(name, scaled(LOCK_LIMIT))?)
 }
 
-/// The cluster of this name, if there is one.
+/// Returns the cluster of this name, if there is one.
 pub fn find(context: &Context, name: &MachineName) -> Result<Option<Cluster>, Failure> {
     let path = file(context, name);
     if !machine_store::is_there(&path)? {
@@ -53,7 +53,7 @@ pub fn reject_newer(context: &Context, name: &MachineName) -> Result<(), Failure
     Ok(())
 }
 
-/// The cluster of this name, or a failure that says so.
+/// Loads the cluster of this name, and fails if there is none.
 pub fn load(context: &Context, name: &MachineName) -> Result<Cluster, Failure> {
     find(context, name)?.ok_or_else(|| {
         Failure::new(format!("there is no cluster `{name}`"))
@@ -61,13 +61,13 @@ pub fn load(context: &Context, name: &MachineName) -> Result<Cluster, Failure> {
     })
 }
 
-/// A new cluster, not saved yet.
+/// Creates the record of a new cluster without saving it.
 pub fn new(name: &MachineName) -> Cluster {
     let now = OffsetDateTime::now_utc().format(&Rfc3339).expect("the present has a date");
     Cluster::new(name.clone(), now, Uuid::new_v4().simple().to_string(), default_network(name))
 }
 
-/// Writes the record. The caller holds the lock.
+/// Writes a cluster's record. The caller holds the lock.
 pub fn save(context: &Context, cluster: &Cluster) -> Result<(), Failure> {
     let dir = context.store.cluster(&cluster.name);
     context.store.make_dir(&dir)?;
@@ -77,7 +77,7 @@ pub fn save(context: &Context, cluster: &Cluster) -> Result<(), Failure> {
     Ok(machine_store::write_atomic(&file(context, &cluster.name), &text, 0o600)?)
 }
 
-/// All clusters, by name.
+/// Returns all clusters, by name.
 pub fn all(context: &Context) -> Result<Vec<Cluster>, Failure> {
     let dir = context.store.root().join("clusters");
     if !machine_store::is_there(&dir)? {
@@ -91,21 +91,23 @@ pub fn all(context: &Context) -> Result<Vec<Cluster>, Failure> {
     names.iter().filter_map(|name| find(context, name).transpose()).collect()
 }
 
-/// The clusters that these machines are members of, by name. A damaged record is left for the command to report.
+/// Returns the clusters that these machines are members of, by name. A damaged record is left for the command to
+/// report.
 pub(crate) fn names_around(context: &Context, machines: &[MachineName]) -> Vec<MachineName> {
     let has_one = |cluster: &Cluster| machines.iter().any(|name| cluster.members.contains_key(name));
     all(context).unwrap_or_default().into_iter().filter(has_one).map(|cluster| cluster.name).collect()
 }
 
-/// Its machines that are in the store, without the workers that joined by themselves. Anybody with a token can add
-/// those, so they neither answer for the cluster nor count towards a majority.
+/// Returns the cluster's stored machines, except the workers that joined by themselves. Any holder of a token can add
+/// such workers, so they neither answer for the cluster nor count towards a majority.
 pub fn machines(context: &Context, name: &MachineName) -> Result<Vec<Machine>, Failure> {
     let mut machines = all_machines(context, name)?;
     machines.retain(|machine| !crate::joined::is_worker(machine));
     Ok(machines)
 }
 
-/// As [`machines`], and the workers that other workstations have created, after a sync. The caller holds no lock.
+/// Syncs the cluster, and returns its [`machines`] plus the workers that other workstations have created. The caller
+/// holds no lock.
 pub fn managed_machines(context: &Context, name: &MachineName) -> Result<Vec<Machine>, Failure> {
     crate::roster::sync(context, name);
     let mut machines = all_machines(context, name)?;
@@ -113,12 +115,12 @@ pub fn managed_machines(context: &Context, name: &MachineName) -> Result<Vec<Mac
     Ok(machines)
 }
 
-/// False for a worker that joined by itself.
+/// Returns whether rmachine manages a machine, which is false for a worker that joined by itself.
 pub(crate) fn is_managed(machine: &Machine) -> bool {
     Membership::of(&machine.record).is_none_or(|member| member.serves_store || member.origin.is_some())
 }
 
-/// All its machines that are in the store.
+/// Returns all the cluster's machines that are in the store.
 pub fn all_machines(context: &Context, name: &MachineName) -> Result<Vec<Machine>, Failure> {
     let mut machines = Vec::new();
     for machine in context.store.names()? {
@@ -131,7 +133,7 @@ pub fn all_machines(context: &Context, name: &MachineName) -> Result<Vec<Machine
     Ok(machines)
 }
 
-/// Where a port of a machine is reached from here.
+/// Returns the address at which this workstation reaches a port of a machine.
 pub fn endpoint(machine: &Machine, port: u16) -> Option<String> {
     let forwards = machine.driver.forwards();
     if forwards.is_empty() {
@@ -143,13 +145,14 @@ pub fn endpoint(machine: &Machine, port: u16) -> Option<String> {
     Some(format!("{}:{}", found.host_address, found.host_port))
 }
 
-/// Each cluster has its own Ethernet, so equal networks do no harm; different ones are easier to read.
+/// Chooses a cluster's subnet. Each cluster has its own Ethernet, so equal subnets do no harm, but distinct subnets are
+/// easier to tell apart.
 pub(crate) fn default_network(name: &MachineName) -> Ipv4Addr {
     let hash = name.as_str().bytes().fold(7_u8, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte));
     Ipv4Addr::new(10, 66, hash, 0)
 }
 
-/// As the switch reads it.
+/// Formats the members' reserved addresses for the switch.
 fn reserved(cluster: &Cluster) -> String {
     let line = |member: &machine_core::cluster::Member| {
         let mac = match &member.mac {

@@ -21,13 +21,13 @@ use tokio::runtime::Runtime;
 
 use crate::{cluster, kv};
 
-/// For callers that cannot do without the store.
+/// The timeout for callers that cannot do without the store.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
-/// A call that hangs must leave time to renew the lock of `turn`.
+/// The upper limit of the scaled timeout. A call that hangs must leave time to renew the lock of `turn`.
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(25);
-/// Most members have answered by then.
+/// The delay before a member's port is probed. Most members have answered by then.
 const PROBE_DELAY: Duration = Duration::from_millis(500);
-/// Allows for one lost SYN.
+/// The timeout for probing a member's port. It allows for one lost SYN.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Connection {
@@ -52,14 +52,15 @@ impl From<ConnectError> for Failure {
 }
 
 impl Connection {
-    /// Connects with this workstation's certificate. `limit`, once scaled, applies to that, and to each later call.
+    /// Connects with this workstation's certificate. `limit`, once scaled, applies to connecting, and to each later
+    /// call.
     pub(crate) fn open(context: &Context, name: &MachineName, limit: Duration) -> Result<Self, ConnectError> {
         let unusable = |failure: Failure| ConnectError::NoAnswer(failure.message);
         let tls = kv::tls(&context.store.cluster(name)).map_err(unusable)?;
         Self::to(&endpoints(context, name).map_err(unusable)?, &tls, limit)
     }
 
-    /// The same for endpoints of the form `HOST:PORT`.
+    /// Connects to the first serving member among `endpoints`, which have the form `HOST:PORT`.
     pub(crate) fn to(endpoints: &[String], tls: &Tls, limit: Duration) -> Result<Self, ConnectError> {
         let runtime = tasks::runtime().map_err(|failure| ConnectError::NoAnswer(failure.message))?;
         let (client, store_id) = runtime.block_on(async {
@@ -87,7 +88,7 @@ impl Connection {
     }
 }
 
-/// Where this workstation reaches the machines that may have a member.
+/// Returns the endpoints at which this workstation reaches the machines that may have a member.
 pub(crate) fn endpoints(context: &Context, name: &MachineName) -> Result<Vec<String>, Failure> {
     Ok(cluster::machines(context, name)?
         .iter()

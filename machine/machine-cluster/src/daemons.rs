@@ -6,7 +6,8 @@ use machine_control::machine::Machine;
 use machine_control::ssh::shell;
 use machine_provision::{Shell, install_member_units, runs_our_image};
 
-/// Lets the machine's administrators read a new key, as our image does at each boot. `etcdctl` needs it.
+/// The command that lets the machine's administrators read a new key, as our image does at each boot. `etcdctl` needs
+/// it.
 pub(crate) const SHARE_KEY: &str = "if grep -qsx ID=rmachine /etc/os-release; then \
      chgrp core /var/lib/fleet/tls /var/lib/fleet/tls/key.pem && chmod g+rxs /var/lib/fleet/tls; fi && \
      if test -g /var/lib/fleet/tls; then chmod g+r /var/lib/fleet/tls/key.pem; fi";
@@ -15,7 +16,7 @@ pub(crate) fn run_as_root(machine: &Machine, command: &str) -> Result<(), Failur
     Ok(shell(machine)?.root(command).map(drop)?)
 }
 
-/// Gives a host with its own system the units that our image has.
+/// Installs our image's units on a host that runs its own operating system.
 pub(crate) fn install_units(machine: &Machine, shell: &Shell) -> Result<(), Failure> {
     if machine.driver.has_own_ssh() && !runs_our_image(&machine.place) {
         install_member_units(shell, &machine.place)?;
@@ -38,7 +39,8 @@ pub(crate) fn start(machine: &Machine, role: MemberRole) -> Result<(), Failure> 
     run_as_root(machine, command)
 }
 
-/// Makes room for an empty store. If the machine has one or backups, perhaps a cluster's last copy, returns where they are now.
+/// Moves a machine's existing store and backups aside, since they may be a cluster's last copy. Returns their new
+/// location, if there were any.
 pub(crate) fn set_store_aside(machine: &Machine) -> Result<Option<String>, Failure> {
     // A new host does not have the unit yet.
     let script = r#"systemctl stop kv.service >/dev/null

@@ -1,6 +1,7 @@
 //! Machines that a recovery took off a cluster. The user did not release them, so `cluster rm` still counts them.
 //!
-//! Each is an empty file in the cluster's `detached/`, named by the machine's id: a new machine of the same name is safe.
+//! Each such machine has an empty file in the cluster's `detached/`. The file is named by the machine's id, so a new
+//! machine of the same name is not affected.
 
 use std::path::PathBuf;
 
@@ -11,14 +12,14 @@ use uuid::Uuid;
 
 use crate::cluster;
 
-/// Records machines, before they leave the cluster's record.
+/// Records machines as detached, before they leave the cluster's record.
 pub(crate) fn add(context: &Context, cluster: &MachineName, ids: &[Uuid]) -> Result<(), Failure> {
     let dir = directory(context, cluster);
     context.store.make_dir(&dir)?;
     Ok(ids.iter().try_for_each(|id| machine_store::write_atomic(&dir.join(id.to_string()), b"", 0o600))?)
 }
 
-/// Those that still exist and have not joined a cluster since.
+/// Returns the detached machines that still exist and have not joined a cluster since.
 pub fn machines(context: &Context, cluster: &MachineName) -> Result<Vec<MachineName>, Failure> {
     let mut names = context.store.names()?;
     let dir = directory(context, cluster);
@@ -29,7 +30,7 @@ pub fn machines(context: &Context, cluster: &MachineName) -> Result<Vec<MachineN
     Ok(names)
 }
 
-/// The files by which clusters count this machine.
+/// Returns the marker files with which clusters list this machine as detached.
 pub(crate) fn marks(context: &Context, id: Uuid) -> Result<Vec<PathBuf>, Failure> {
     let paths =
         cluster::all(context)?.into_iter().map(|it| directory(context, &it.name).join(id.to_string()));

@@ -21,13 +21,13 @@ use machine_control::context::Context;
 use machine_control::failure::{Failure, chain};
 use machine_control::tasks::runtime;
 
-/// Where the store's own service says that it listens.
+/// The file in which this store's discovery service records its listening address.
 pub const ADDRESS_FILE: &str = "discovery.address";
-/// The workstation as a guest of QEMU's own network sees it.
+/// The workstation's address as seen by a guest on QEMU's user network.
 const WORKSTATION: &str = "10.0.2.2";
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// Understands a URL; `token://ID` is served by this store's own service.
+/// Parses a discovery URL; `token://ID` is served by this store's own service.
 pub fn source(context: &Context, url: &str) -> Result<Source, Failure> {
     let own = own_service(context);
     Source::parse(&without_version(url), own.as_deref()).map_err(|error| {
@@ -37,8 +37,8 @@ pub fn source(context: &Context, url: &str) -> Result<Source, Failure> {
     })
 }
 
-/// Classic swarm documents `token://HOST:PORT/v1/ID` for a service of one's own. The version of the protocol is in all
-/// our calls.
+/// Strips `/v1` from `token://HOST:PORT/v1/ID`, the form that classic swarm documents for a private service. All our
+/// requests add the protocol version themselves.
 fn without_version(url: &str) -> Cow<'_, str> {
     let token = url.strip_prefix("token://").and_then(|rest| rest.rsplit_once('/'));
     match token.and_then(|(service, id)| Some((service.strip_suffix("/v1")?, id))) {
@@ -47,18 +47,19 @@ fn without_version(url: &str) -> Cow<'_, str> {
     }
 }
 
-/// The base URL of the service of this store, if one was started.
+/// Returns the base URL of this store's discovery service, if one was started.
 pub fn own_service(context: &Context) -> Option<String> {
     let text = std::fs::read_to_string(context.store.root().join(ADDRESS_FILE)).ok()?;
     text.trim().parse::<SocketAddr>().ok().map(|address| format!("http://{address}"))
 }
 
-/// Who is listed there now.
+/// Returns the entries that a discovery source currently lists.
 pub fn entries(source: &Source) -> Result<Vec<String>, Failure> {
     runtime()?.block_on(source.entries()).map_err(|error| Failure::new(chain(&error)))
 }
 
-/// False for no URL, and for a `token://ID` without a service, which only names a cluster.
+/// Returns whether a discovery URL can be queried. An empty URL cannot, nor can a `token://ID` without a service, which
+/// only names a cluster.
 pub fn is_served(context: &Context, url: &str) -> bool {
     let is_bare_token = url.strip_prefix("token://").is_some_and(|id| !id.is_empty() && !id.contains('/'));
     !url.is_empty() && (!is_bare_token || own_service(context).is_some())
@@ -73,7 +74,7 @@ pub fn check(context: &Context, url: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Lists an engine at classic swarm's discovery URL, until it is taken off.
+/// Registers an engine at classic swarm's discovery URL, without an expiry.
 pub fn register(context: &Context, url: &str, entry: &str) -> Result<(), Failure> {
     let source = source(context, url)?;
     if matches!(source, Source::Nodes(_) | Source::File(_)) {
@@ -119,7 +120,7 @@ fn as_guests_see(service: &str) -> String {
     format!("{scheme}://{name}:{port}")
 }
 
-/// The machines that a list names, which must all be on one network of ours.
+/// Parses the addresses of a discovery list, which must all be on one of our networks.
 pub(crate) fn addresses(entries: &[String]) -> Result<Vec<Ipv4Addr>, Failure> {
     let mut found = Vec::new();
     for entry in entries {

@@ -18,10 +18,11 @@ use machine_types::MachineName;
 
 use crate::{cluster, moved};
 
-/// Another command's requests may be retried for minutes.
+/// The timeout for the firewall's lock. Another command's requests may be retried for minutes.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Admits a machine that the cluster's record has just got. Only a failure of its own firewall is an error.
+/// Opens the firewalls for a machine that was just added to the cluster's record. Only a failure of its own firewall is
+/// an error.
 pub(crate) fn join(context: &Context, machine: &Machine, printer: &Printer) -> Result<(), Failure> {
     let Some(name) = &machine.record.host_options.cluster else { return Ok(()) };
     let record = cluster::load(context, name)?;
@@ -36,14 +37,16 @@ pub(crate) fn join(context: &Context, machine: &Machine, printer: &Printer) -> R
     update_all(context, name, Some(&machine.record.name))
 }
 
-/// A swarm encrypts its overlays if its first member has a public address, and filters plain ones by their source.
+/// Returns a warning about overlay networks for a new member, if one applies. A swarm encrypts its overlays if its
+/// first member has a public address, and filters plain ones by their source.
 fn overlay_warning(own: Ipv4Addr, members: &[Ipv4Addr]) -> Option<&'static str> {
     members.iter().any(|other| other.is_private() != own.is_private()).then_some(
         "the cluster mixes private and public addresses, so its overlay traffic may be unencrypted or dropped: see the warnings of `docker info` on each member",
     )
 }
 
-/// Closes the ports of a machine that the cluster's record has just lost, and the others' ports to it. Only warns.
+/// Closes the ports of a machine that was just removed from the cluster's record, and closes the other members' ports
+/// to it. Only warns.
 pub(crate) fn leave(context: &Context, machine: &Machine) {
     let Some(name) = &machine.record.host_options.cluster else { return };
     if machine.driver.manages_firewall() {
@@ -88,7 +91,7 @@ fn update_all(context: &Context, name: &MachineName, required: Option<&MachineNa
     updated.map(drop)
 }
 
-/// A machine with the driver that manages its firewall, whichever workstation created it.
+/// Loads a machine with the driver that manages its firewall, whichever workstation created it.
 pub(crate) fn load(context: &Context, name: &MachineName) -> Result<Machine, Failure> {
     provider::view(Machine::load(context, name)?)
 }
@@ -97,7 +100,8 @@ pub(crate) fn lock(context: &Context, cluster: &MachineName) -> Result<Lock, Fai
     Ok(context.store.lock_firewalls(cluster, LOCK_TIMEOUT, &|| context.cancel().is_cancelled())?)
 }
 
-/// The machines behind each of the cluster's own firewalls, of which it has one at each provider. No group is empty.
+/// Groups the machines by the cluster firewall that protects them. A cluster has one firewall at each provider. No
+/// group is empty.
 pub(crate) fn by_shared_firewall<'a>(
     cluster: &MachineName,
     machines: &'a [Machine],
@@ -109,15 +113,16 @@ pub(crate) fn by_shared_firewall<'a>(
     groups.into_values().collect()
 }
 
-/// The machine through which a shared firewall is updated. It should answer, since it reports the workstation's address.
+/// Returns the machine through which a shared firewall is updated. It should answer, since it reports the workstation's
+/// address.
 fn representative<'a>(group: &[&'a Machine], joining: Option<&MachineName>) -> &'a Machine {
     let answers = |machine: &Machine| moved::connect(machine, ENGINE_PORT).is_ok();
     let joining = group.iter().find(|machine| Some(&machine.record.name) == joining);
     joining.or_else(|| group.iter().find(|machine| answers(machine))).unwrap_or(&group[0])
 }
 
-/// The addresses from which `machine` sees the members: behind NAT, a packet to a private address comes from a private
-/// one, and a packet to a public address from a public one.
+/// Returns the addresses from which `machine` sees the members: behind NAT, a packet to a private address comes from a
+/// private one, and a packet to a public address from a public one.
 fn sources(cluster: &Cluster, machine: &Machine, members: &[Machine]) -> Vec<IpAddr> {
     let own = cluster.members.get(&machine.record.name).map(|member| member.address.to_string());
     let is_private = own == machine.driver.private_address();
@@ -141,7 +146,7 @@ fn set_peers(context: &Context, machine: &Machine, peers: &[IpAddr]) -> Result<(
     in_session(context, machine, |session| machine.driver.set_cluster_peers(session, peers))
 }
 
-/// For a driver's call that changes nothing in the machine's record.
+/// Provides a session for a driver call that changes nothing in the machine's record.
 pub(crate) fn in_session<T>(
     context: &Context,
     machine: &Machine,

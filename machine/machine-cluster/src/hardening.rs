@@ -1,5 +1,5 @@
-//! What releases up to 0.4.0 left open to workers. A new cluster starts closed; an older one may rely on it, and stays as it is
-//! until `rmachine cluster harden`.
+//! Closes the access that releases up to 0.4.0 left open to workers. A new cluster starts closed. An older cluster may
+//! rely on that access, and keeps it until `rmachine cluster harden`.
 
 use std::collections::BTreeSet;
 
@@ -14,9 +14,9 @@ use crate::applications::{Applications, State};
 use crate::connection::{Connection, TIMEOUT};
 use crate::{cluster, keys, quorum};
 
-/// kvd closes the prefix that follows this in a key, to workers and readers.
+/// The key prefix under which closed prefixes are listed. kvd denies workers and readers access to each listed prefix.
 pub(crate) const CLOSED_PREFIXES: &str = "/_rmachine/closed/";
-/// That command came with the same release as these rules.
+/// A command that succeeds only on a release that supports these rules, because both were added together.
 const CHECK_RELEASE: &str = "PATH=/opt/rmachine/bin:$PATH; fleetctl create-key --help";
 
 /// Keeps the units of a new cluster's workers off its managers. Only warns.
@@ -33,7 +33,8 @@ pub fn confine_workers(context: &Context, cluster: &MachineName) {
     }
 }
 
-/// A sentence for each thing that is open, with the command that closes it. `member` is a machine whose kv serves.
+/// Returns a warning for each access that workers still have, with the command that closes it. `member` is a machine
+/// whose kv serves.
 pub fn warnings(context: &Context, cluster: &MachineName, member: &MachineName) -> Vec<String> {
     if !keys::is_administrator(&context.store.cluster(cluster)) {
         return Vec::new();
@@ -49,7 +50,7 @@ pub fn warnings(context: &Context, cluster: &MachineName, member: &MachineName) 
         .collect()
 }
 
-/// Closes everything, and reports what that was.
+/// Applies all missing restrictions, and reports each of them.
 pub fn harden(context: &Context, cluster: &MachineName) -> Result<(), Failure> {
     let observation = quorum::require_majority(context, &cluster::load(context, cluster)?)?;
     for name in observation.statuses.keys() {
@@ -75,7 +76,7 @@ pub fn harden(context: &Context, cluster: &MachineName) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The keys that a closed cluster would have.
+/// Returns the keys that a hardened cluster has and this cluster lacks.
 fn missing(store: &Connection, applications: &Applications<'_>) -> Result<BTreeSet<String>, Failure> {
     let in_use = applications.list()?.into_iter().filter(|(_, state)| *state != State::Revoked);
     let prefixes = in_use.map(|(record, _)| format!("{CLOSED_PREFIXES}{}", record.prefix));
@@ -88,7 +89,7 @@ fn missing(store: &Connection, applications: &Applications<'_>) -> Result<BTreeS
     Ok(missing)
 }
 
-/// What workers can do without this key.
+/// Describes what workers can do without this key.
 fn opening(key: &str) -> String {
     match key.strip_prefix(CLOSED_PREFIXES) {
         Some(prefix) => format!("read and write an application's keys below `{prefix}`"),

@@ -1,4 +1,4 @@
-//! What running machines report as wrong with themselves: fleetd's `/health`, and the engine's `/info`.
+//! The problems that running machines report about themselves: fleetd's `/health`, and the engine's `/info`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::kv::Kv;
 use crate::liveness::Liveness;
 
-/// A manager without a quorum takes up to three seconds.
+/// The timeout for an engine's `/info`. A manager without a quorum takes up to three seconds.
 const INFO_TIMEOUT: Duration = Duration::from_secs(4);
 const SSH_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -22,11 +22,12 @@ const SSH_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Default)]
 #[non_exhaustive]
 pub struct Reports {
-    /// Each with its remedy. Machines without a problem are left out.
+    /// The problems of each machine, with their remedies. Machines without a problem are left out.
     pub problems: BTreeMap<MachineName, Vec<String>>,
     /// The machines that have responded.
     pub answered: BTreeSet<MachineName>,
-    /// Some machine cannot be queried for that reason, so its silence says nothing about the quorum.
+    /// Whether a machine cannot be queried because of an expired certificate. Its silence then says nothing about the
+    /// quorum.
     pub has_expired_certificate: bool,
 }
 
@@ -53,8 +54,8 @@ impl Reports {
         reports
     }
 
-    /// Adds what the engines of running machines report, and the fleetd of bare machines, which only the fleet
-    /// reaches. For a store that has a leader.
+    /// Adds the reports of running machines' engines, and of the fleetd on bare machines, which only the fleet can
+    /// reach. The store must have a leader.
     pub fn add_indirect(
         &mut self,
         context: &Context,
@@ -86,7 +87,7 @@ impl Reports {
     }
 }
 
-/// What one running machine's fleetd reports, or else its engine.
+/// Returns the problems that a running machine's fleetd reports, or else those that its engine reports.
 pub fn of_machine(context: &Context, machine: &Machine) -> Vec<String> {
     let name = &machine.record.name;
     let cluster = machine.record.host_options.cluster.as_ref();
@@ -104,14 +105,15 @@ pub fn of_machine(context: &Context, machine: &Machine) -> Vec<String> {
     })
 }
 
-/// What a machine reports whose state disk has failed. It has stopped its daemons, so this uses ssh.
+/// Returns the report of a machine whose state disk has failed. Such a machine has stopped its daemons, so this uses
+/// ssh.
 pub fn failed_disk(machine: &Machine) -> Option<String> {
     let command = format!("head -c 1000 {}", filesystem_errors::FAILURE_FILE);
     let text = ssh::output_as_root(machine, &command, SSH_TIMEOUT).ok()?;
     Some(text.lines().next()?.replace(char::is_control, " "))
 }
 
-/// Errors of the store are left out: each member reports its own.
+/// Extracts the problems from a health report. Errors of the store are left out: each member reports its own.
 fn problems_in(health: &Value) -> Vec<String> {
     let problems = health["problems"].as_array().into_iter().flatten().filter(|it| it["kind"] != "store");
     problems.filter_map(|it| Some(format!("{}; {}", it["cause"].as_str()?, it["remedy"].as_str()?))).collect()
@@ -125,7 +127,7 @@ fn expiry(name: &MachineName, error: &str) -> Option<String> {
     error.to_lowercase().contains("expired").then(|| format!("{whose} for the cluster has expired; {remedy}"))
 }
 
-/// Null if the engine does not answer.
+/// Returns the engine's `/info`, or null if the engine does not answer.
 pub fn engine_info(machine: &Machine) -> Value {
     let info =
         machine.url().and_then(|url| engine::get(&url, &machine.place.dir, "/info", scaled(INFO_TIMEOUT)));
@@ -137,7 +139,7 @@ fn warnings(info: &Value) -> impl Iterator<Item = &str> {
     warnings.filter_map(|it| it.strip_prefix("WARNING: "))
 }
 
-/// The error of a machine's swarm node, and the warnings of full or damaged disks.
+/// Returns the error of a machine's swarm node, and the warnings of full or damaged disks.
 fn of_engine(info: &Value) -> Vec<String> {
     let disks = warnings(info).filter(|it| it.starts_with("The disk of "));
     info["Swarm"]["Error"]

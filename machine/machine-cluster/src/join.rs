@@ -23,24 +23,25 @@ use crate::quorum::require_majority;
 use crate::routing::{self, PeerAddress};
 use crate::{cluster, daemons, firewall, keys, kubernetes, moved, roles, switch, turn};
 
-/// The store accepts one learner at a time, so machines queue.
+/// How long a machine waits for its turn to join. The store accepts one learner at a time, so machines queue.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(1800);
 
-/// Starts a machine with everything around it, and waits so long for its engine. The program provides it.
+/// A function, provided by the program, that starts a machine and its background processes and waits for its engine up
+/// to a timeout.
 pub type Start = fn(&Context, &mut Machine, &dyn Observer, Duration) -> Result<(), Failure>;
 
 /// How a machine is to join.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Terms {
-    /// Where the other members reach it, unless it is on a switch.
+    /// Where the other members reach the machine, unless it is on a switch.
     pub address: Option<PeerAddress>,
-    /// By default, the role in which it last left a cluster, or else manager.
+    /// The machine's role. The default is the role in which it last left a cluster, or else manager.
     pub role: Option<MemberRole>,
 }
 
 impl Terms {
-    /// The terms that the user named.
+    /// Creates the join options from the user's choices.
     #[must_use]
     pub fn new(address: Option<PeerAddress>, role: Option<MemberRole>) -> Self {
         Self { address, role }
@@ -98,7 +99,7 @@ pub fn join_with(
     add(context, cluster, &mut machine, Some(address), terms.role, &printer, start)
 }
 
-/// As [`join_new_with`], for a manager.
+/// Adds a new machine to a routed cluster as a manager; see [`join_new_with`].
 pub fn join_new(
     context: &Context,
     cluster: &MachineName,
@@ -130,7 +131,7 @@ pub fn join_new_with(
     add(context, cluster, machine, Some(address), terms.role, printer, start)
 }
 
-/// `is_node` says that the machine is to run Kubernetes.
+/// Chooses the machine's address in the cluster. `is_node` says that the machine is to run Kubernetes.
 fn choose_address(
     context: &Context,
     cluster: &MachineName,
@@ -147,7 +148,8 @@ fn choose_address(
     }
 }
 
-/// Without an `address`, the machine gets one on the switch. After a failure it runs alone, as before.
+/// Adds a machine to a cluster. Without an `address`, the machine gets one on the switch. After a failure it runs
+/// alone, as before.
 fn add(
     context: &Context,
     cluster: &MachineName,

@@ -13,7 +13,8 @@ use swarm_node::record::Record;
 use crate::backups::data_key::DataKey;
 use crate::{authority, keys};
 
-/// In a cluster's directory. It has one file for each former CA, with its certificate and its key.
+/// The subdirectory of a cluster's directory for former CAs. It has one file for each former CA, with its certificate
+/// and its key.
 const FORMER: &str = "former-cas";
 const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
 
@@ -35,7 +36,7 @@ pub(crate) enum Secrets {
 }
 
 impl Keyring {
-    /// The CAs that this workstation has, or can get from a manager.
+    /// Returns the CAs that this workstation has, or can get from a manager.
     pub(crate) fn of(context: &Context, cluster: &MachineName) -> Result<Self, Failure> {
         let directory = context.store.cluster(cluster);
         if keys::is_login(&directory) {
@@ -70,7 +71,7 @@ impl Keyring {
         Ok(Self { present, former, data_key: None })
     }
 
-    /// Adds the CA or the data key that a backup brings along. It only opens that backup, and is not stored.
+    /// Adds the CA or the data key that comes with a backup. The key only decrypts that backup, and is not stored.
     pub(crate) fn with_ca_of(mut self, backup: &crate::backups::source::Fetched) -> Result<Self, Failure> {
         if let Some(pem) = &backup.authority {
             self.former.push(parse(pem, Path::new(&backup.origin))?);
@@ -79,7 +80,7 @@ impl Keyring {
         Ok(self)
     }
 
-    /// Decides for a backup that was taken under another CA than the present one.
+    /// Decides how to read the secrets of a backup that was taken under a CA other than the current one.
     pub(crate) fn open(&self, mut backup: Record, present: Option<&Record>) -> Secrets {
         // A swarm keeps its data key for life, whichever workstation has rotated its CA.
         if present.is_some_and(|it| !it.swarm.id.is_empty() && it.swarm.id == backup.swarm.id) {
@@ -98,7 +99,8 @@ impl Keyring {
     }
 }
 
-/// Keeps the CA in a cluster's directory as a former one. The caller is about to replace it, and holds the lock of the keys.
+/// Archives the current CA of a cluster's directory as a former CA. The caller is about to replace it, and holds the
+/// lock of the keys.
 pub(crate) fn retire(directory: &Path) -> Result<(), Failure> {
     let key = directory.join("ca-key.pem");
     if !machine_store::is_there(&key)? {

@@ -1,4 +1,4 @@
-//! The CA of a cluster, the workstation's certificate of it, and each member's. They are issued by
+//! A cluster's CA, and the certificates that it signs for the workstation and for each member. They are issued by
 //! `fleet-join`, as when a manager admits a machine.
 
 use std::net::Ipv4Addr;
@@ -24,11 +24,11 @@ use crate::{authority, cluster, daemons, quorum, roles};
 
 /// Where a running machine keeps its new key until that is certified.
 const NEXT_KEY: &str = "/var/lib/fleet/next-key.pem";
-/// A machine's certificate as a member, and its key if that was created for a boot config.
+/// The files of a machine's certificate as a member, and its key if that was created for a boot config.
 pub const MEMBER: [&str; 2] = ["member.pem", "member-key.pem"];
 
-/// The CA and the workstation's certificate; created when missing. A storage path that has only logged in reads the CA's
-/// key from a manager, and does not store it. The caller holds the lock.
+/// Returns the CA and the workstation's certificate, and creates them if they are missing. A storage path that has only
+/// logged in reads the CA's key from a manager, and does not store it. The caller holds the lock.
 pub fn cluster_keys(context: &Context, name: &MachineName) -> Result<(Pair, Pair), Failure> {
     let dir = context.store.cluster(name);
     if is_login(&dir) {
@@ -61,7 +61,7 @@ pub fn cluster_keys(context: &Context, name: &MachineName) -> Result<(Pair, Pair
     Ok((ca, user))
 }
 
-/// Whether a cluster's directory has a personal credential instead of the CA's key.
+/// Returns whether a cluster's directory has a personal credential instead of the CA's key.
 pub fn is_login(directory: &Path) -> bool {
     machine_control::credential::user(directory).is_some()
 }
@@ -78,13 +78,13 @@ pub fn check_can_admit(context: &Context, name: &MachineName) -> Result<(), Fail
     }
 }
 
-/// Whether the certificate in a cluster's directory may change the cluster.
+/// Returns whether the certificate in a cluster's directory may change the cluster.
 pub(crate) fn is_administrator(directory: &Path) -> bool {
     let certificate = CertificateDer::from_pem_file(directory.join("cert.pem"));
     certificate.is_ok_and(|it| CertificateRole::of(&it) == Some(CertificateRole::Admin))
 }
 
-/// The CA alone, for a caller that does not hold the lock.
+/// Returns the CA alone, for a caller that does not hold the lock.
 pub fn authority_pair(context: &Context, name: &MachineName) -> Result<Pair, Failure> {
     let _lock = cluster::lock(context, name)?;
     Ok(cluster_keys(context, name)?.0)
@@ -108,9 +108,8 @@ pub(crate) fn renew_client(dir: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What a machine is called in its cluster. Unlike its engine's certificate, this one does not name the
-/// address that QEMU's own network gives to every machine, nor patterns: no two members may have a name in
-/// common.
+/// Returns the names for a machine's cluster certificate. Unlike its engine's certificate, this one does not name the
+/// address that QEMU's own network gives to every machine, nor patterns: no two members may have a name in common.
 pub(crate) fn member_names(machine: &Machine, address: Ipv4Addr) -> Vec<String> {
     let host_name = machine.record.name.host_name();
     let own = [host_name.as_str(), "localhost", "127.0.0.1", "::1", &address.to_string()];
@@ -126,7 +125,8 @@ pub(crate) fn member_names(machine: &Machine, address: Ipv4Addr) -> Vec<String> 
     names
 }
 
-/// Gives a member a new certificate, whatever the old one is worth. Its daemons read the files again by themselves.
+/// Gives a member a new certificate, even if the old one is still valid. Its daemons read the files again by
+/// themselves.
 fn renew_member(context: &Context, machine: &Machine) -> Result<(), Failure> {
     let Some(cluster) = &machine.record.host_options.cluster else { return Ok(()) };
     let name = &machine.record.name;
@@ -144,7 +144,7 @@ fn renew_member(context: &Context, machine: &Machine) -> Result<(), Failure> {
     certify(machine, &shell, &authority_pair(context, cluster)?, role, member.address).map(drop)
 }
 
-/// Lets a running machine create a key, installs a certificate for it there, and returns that.
+/// Lets a running machine create a key, installs a certificate for it there, and returns the certificate.
 pub(crate) fn certify(
     machine: &Machine,
     shell: &Shell,
@@ -168,7 +168,7 @@ pub(crate) fn certify(
     Ok(cert)
 }
 
-/// A signing request for a new key at [`NEXT_KEY`].
+/// Returns a signing request for a new key at [`NEXT_KEY`].
 fn request_from(shell: &Shell, id: Uuid) -> Result<String, Failure> {
     let output = shell.root(&format!(
         "PATH=/opt/rmachine/bin:$PATH; fleetctl create-key --help >/dev/null 2>&1 || exit 0; \
@@ -185,7 +185,8 @@ fn request_from(shell: &Shell, id: Uuid) -> Result<String, Failure> {
     Ok(request)
 }
 
-/// The certificate and key for a boot config: those in `dir` if they have this role and these names, else new ones.
+/// Returns the certificate and key for a boot config: those in `dir` if they have this role and these names, else new
+/// ones.
 pub(crate) fn member_pair(
     dir: &Path,
     ca: &Pair,
@@ -225,7 +226,7 @@ fn sign(
         .map_err(|error| pki(&error))
 }
 
-/// The role in a machine's certificate.
+/// Returns the role in a machine's certificate.
 fn role_of(pem: &str) -> Option<MemberRole> {
     match CertificateRole::of(&CertificateDer::from_pem_slice(pem.as_bytes()).ok()?)? {
         CertificateRole::Machine { role, .. } => Some(role),
@@ -233,7 +234,7 @@ fn role_of(pem: &str) -> Option<MemberRole> {
     }
 }
 
-/// The list of revoked certificates that a machine begins with.
+/// Returns the list of revoked certificates that a machine begins with.
 pub(crate) fn no_revocations(ca: &Pair) -> Result<String, Failure> {
     load(ca)?.revocation_list(&[], 0, OffsetDateTime::now_utc()).map_err(|error| pki(&error))
 }

@@ -25,11 +25,13 @@ use uuid::Uuid;
 use crate::cluster::{endpoint, machines};
 use crate::keys;
 
-/// One request to one member. A machine that is down may take the connection and say nothing.
+/// The timeout of one request to one member. A machine that is down may accept the connection and never respond.
 const READ_TIMEOUT: Duration = Duration::from_secs(4);
-/// A change is through only when most members have it; asking again too soon would be another change.
+/// The timeout of a change, which completes only when a majority has it. Retrying too soon would submit a second
+/// change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
-/// After this a read goes to the next fleetd as well: one may be waiting for a member that just died.
+/// The delay after which a read is also sent to the next fleetd, since the first may be waiting for a member that just
+/// died.
 const HEDGE_DELAY: Duration = Duration::from_millis(300);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 const LONGEST_RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -42,18 +44,18 @@ pub struct Kv {
     name: MachineName,
     tls: Tls,
     runtime: Runtime,
-    /// Name of each machine with where its kv and its fleetd are.
+    /// The name, the kv endpoint and the fleetd endpoint of each machine.
     machines: Vec<(MachineName, Option<String>, Option<String>)>,
 }
 
-/// What one member says of itself.
+/// The status that one kv member reports.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct KvStatus {
     pub id: u64,
     pub leader: u64,
     pub revision: u64,
-    /// Why it refuses writes, for example.
+    /// The member's errors, such as the reason why it refuses writes.
     pub errors: Vec<String>,
 }
 
@@ -75,7 +77,7 @@ impl KvStatus {
 }
 
 impl Kv {
-    /// To all machines of a cluster that are in the store.
+    /// Creates a client for all stored machines of a cluster.
     pub fn of(context: &Context, name: &MachineName) -> Result<Self, Failure> {
         let mut found = machines(context, name)?;
         found.retain(|machine| !machine_control::address::is_displaced(machine));
@@ -103,17 +105,17 @@ impl Kv {
         self.machines.sort_by_key(|(name, ..)| name == machine);
     }
 
-    /// The kv endpoints, by machine.
+    /// Returns the kv endpoints, by machine.
     pub fn endpoints(&self) -> impl Iterator<Item = (&MachineName, &str)> {
         self.machines.iter().filter_map(|(name, kv, _)| Some((name, kv.as_deref()?)))
     }
 
-    /// The same for fleetd.
+    /// Returns the fleetd endpoints, by machine.
     pub(crate) fn fleet_endpoints(&self) -> impl Iterator<Item = (&MachineName, &str)> {
         self.machines.iter().filter_map(|(name, _, fleet)| Some((name, fleet.as_deref()?)))
     }
 
-    /// A request below `/access`.
+    /// Sends a request below `/access`.
     pub(crate) fn call_for_users(&self, request: Request) -> Result<Value, Failure> {
         self.call_fleet_within(request, CHANGE_TIMEOUT).map_err(|error| match error {
             RequestError::Unknown { .. } => Failure::new("a manager is too old for users")
@@ -122,14 +124,14 @@ impl Kv {
         })
     }
 
-    /// The member list, from the first one that answers.
+    /// Returns the member list, from the first member that answers.
     pub fn members(&self) -> Result<Vec<KvMember>, Failure> {
         let answer = self.any("/v3/cluster/member/list", &json!({ "linearizable": true }))?;
         let members = answer["members"].as_array().map(Vec::as_slice).unwrap_or_default();
         Ok(members.iter().map(member).collect())
     }
 
-    /// The member list of this machine's kv, possibly stale: it answers without a majority too.
+    /// Returns the member list of this machine's kv, possibly stale: it answers without a majority too.
     pub(crate) fn members_seen_by(&self, machine: &MachineName) -> Result<Vec<KvMember>, Failure> {
         let answer =
             self.call(self.endpoint(machine)?, "/v3/cluster/member/list", &json!({ "linearizable": false }))?;
@@ -154,7 +156,7 @@ impl Kv {
         Ok(())
     }
 
-    /// What one machine's kv says.
+    /// Returns the status of one machine's kv.
     pub fn status(&self, machine: &MachineName) -> Result<KvStatus, Failure> {
         Ok(KvStatus::read(&self.call(self.endpoint(machine)?, "/v3/maintenance/status", &json!({}))?))
     }
@@ -164,19 +166,19 @@ impl Kv {
         found.ok_or_else(|| Failure::new(format!("machine `{machine}` has no kv that is reached")))
     }
 
-    /// What the kv of each machine says that answers, queried all at once.
+    /// Queries the kv of all machines in parallel, and returns the statuses of those that answer.
     pub fn statuses(&self) -> BTreeMap<MachineName, KvStatus> {
         let urls = self.endpoints().map(|(name, at)| (name, format!("https://{at}/v3/maintenance/status")));
         let answers = self.call_each(urls, Some("{}")).into_iter();
         answers.filter_map(|(name, answer)| Some((name, KvStatus::read(&answer.ok()?)))).collect()
     }
 
-    /// The health that each machine's fleetd reports, or why it does not answer.
+    /// Returns the health that each machine's fleetd reports, or why it does not answer.
     pub(crate) fn healths(&self) -> Vec<(MachineName, Result<Value, String>)> {
         self.get_from_each("/health", |_| true)
     }
 
-    /// A GET of a path below the prefix of fleet's API, from all `chosen` machines at once.
+    /// Sends a GET to all `chosen` machines in parallel. `path` is relative to the prefix of fleet's API.
     pub(crate) fn get_from_each(
         &self,
         path: &str,
@@ -191,7 +193,7 @@ impl Kv {
         self.call_each(urls, None)
     }
 
-    /// Calls all at once: a POST with a body, else a GET.
+    /// Requests all URLs in parallel, with POST if there is a body and with GET otherwise.
     fn call_each<'a>(
         &self,
         urls: impl Iterator<Item = (&'a MachineName, String)>,
@@ -212,19 +214,19 @@ impl Kv {
         self.runtime.block_on(futures_util::future::join_all(calls))
     }
 
-    /// Alarms that are raised, as words.
+    /// Returns the names of the raised alarms.
     pub fn alarms(&self) -> Result<Vec<String>, Failure> {
         let answer = self.any("/v3/maintenance/alarm", &json!({ "action": "GET" }))?;
         let alarms = answer["alarms"].as_array().map(Vec::as_slice).unwrap_or_default();
         Ok(alarms.iter().filter_map(|alarm| Some(alarm["alarm"].as_str()?.to_owned())).collect())
     }
 
-    /// A GET of a path below the prefix of fleet's API, with all its pages, from the first fleetd that answers.
+    /// Gets all pages of `path` from the first fleetd that answers. `path` is relative to the prefix of fleet's API.
     pub fn fleet(&self, path: &str) -> Result<Value, Failure> {
         Ok(crate::pages::read_all(path, |path| self.call_fleet(Request::get(path)))?)
     }
 
-    /// The state of host updates; `None` from a release without an updater.
+    /// Returns the state of host updates; `None` from a release without an updater.
     pub fn updates(&self) -> Result<Option<Value>, Failure> {
         match self.call_fleet(Request::get("/updates")) {
             Err(RequestError::Unknown { .. }) => Ok(None),
@@ -232,8 +234,8 @@ impl Kv {
         }
     }
 
-    /// A sentence for each swarm replica that has left data behind or waits for it, and whether it waits. Older managers
-    /// report none.
+    /// Returns a message for each swarm replica that has left data behind or waits for it, and whether it waits. Older
+    /// managers report none.
     pub fn volume_notes(&self) -> Result<Vec<(String, bool)>, Failure> {
         let answer = match self.call_fleet(Request::get("/volumes")) {
             Err(RequestError::Unknown { .. }) => Value::Null,
@@ -246,7 +248,7 @@ impl Kv {
             .collect())
     }
 
-    /// The names of the swarm tasks on a machine. Older managers report none.
+    /// Returns the names of the swarm tasks on a machine. Older managers report none.
     pub(crate) fn tasks_on(&self, id: Uuid) -> Result<Vec<String>, Failure> {
         let answer = match self.call_fleet(Request::get(&format!("/tasks/{}", id.simple()))) {
             Err(RequestError::Unknown { .. }) => Value::Null,
@@ -255,7 +257,7 @@ impl Kv {
         Ok(answer.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect())
     }
 
-    /// The health of one machine, through the first fleetd that answers.
+    /// Returns the health of one machine, through the first fleetd that answers.
     pub(crate) fn health_of(&self, id: Uuid) -> Result<Value, Failure> {
         Ok(self.call_fleet(Request::health(Some(&id.simple().to_string())))?)
     }
@@ -270,17 +272,17 @@ impl Kv {
         self.change_fleet(Request::drain(&id.simple().to_string(), false))
     }
 
-    /// Takes a machine out of the fleet: its certificates are good no more.
+    /// Removes a machine from the fleet, which invalidates its certificates.
     pub(crate) fn remove_machine(&self, id: Uuid) -> Result<(), Failure> {
         self.remove_member(&id.simple().to_string())
     }
 
-    /// The same by the id in its certificate.
+    /// Removes a member from the fleet by the id in its certificate.
     pub(crate) fn remove_member(&self, id: &str) -> Result<(), Failure> {
         self.change_fleet(Request::remove_machine(id, true))
     }
 
-    /// Lets a machine into the fleet that was taken out of it once.
+    /// Allows a machine that was removed from the fleet to join again.
     pub(crate) fn readmit_machine(&self, id: Uuid) -> Result<(), Failure> {
         self.change_fleet(Request::new(Method::PUT, &format!("/machines/{}", id.simple())))
     }
@@ -306,7 +308,7 @@ impl Kv {
         }
     }
 
-    /// A request below `/backups`. The manager may first try a bucket.
+    /// Sends a request below `/backups`. The manager may first try a bucket.
     pub(crate) fn call_backups(&self, request: Request) -> Result<Value, Failure> {
         match self.call_fleet_within(request, CHANGE_TIMEOUT) {
             Err(RequestError::Unknown { .. }) => {
@@ -317,7 +319,7 @@ impl Kv {
         }
     }
 
-    /// What the fleet does not know of needs no change.
+    /// Sends a change to the fleet. If the fleet does not know the target, that counts as success.
     fn change_fleet(&self, request: Request) -> Result<(), Failure> {
         match self.call_fleet(request) {
             Ok(_) | Err(RequestError::Unknown { .. }) => Ok(()),
@@ -325,7 +327,7 @@ impl Kv {
         }
     }
 
-    /// Replaces the workers' join token with one that is valid for so long.
+    /// Replaces the workers' join token with one that is valid for `life`.
     pub(crate) fn rotate_worker_token(&self, life: Duration) -> Result<fleet_join::JoinToken, Failure> {
         let body = json!({ "validSeconds": life.as_secs() }).to_string();
         let answer =
@@ -334,12 +336,12 @@ impl Kv {
         token.map_err(|error| Failure::because("the fleet gave no join token", &error))
     }
 
-    /// A POST of an empty object to fleet's API.
+    /// Posts an empty object to fleet's API.
     pub fn post_to_fleet(&self, path: &str) -> Result<Value, Failure> {
         Ok(self.call_fleet(Request::new(Method::POST, path).with_body("{}"))?)
     }
 
-    /// A token that lets this machine in, once, as a worker of these names.
+    /// Creates a single-use token with which this machine joins as a worker with these names.
     pub fn invite(&self, id: Uuid, names: &[String], good_for: Duration) -> Result<String, Failure> {
         let request = json!({
             "machineID": id.simple().to_string(),
@@ -358,7 +360,7 @@ impl Kv {
         self.call_fleet_within(request, limit)
     }
 
-    /// `limit` is the time that each member has for its answer.
+    /// Sends a request to each fleetd until one answers. `limit` is the time that each member has for its answer.
     fn call_fleet_within(&self, request: Request, limit: Duration) -> Result<Value, RequestError> {
         let Request { method, target: path, body, .. } = request;
         let body = Some(String::from_utf8_lossy(&body).into_owned());
@@ -402,7 +404,8 @@ impl Kv {
         })
     }
 
-    /// Tries one member after the other. What a voter refuses, no other would grant.
+    /// Sends a request to one member after the other. A voter's refusal is final, since no other member would grant the
+    /// request.
     fn any(&self, path: &str, request: &Value) -> Result<Value, RequestError> {
         let mut last = RequestError::NoneRuns { cluster: self.name.clone() };
         for (_, at) in self.endpoints() {
@@ -440,7 +443,7 @@ enum RequestError {
     /// A member rejected the request.
     #[error("{0}")]
     Refused(String),
-    /// There is no such thing.
+    /// The requested resource does not exist.
     #[error("the fleet does not know {path}")]
     Unknown { path: String },
     #[error("{url} answered {status}: {body}")]
@@ -485,7 +488,8 @@ impl From<RequestError> for Failure {
     }
 }
 
-/// Tries again until it works or `limit`, [scaled] by `--timeout`, is over; returns the last error. Ctrl-C ends it.
+/// Retries `attempt` until it succeeds, the user presses Ctrl-C, or `limit` ([scaled] by `--timeout`) expires. On
+/// expiry, returns the last error.
 pub fn eventually<T>(
     context: &Context,
     limit: Duration,
@@ -500,7 +504,7 @@ pub fn eventually<T>(
     outcome.ok_or_else(|| Failure::new("interrupted"))
 }
 
-/// As [`eventually`] for cleaning up, which Ctrl-C must not end.
+/// Retries as [`eventually`] does, but ignores Ctrl-C, which must not interrupt a clean-up.
 pub fn retry<T>(limit: Duration, mut attempt: impl FnMut() -> Result<T, Failure>) -> Result<T, Failure> {
     let start = Instant::now();
     loop {
@@ -535,7 +539,7 @@ fn member(value: &Value) -> KvMember {
     )
 }
 
-/// 64-bit numbers are strings in protobuf's JSON.
+/// Parses a 64-bit number, which protobuf's JSON encodes as a string.
 pub(crate) fn id(value: &Value) -> u64 {
     value.as_u64().or_else(|| value.as_str()?.parse().ok()).unwrap_or(0)
 }

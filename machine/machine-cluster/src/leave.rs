@@ -1,4 +1,4 @@
-//! `rmachine cluster leave`: a machine continues alone, and what it ran moves to others first.
+//! `rmachine cluster leave`: moves a machine's workloads to other members, after which the machine continues alone.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -18,9 +18,10 @@ use crate::kv::{Kv, eventually};
 use crate::membership::{Departure, plan_departures};
 use crate::{cluster, daemons, detached, firewall, join, kubernetes, roles};
 
-/// For units to move away from a machine that leaves.
+/// How long to wait for units to move away from a machine that leaves.
 const MOVE_LIMIT: Duration = Duration::from_secs(15);
-/// For the next swarm task to move away. Its successor may have to pull an image and become healthy first.
+/// How long to wait for the next swarm task to move away. Its successor may have to pull an image and become healthy
+/// first.
 const TASK_LIMIT: Duration = Duration::from_secs(120);
 
 /// Takes machines off their clusters; they keep running.
@@ -68,7 +69,8 @@ fn leave_one(context: &Context, departure: &Departure, name: &MachineName) -> Re
     Ok(())
 }
 
-/// Keeps of a machine what it needs alone. It runs on as it is until its next start.
+/// Strips a machine's configuration down to what it needs outside a cluster. The machine runs unchanged until its next
+/// start.
 pub(crate) fn detach(context: &Context, name: &MachineName) -> Result<Machine, Failure> {
     let mut machine = Machine::load(context, name)?;
     // Its certificate was revoked: should the machine join again, it needs another.
@@ -109,7 +111,8 @@ pub fn drain(context: &Context, cluster: &MachineName, name: &MachineName) -> Re
     units_moved.and(wait_for_tasks(context, &kv, id))
 }
 
-/// Tasks move in their service's update order, so this waits for as long as they keep leaving.
+/// Waits until a machine's swarm tasks have moved. Tasks move in their service's update order, so this waits for as
+/// long as they keep leaving.
 fn wait_for_tasks(context: &Context, kv: &Kv, id: Uuid) -> Result<(), Failure> {
     let mut remaining = kv.tasks_on(id)?.len();
     while remaining > 0 {

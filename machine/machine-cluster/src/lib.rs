@@ -14,7 +14,8 @@
 //! | who has access | [`users`] |
 //! | Kubernetes on a cluster | [`kubernetes`] |
 //!
-//! It is a part of the program `rmachine`: it reports to the user on stderr, and starts that program's hidden commands.
+//! This crate is part of the program `rmachine`: it reports to the user on stderr, and starts that program's hidden
+//! commands.
 
 pub mod addresses;
 mod admissions;

@@ -14,9 +14,9 @@ use machine_types::{MachineName, State};
 use crate::{cluster, joined};
 
 const STATE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Allows for one lost SYN. The kernel accepts a connection however busy the daemon is.
+/// The connect timeout, which allows for one lost SYN. The kernel accepts a connection however busy the daemon is.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
-/// For the state of a machine that accepted no connection.
+/// The timeout for the state of a machine that accepted no connection.
 const SHORT_STATE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What is known of a machine without its daemons.
@@ -24,7 +24,7 @@ const SHORT_STATE_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct Liveness {
     pub machine: Machine,
     pub state: Option<State>,
-    /// A request to it could only fail, perhaps after a timeout.
+    /// Whether a request to the machine could only fail, perhaps after a timeout.
     pub is_unreachable: bool,
 }
 
@@ -57,12 +57,12 @@ pub fn probe(context: &Context, cluster: &Cluster) -> BTreeMap<MachineName, Live
     })
 }
 
-/// Whether a machine has a record, or is being made right now.
+/// Returns whether a machine has a record, or is being created right now.
 pub fn is_there(context: &Context, machine: &MachineName) -> bool {
     context.store.exists(machine) || context.store.is_announced(machine)
 }
 
-/// Why a machine of a cluster is not there, and what to type.
+/// Explains why a cluster's machine is missing, and which command fixes that.
 pub fn absence(
     cluster: &MachineName,
     machine: &MachineName,

@@ -1,4 +1,4 @@
-//! Whether this workstation is so busy that the members of a cluster would take each other for lost.
+//! Whether this workstation is so busy that the members of a cluster would consider each other lost.
 //!
 //! The load average lags by minutes: it is high after a build that has ended, and low beside one that has just begun.
 
@@ -7,12 +7,13 @@ use std::time::Duration;
 use machine_control::failure::Failure;
 
 const VARIABLE: &str = "RMACHINE_OVERLOADED";
-/// With more other threads than this for each CPU, an emulated member has little more than it needs while idle.
+/// The number of other threads per CPU above which the workstation is overloaded. An emulated member then gets little
+/// more CPU time than it needs while idle.
 const THREADS_PER_CPU: usize = 3;
 const SAMPLES: usize = 10;
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// As the user says, or else as measured.
+/// Returns whether the workstation is overloaded, by the user's setting or else by measurement.
 pub(crate) fn is_overloaded() -> Result<bool, Failure> {
     match std::env::var_os(VARIABLE).unwrap_or_default().to_str() {
         Some("") => Ok(measure()),
@@ -22,7 +23,7 @@ pub(crate) fn is_overloaded() -> Result<bool, Failure> {
     }
 }
 
-/// Takes a second if it is overloaded, and no time if it is idle.
+/// Measures whether the workstation is overloaded. This takes a second under load, and no time when idle.
 fn measure() -> bool {
     for _ in 0..SAMPLES {
         if !workstation_os::runnable_threads_and_cpus().is_some_and(is_too_many) {

@@ -29,17 +29,19 @@ use crate::liveness::{absence, is_there};
 use crate::plan::Plan;
 use crate::{cluster, daemons, health, keys};
 
-/// An emulated machine stalls for longer than etcd's 100 ms now and then, and heartbeats are most of its idle load.
-/// The election timeout follows from this, and is part of how soon a lost machine's units run elsewhere.
+/// The kv heartbeat interval. An emulated machine stalls for longer than etcd's 100 ms now and then, and heartbeats are
+/// most of its idle load. The election timeout follows from this, and is part of how soon a lost machine's units run
+/// elsewhere.
 const HEARTBEAT_MS: u32 = 300;
-/// For busy machines that wait for a CPU: an answer that outlasts the election timeout counts as lost. With more, kv's
-/// shortest lease would let fleet's scheduler outlast the machines' leases in an outage.
+/// The heartbeat interval for busy machines that wait for a CPU, where a response slower than the election timeout
+/// counts as lost. With a longer interval, kv's shortest lease would let fleet's scheduler outlast the machines' leases
+/// in an outage.
 const CROWDED_HEARTBEAT_MS: u32 = 500;
-/// From a machine's engine to its vote.
+/// The time allowed from the start of a machine's engine until its kv votes.
 pub(crate) const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
-/// From a machine's registration until it reports no problem.
+/// The time allowed from a machine's registration until it reports no problem.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// For another machine of the cluster to say whether it runs.
+/// The timeout for querying whether another machine of the cluster runs.
 const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Makes a machine that has not booted yet known to the others, and writes the cluster's part of its boot config.
@@ -99,7 +101,7 @@ pub(crate) fn configure(
     Ok(())
 }
 
-/// Makes a machine known to the record and the store in place of its former self, and returns its address.
+/// Registers a machine in the record and the store, replacing any earlier membership, and returns its address.
 pub(crate) fn announce(
     context: &Context,
     plan: &Plan,
@@ -130,7 +132,7 @@ pub(crate) fn announce(
     Ok(address)
 }
 
-/// The cluster's part of a machine's Ignition config.
+/// Returns the cluster's part of a machine's Ignition config.
 fn member_config(
     context: &Context,
     plan: &Plan,
@@ -171,8 +173,8 @@ fn member_config(
     }))
 }
 
-/// Removes the machine's former member from the store, and adds a manager's new one. One learner at a
-/// time is etcd's rule, so this waits for others that are on their way.
+/// Removes the machine's former member from the store, and adds a new member for a manager. etcd allows one learner at
+/// a time, so this waits for other machines that are joining.
 fn replace_store_member(
     context: &Context,
     cluster: &MachineName,
@@ -260,14 +262,14 @@ fn mark_complete(context: &Context, plan: &Plan, name: &MachineName) -> Result<(
     cluster::save(context, &cluster)
 }
 
-/// Lets a learner vote as soon as it has learned enough.
+/// Promotes a learner to a voter as soon as it has caught up.
 pub(crate) fn promote(context: &Context, cluster: &MachineName, id: u64) -> Result<(), Failure> {
     eventually(context, JOIN_TIMEOUT, || {
         Kv::of(context, cluster)?.change_members(|all| members::promote(all, id))
     })
 }
 
-/// Waits until the fleet has the machines of this command, and says how the cluster is.
+/// Waits until the fleet has the machines of this command, and reports the cluster's state.
 pub fn wait_for_fleet(
     context: &Context,
     cluster: &MachineName,

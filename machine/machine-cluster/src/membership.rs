@@ -1,4 +1,4 @@
-//! Takes machines off their clusters: off the store, the fleet and the record, in this order.
+//! Removes machines from their clusters: from the store, the fleet and the record, in this order.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use crate::kv::{Kv, KvMember, retry};
 use crate::quorum::observe;
 use crate::{cluster, daemons, joined, kubernetes, moved};
 
-/// A store that just lost its leader refuses for a moment.
+/// How long to retry, because a store that just lost its leader refuses requests for a moment.
 const SETTLE: Duration = Duration::from_secs(15);
 
-/// Takes a machine off the store and the fleet of its cluster, and then off the record. Who is a member, the store
-/// says: a record may be wrong after an interrupted command.
+/// Removes a machine from its cluster's store and fleet, and then from the record. The store's member list is
+/// authoritative, since the record may be wrong after an interrupted command.
 pub(crate) fn deregister(
     context: &Context,
     cluster: &MachineName,
@@ -50,7 +50,8 @@ pub(crate) fn deregister(
     forget(context, &mut record, name)
 }
 
-/// The members of the store that go with a machine. An address that has changed hands does not show whose one is.
+/// Returns the store members to remove with a machine. An address that was reassigned does not identify a member's
+/// machine.
 fn removals(
     record: &Cluster,
     name: &MachineName,
@@ -76,7 +77,7 @@ fn removals(
     members::remove_machine(all, store_name, &url)
 }
 
-/// Takes a machine off the record alone.
+/// Removes a machine from the cluster's record only.
 pub(crate) fn forget_silently(
     context: &Context,
     cluster: &MachineName,
@@ -100,13 +101,14 @@ fn forget(context: &Context, record: &mut Cluster, name: &MachineName) -> Result
 /// What has to be done in a cluster before machines of it are removed.
 pub struct Departure {
     cluster: MachineName,
-    /// In the order in which the store lets them go.
+    /// The machines, in the order in which the store allows their removal.
     machines: Vec<MachineName>,
-    /// Whether the store cannot or need not be asked: it has no majority, or all of it goes.
+    /// Whether to skip the store, because it has no majority or all its members are leaving.
     silently: bool,
 }
 
-/// Finds out which clusters these machines leave, and asks if others lose the majority by that. Changes nothing.
+/// Finds out which clusters these machines leave, and asks for confirmation if the remaining machines would lose the
+/// majority. Changes nothing.
 pub fn plan_departures(
     context: &Context,
     clusters: Vec<Cluster>,
@@ -178,12 +180,12 @@ impl Departure {
         &self.machines
     }
 
-    /// Whether a store stays that serves others.
+    /// Returns whether the store continues to serve other machines.
     pub(crate) fn has_others(&self) -> bool {
         !self.silently
     }
 
-    /// Takes one of the machines off the cluster.
+    /// Removes one of the departing machines from the cluster.
     pub fn depart(&self, context: &Context, name: &MachineName) -> Result<(), Failure> {
         // A manager that joined by itself runs on, and must not keep the CA's key. Only a member can confirm a login.
         let is_joined_manager =

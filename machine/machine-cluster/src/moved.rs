@@ -1,5 +1,5 @@
-//! Follows addresses that changed outside rmachine: a machine's, after its provider stopped and started it or its
-//! router gave it another, and this workstation's, which a cluster's firewall must admit.
+//! Handles addresses that changed outside rmachine. A machine's address changes when its provider restarts it or its
+//! router reassigns it. This workstation's address can change too, and a cluster's firewall must admit it.
 
 mod find;
 mod identity;
@@ -133,14 +133,14 @@ fn admit(context: &Context, name: &MachineName) {
     firewall::update(context, name);
 }
 
-/// Whether a running machine's firewall keeps this workstation out.
+/// Returns whether a running machine's firewall keeps this workstation out.
 fn drops_packets(machine: &Machine) -> bool {
     machine.driver.manages_firewall()
         && connect(machine, ENGINE_PORT).is_ok()
         && [FLEET_PORT, KV_PORT].into_iter().any(|port| is_dropped(connect(machine, port)))
 }
 
-/// What to do for a cluster without a majority. A computer that does not answer may be off, or elsewhere.
+/// Returns advice for a cluster without a majority. A computer that does not answer may be off, or at another address.
 pub fn advice(context: &Context, quorum: &Quorum) -> String {
     let silent = quorum.silent();
     if quorum.survivor().is_none()
@@ -166,7 +166,7 @@ pub fn advice(context: &Context, quorum: &Quorum) -> String {
     advice
 }
 
-/// What to do if a firewall may be all that separates this workstation from a member.
+/// Returns advice if a firewall may be all that separates this workstation from a member.
 fn firewall_advice(context: &Context, cluster: &MachineName, member: &MachineName) -> Option<String> {
     let machine = firewall::load(context, member).ok()?;
     if !machine.driver.manages_firewall() || !is_dropped(connect(&machine, KV_PORT)) {
@@ -183,7 +183,8 @@ fn firewall_advice(context: &Context, cluster: &MachineName, member: &MachineNam
     Some(format!("they may be healthy, with a firewall that shuts this workstation out; {remedy}"))
 }
 
-/// A firewall drops packets, while a daemon that is down refuses them.
+/// Returns whether a connection attempt was dropped. A firewall drops packets, while a daemon that is down refuses
+/// them.
 fn is_dropped(attempt: Result<(), ErrorKind>) -> bool {
     attempt == Err(ErrorKind::TimedOut)
 }

@@ -21,21 +21,21 @@ use crate::{cluster, discovery, keys};
 pub struct Plan {
     pub name: MachineName,
     pub(crate) entries: BTreeMap<MachineName, Entry>,
-    /// The machines among them that get neither a member of the store nor the CA's key.
+    /// The new machines that get neither a member of the store nor the CA's key.
     workers: Vec<MachineName>,
     /// Addresses of initial members that a list names.
     pub(crate) listed: Vec<Ipv4Addr>,
-    /// The service that initial members register at, as they reach it.
+    /// The discovery service that initial members register at, as they reach it.
     pub(crate) service: Option<String>,
-    /// Whether they run more of Kubernetes' control planes than this workstation has CPUs.
+    /// Whether the machines run more Kubernetes control planes than this workstation has CPUs.
     pub(crate) is_crowded: bool,
-    /// Whether other work leaves them only a small share of a CPU.
+    /// Whether other work leaves the machines only a small share of a CPU.
     pub(crate) is_overloaded: bool,
-    /// Others must not take these machines for abandoned while they have no record yet.
+    /// The locks that keep other commands from treating these machines as abandoned while they have no record yet.
     _announced: Vec<Lock>,
-    /// Whether the cluster begins with this command.
+    /// Whether this command creates the cluster.
     is_new: bool,
-    /// Initial members that must serve before any of them can, or 0 if others decide on that.
+    /// The number of initial members that must run before any can serve, or 0 if this command does not decide that.
     needed: usize,
     /// Machines of this command that failed so far.
     failed: Mutex<BTreeSet<MachineName>>,
@@ -46,12 +46,12 @@ impl Plan {
         if self.workers.contains(name) { MemberRole::Worker } else { MemberRole::Manager }
     }
 
-    /// Notifies the other machines of this command that this one will not come.
+    /// Notifies the other machines of this command that this one has failed.
     pub fn note_failure(&self, name: &MachineName) {
         self.failed.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone());
     }
 
-    /// Why waiting for the store is in vain: too few of its initial members are left.
+    /// Returns a failure if too few initial members are left for the store ever to serve.
     pub(crate) fn lost_majority(&self) -> Option<Failure> {
         let failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
         let managers = self.entries.keys().filter(|name| !self.workers.contains(name));
@@ -65,7 +65,7 @@ impl Plan {
         })
     }
 
-    /// For a machine that comes by itself.
+    /// Creates the plan for a single machine.
     pub(crate) fn of_one(
         cluster: &MachineName,
         machine: &MachineName,
@@ -89,7 +89,8 @@ impl Plan {
     }
 }
 
-/// Fails if a cluster has members besides these, and no quorum to admit more. `None` if it has no others.
+/// Fails if a cluster has members besides these machines, but no quorum to admit more. Returns `None` if it has no
+/// other members.
 pub fn majority(
     context: &Context,
     cluster: &Cluster,
@@ -102,7 +103,7 @@ pub fn majority(
 }
 
 /// Decides which machines on a switch bootstrap the cluster and which join it, and saves that after all checks.
-/// `control_planes` is how many of them will run that of Kubernetes.
+/// `control_planes` is how many of them will run Kubernetes' control plane.
 pub fn decide(
     context: &Context,
     name: MachineName,
@@ -113,7 +114,7 @@ pub fn decide(
     decide_with_workers(context, name, names, &[], discovery_url, control_planes)
 }
 
-/// As [`decide`], for new managers and new workers.
+/// Plans as [`decide`] does, for new workers as well as new managers.
 pub fn decide_with_workers(
     context: &Context,
     name: MachineName,
@@ -197,7 +198,8 @@ pub fn decide_with_workers(
     })
 }
 
-/// Takes machines off the cluster that this command did not make after all, and the cluster too if it began with them.
+/// Removes the machines that this command failed to create from the cluster, and removes the cluster too if it began
+/// with them.
 pub fn withdraw(context: &Context, plan: &Plan) {
     let missing = plan.entries.keys().filter(|name| !context.store.exists(name));
     for name in missing {
@@ -215,7 +217,8 @@ pub fn withdraw(context: &Context, plan: &Plan) {
     }
 }
 
-/// Initial members whose create failed and is not being repeated: the cluster must not wait for them.
+/// Removes the initial members whose creation failed and is not being repeated, so that the cluster does not wait for
+/// them.
 fn forget_failed_members(context: &Context, cluster: &mut Cluster, names: &[MachineName]) {
     if !cluster.is_bootstrapped() {
         cluster.members.retain(|name, _| {

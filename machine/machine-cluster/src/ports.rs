@@ -24,7 +24,7 @@ use crate::{cluster, kubernetes};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The rules of each firewall, by the name of its driver.
+/// Returns the rules of each firewall, by the name of its driver.
 pub fn list(context: &Context, name: &MachineName) -> Result<BTreeMap<String, Rules>, Failure> {
     let machines = one_for_each_firewall(context, name)?;
     machines
@@ -47,7 +47,8 @@ pub fn open(
         .try_for_each(|machine| change(context, machine, &admitting(ports, sources), &Rules::new()))
 }
 
-/// Removes the rules for these ports: those of `sources`, or without any, all. Nothing changes if one is refused.
+/// Removes the rules for these ports from `sources`, or from all sources if none is given. Nothing changes if any
+/// removal is refused.
 pub fn close(
     context: &Context,
     name: &MachineName,
@@ -116,7 +117,7 @@ pub fn warn_of_closed(context: &Context, name: &MachineName) {
     }
 }
 
-/// What the machines publish at their public addresses. One that does not answer serves nothing.
+/// Returns the ports that the machines publish at their public addresses. Machines that do not answer are skipped.
 fn published_by_engines(machines: &[&Machine]) -> Bindings {
     thread::scope(|scope| {
         let mut queries = Vec::new();

@@ -15,14 +15,14 @@ use machine_types::MachineName;
 use crate::kv::{Kv, KvMember, KvStatus, eventually};
 use crate::{authority, cluster};
 
-/// From a machine's start to its vote.
+/// The time allowed from a machine's start until its kv votes.
 const SERVE_LIMIT: Duration = Duration::from_secs(180);
 
-/// What the members of a store say, each for itself.
+/// The state that each member of a store reports.
 #[non_exhaustive]
 pub struct Observation {
     pub quorum: Quorum,
-    /// As the most advanced member knows them; empty when none answers.
+    /// The members as the most advanced member knows them; empty when none answers.
     pub members: Vec<KvMember>,
     pub statuses: BTreeMap<MachineName, KvStatus>,
     /// Members that the workstation has no way to query. They count as serving while the store has a leader.
@@ -30,15 +30,15 @@ pub struct Observation {
 }
 
 impl Observation {
-    /// The machine whose member has the highest revision, and that revision.
+    /// Returns the machine whose member has the highest revision, and that revision.
     pub fn newest(&self) -> Option<(&MachineName, u64)> {
         let is_learner = |id| self.members.iter().any(|member| member.id == id && member.is_learner);
         let voters = self.statuses.iter().filter(|(_, status)| !is_learner(status.id));
         voters.map(|(name, status)| (name, status.revision)).max_by_key(|(_, revision)| *revision)
     }
 
-    /// The id of the member that leads by its own report and by that of a majority. Followers go on naming a dead leader
-    /// until the next election, and a leader that is cut off goes on naming itself.
+    /// Returns the id of the member that leads by its own report and by that of a majority. Followers go on naming a
+    /// dead leader until the next election, and a leader that is cut off goes on naming itself.
     pub fn leader(&self) -> Option<u64> {
         let is_voter = |id| self.members.iter().any(|member| member.id == id && !member.is_learner);
         let votes = |id| self.statuses.values().filter(|it| it.leader == id && is_voter(it.id)).count();
@@ -59,7 +59,7 @@ pub fn observe(context: &Context, record: &Cluster) -> Result<Observation, Failu
     Ok(observation)
 }
 
-/// As [`observe`], with the machines of this client only.
+/// Queries the members as [`observe`] does, but only on the machines that `kv` is connected to.
 pub fn observe_through(kv: &Kv, record: &Cluster) -> Result<Observation, Failure> {
     let statuses = kv.statuses();
     let mut newest_first = Vec::from_iter(&statuses);
@@ -92,7 +92,8 @@ pub fn observe_through(kv: &Kv, record: &Cluster) -> Result<Observation, Failure
     Ok(Observation { quorum: Quorum { cluster: record.name.clone(), voters }, members, statuses, unobserved })
 }
 
-/// A bare machine that was promoted, or a host that `docker swarm join` made a manager and that has one port for all.
+/// Returns whether the workstation cannot query a member. That applies to a promoted bare machine, and to a manager
+/// added by `docker swarm join`, which serves everything on one port.
 fn is_unobserved(record: &Cluster, member: &KvMember) -> bool {
     match machine_of(record, member) {
         Some(machine) => record.members[&machine].worker,
@@ -100,7 +101,7 @@ fn is_unobserved(record: &Cluster, member: &KvMember) -> bool {
     }
 }
 
-/// The machine that a member of the store runs on, if it is still in the cluster.
+/// Returns the machine that a member of the store runs on, if it is still in the cluster.
 pub fn machine_of(record: &Cluster, member: &KvMember) -> Option<MachineName> {
     let mut at_url =
         record.members.iter().filter(|(_, it)| member.is_at(&it.peer_url())).map(|(name, _)| name);
@@ -112,7 +113,7 @@ pub fn machine_of(record: &Cluster, member: &KvMember) -> Option<MachineName> {
     at_url.next().cloned()
 }
 
-/// Refuses what needs the store of a cluster while that has no majority.
+/// Fails if the cluster's store has no majority.
 pub fn require_majority(context: &Context, record: &Cluster) -> Result<Observation, Failure> {
     let seen = observe(context, record)?;
     if seen.quorum.has_majority() {
@@ -122,14 +123,14 @@ pub fn require_majority(context: &Context, record: &Cluster) -> Result<Observati
     }
 }
 
-/// How many members run, how many must, and what to type.
+/// Returns the failure that says how many members run, how many are needed, and which command helps.
 pub fn no_majority(quorum: &Quorum) -> Failure {
     Failure::new(quorum.to_string()).hint(quorum.advice())
 }
 
-/// Does `work` to machines, which stops each for a while. Machines of one cluster take turns, so that its store goes
-/// on; where one alone ends the majority for those that stay, the user is asked first. It returns when each member that
-/// served before serves again, so that the next command may stop another one.
+/// Applies `work`, which stops a machine for a while, to each machine. Machines of one cluster take turns, so that its
+/// store stays available. Asks the user first if stopping one machine would cost the others their majority. Returns
+/// when each member that served before serves again, so that the next command can stop another.
 pub fn in_turns(
     context: &Context,
     names: &[MachineName],
@@ -175,7 +176,7 @@ pub fn in_turns(
     })
 }
 
-/// Asks before machines are turned off without which others lose the majority.
+/// Asks for confirmation if stopping these machines would cost other machines their majority.
 pub fn confirm_stop(
     context: &Context,
     names: &[MachineName],
@@ -215,7 +216,7 @@ fn confirm_loss_of_majority(
     confirm::or_refuse(answer, Failure::new(what).hint(hint))
 }
 
-/// The machines by the cluster whose store they may be members of; none for all others.
+/// Groups the machines by the cluster in whose store they may be members. All other machines are grouped under `None`.
 fn by_cluster(
     context: &Context,
     names: &[MachineName],

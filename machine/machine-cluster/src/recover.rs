@@ -27,15 +27,16 @@ use crate::plan::Plan;
 use crate::quorum::observe;
 use crate::{authority, cluster, detached, kubernetes, moved, roles, users};
 
-/// For the kv of a machine that was just started.
+/// How long to wait for the kv of a machine that was just started.
 const ANSWER: Duration = Duration::from_secs(30);
-/// What the store had when it was last recovered, in the cluster's directory here.
+/// The file in the cluster's directory that holds the store's data from the last recovery.
 const COPY: &str = "recovery.db";
-/// More than any client can be ahead of the data.
+/// The amount added to the revision, which exceeds how far any client can be ahead of the data.
 pub(crate) const REVISION_BUMP: u64 = kv_api::restored::REVISION_BUMP.unsigned_abs();
-/// Whether an earlier try was interrupted after it had stopped the store.
+/// The command that tests whether an earlier try was interrupted after it had stopped the store.
 const IS_SET_ASIDE: &str = "test -d /var/lib/kv-recovery/old";
-/// The old store stays until the new one serves; what an earlier try began is no loss.
+/// The command that moves the old store aside until the new store serves. Data from an earlier attempt can be
+/// discarded.
 pub(crate) const SET_ASIDE: &str = "systemctl stop kv.service && mkdir -p /var/lib/kv && if test -d /var/lib/kv-recovery/old; then rm -rf /var/lib/kv; \
     else mv /var/lib/kv /var/lib/kv-recovery/old; fi";
 pub(crate) const SNAPSHOT: &str = "/var/lib/kv-recovery/snapshot.db";
@@ -175,8 +176,8 @@ fn restart(
     Ok(())
 }
 
-/// The command that makes kvd start from [`SNAPSHOT`]. Clients may have seen later revisions: raising the revision ends
-/// their watches, so that they read again.
+/// Returns the command that makes kvd start from [`SNAPSHOT`]. Clients may have seen later revisions: raising the
+/// revision ends their watches, so that they read again.
 pub(crate) fn begin_with_snapshot(bump: u64) -> String {
     format!(
         "sed -i -e /^ETCD_INITIAL_SNAPSHOT=/d -e /^ETCD_BUMP_REVISION=/d /etc/kv.env && \
@@ -184,7 +185,7 @@ pub(crate) fn begin_with_snapshot(bump: u64) -> String {
     )
 }
 
-/// Notes that the cluster has one manager; returns who left it, and their identities.
+/// Records that the cluster has one manager, and returns the names and ids of the machines that left.
 fn reset_membership(
     context: &Context,
     name: &MachineName,

@@ -28,22 +28,23 @@ use crate::recover::{CLEAN_UP, REVISION_BUMP, SET_ASIDE, SNAPSHOT, begin_with_sn
 use crate::{backup, cluster, kubernetes, moved, roles};
 
 const STATE_TIMEOUT: Duration = Duration::from_secs(10);
-/// For the members to read the backup and elect a leader.
+/// How long to wait for the members to read the backup and elect a leader.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(600);
 const FLEET_TIMEOUT: Duration = Duration::from_secs(60);
-/// The data that the last restore replaced, in the cluster's directory.
+/// The file with the data that the last restore replaced, in the cluster's directory.
 const COPY: &str = "before-restore.db";
-/// The same until the restore has ended: it may be restoring [`COPY`], and have to be repeated.
+/// The file with the replaced data while a restore is unfinished. That restore may be reading [`COPY`], and may have to
+/// be repeated.
 const NEW_COPY: &str = "restoring.db";
-/// The data that a repeated restore replaced. The cluster may have been used since the first attempt.
+/// The file with the data that a repeated restore replaced. The cluster may have been used since the first attempt.
 const RETRY_COPY: &str = "before-retry.db";
-/// The [`Admissions`] before the restore. It exists while a restore is unfinished.
+/// The file with the [`Admissions`] before the restore. It exists while a restore is unfinished.
 const PENDING: &str = "restoring.json";
-/// For a store of which no copy could be made.
+/// The command that keeps the old store if no copy of it could be made.
 const KEEP_OLD: &str =
     "rm -rf /var/lib/kv.before-restore && mv /var/lib/kv-recovery/old /var/lib/kv.before-restore";
 
-/// All managers must run. It can be repeated.
+/// Restores a cluster's store from a backup file. All managers must run. The restore can be repeated.
 pub fn restore(
     context: &Context,
     name: &MachineName,
@@ -53,7 +54,7 @@ pub fn restore(
     restore_fetched(context, name, &Fetched::from_file(backup)?, answer)
 }
 
-/// As [`restore`], with a backup from anywhere.
+/// Restores a cluster's store as [`restore`] does, from a backup that was fetched from any source.
 pub fn restore_fetched(
     context: &Context,
     name: &MachineName,
@@ -120,7 +121,7 @@ pub fn restore_fetched(
     Ok(ExitCode::SUCCESS)
 }
 
-/// The machines that have a member: as the store lists them, or as the record does if no member answers.
+/// Returns the machines that have a member: as the store lists them, or as the record does if no member answers.
 fn members(
     record: &Cluster,
     observation: &Observation,
@@ -221,7 +222,7 @@ fn replace(
     Ok(())
 }
 
-/// Copies what is about to be replaced. The admissions are those before the first attempt.
+/// Copies the data that is about to be replaced. The admissions are those before the first attempt.
 fn save_present(
     context: &Context,
     name: &MachineName,
@@ -247,7 +248,7 @@ fn save_present(
     Ok(admissions)
 }
 
-/// A member of the old store must never meet the new one.
+/// Creates a new cluster token, so that no member of the old store can ever talk to the new store.
 fn new_token(context: &Context, name: &MachineName, machines: &[Machine]) -> Result<String, Failure> {
     let _lock = cluster::lock(context, name)?;
     let mut record = cluster::load(context, name)?;
@@ -261,7 +262,7 @@ fn new_token(context: &Context, name: &MachineName, machines: &[Machine]) -> Res
     Ok(record.token)
 }
 
-/// The command that makes these machines the initial members. All other settings stay.
+/// Returns the command that makes these machines the initial members. All other settings stay.
 fn settings(record: &Cluster, machines: &[Machine], token: &str) -> String {
     let member = |machine: &Machine| {
         let name = &machine.record.name;

@@ -13,20 +13,23 @@ use crate::connection::{self, Connection};
 use crate::daemons::run_as_root;
 use crate::kv::{Kv, KvMember};
 
-/// In a machine's directory: the role in which it last joined or left a cluster.
+/// The file in a machine's directory that holds the role in which it last joined or left a cluster.
 const LAST_ROLE: &str = "last-role";
 const STATE_TIMEOUT: Duration = Duration::from_secs(3);
-/// A manager that has only lost its data still has the service enabled. A machine that left has no fleet.
+/// The command that tests whether a machine is a worker. A manager that has only lost its data still has the service
+/// enabled. A machine that left has no fleet.
 const IS_WORKER: &str =
     "test ! -e /var/lib/kv && ! systemctl is-enabled kv.service && systemctl is-enabled fleet.service";
 
-/// By kv's list of members, or by the record if no member answered. A peer URL can be changed, so the name counts too.
+/// Returns whether a machine is a manager, by kv's list of members, or by the record if no member answered. A peer URL
+/// can be changed, so the name counts too.
 pub fn is_manager(name: &MachineName, member: &Member, listed: &[KvMember]) -> bool {
     let is_its = |it: &KvMember| it.name == name.as_str() || it.peer_urls.contains(&member.peer_url());
     !member.worker && (listed.is_empty() || listed.iter().any(is_its))
 }
 
-/// As [`is_manager`], but a machine that has only taken another one's address does not get its role.
+/// Decides as [`is_manager`] does, except that a machine that has only taken another one's address does not get its
+/// role.
 pub fn is_manager_in(record: &Cluster, name: &MachineName, listed: &[KvMember]) -> bool {
     let Some(member) = record.members.get(name) else { return false };
     let is_anothers = |it: &KvMember| {
@@ -40,7 +43,8 @@ pub fn is_manager_in(record: &Cluster, name: &MachineName, listed: &[KvMember]) 
     (listed.is_empty() || !possible.is_empty()) && is_manager(name, member, &possible)
 }
 
-/// The managers that answer, by the store's own list. Keys go to and come from these alone, since a worker can claim anything.
+/// Returns the managers that answer, by the store's own list. Keys go to and come from these alone, since a worker can
+/// claim anything.
 pub(crate) fn confirmed_managers(context: &Context, cluster: &MachineName) -> Result<Vec<Machine>, Failure> {
     let store = Connection::open(context, cluster, connection::TIMEOUT)?;
     let listed = store.call(async |client| swarm_node::cluster::Cluster(client.clone()).managers().await)?;
@@ -52,7 +56,7 @@ pub(crate) fn confirmed_managers(context: &Context, cluster: &MachineName) -> Re
     Ok(machines)
 }
 
-/// Asks the machine itself, for when kv cannot tell. False for one that does not answer.
+/// Queries the machine itself whether it was demoted, for when kv cannot tell. Returns false if it does not answer.
 pub fn reports_demotion(machine: &Machine) -> bool {
     machine.state(STATE_TIMEOUT).is_ok_and(|state| state == State::Running)
         && run_as_root(machine, IS_WORKER).is_ok()
@@ -78,12 +82,12 @@ pub(crate) fn save(machine: &Machine, role: MemberRole) -> Result<(), Failure> {
     Ok(machine_store::write_atomic(&machine.place.dir.join(LAST_ROLE), role.as_str().as_bytes(), 0o600)?)
 }
 
-/// The role in which a machine last joined or left a cluster.
+/// Returns the role in which a machine last joined or left a cluster.
 pub(crate) fn former(machine: &Machine) -> Option<MemberRole> {
     std::fs::read_to_string(machine.place.dir.join(LAST_ROLE)).ok()?.parse().ok()
 }
 
-/// The record's managers that [report a demotion](reports_demotion).
+/// Returns the record's managers that [report a demotion](reports_demotion).
 pub(crate) fn demoted(context: &Context, record: &Cluster) -> Vec<MachineName> {
     let managers = record.members.iter().filter(|(_, member)| !member.worker).map(|(name, _)| name);
     managers

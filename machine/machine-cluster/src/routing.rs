@@ -44,7 +44,7 @@ impl PeerAddress {
         Ok(())
     }
 
-    /// The address of a running machine.
+    /// Returns the address of a running machine.
     pub(crate) fn of(self, machine: &Machine) -> Result<Ipv4Addr, Failure> {
         let (kind, address) = match (self, machine.kind.hypervisor()) {
             (Self::Fixed(address), _) => return Ok(address),
@@ -59,8 +59,8 @@ impl PeerAddress {
     }
 }
 
-/// `--cluster-address`, or else what a private network of the cluster implies: its machines use it, unless the cluster
-/// began with other addresses. Fails for a machine outside that network, which could not reach them.
+/// Returns the `--cluster-address` to use. By default, machines use the cluster's private network, unless the cluster
+/// began with other addresses. Fails for a machine outside that network, which could not reach the members.
 pub fn address_in(
     context: &Context,
     cluster: &Cluster,
@@ -103,7 +103,7 @@ pub fn address_in(
     }
 }
 
-/// Whether an existing machine joins this cluster through its switch.
+/// Returns whether an existing machine joins this cluster through its switch.
 pub(crate) fn joins_on_switch(cluster: &Cluster, machine: &Machine) -> bool {
     match machine.local_network() {
         None => false,

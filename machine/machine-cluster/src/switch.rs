@@ -1,5 +1,5 @@
-//! The Ethernet of a cluster: a process of this program's own, detached, that lives as long as
-//! machines are connected to it. Machines outside clusters may share one too: its cluster is `None` here.
+//! A cluster's Ethernet switch: a detached rmachine process that runs as long as machines are connected to it. Machines
+//! outside clusters may share a switch too, whose cluster is `None` here.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -29,12 +29,12 @@ const LOG: &str = "switch.log";
 /// Time for a restarting machine to come back before the switch ends.
 const IDLE: Duration = Duration::from_secs(60);
 const START_LIMIT: Duration = Duration::from_secs(10);
-/// A boot server may keep a switch that has no machines.
+/// How long to wait for an unused switch to exit. A boot server may keep a switch that has no machines.
 const END_LIMIT: Duration = Duration::from_millis(500);
-/// Beside 10.66.0.0/16, which clusters divide.
+/// The network of the shared switch. It is next to 10.66.0.0/16, which is divided among clusters.
 const SHARED_NETWORK: std::net::Ipv4Addr = std::net::Ipv4Addr::new(10, 67, 0, 0);
 
-/// Socket of a cluster's switch, relative to the store.
+/// Returns the socket of a cluster's switch, relative to the store.
 pub fn socket(cluster: &MachineName) -> String {
     format!("clusters/{cluster}/{SOCKET}")
 }
@@ -44,7 +44,7 @@ pub fn ensure_for(context: &Context, machine: &Machine) -> Result<(), Failure> {
     if is_missing_for(context, machine) { ensure(context, machine.switch()) } else { Ok(()) }
 }
 
-/// Whether a machine is attached to a switch that does not run.
+/// Returns whether a machine is attached to a switch that does not run.
 pub fn is_missing_for(context: &Context, machine: &Machine) -> bool {
     machine.local_network() == Some(LocalNetwork::Switch) && !listens(&dir(context, machine.switch()))
 }
@@ -108,7 +108,7 @@ pub fn end_unused(context: &Context) {
     }
 }
 
-/// Whether the switch of a cluster runs. A QEMU that lost it does not connect to its successor.
+/// Returns whether the switch of a cluster runs. A QEMU that lost it does not connect to its successor.
 pub fn is_there(context: &Context, cluster: &MachineName) -> bool {
     listens(&dir(context, Some(cluster)))
 }
@@ -143,7 +143,7 @@ pub fn run(context: &Context, cluster: Option<&MachineName>) -> Result<ExitCode,
     }
 }
 
-/// Drops the leases of machines that were removed; nothing if any record cannot be read.
+/// Drops the leases of machines that were removed; does nothing if any record cannot be read.
 fn free_addresses(context: &Context, dir: &Path) -> Option<()> {
     let leases = std::fs::read_to_string(dir.join(LEASES)).ok()?;
     if listens(dir) {
@@ -166,7 +166,7 @@ fn listens(dir: &Path) -> bool {
     connect_in(dir, SOCKET).is_ok()
 }
 
-/// A port of a cluster's switch, which is started if it does not run.
+/// Connects to a port of a cluster's switch, which is started if it does not run.
 pub fn connect(context: &Context, cluster: &MachineName) -> Result<UnixStream, Failure> {
     ensure(context, Some(cluster))?;
     connect_in(&dir(context, Some(cluster)), SOCKET)

@@ -1,11 +1,11 @@
 //! The lock that lets one workstation at a time upgrade, restore or change the members of a routed cluster.
 //!
-//! It is a key in the store that names its holder, under a lease that a thread renews. A command that repairs a cluster without a
-//! quorum begins without the lock, and that thread takes it as soon as the store serves. A command that finds another holder then
-//! is interrupted, as by Ctrl-C.
+//! The lock is a key in the store that names its holder, under a lease that a thread renews. A command that repairs a
+//! cluster without a quorum begins without the lock, and that thread takes it as soon as the store serves. A command
+//! that finds another holder then is interrupted, as by Ctrl-C.
 //!
-//! A restore replaces the store together with the lock. Its holder notices the store's new id and writes the key again, while
-//! those that wait stand back.
+//! A restore replaces the store together with the lock. Its holder notices the store's new id and writes the key again,
+//! while waiting commands hold back.
 
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
@@ -30,12 +30,13 @@ use crate::connection::{ConnectError, Connection, TIMEOUT};
 use crate::{kv, moved, roster, users};
 
 const KEY: &str = "/_rmachine/cluster/lock";
-/// In a cluster's directory. It is locked too, and holds the lease, so that the successor of a killed command need not wait.
+/// The local lock file in a cluster's directory. It records the lease, so that the successor of a killed command need
+/// not wait.
 const FILE: &str = "turn.lock";
 const TTL: Duration = Duration::from_secs(60);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A store that has no leader for longer has lost its quorum.
+/// The time without a leader after which a store counts as having lost its quorum.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(8);
 /// The time that the holder has to put the lock into a restored store.
 const RESTORE_GRACE: Duration = Duration::from_secs(30);
@@ -44,7 +45,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(1800);
 /// The locks of this process, which its threads and nested commands share.
 static HELD: Mutex<BTreeMap<MachineName, Weak<Keeper>>> = Mutex::new(BTreeMap::new());
 
-/// Holds the lock. Dropping it publishes the changes to the cluster's machines.
+/// A guard that holds the lock. Dropping it publishes the changes to the cluster's machines.
 #[must_use]
 pub struct Turn<'a> {
     context: &'a Context,
@@ -82,7 +83,7 @@ pub fn take<'a>(context: &'a Context, cluster: &MachineName, command: &str) -> R
     Ok(Turn { context, cluster: cluster.clone(), had_quorum, _keeper: keeper })
 }
 
-/// The same for the clusters of these machines, in one order, so that two commands never wait for each other.
+/// Takes the locks of these machines' clusters, in a fixed order so that two commands cannot deadlock.
 pub fn take_around<'a>(
     context: &'a Context,
     machines: &[MachineName],
@@ -94,7 +95,8 @@ pub fn take_around<'a>(
         .collect()
 }
 
-/// Who holds the lock, with `User`, `Workstation`, `Command` and `Since`. `None` also if the store does not say.
+/// Returns the lock's holder, with `User`, `Workstation`, `Command` and `Since`. Returns `None` if there is no holder
+/// or the store does not answer.
 pub fn holder(context: &Context, cluster: &MachineName) -> Option<Value> {
     if !roster::is_shared(context, cluster) {
         return None;
@@ -103,7 +105,7 @@ pub fn holder(context: &Context, cluster: &MachineName) -> Option<Value> {
     serde_json::from_slice(&store.call(async |client| client.get(KEY).await).ok()??.value).ok()
 }
 
-/// A sentence about a [`holder`].
+/// Describes a [`holder`] for the user.
 pub fn describe(holder: &Value) -> String {
     let Holder { user, workstation, command, since, .. } = Holder::deserialize(holder).unwrap_or_default();
     format!("{user} on {workstation} has been running `{command}` since {since}")

@@ -42,9 +42,9 @@ pub struct Directory {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Record {
-    /// As last requested.
+    /// The settings that were last requested.
     pub settings: Settings,
-    /// Whether a manager has accepted them. Until then all of them may change.
+    /// Whether a manager has accepted the settings. Until then all of them may change.
     pub installed: bool,
     /// The port on 127.0.0.1 that leads to the API servers, or 0 before one is chosen.
     pub port: u16,
@@ -52,32 +52,32 @@ pub struct Record {
     pub kubeconfigs: BTreeSet<PathBuf>,
 }
 
-/// New keys for a rotation. `label` goes into the CAs' subjects, which must differ from all earlier ones.
+/// Generates new keys for a rotation. `label` goes into the CAs' subjects, which must differ from all earlier ones.
 pub fn next_secrets(label: &str) -> Result<Secrets> {
     kube_pki::create_secrets(label)
         .map_err(|error| DriverError::failed("could not create Kubernetes' new keys").source(error))
 }
 
 impl Directory {
-    /// In the directory of a cluster.
+    /// Returns the Kubernetes directory inside a cluster's directory.
     #[must_use]
     pub fn of(cluster: &Path) -> Self {
         Self { path: cluster.join("kubernetes") }
     }
 
-    /// Where it is.
+    /// Returns the directory's path.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Whether the cluster has Kubernetes, or is about to get it.
+    /// Returns whether the cluster has Kubernetes, or is about to get it.
     #[must_use]
     pub fn exists(&self) -> bool {
         self.path.join(RECORD).exists()
     }
 
-    /// `None` for a cluster without Kubernetes.
+    /// Reads the record, or returns `None` for a cluster without Kubernetes.
     pub fn record(&self) -> Result<Option<Record>> {
         let path = self.path.join(RECORD);
         let bytes = match fs::read(&path) {
@@ -140,17 +140,17 @@ impl Directory {
         errors
     }
 
-    /// These settings with the cluster's secrets.
+    /// Combines these settings with the cluster's secrets.
     pub fn installation(&self, settings: &Settings) -> Result<Installation> {
         Ok(Installation { settings: settings.clone(), secrets: self.secrets()? })
     }
 
-    /// The certificate of the CA, in PEM.
+    /// Returns the certificate of the CA, in PEM.
     pub fn ca(&self) -> Result<String> {
         self.read(CA)
     }
 
-    /// The administrator's certificate and key in PEM, renewed if they are old.
+    /// Returns the administrator's certificate and key in PEM, renewed if they are old.
     pub fn admin(&self, now: OffsetDateTime) -> Result<(String, String)> {
         let subject = Subject::client(ADMIN_USER, Some("system:masters"));
         let is_current = |pem: &String| kube_pki::is_current(pem, &subject, kube_pki::ADMIN_LIFE, now);
@@ -162,13 +162,14 @@ impl Directory {
         Ok((cert.to_owned(), key.to_owned()))
     }
 
-    /// What a credential plugin of kubectl prints.
+    /// Returns what a credential plugin of kubectl prints.
     pub fn exec_credential(&self) -> Result<String> {
         let (cert, key) = self.admin(OffsetDateTime::now_utc())?;
         Ok(crate::kubeconfig::exec_credential(&cert, &key))
     }
 
-    /// The administrator's client of the API server at this address, which its certificate need not name.
+    /// Creates an administrator's client for the API server at this address. The server's certificate need not name the
+    /// address.
     pub fn client(&self, address: SocketAddr) -> Result<Client> {
         self.admin(OffsetDateTime::now_utc())?;
         let (ca, admin) = (self.path.join(CA), self.path.join(ADMIN));

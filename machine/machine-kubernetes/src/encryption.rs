@@ -1,12 +1,12 @@
-//! Whether a cluster encrypts its pods' traffic between nodes. Pure.
+//! Decides, without I/O, whether a cluster encrypts its pods' traffic between nodes.
 
 use kube_core::{Network, Settings};
 use machine_core::driver::DriverError;
 
 use crate::Result;
 
-/// Applies the user's choice. Without one, a new cluster that leaves the workstation encrypts if it can, and an existing
-/// one stays as it is. `unable` names the machines that cannot.
+/// Applies the user's choice of encryption. By default, a new cluster whose traffic leaves the workstation encrypts if
+/// it can, and an existing cluster keeps its setting. `unable` names the machines that cannot encrypt.
 pub fn choose(
     settings: &mut Settings,
     requested: Option<bool>,

@@ -15,11 +15,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long an answer counts.
+/// How long the result of a probe stays valid.
 const TRUSTED_FOR: Duration = Duration::from_secs(1);
 /// How long a server has to answer before the next is asked too.
 const HEAD_START: Duration = Duration::from_millis(500);
-/// With a connection, less than the ten seconds that kubectl allows a handshake.
+/// The timeout of a probe. Together with connecting, it stays below the ten seconds that kubectl allows for a
+/// handshake.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_CONNECTIONS: usize = 4096;
@@ -69,7 +70,7 @@ impl Chooser {
         }
     }
 
-    /// All servers, the best first. One that is not ready can still say why.
+    /// Returns all servers, the best first. Servers that are not ready are included, since they can still report why.
     async fn candidates(&self) -> Vec<SocketAddr> {
         let mut servers = self.servers.borrow().clone();
         let mut chosen = self.chosen.lock().await;
@@ -108,7 +109,7 @@ mod tests {
         Client::new(&format!("http://{address}"), None, None)
     }
 
-    /// Answers with its name and this status; with 0 it accepts and stays silent.
+    /// Starts a server that answers with its name and this status; with 0 it accepts and stays silent.
     async fn server(name: char, status: &'static AtomicU16) -> (SocketAddr, Client) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

@@ -1,4 +1,5 @@
-//! The nodes and pods that need attention, each with its reason. What is only starting or stopping needs none yet.
+//! The nodes and pods that need attention, each with its reason. Those that are merely starting or stopping are not
+//! reported yet.
 
 use std::time::Duration;
 
@@ -14,9 +15,9 @@ use crate::{Result, block_on};
 
 /// How long a pod may take to start or to stop.
 const GRACE: Duration = Duration::from_secs(120);
-/// The reasons of a waiting container that are no failure.
+/// The reasons of a waiting container that do not indicate a failure.
 const STARTING: [&str; 3] = ["", "ContainerCreating", "PodInitializing"];
-/// Others than `Ready` that report a problem while they are true.
+/// The node conditions other than `Ready` that report a problem while they are true.
 const PRESSURES: [&str; 4] = ["MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable"];
 
 /// The state of a cluster's Kubernetes.
@@ -25,23 +26,23 @@ const PRESSURES: [&str; 4] = ["MemoryPressure", "DiskPressure", "PIDPressure", "
 pub struct Health {
     /// All nodes.
     pub nodes: Vec<NodeState>,
-    /// Nodes first.
+    /// The nodes and pods that need attention, nodes first.
     pub findings: Vec<Finding>,
     /// What the user should know, although nothing is wrong.
     pub notes: Vec<String>,
 }
 
-/// One node.
+/// The state of one node.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct NodeState {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// As kubectl prints it, such as `Ready,SchedulingDisabled`.
+    /// The node's status as kubectl prints it, such as `Ready,SchedulingDisabled`.
     pub state: String,
-    /// Of its kubelet.
+    /// The version of the node's kubelet.
     pub version: String,
-    /// Those that have not ended.
+    /// The number of the node's pods that have not ended.
     pub pods: usize,
 }
 
@@ -49,15 +50,15 @@ pub struct NodeState {
 #[derive(Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Finding {
-    /// That of a pod; `None` for a node.
+    /// The pod's namespace, or `None` for a node.
     pub namespace: Option<String>,
-    /// Its name.
+    /// The name of the node or pod.
     pub name: String,
-    /// The node that it is, or is on; empty for a pod without one.
+    /// The node itself, or the node that the pod runs on. It is empty for an unscheduled pod.
     pub node: String,
-    /// One word, such as `NotReady` or `CrashLoopBackOff`.
+    /// The state in one word, such as `NotReady` or `CrashLoopBackOff`.
     pub state: String,
-    /// Why, or empty.
+    /// The explanation of the state, which may be empty.
     pub reason: String,
 }
 
@@ -93,7 +94,7 @@ pub fn observe(client: &Client, network: Network, limit: Duration) -> Result<Hea
     })
 }
 
-/// For a cluster that has policies.
+/// Returns a note about the nodes that do not enforce network policies, for a cluster that has such policies.
 fn unenforced(nodes: &[Node]) -> Option<String> {
     let silent = nodes.iter().filter(|node| node.metadata.annotation(POLICY).is_empty());
     let names = silent.map(|node| node.metadata.name.as_str()).collect::<Vec<_>>().join(", ");
@@ -102,7 +103,7 @@ fn unenforced(nodes: &[Node]) -> Option<String> {
     })
 }
 
-/// What a node's kubed reports of its network.
+/// Returns what a node's kubed reports of its network.
 fn of_network(node: &Node, others_encrypt: bool) -> Option<(&'static str, &str)> {
     let [error, policy, key] = [NETWORK_ERROR, POLICY, PUBLIC_KEY].map(|name| node.metadata.annotation(name));
     if !error.is_empty() {
@@ -152,7 +153,7 @@ fn judge(nodes: &[Node], pods: &[Pod], now: OffsetDateTime) -> Health {
     health
 }
 
-/// A container chooses its own last words, and they reach a terminal.
+/// Builds a finding with a sanitised reason, because a container controls that text and it is printed on a terminal.
 fn finding(namespace: Option<String>, name: &str, node: &str, state: &str, reason: &str) -> Finding {
     let plain =
         |text: &str| text.trim().chars().take(400).map(|c| if c.is_control() { ' ' } else { c }).collect();

@@ -1,7 +1,7 @@
 //! Calls of kubed on a manager, over ssh, and the upload of the programs.
 //!
-//! Files travel as they are. An emulated machine would take longer to unpack or hash them than to receive them, and they
-//! come over ssh or the workstation's loopback, so the machine checks only their lengths.
+//! Files are sent uncompressed. An emulated machine would take longer to unpack or hash them than to receive them, and
+//! they come over ssh or the workstation's loopback, so the machine checks only their lengths.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,15 +17,15 @@ use tokio::io::AsyncRead;
 use crate::offer::Offer;
 use crate::{Programs, Result, could_not};
 
-/// Hosts with another system than ours have our programs there.
+/// The `PATH` for commands. Hosts that run another operating system have our programs in `/opt/rmachine/bin`.
 const PATH: &str = "/usr/bin:/bin:/opt/rmachine/bin";
 const STORE: &str = "store Kubernetes' programs";
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 const INSTALL_ATTEMPTS: usize = 3;
-/// From the last progress of an upload until the machine has stored the file.
+/// The time allowed from the last progress of an upload until the machine has stored the file.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Prints the architecture, the memory, and a word for each thing that the machine has. A worker has no store that could
-/// lack the rules.
+/// The script that prints the architecture, the memory, and a word for each thing that the machine has. A worker has no
+/// store that could lack the rules.
 const INSPECT: &str = "uname -m; grep MemTotal /proc/meminfo; command -v kubed >/dev/null && echo kubed; \
     test -e /etc/kv.env || test -e /var/lib/kv || echo rules; \
     rules=$(grep ^ETCD_CLIENT_CERT_RULES_FILE= /etc/kv.env | tail -n 1 | cut -d= -f2); \
@@ -33,27 +33,27 @@ const INSPECT: &str = "uname -m; grep MemTotal /proc/meminfo; command -v kubed >
 
 /// A running machine that has a member of the cluster's kv.
 pub struct Manager {
-    /// Its name.
+    /// The machine's name.
     pub name: String,
-    /// Its ssh server.
+    /// The machine's ssh server.
     pub target: Target,
-    /// Whether it runs on the workstation, and so reaches its loopback.
+    /// Whether the machine runs on the workstation, and so can reach the workstation's loopback address.
     pub is_local: bool,
-    /// Shows its progress.
+    /// The observer that shows the machine's progress.
     pub observer: Box<dyn Observer>,
 }
 
-/// What decides whether a machine can run Kubernetes.
+/// The facts that decide whether a machine can run Kubernetes.
 pub(crate) struct Facts {
     pub(crate) arch: Option<Arch>,
-    /// MiB that its kernel leaves.
+    /// The memory that the machine's kernel leaves available, in MiB.
     pub(crate) memory: u32,
     pub(crate) has_kubed: bool,
-    /// Whether its kv closes Kubernetes' keys to workers and readers.
+    /// Whether the machine's kv closes Kubernetes' keys to workers and readers.
     pub(crate) has_rules: bool,
 }
 
-/// A session as root.
+/// An ssh session as root, for calling a manager's kubed.
 pub(crate) struct Kubed<'a> {
     pub(crate) manager: &'a Manager,
     session: Session,
@@ -95,7 +95,7 @@ impl Kubed<'_> {
         Ok(self.run("look for Kubernetes", &command).await?.trim() == "yes")
     }
 
-    /// The version's directory appears only when it is whole and on the disk.
+    /// Uploads the programs. The version's directory appears only when it is whole and on the disk.
     pub(crate) async fn upload(&self, programs: &Programs, version: Version) -> Result<()> {
         let directory = layout::programs(version);
         let part = format!("{directory}.upload");
@@ -155,7 +155,7 @@ impl Kubed<'_> {
         install().await.map(drop)
     }
 
-    /// The last lines that a part of [`Status::problems`] logged, and its unit.
+    /// Returns the last lines that a part of [`Status::problems`] logged, and its unit.
     pub(crate) async fn log(&self, part: &str) -> (String, Vec<String>) {
         let program = layout::Program::ALL.into_iter().find(|program| program.name() == part);
         let program = program.or((part == "node").then_some(layout::Program::Kubelet));

@@ -1,4 +1,4 @@
-//! The workstation's side of Kubernetes. Machines come in as ssh targets and addresses: which they are, rmachine knows.
+//! The workstation's side of Kubernetes. The caller chooses the machines, and passes them as ssh targets and addresses.
 //!
 //! A [`Request`] finds or downloads the [`Programs`], and [`setup`] hands them to the managers' kubed, together with the
 //! secrets in the cluster's [`Directory`]. From then on [`kubeconfig`] points kubectl to the port of [`forward`], which
@@ -50,7 +50,7 @@ fn block_on<T>(cancel: &Cancel, work: impl Future<Output = Result<T>>) -> Result
     result
 }
 
-/// For `map_err`: "could not VERB PATH", with its cause.
+/// Returns a function for `map_err` that builds the error "could not VERB PATH", with its cause.
 fn could_not<E>(verb: &str, path: &Path) -> impl Fn(E) -> DriverError + use<E>
 where
     E: Into<Box<dyn std::error::Error + Send + Sync>>,

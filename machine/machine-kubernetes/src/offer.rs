@@ -1,5 +1,5 @@
 //! Offers a file to a local machine over plain HTTP on loopback. An emulated CPU takes minutes to decrypt Kubernetes'
-//! programs, and on this way they never leave the workstation.
+//! programs, and over loopback they never leave the workstation.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -11,7 +11,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-/// For the machine to send its request.
+/// How long to wait for the machine to send its request.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const LONGEST_HEAD: u64 = 4096;
 
@@ -27,12 +27,13 @@ impl Offer {
         Ok(Self { listener, secret: hex::encode(rand::random::<[u8; 16]>()) })
     }
 
-    /// For a client that reaches the workstation's loopback at `address`.
+    /// Returns the URL for a client that reaches the workstation's loopback at `address`.
     pub(crate) fn url(&self, address: Ipv4Addr) -> io::Result<String> {
         Ok(format!("http://{address}:{}/{}", self.listener.local_addr()?.port(), self.secret))
     }
 
-    /// Success shows that the client has its file from here, and not from another host at that address.
+    /// Serves the file once. Success shows that the client has its file from here, and not from another host at that
+    /// address.
     pub(crate) async fn serve(self, path: &Path, stall: &StallTimeout) -> io::Result<()> {
         let mut client = timeout(TIMEOUT, self.client()).await??;
         let file = tokio::fs::File::open(path).await?;

@@ -19,7 +19,7 @@ use crate::{Directory, Result, block_on};
 const LOCK: &str = "ports.lock";
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const PING_INTERVAL: Duration = Duration::from_secs(5);
-/// Services work on while an API server restarts.
+/// The number of pings that may go unanswered, since Services keep working while an API server restarts.
 const MISSED_PINGS: u32 = 3;
 
 /// Keeps `ports` up to date with the Services, while this machine is the one that serves them. Never returns.
@@ -41,7 +41,7 @@ pub async fn follow(directory: &Directory, server: SocketAddr, ports: &watch::Se
     }
 }
 
-/// The ports that the Services have now.
+/// Returns the ports that the Services have now.
 pub fn published(client: &Client) -> Result<Bindings> {
     block_on(&Cancel::default(), async {
         let services = client.list::<Service>(Service::PATH).await;

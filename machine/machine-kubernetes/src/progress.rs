@@ -1,4 +1,4 @@
-//! Decides whether starting nodes still get further, and what to show of that.
+//! Decides whether starting nodes are still making progress, and which progress to show.
 //!
 //! Nodes wait for each other, so the progress of one counts for all. A state counts only the first time, so a program
 //! that keeps crashing does not prolong the wait.
@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use kube_core::Problem;
 
-/// A part that has failed is retried, and may only have waited for another.
+/// How long a failure is tolerated. A part that has failed is retried, and may only have waited for another.
 const FAILURE_GRACE: Duration = Duration::from_secs(150);
-/// Between two lines about the same part.
+/// The interval between two lines about the same part.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(45);
 const LONGEST_REASON: usize = 100;
 
-/// All times count from the beginning of the wait.
+/// The progress of all nodes. All times count from the beginning of the wait.
 #[derive(Default)]
 pub(crate) struct Progress {
     nodes: BTreeMap<String, Node>,
@@ -23,7 +23,7 @@ pub(crate) struct Progress {
 
 #[derive(Default)]
 struct Node {
-    /// Parts and reasons.
+    /// The pairs of part and reason that the node has reported so far.
     states: BTreeSet<(String, String)>,
     program_bytes: u64,
     failing_since: Option<Duration>,
@@ -62,7 +62,8 @@ impl Progress {
         self.advanced = now;
     }
 
-    /// Whether to give up on a node: none has got further for `limit`, or for a shorter time while this one fails.
+    /// Returns whether to give up on a node, because no node has made progress for `limit`. The limit is shorter while
+    /// this node reports a failure.
     pub(crate) fn has_stalled(&self, name: &str, limit: Duration, now: Duration) -> bool {
         let failing_since = self.nodes.get(name).and_then(|node| node.failing_since);
         now - self.advanced > limit
@@ -74,7 +75,8 @@ impl Progress {
 mod tests {
     use super::*;
 
-    /// The minute in which the wait for `b`, which never changes, ends while `a` reports these reasons and bytes.
+    /// Returns the minute in which the wait for `b`, which never changes, ends while `a` reports these reasons and
+    /// bytes.
     fn end(has_failed: bool, report: impl Fn(u64) -> (String, u64)) -> Option<u64> {
         let mut progress = Progress::default();
         let problem = |reason, failed| Problem { part: "kubed".into(), reason, failed };

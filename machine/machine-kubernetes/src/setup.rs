@@ -1,6 +1,6 @@
 //! Installs and upgrades Kubernetes on the managers, waits for it, and takes it off a machine again.
 //!
-//! Every step can be repeated. All managers are worked on at once; their kubeds order what must not happen together.
+//! Every step can be repeated. All managers are worked on at once; kubed serialises the steps that must not overlap.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -21,29 +21,31 @@ use crate::kubed::{Facts, Kubed};
 use crate::progress::Progress;
 use crate::{Manager, Programs, Result, block_on};
 
-/// MiB that a machine gets unless the user chooses.
+/// A machine's default memory, in MiB.
 pub const DEFAULT_MEMORY: u32 = 2048;
-/// MiB. kubelet reserves 700 for a manager's own programs.
+/// A machine's minimum memory, in MiB. kubelet reserves 700 MiB for a manager's own programs.
 const MIN_MEMORY: u32 = 1536;
-/// MB: two versions of the programs, some images, and the tenth that kubelet keeps free.
+/// The minimum disk size, in MB. It fits two versions of the programs, some images, and the tenth that kubelet keeps
+/// free.
 const MIN_DISK: u64 = 4000;
-/// What a kernel takes before it counts the rest.
+/// The MiB that a kernel reserves before it reports the total memory.
 const KERNEL_MEMORY: u32 = 200;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const LONGEST_POLL_INTERVAL: Duration = Duration::from_secs(15);
-/// For kubelet to delete pods that have ended. Without it they stay listed for a minute; a finalizer may keep them anyway.
+/// How long to wait for kubelet to delete finished pods. Without this wait they stay listed for a minute. A finalizer
+/// may keep them anyway.
 const DELETION_GRACE: Duration = Duration::from_secs(10);
 const API_SILENCE: Duration = Duration::from_secs(20);
 
-/// What the managers have.
+/// The result of inspecting the managers.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Survey {
-    /// The architectures of those that lack the programs of the version.
+    /// The architectures of the managers that lack the programs of the version.
     pub lacking: BTreeSet<Arch>,
-    /// Whether Kubernetes is installed on one of them.
+    /// Whether Kubernetes is installed on any manager.
     pub is_installed: bool,
-    /// The names of those that cannot encrypt the pod network.
+    /// The names of the managers that cannot encrypt the pod network.
     pub cannot_encrypt: Vec<String>,
 }
 
@@ -97,7 +99,7 @@ fn check(name: &str, facts: &Facts) -> Result<Arch> {
     }
 }
 
-/// The IPv4 addresses on a machine's interfaces.
+/// Returns the IPv4 addresses on a machine's interfaces.
 pub fn addresses(manager: &Manager, cancel: &Cancel) -> Result<Vec<Ipv4Addr>> {
     // A host may lack `ip`.
     let list = async {
@@ -106,7 +108,7 @@ pub fn addresses(manager: &Manager, cancel: &Cancel) -> Result<Vec<Ipv4Addr>> {
     Ok(block_on(cancel, list)?.split_whitespace().filter_map(|word| word.parse().ok()).collect())
 }
 
-/// Copies to each manager that lacks them the programs of its architecture, if they are among these.
+/// Uploads the programs to each manager that lacks them, if `programs` has them for its architecture.
 pub fn upload(managers: &[Manager], programs: &[Programs], version: Version, cancel: &Cancel) -> Result<()> {
     let one = async |manager: &Manager| {
         let kubed = manager.connect().await?;
@@ -137,7 +139,7 @@ pub fn install(managers: &[Manager], installation: &Installation, cancel: &Cance
 }
 
 /// Waits until these managers are Ready with these settings, or lack only the CNI plugin that the user is to install.
-/// `limit` begins again whenever any of them gets further.
+/// `limit` begins again whenever any of them makes progress.
 pub fn wait_for_nodes(
     managers: &[Manager],
     settings: &Settings,
@@ -198,7 +200,7 @@ async fn wait_for_node(
     }
 }
 
-/// What a machine waits for.
+/// Returns what a machine waits for.
 fn awaited(status: &std::result::Result<Status, String>, settings: &Settings) -> Option<Problem> {
     let version = settings.version;
     let lacks_plugin = |status: &Status| {
@@ -237,7 +239,7 @@ pub fn wait_for_service_account(client: &Client, limit: Duration, cancel: &Cance
     })
 }
 
-/// What keeps each manager from being ready, as lines of a report.
+/// Returns what keeps each manager from being ready, as lines of a report.
 #[must_use]
 pub fn problems(managers: &[Manager], limit: Duration) -> Vec<String> {
     let one = async |manager: &Manager| {

@@ -6,7 +6,7 @@ const COLUMNS: usize = 3;
 const WIDTH: usize = 24 / COLUMNS;
 const HEIGHT: usize = 8;
 
-/// Title, unit, the label that names a line, and the query. `{}` selects the cluster; `[]` is Grafana's rate interval.
+/// The title, unit, legend label and query of each graph. `{}` selects the cluster; `[]` is Grafana's rate interval.
 #[rustfmt::skip]
 const PANELS: &[[&str; 4]] = &[
     ["Machines: reachable", "bool_yes_no", "instance", "min by (instance) (up{})"],
@@ -29,7 +29,7 @@ const PANELS: &[[&str; 4]] = &[
     ["Store: sync time, 99th percentile", "s", "instance", "histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{}[]))"],
 ];
 
-/// The JSON that Grafana imports or provisions. The data source is a variable, so it needs no editing.
+/// Returns the JSON that Grafana imports or provisions. The data source is a variable, so it needs no editing.
 pub fn dashboard(cluster: &str) -> String {
     let dashboard = json!({
         "title": format!("rmachine: {cluster}"),

@@ -6,15 +6,15 @@ use serde_json::{Value, json};
 pub struct Target {
     /// The label `job`: `fleet` or `etcd`, which etcd's own dashboards and alerts look for.
     pub job: &'static str,
-    /// The label `instance`: a name stays when forwarded ports change.
+    /// The label `instance`. It is the machine's name, which stays the same when forwarded ports change.
     pub machine: String,
-    /// `HOST:PORT`.
+    /// The address to scrape, as `HOST:PORT`.
     pub address: String,
     /// The id or host name of the machine, if the address is that of a member which forwards to it.
     pub forward_to: Option<String>,
 }
 
-/// `prometheus.yml`. It names its files relative to itself, so the directory can be moved or mounted.
+/// Renders `prometheus.yml`. It names its files relative to itself, so the directory can be moved or mounted.
 pub fn configuration(cluster: &str) -> String {
     format!(
         r#"# Written once by `rmachine monitoring`; later runs update only the files that it names.
@@ -32,7 +32,7 @@ scrape_configs:
     )
 }
 
-/// `CLUSTER-targets.json`.
+/// Renders `CLUSTER-targets.json`.
 pub fn targets(cluster: &str, targets: &[Target]) -> String {
     let group = |target: &Target| {
         let mut labels = json!({ "cluster": cluster, "job": target.job, "instance": target.machine });

@@ -7,7 +7,7 @@ use hostos_translate::yaml::{Node, Place, Result, hint};
 
 use super::{Host, check_keys, filled};
 
-/// How the names of flags end whose values must not be in the file.
+/// The name suffixes of flags whose values are secret and must not be in the file.
 const SECRET_ENDINGS: [&str; 6] =
     ["-token", "-secret", "-secret-key", "secret-access-key", "-api-key", "-password"];
 
@@ -15,49 +15,49 @@ const SECRET_ENDINGS: [&str; 6] =
 #[non_exhaustive]
 pub struct Setting {
     pub at: Place,
-    /// Without the dashes.
+    /// The flag's name, without the dashes.
     pub flag: String,
     pub values: Vec<String>,
-    /// See [`is_secret`].
+    /// Whether the value must come from a variable or a file; see [`is_secret`].
     pub is_secret: bool,
-    /// See [`may_be_path`].
+    /// Whether the value may be a path on the workstation; see [`may_be_path`].
     pub may_be_path: bool,
 }
 
 impl Setting {
-    /// As on a command line.
+    /// Returns the setting as command-line arguments.
     pub fn words(&self) -> impl Iterator<Item = String> {
         self.values.iter().map(|value| format!("--{}={value}", self.flag))
     }
 }
 
-/// A flag's key in the file.
+/// Returns a flag's key in the file.
 pub fn key(flag: &Arg) -> &str {
     let long = flag.get_long().unwrap_or_default();
     long.strip_prefix("kubernetes-").unwrap_or(long)
 }
 
-/// Whether its value must come from a variable or a file.
+/// Returns whether a flag's value must come from a variable or a file.
 pub fn is_secret(flag: &Arg) -> bool {
     !is_switch(flag) && is_secret_key(key(flag))
 }
 
-/// The same for the key of a flag that takes a value.
+/// Returns whether the flag with this key, which takes a value, holds a secret.
 pub fn is_secret_key(key: &str) -> bool {
     SECRET_ENDINGS.iter().any(|ending| key.ends_with(ending))
 }
 
-/// Whether it can be repeated.
+/// Returns whether a flag can be repeated.
 pub fn is_list(flag: &Arg) -> bool {
     matches!(flag.get_action(), ArgAction::Append)
 }
 
-/// Whether it takes no value on a command line.
+/// Returns whether a flag takes no value on a command line.
 pub fn is_switch(flag: &Arg) -> bool {
     !flag.get_action().takes_values()
 }
 
-/// Whether its value may be a path of the workstation.
+/// Returns whether a flag's value may be a path of the workstation.
 pub fn may_be_path(flag: &Arg) -> bool {
     matches!(value_name(flag), "FILE" | "DIR" | "IMAGE" | "DIR|ID")
 }
@@ -77,7 +77,7 @@ pub(super) fn choices(flag: &Arg) -> Vec<String> {
     values.into_iter().flatten().map(|value| value.get_name().to_owned()).collect()
 }
 
-/// The settings of a mapping, which may also have the keys `others`.
+/// Reads the settings of a mapping, which may also have the keys `others`.
 pub(super) fn read(node: &Node, flags: &[Arg], others: &[&str], host: &dyn Host) -> Result<Vec<Setting>> {
     let known: Vec<&str> = others.iter().copied().chain(flags.iter().map(key)).collect();
     check_keys(node, &known)?;
@@ -96,7 +96,7 @@ pub(super) fn read(node: &Node, flags: &[Arg], others: &[&str], host: &dyn Host)
     Ok(settings)
 }
 
-/// An image is named by a directory, or else by a word such as its version.
+/// Resolves the name of an image, which is either a directory or a word such as its version.
 pub(super) fn image(text: &str, host: &dyn Host) -> String {
     if text.contains('/') && !text.contains("://") { host.path(text) } else { text.to_owned() }
 }
@@ -127,7 +127,7 @@ fn value(flag: &Arg, node: &Node, host: &dyn Host) -> Result<String> {
     }
 }
 
-/// The value of `{ env: NAME }` or `{ file: PATH }`.
+/// Returns the value of `{ env: NAME }` or `{ file: PATH }`.
 fn referenced(node: &Node, host: &dyn Host) -> Result<String> {
     let value = match node.entries()?.collect::<Vec<_>>()[..] {
         [("env", name)] => {

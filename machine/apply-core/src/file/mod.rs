@@ -1,4 +1,4 @@
-//! Reads a cluster's file. What is read keeps its place, so that later checks can name a line too.
+//! Parses a cluster file. Parsed values keep their position, so that later checks can report a line number too.
 //!
 //! Most keys are flags of rmachine's commands. The [`Host`] provides their definitions, from which both the parser and
 //! the [`schema()`] follow: a new flag of a driver is a key without any change here.
@@ -35,23 +35,23 @@ const ROLES: &[&str] = &["manager", "worker"];
 const RESOLVE_MODES: &[&str] = &["changed", "always", "never"];
 const UNIT_STATES: &[&str] = &["launched", "loaded"];
 
-/// What a file refers to.
+/// The environment that a cluster file refers to: flag definitions, variables and other files.
 pub trait Host {
-    /// The flags of `create` that an entry with this driver may have.
+    /// Returns the flags of `create` that an entry with this driver may have.
     fn machine_flags(&self, driver: &str) -> std::result::Result<Vec<Arg>, String>;
-    /// The flags `--kubernetes-…`.
+    /// Returns the flags `--kubernetes-…`.
     fn kubernetes_flags(&self) -> Vec<Arg>;
-    /// The keys of `backups`, as flags.
+    /// Returns the keys of `backups`, as flags.
     fn backup_flags(&self) -> Vec<Arg>;
-    /// The value of a variable, unless it is unset or empty.
+    /// Returns the value of a variable, unless it is unset or empty.
     fn variable(&self, name: &str) -> Option<String>;
-    /// The absolute form of a path in the file.
+    /// Returns the absolute form of a path in the file.
     fn path(&self, written: &str) -> String;
-    /// The text of the file at an absolute path.
+    /// Returns the text of the file at an absolute path.
     fn read(&self, path: &str) -> std::result::Result<String, String>;
 }
 
-/// A whole file. `None` stands for a key that is left out, whose subject is not managed.
+/// A parsed cluster file. `None` means that a key is omitted, so that part of the cluster is not managed.
 #[non_exhaustive]
 pub struct File {
     pub name: MachineName,
@@ -72,13 +72,13 @@ pub struct Group {
     pub driver: String,
     pub role: Role,
     pub labels: Option<Labels>,
-    /// Its own, or else the file's.
+    /// The entry's own release, or else the file's release.
     pub release: Option<(String, Place)>,
     pub settings: Vec<Setting>,
 }
 
 impl Group {
-    /// The setting of this flag, if the entry has it.
+    /// Returns the setting of this flag, if the entry has it.
     pub fn setting(&self, flag: &str) -> Option<&Setting> {
         self.settings.iter().find(|setting| setting.flag == flag)
     }
@@ -99,7 +99,7 @@ pub struct Stack {
 pub struct Unit {
     pub at: Place,
     pub path: String,
-    /// Otherwise it is only loaded, for a timer or a socket to start.
+    /// Whether the unit is started. If not, it is only loaded, for a timer or a socket to start.
     pub is_launched: bool,
 }
 
@@ -176,7 +176,7 @@ fn kubernetes(node: &Node, host: &dyn Host) -> Result<(Vec<Setting>, Place)> {
     Ok((Vec::new(), node.at.clone()))
 }
 
-/// A mapping that has only flags.
+/// Parses a mapping that has only flags.
 fn section(node: &Node, flags: &[Arg], host: &dyn Host) -> Result<(Vec<Setting>, Place)> {
     Ok((flags::read(node, flags, &[], host)?, node.at.clone()))
 }
@@ -223,7 +223,7 @@ fn user(name: &str, node: &Node) -> Result<User> {
     })
 }
 
-/// The value of the first of a mapping's keys, which may also stand in place of the whole mapping.
+/// Returns the value of the first of `keys` in a mapping. The file may give that value in place of the whole mapping.
 fn main_value<'a>(node: &'a Node, keys: &[&str]) -> Result<&'a Node> {
     if !node.is_map() {
         return Ok(node);
@@ -232,7 +232,7 @@ fn main_value<'a>(node: &'a Node, keys: &[&str]) -> Result<&'a Node> {
     node.require(keys[0])
 }
 
-/// Refuses a key without a value, which could mean both "none" and "not managed".
+/// Returns the entries of a mapping. Refuses a key without a value, which could mean both "none" and "not managed".
 fn entries(node: &Node) -> Result<impl Iterator<Item = (&str, &Node)>> {
     if let Some((key, empty)) = node.empty_entries().next() {
         let error = empty.at.error(format!("`{key}` has no value"));
@@ -241,7 +241,7 @@ fn entries(node: &Node) -> Result<impl Iterator<Item = (&str, &Node)>> {
     node.entries()
 }
 
-/// Keys that begin with `x-` are the user's own, for anchors.
+/// Rejects unknown keys. Keys that begin with `x-` are allowed, so that users can define YAML anchors.
 fn check_keys(node: &Node, known: &[&str]) -> Result<()> {
     let unknown = entries(node)?.find(|(key, _)| !known.contains(key) && !key.starts_with("x-"));
     let Some((key, value)) = unknown else { return Ok(()) };
@@ -272,7 +272,7 @@ fn parsed<T: FromStr<Err: Display>>(node: &Node) -> Result<T> {
     node.text()?.parse().map_err(|error: T::Err| node.at.error(error.to_string()))
 }
 
-/// The items of a list, none of which may have been seen before.
+/// Parses the items of a list, and rejects any item that is already in `seen`.
 fn distinct<'a, T: FromStr<Err: Display>>(list: &'a Node, seen: &mut BTreeSet<&'a str>) -> Result<Vec<T>> {
     let mut values = Vec::new();
     for item in list.items()? {

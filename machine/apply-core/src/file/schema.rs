@@ -1,11 +1,11 @@
-//! The JSON Schema of the file, for editors. It is of draft 7, which they all read.
+//! The JSON Schema of the cluster file. It uses draft 7, which all editors support.
 
 use clap::Arg;
 use serde_json::{Value, json};
 
 use super::{Host, RESOLVE_MODES, ROLES, UNIT_STATES, USER_ROLES, flags};
 
-/// The schema with the options of these drivers. An entry with another driver may have any key.
+/// Returns the schema with the options of these drivers. An entry with another driver may have any key.
 pub fn schema(host: &dyn Host, drivers: &[&str]) -> Result<Value, String> {
     let name = json!({ "type": "string", "pattern": "^[A-Za-z0-9][A-Za-z0-9.-]{0,62}$" });
     let text = json!({ "type": "string" });

@@ -18,7 +18,7 @@ pub(super) struct Planner<'a> {
     missing: Vec<&'a DesiredMachine>,
     surplus: Vec<&'a ObservedMachine>,
     prune: bool,
-    /// After the steps so far.
+    /// The number of voters after the steps planned so far.
     voters: usize,
     serving: usize,
     plan: Plan,
@@ -46,12 +46,12 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Also true for a cluster that is still to be created.
+    /// Returns whether the store has a quorum. A cluster that is still to be created counts as having one.
     pub(super) fn has_quorum(&self) -> bool {
         self.voters == 0 || is_majority(self.serving, self.voters)
     }
 
-    /// Starts what is off, or else completes interrupted changes of membership.
+    /// Returns the steps that start stopped machines, or else that complete interrupted membership changes.
     pub(super) fn repairs(&self) -> Vec<Step> {
         let listed = || self.pairs.iter().map(|(_, found)| *found);
         let needed = self.surplus.iter().copied().filter(|it| it.votes && !self.has_quorum());
@@ -269,7 +269,7 @@ fn is_working(found: &ObservedMachine) -> bool {
     found.serves || found.state == State::Running
 }
 
-/// One step for each entry of the file that has this role. The machines are in the order of their entries.
+/// Returns one step for each entry of the file that has this role. The machines are in the order of their entries.
 fn creations<'a>(machines: impl Iterator<Item = &'a DesiredMachine>, role: Role) -> Vec<Step> {
     let machines: Vec<_> = machines.filter(|wanted| wanted.role == role).collect();
     let names =
@@ -280,7 +280,7 @@ fn creations<'a>(machines: impl Iterator<Item = &'a DesiredMachine>, role: Role)
         .collect()
 }
 
-/// The step that erases a machine, if an option can change in no other way.
+/// Returns the step that erases a machine, if an option can change in no other way.
 fn renewal(wanted: &DesiredMachine, found: &ObservedMachine) -> Option<Step> {
     if let Some(keys) = differing(wanted, found, Change::Replace) {
         return Some(Step::Remove { name: found.name.clone(), keys });
@@ -295,7 +295,7 @@ fn upgrade(wanted: &DesiredMachine, found: &ObservedMachine) -> Option<Step> {
     is_due.then(|| Step::Upgrade { name: found.name.clone(), from: from.clone(), to: to.clone() })
 }
 
-/// The keys of the options that differ and take this kind of change, if there are any.
+/// Returns the keys of the options that differ and take this kind of change, if there are any.
 fn differing(wanted: &DesiredMachine, found: &ObservedMachine, change: Change) -> Option<Vec<String>> {
     let differs = |(key, value): &(&String, &String)| {
         found.options.get(*key).is_some_and(|(present, its)| *its == change && present != *value)

@@ -14,19 +14,19 @@ use std::collections::{HashMap, HashSet};
 
 use crate::{Desired, Kind, Note, Object, Observed, Step};
 
-/// The way from a cluster to its file.
+/// The steps that make a cluster match its file.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Plan {
-    /// Each relies on the success of those before it.
+    /// The steps in order. Each step relies on the success of the earlier steps.
     pub steps: Vec<Step>,
     pub notes: Vec<Note>,
     /// Whether the rest can be planned only after these steps.
     pub is_partial: bool,
 }
 
-/// The steps that lead to `desired`. Without `prune` none of them removes or erases anything. The store keeps its
-/// majority throughout, except while the only manager restarts.
+/// Returns the steps that lead to `desired`. Without `prune` none of them removes or erases anything. The store keeps
+/// its majority throughout, except while the only manager restarts.
 pub fn plan(desired: &Desired, observed: &Observed, prune: bool) -> Plan {
     let machines = machines::Planner::new(desired, observed, prune);
     let steps = machines.repairs();

@@ -1,6 +1,7 @@
 //! The key of a swarm's secrets, in a file beside a backup.
 //!
-//! The snapshot has it only sealed under the cluster's CA, whose key a login does not keep. Unlike that one, this key opens no port.
+//! The snapshot has this key only sealed under the cluster's CA, whose key a logged-in user does not store. Unlike the
+//! CA's key, this key gives no access to any port.
 
 use std::path::{Path, PathBuf};
 
@@ -32,13 +33,13 @@ impl DataKey {
             .map_err(|error| Failure::because(format!("{} is damaged", path.display()), &error))
     }
 
-    /// `None` for another swarm's record.
+    /// Returns the data key for `record`, or `None` if the record belongs to another swarm.
     pub(crate) fn of(&self, record: &Record) -> Option<Key> {
         if self.swarm == record.swarm.id { Key::parse(&self.key) } else { None }
     }
 }
 
-/// Writes the file for a backup of the member on `machine`. It needs no quorum.
+/// Writes the key file for a backup of the member on `machine`. It needs no quorum.
 pub fn save(
     context: &Context,
     cluster: &MachineName,

@@ -19,18 +19,18 @@ use crate::cluster;
 use crate::kv::{Kv, eventually};
 use crate::quorum::require_majority;
 
-/// For a manager that is busy with its backup to answer at all.
+/// The time that a manager has to respond while it is busy with its backup.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// The cluster's settings, with the bucket's credentials.
+/// Returns the cluster's backup settings, with the bucket's credentials.
 pub fn settings(context: &Context, name: &MachineName) -> Result<Settings, Failure> {
     let answer = Kv::of(context, name)?.call_backups(Request::get("/backups/settings"))?;
     serde_json::from_value(answer)
         .map_err(|error| Failure::because(format!("could not read the backup settings of `{name}`"), &error))
 }
 
-/// Replaces the settings, if a manager can use the bucket.
+/// Replaces the backup settings, if a manager can use the bucket.
 pub fn set(context: &Context, name: &MachineName, settings: &Settings) -> Result<(), Failure> {
     settings.check().map_err(Failure::new)?;
     let request = Request::new(Method::PUT, "/backups/settings").with_body(json!(settings).to_string());
@@ -41,13 +41,14 @@ pub fn set(context: &Context, name: &MachineName, settings: &Settings) -> Result
     Ok(())
 }
 
-/// What the `chosen` machines report. It needs no quorum. Workers, older managers and silent ones are left out.
+/// Returns the backup reports of the `chosen` machines, without needing a quorum. Workers, older managers and machines
+/// that do not respond are omitted.
 pub fn reports(kv: &Kv, chosen: impl Fn(&MachineName) -> bool) -> BTreeMap<MachineName, Report> {
     let answers = kv.get_from_each("/backups", chosen).into_iter();
     answers.filter_map(|(name, answer)| Some((name, serde_json::from_value(answer.ok()?).ok()?))).collect()
 }
 
-/// A sentence for each backup that has failed or is late.
+/// Returns a message for each backup that has failed or is late.
 pub fn problems(reports: &BTreeMap<MachineName, Report>) -> Vec<String> {
     let mut problems = Vec::new();
     for (machine, report) in reports {
@@ -84,7 +85,7 @@ pub fn take_now(
     Ok(reports)
 }
 
-/// `kv` leads to one manager.
+/// Has the one manager that `kv` is connected to take a backup.
 fn take_on(context: &Context, kv: &Kv, limit: Duration) -> Result<Report, Failure> {
     let requested = kv.call_backups(Request::new(Method::POST, "/backups"))?["time"].as_i64();
     let start = Instant::now();

@@ -22,25 +22,25 @@ use crate::kubernetes;
 
 /// A backup that is complete.
 pub struct Fetched {
-    /// Where it came from.
+    /// Where the backup came from.
     pub(crate) origin: String,
-    /// The arguments with which `cluster restore` fetches the same one again.
+    /// The arguments with which `cluster restore` fetches the same backup again.
     pub(crate) arguments: String,
     pub(crate) snapshot: Vec<u8>,
-    /// The CA under which it was taken, with its key.
+    /// The CA under which the backup was taken, with its key.
     pub(crate) authority: Option<String>,
     pub(crate) data_key: Option<DataKey>,
     pub(crate) kubernetes: Option<Vec<u8>>,
 }
 
 impl Fetched {
-    /// A file of `cluster backup` or `kvctl snapshot save`.
+    /// Reads a file written by `cluster backup` or `kvctl snapshot save`.
     pub fn from_file(file: &Path) -> Result<Self, Failure> {
         let fetched = Self::new(file.display().to_string(), machine_store::read(file)?)?;
         Ok(Self { kubernetes: kubernetes::backup::read(file)?, data_key: DataKey::read(file)?, ..fetched })
     }
 
-    /// One of a manager's own backups. Only its ssh server must work.
+    /// Fetches one of a manager's own backups. Only the manager's ssh server has to work.
     pub fn from_manager(machine: &Machine, name: &str) -> Result<Self, Failure> {
         let manager = &machine.record.name;
         let failed = |error: &dyn std::error::Error| {
@@ -54,12 +54,13 @@ impl Fetched {
         Ok(Self { arguments: format!("{name} --from {manager}"), ..fetched })
     }
 
-    /// An uploaded backup that the user has downloaded.
+    /// Reads an uploaded backup that the user has downloaded.
     pub fn from_archive(file: &Path, key: &Path) -> Result<Self, Failure> {
         Self::decrypt(file.display().to_string(), machine_store::read(file)?.as_slice(), key)
     }
 
-    /// The backup that the location names, or else the newest one in it, if all are from one cluster.
+    /// Downloads the backup that the location names. If it names none, downloads the newest backup there, provided that
+    /// all are from one cluster.
     pub fn from_bucket(context: &Context, bucket: &Bucket, key: &Path) -> Result<Self, Failure> {
         read_key(key)?;
         let (bucket, name) = choose(bucket)?;
@@ -94,7 +95,7 @@ impl Fetched {
         })
     }
 
-    /// A snapshot ends with the SHA-256 of all before it.
+    /// Verifies a snapshot, which ends with the SHA-256 of all preceding bytes.
     fn new(origin: String, snapshot: Vec<u8>) -> Result<Self, Failure> {
         if snapshot.starts_with(b"age-encryption.org/") {
             return Err(Failure::new(format!("{origin} is encrypted")).hint("name its key with `--key FILE`"));
@@ -116,7 +117,7 @@ impl Fetched {
     }
 }
 
-/// The backups in a bucket, the oldest first, as this workstation sees them.
+/// Returns the backups in a bucket, the oldest first, as this workstation sees them.
 pub fn list(bucket: &Bucket) -> Result<Vec<Backup>, Failure> {
     runtime()?.block_on(async { S3::new(bucket)?.list().await }).map_err(|error| {
         Failure::new(format!("{}: {error:#}", bucket.location)).hint(
@@ -125,7 +126,7 @@ pub fn list(bucket: &Bucket) -> Result<Vec<Backup>, Failure> {
     })
 }
 
-/// The place and the name of the backup that is meant.
+/// Returns the location and the name of the backup to restore.
 fn choose(bucket: &Bucket) -> Result<(Bucket, String), Failure> {
     let mut place = bucket.clone();
     if let Some((parent, name)) = bucket.location.split_last()

@@ -1,4 +1,4 @@
-//! Brings a cluster that formed by itself into the storage path that wrote its config.
+//! Imports a cluster that formed by itself into the storage path that wrote its config.
 //!
 //! The shared secret authenticates the machines' answers, which name their CA and their ssh host keys. The workstation
 //! proves itself by its ssh key, so the secret does not lead to the CA's key. All members must name the same CA. Once the
@@ -25,7 +25,8 @@ use crate::{cluster, joined, keys};
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
 const SSH_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Adopts this cluster, or all, if they have formed since their configs were written. Otherwise it prints why not.
+/// Adopts the cluster `only`, or all clusters, if they have formed since their configs were written. Prints the reason
+/// if a cluster cannot be adopted.
 pub fn adopt_formed(context: &Context, only: Option<&MachineName>) {
     let entries = std::fs::read_dir(context.store.root().join("clusters")).into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<MachineName>().ok());
@@ -66,7 +67,7 @@ pub fn adopt(
     Err(failed(failure))
 }
 
-/// The fingerprint of the CA of a cluster in the storage path.
+/// Returns the fingerprint of the CA of a cluster in the storage path.
 pub fn fingerprint(context: &Context, name: &MachineName) -> Result<String, Failure> {
     cluster::load(context, name)?;
     let certificate = machine_store::read(&context.store.cluster(name).join("ca.pem"))?;
@@ -132,7 +133,8 @@ fn fetch_authority(manager: &Answer, login_key: &Path) -> Result<Authority, Fail
     Ok(authority)
 }
 
-/// An adoption is repeated until the record has a member. Once there is a record, no key is replaced.
+/// Saves an adopted cluster. An adoption is repeated until the record has a member. Once there is a record, no key is
+/// replaced.
 fn save(
     context: &Context,
     name: &MachineName,

@@ -33,7 +33,7 @@ pub(super) fn directory(context: &Context, name: &MachineName) -> PathBuf {
     context.store.cluster(name).join("discovery")
 }
 
-/// The settings of a cluster that has a config, but no member here yet.
+/// Returns the settings of a cluster that has a config, but no member here yet.
 pub(super) fn pending(context: &Context, name: &MachineName) -> Result<Option<Settings>, Failure> {
     let path = directory(context, name).join(SETTINGS);
     if !is_there(&path)? || cluster::find(context, name)?.is_some_and(|record| record.is_bootstrapped()) {
@@ -42,7 +42,7 @@ pub(super) fn pending(context: &Context, name: &MachineName) -> Result<Option<Se
     Settings::load(&path).map(Some).map_err(|error| Failure::new(format!("{error:#}")))
 }
 
-/// The config by which machines form this cluster, or join it if it exists. Its secret is valid for `life`.
+/// Returns the config by which machines form this cluster, or join it if it exists. Its secret is valid for `life`.
 pub fn shared_config(
     context: &Context,
     name: &MachineName,
@@ -106,7 +106,8 @@ pub fn shared_config(
     Ok(ignition(&settings, Some(&String::from_utf8_lossy(&machine_store::read(&public_key)?))))
 }
 
-/// The service learns of a token's cluster only when its first machine boots.
+/// Fails unless the token is this cluster's own. The service learns of a token's cluster only when its first machine
+/// boots.
 fn require_own_token(context: &Context, settings: &Settings) -> Result<(), Failure> {
     if settings.token.is_none() {
         return Ok(());

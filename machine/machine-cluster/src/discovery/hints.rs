@@ -12,7 +12,7 @@ use super::{bad, empty_list, entries, source};
 
 pub(super) struct Hints {
     url: String,
-    /// Those of the list, or those that the token has now.
+    /// The addresses in the list, or those currently registered under the token.
     pub(super) addresses: Vec<Ipv4Addr>,
     pub(super) token: Option<Token>,
 }

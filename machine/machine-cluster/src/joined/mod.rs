@@ -31,7 +31,7 @@ use uuid::Uuid;
 use crate::kv::Kv;
 use crate::{cluster, membership, roster};
 
-/// A refresh leaves a busy cluster to the next one.
+/// How long a refresh waits for a cluster's lock. A busy cluster is left to the next refresh.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Syncs and refreshes all clusters at once; see [`refresh_cluster`]. The result also has the machines that are gone.
@@ -110,19 +110,19 @@ pub fn remove(context: &Context, cluster: &MachineName, name: &MachineName) -> R
     Ok(())
 }
 
-/// `None` unless there is a machine of this name that joined by itself.
+/// Returns the membership of the named machine, or `None` unless it exists and joined by itself.
 pub fn membership_of(context: &Context, name: &MachineName) -> Option<Membership> {
     Membership::of(&context.store.load(name).ok()?)
 }
 
-/// The id by which the fleet knows a member.
+/// Returns the id by which the fleet knows a member.
 pub fn fleet_id(context: &Context, name: &MachineName, member: &Member) -> Option<String> {
     let id = member.machine?;
     let own = membership_of(context, name).map(|it| it.id).filter(|own| record_id(own) == id);
     Some(own.unwrap_or_else(|| id.simple().to_string()))
 }
 
-/// Whether a machine joined by itself and has no store that this workstation can query.
+/// Returns whether a machine joined by itself and has no store that this workstation can query.
 pub(crate) fn is_worker(machine: &Machine) -> bool {
     Membership::of(&machine.record).is_some_and(|member| !member.serves_store)
 }
@@ -159,7 +159,7 @@ fn refresh(context: &Context, name: &MachineName, limit: Duration) -> Result<Vec
     apply(context, now, &listed)
 }
 
-/// The running members that rmachine did not create.
+/// Returns the running members that rmachine did not create.
 fn query(context: &Context, cluster: &Cluster, limit: Duration) -> Result<Vec<Listed>, Failure> {
     if limit.is_zero() || !cluster.is_bootstrapped() {
         return Ok(Vec::new());
@@ -200,7 +200,8 @@ fn parse_machine(machine: &Value) -> Option<Listed> {
     })
 }
 
-/// The caller holds the cluster's lock. Machines are written first: after an interruption they are entered again.
+/// Writes the records of the listed members. The caller holds the cluster's lock. Machines are written first: after an
+/// interruption they are entered again.
 fn apply(context: &Context, before: Cluster, listed: &[Listed]) -> Result<Vec<MachineName>, Failure> {
     let mut taken = taken_names(context, &before.name)?;
     let mut record = before.clone();
@@ -234,7 +235,7 @@ fn apply(context: &Context, before: Cluster, listed: &[Listed]) -> Result<Vec<Ma
     Ok(changed)
 }
 
-/// Whether the certificate of the machine's relay should be replaced.
+/// Returns whether the certificate of the machine's relay should be replaced.
 pub(crate) fn needs_keys(context: &Context, name: &MachineName) -> bool {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let certificate = read(context.store.machine(name).join("server.pem"));
@@ -242,7 +243,7 @@ pub(crate) fn needs_keys(context: &Context, name: &MachineName) -> bool {
         .is_ok_and(|it| it.signed_by_authority && !it.is_old(OffsetDateTime::now_utc()))
 }
 
-/// The name of the record that has this id, or else a free one that is like `desired`.
+/// Returns the name of the record that has this id, or else a free one that is like `desired`.
 pub(crate) fn name_for(
     context: &Context,
     cluster: &Cluster,
@@ -283,7 +284,7 @@ fn taken_names(context: &Context, own: &MachineName) -> Result<Vec<Taken>, Failu
     Ok(taken)
 }
 
-/// The caller holds the machine's lock. Its directory appears as a whole.
+/// Creates a machine's directory atomically. The caller holds the machine's lock.
 pub(crate) fn create(
     context: &Context,
     name: &MachineName,

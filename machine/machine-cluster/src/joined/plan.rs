@@ -11,9 +11,10 @@ use machine_types::MachineName;
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
-/// Commands without a name act on `default`, and `localhost` is what a machine without a name calls itself.
+/// The names that no member may take. Commands without a name act on `default`, and `localhost` is what a machine
+/// without a name calls itself.
 pub(super) const RESERVED: [&str; 2] = ["default", "localhost"];
-/// Leaves room for a dash and a whole UUID.
+/// The maximum length of a name before its suffix. It leaves room for a dash and a whole UUID.
 const LONGEST_STEM: usize = 30;
 
 /// A member as its cluster lists it.
@@ -25,7 +26,7 @@ pub(super) struct Listed {
     pub(super) is_manager: bool,
 }
 
-/// A name in the storage path, and what has it.
+/// A name that is in use in the storage path, and its owner.
 #[derive(Debug)]
 pub(super) struct Taken {
     pub(super) name: MachineName,
@@ -43,7 +44,8 @@ pub(super) enum Holder {
     Other,
 }
 
-/// Enters a member in the cluster's record, and returns what its own record should be. `None` leaves it out.
+/// Adds a member to the cluster's record, and returns the contents for the member's own record, or `None` to skip the
+/// member.
 pub(super) fn place(
     cluster: &mut Cluster,
     taken: &[Taken],
@@ -106,7 +108,7 @@ pub(super) fn place(
     Some((name, membership))
 }
 
-/// The member's id if that is a UUID as machines write it, and else one that is derived from it.
+/// Returns the member's id if it is a UUID in the machines' format, or else a UUID derived from that id.
 pub(super) fn record_id(id: &str) -> Uuid {
     let parsed = Uuid::try_parse(id).ok().filter(|uuid| uuid.simple().to_string() == id);
     parsed.unwrap_or_else(|| Uuid::from_slice(&Sha256::digest(id)[..16]).expect("a UUID has 16 bytes"))
@@ -124,7 +126,8 @@ fn is_valid(Listed { id, address, .. }: &Listed) -> bool {
     is_plain && !is_special
 }
 
-/// The desired name, or else one with a part of the id. Some file systems ignore case.
+/// Returns the desired name, extended by a part of the id if the name is taken. Case is ignored, as on some file
+/// systems.
 pub(super) fn free_name(desired: &str, id: Uuid, used: &[&str]) -> Option<MachineName> {
     let is_usable = desired.parse::<MachineName>().is_ok() && desired != "localhost";
     let stem = if is_usable { &desired[..desired.len().min(LONGEST_STEM)] } else { "member" };
@@ -145,7 +148,7 @@ mod tests {
         text.parse().unwrap()
     }
 
-    /// A cluster with the manager `head`, and a machine `dev` outside it.
+    /// Returns a cluster with the manager `head`, and a machine `dev` outside it.
     fn store() -> (Cluster, Vec<Taken>) {
         let mut cluster = Cluster::new(name("lab"), String::new(), String::new(), Ipv4Addr::UNSPECIFIED);
         cluster.admit_at(&name("head"), HEAD).unwrap();

@@ -18,7 +18,8 @@ use crate::backups::source::Fetched;
 use crate::cluster;
 use crate::daemons::run_as_root;
 
-/// The programs stay, since the workstation may have no copy of them.
+/// The command that removes Kubernetes from a machine. The programs stay, since the workstation may have no copy of
+/// them.
 const REMOVE: &str = "if test -d /var/lib/kubernetes; then cd /var/lib/kubernetes && { systemctl stop kubernetes.service || true; } && \
     mkdir -p programs && { test -d programs.kept || mv programs programs.kept; } && \
     PATH=/opt/rmachine/bin:$PATH kubed remove && mv programs.kept programs; fi";
@@ -38,7 +39,7 @@ pub fn save(context: &Context, name: &MachineName, backup: &Path) -> Result<(), 
     Ok(())
 }
 
-/// Returns whether the cluster has Kubernetes.
+/// Writes Kubernetes' keys and settings beside a backup. Returns whether the cluster has Kubernetes.
 fn write(context: &Context, name: &MachineName, backup: &Path) -> Result<bool, Failure> {
     let Some(record) = installed(context, name)? else { return Ok(false) };
     let installation = directory(context, name).installation(&record.settings)?;
@@ -47,7 +48,7 @@ fn write(context: &Context, name: &MachineName, backup: &Path) -> Result<bool, F
     Ok(true)
 }
 
-/// Lets the keys follow a backup that replaces another.
+/// Moves the key file along with a backup that replaces another backup.
 pub(crate) fn move_keys(from: &Path, to: &Path) -> Result<(), Failure> {
     let Some(keys) = read(from)? else { return remove_file(&beside(to)) };
     machine_store::write_atomic(&beside(to), &keys, 0o600)?;
@@ -63,13 +64,13 @@ fn remove_file(path: &Path) -> Result<(), Failure> {
     }
 }
 
-/// What [`save`] has written beside a backup, if anything.
+/// Reads what [`save`] has written beside a backup, if anything.
 pub(crate) fn read(backup: &Path) -> Result<Option<Vec<u8>>, Failure> {
     let path = beside(backup);
     Ok(machine_store::is_there(&path)?.then(|| machine_store::read(&path)).transpose()?)
 }
 
-/// The backup's Kubernetes, unless the cluster has it already. The cluster must [`adopt`] it.
+/// Returns the backup's Kubernetes, unless the cluster has it already. The cluster must [`adopt`] it.
 pub(crate) fn check(
     context: &Context,
     name: &MachineName,
@@ -112,7 +113,7 @@ pub(crate) fn make_way(
     Ok(())
 }
 
-/// Makes the keys of a restored Kubernetes the cluster's.
+/// Stores the keys of a restored Kubernetes as the cluster's keys.
 pub(crate) fn adopt(context: &Context, name: &MachineName, saved: &Installation) -> Result<(), Failure> {
     let mut settings = saved.settings.clone();
     name.as_str().clone_into(&mut settings.cluster);

@@ -15,21 +15,22 @@ use serde_json::Value;
 use super::{cluster_of, control_plane, directory};
 use crate::{cluster, keys, roles, roster};
 
-/// In a cluster's directory. Every command that uses the keys holds a shared lock on it.
+/// The lock file in a cluster's directory. Every command that uses the keys holds a shared lock on it.
 const LOCK: &str = "kubernetes.lock";
 pub(crate) const SETTINGS: &str = "/var/lib/kubernetes/settings.json";
 pub(crate) const SECRETS: &str = "/var/lib/kubernetes/private/secrets.json";
 
-/// While it exists, the storage path has the keys of the cluster's Kubernetes, if there is one.
+/// A guard that keeps the keys of the cluster's Kubernetes, if there is one, in the storage path.
 #[must_use]
 pub struct Keys<'a> {
     context: &'a Context,
     cluster: MachineName,
-    /// Only in a storage path that has logged in.
+    /// The shared lock on the keys, which only a storage path that has logged in takes.
     lock: Option<File>,
 }
 
-/// Fetches what the storage path lacks, and the settings that another workstation may have changed. Only warns.
+/// Fetches the keys that the storage path lacks, and the settings that another workstation may have changed. Only
+/// warns.
 pub fn keys<'a>(context: &'a Context, cluster: &MachineName) -> Keys<'a> {
     let mut keys = Keys { context, cluster: cluster.clone(), lock: None };
     if roster::is_shared(context, cluster) && keys::is_administrator(&context.store.cluster(cluster)) {
@@ -38,7 +39,7 @@ pub fn keys<'a>(context: &'a Context, cluster: &MachineName) -> Keys<'a> {
     keys
 }
 
-/// The same for the clusters of these machines.
+/// Fetches the Kubernetes keys for the clusters of these machines.
 pub fn keys_around<'a>(context: &'a Context, machines: &[MachineName]) -> Vec<Keys<'a>> {
     cluster::names_around(context, machines).iter().map(|cluster| keys(context, cluster)).collect()
 }
@@ -103,7 +104,7 @@ impl Drop for Keys<'_> {
     }
 }
 
-/// Gives a storage path that keeps Kubernetes' keys the new ones, and its kubeconfig the new CA.
+/// Updates the stored Kubernetes keys and the kubeconfig's CA after a rotation, if this storage path stores those keys.
 pub(crate) fn follow_rotation(
     context: &Context,
     cluster: &MachineName,
@@ -122,7 +123,7 @@ pub(crate) fn follow_rotation(
     Ok(())
 }
 
-/// What a manager runs. `None` for a worker, or a machine that does not answer.
+/// Reads a manager's Kubernetes installation. Returns `None` for a worker, or a machine that does not answer.
 fn read(machine: &Machine) -> Option<Installation> {
     let shell = ssh::shell(machine).ok()?;
     // Login scripts may write before the file, which has one line.

@@ -1,6 +1,6 @@
 //! Whether this workstation is large enough for the nodes that are to run on it. It only warns: they may be merely slow.
 
-/// This workstation's CPUs, if they are fewer than the control planes.
+/// Returns the number of this workstation's CPUs, if it has fewer CPUs than control planes.
 pub(crate) fn scarce_cpus(managers: usize) -> Option<usize> {
     std::thread::available_parallelism().ok().map(usize::from).filter(|cpus| *cpus < managers)
 }
@@ -16,7 +16,7 @@ pub fn check_cpus(managers: usize, hint: &str) {
     }
 }
 
-/// Warns if the machines' MiB add up to more than there are.
+/// Warns if the machines need more memory, in MiB, than this workstation has.
 pub fn check_memory(needed: u64) {
     if let Some(total) = workstation_os::total_memory().filter(|total| *total < needed) {
         eprintln!(

@@ -16,11 +16,12 @@ use crate::kv::Kv;
 use crate::membership::Departure;
 
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(300);
-/// Enough for pods with the default grace period.
+/// The timeout of a forced drain. It is enough for pods with the default grace period.
 const FORCED_DRAIN_TIMEOUT: Duration = Duration::from_secs(45);
 const STATE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Moves the pods off the running machines of a departure. If some stay, the machines stay too, unless with `force`.
+/// Moves the pods off the running machines that are leaving. If some pods remain, the machines stay in the cluster,
+/// unless `force` is set.
 pub fn drain(context: &Context, departure: &Departure, force: bool) -> Result<(), Failure> {
     let cluster = departure.cluster();
     if !departure.has_others() || !matches!(installed(context, cluster), Ok(Some(_))) {
@@ -57,7 +58,7 @@ pub fn drain(context: &Context, departure: &Departure, force: bool) -> Result<()
     }
 }
 
-/// Removes Kubernetes from a machine that lives on outside its cluster, and the way to its API server.
+/// Removes Kubernetes, and the access to its API server, from a machine that continues outside its cluster.
 pub(crate) fn release(context: &Context, machine: &mut Machine) -> Result<(), Failure> {
     let marker = machine.place.dir.join(files::KUBERNETES);
     if !marker.exists() {
@@ -73,7 +74,7 @@ pub(crate) fn release(context: &Context, machine: &mut Machine) -> Result<(), Fa
         .map_err(|error| Failure::because(format!("could not remove {}", marker.display()), &error))
 }
 
-/// Only warns.
+/// Uninstalls Kubernetes from a machine. Only warns.
 pub fn uninstall(machine: &Machine) {
     if cluster_of(machine).is_some() && !manager(machine).is_ok_and(|it| setup::uninstall(&it).is_ok()) {
         let name = &machine.record.name;

@@ -26,7 +26,7 @@ use crate::{cluster, moved};
 
 const LOCK: &str = "forwarder.lock";
 const LOG: &str = "forwarder.log";
-/// Below the ports of NodePorts, and those that the kernel hands out.
+/// The ports that a forwarder may use. They are below both the NodePort range and the kernel's ephemeral range.
 const PORTS: std::ops::Range<u16> = 26_443..27_443;
 const STATE_TIMEOUT: Duration = Duration::from_secs(2);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
@@ -38,7 +38,8 @@ pub fn ensure(context: &Context, name: &MachineName) -> Result<SocketAddr, Failu
     start(context, name, false)
 }
 
-/// As [`ensure`], on another port if the recorded one is taken. For callers that then write the kubeconfig.
+/// Starts the forwarder as [`ensure`] does, but on another port if the recorded port is taken. The caller must then
+/// write the kubeconfig.
 pub(super) fn ensure_anywhere(context: &Context, name: &MachineName) -> Result<SocketAddr, Failure> {
     start(context, name, true)
 }
@@ -88,7 +89,8 @@ fn address(port: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, port).into()
 }
 
-/// Each cluster begins its search elsewhere, so that it rarely takes the port of one that is stopped.
+/// Binds a free port. Each cluster begins its search at a different port, so that it rarely takes the port of a stopped
+/// cluster.
 fn bind_anywhere(directory: &Directory) -> io::Result<TcpListener> {
     let hash = Sha256::digest(directory.path().as_os_str().as_encoded_bytes());
     let first = usize::from(u16::from_le_bytes([hash[0], hash[1]])) % PORTS.len();
@@ -98,12 +100,13 @@ fn bind_anywhere(directory: &Directory) -> io::Result<TcpListener> {
         .ok_or_else(|| io::ErrorKind::AddrInUse.into())
 }
 
-/// A provider is not asked: that is slow, and its calls are limited.
+/// Returns whether a machine counts as running. Providers are not queried, because their APIs are slow and
+/// rate-limited.
 fn is_on(machine: &Machine) -> bool {
     machine.kind.hypervisor().is_none() || !matches!(machine.state(STATE_TIMEOUT), Ok(State::Stopped))
 }
 
-/// Serves the port on standard input.
+/// Runs the forwarder on the listening socket that it gets as standard input.
 pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
     // Away from the terminal: its Ctrl-C is not meant for us.
     let _ = nix::unistd::setsid();
@@ -137,7 +140,8 @@ pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// `None` when the forwarder of this port is no longer needed. Known servers keep their connections.
+/// Returns the current API servers, or `None` when the forwarder of this port is no longer needed. Known servers keep
+/// their connections.
 fn servers(context: &Context, name: &MachineName, port: u16, known: &Servers) -> Option<Servers> {
     let directory = directory(context, name);
     directory.record().ok()?.filter(|record| record.port == port)?;

@@ -35,7 +35,7 @@ pub fn unselect() -> Result<(), Failure> {
     Ok(())
 }
 
-/// A kubeconfig that works without rmachine's help, while the forwarder runs.
+/// Returns a kubeconfig that works without rmachine's help, while the forwarder runs.
 pub fn standalone(context: &Context, name: &MachineName) -> Result<String, Failure> {
     if user::is_logged_in(context, name) {
         return user::standalone(context, name);
@@ -47,7 +47,7 @@ pub fn standalone(context: &Context, name: &MachineName) -> Result<String, Failu
     Ok(kubeconfig::standalone(&entry, &cert, &key))
 }
 
-/// What kubectl gets from its credential plugin, before it connects.
+/// Returns the credential that kubectl gets from its credential plugin, before it connects.
 pub fn credential(context: &Context, name: &MachineName) -> Result<String, Failure> {
     if user::is_logged_in(context, name) {
         return user::exec_credential(context, name);
@@ -56,7 +56,7 @@ pub fn credential(context: &Context, name: &MachineName) -> Result<String, Failu
     Ok(directory(context, name).exec_credential()?)
 }
 
-/// Says where to get kubectl, if the user has none.
+/// Prints where to get kubectl, if the user has none.
 pub fn report_missing(programs: Option<&Programs>) {
     if var_os("PATH").iter().flat_map(split_paths).any(|directory| directory.join("kubectl").is_file()) {
         return;
@@ -69,7 +69,7 @@ pub fn report_missing(programs: Option<&Programs>) {
     }
 }
 
-/// The command that prints the credential.
+/// Returns the command that prints the credential.
 pub(super) fn plugin(context: &Context, name: &MachineName) -> Result<[String; 6], Failure> {
     let program = current_exe().map_err(|error| Failure::because("could not find this program", &error))?;
     let program = program.to_string_lossy();

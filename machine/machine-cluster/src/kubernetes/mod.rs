@@ -1,4 +1,4 @@
-//! Kubernetes on a cluster: which machines run it, and how they are reached. The work is `machine-kubernetes`'s.
+//! Kubernetes on a cluster: which machines run it, and how they are reached. `machine-kubernetes` does the actual work.
 
 pub mod backup;
 pub mod borrowed;
@@ -21,16 +21,16 @@ use machine_types::MachineName;
 
 use crate::cluster;
 
-/// What the flags and variables ask for.
+/// The Kubernetes setup that the flags and environment variables request.
 #[derive(Default)]
 pub struct Request {
-    /// What can be settled without the machines.
+    /// The part of the request that can be resolved without the machines.
     pub software: machine_kubernetes::Request,
     encryption: Option<bool>,
 }
 
 impl Request {
-    /// Without `encryption`, the machines' locations decide.
+    /// Creates a request. If `encryption` is `None`, it is chosen by the machines' locations.
     pub fn new(software: machine_kubernetes::Request, encryption: Option<bool>) -> Self {
         Self { software, encryption }
     }
@@ -40,12 +40,13 @@ fn directory(context: &Context, cluster: &MachineName) -> Directory {
     Directory::of(&context.store.cluster(cluster))
 }
 
-/// The record of a cluster that has Kubernetes.
+/// Returns the record of a cluster that has Kubernetes.
 pub fn installed(context: &Context, cluster: &MachineName) -> Result<Option<Record>, Failure> {
     Ok(directory(context, cluster).record()?.filter(|record| record.installed))
 }
 
-/// As [`installed`], but `None` while no machine has it, as after a restore onto new machines.
+/// Returns the record as [`installed`] does, but `None` while no machine has Kubernetes, as after a restore onto new
+/// machines.
 pub fn started(context: &Context, cluster: &MachineName) -> Result<Option<Record>, Failure> {
     if control_plane(context, cluster)?.iter().all(|machine| cluster_of(machine).is_none()) {
         return Ok(None);
@@ -53,7 +54,7 @@ pub fn started(context: &Context, cluster: &MachineName) -> Result<Option<Record
     installed(context, cluster)
 }
 
-/// As [`installed`], or a failure that says how to get it.
+/// Returns a cluster's Kubernetes record, or a failure that explains how to install Kubernetes.
 fn require(context: &Context, cluster: &MachineName) -> Result<Record, Failure> {
     cluster::load(context, cluster)?;
     installed(context, cluster)?.ok_or_else(|| {
@@ -67,20 +68,21 @@ fn update(context: &Context, cluster: &MachineName, change: &dyn Fn(&mut Record)
     Ok(directory(context, cluster).update(change)?)
 }
 
-/// The cluster whose Kubernetes a machine runs.
+/// Returns the cluster whose Kubernetes a machine runs.
 pub fn cluster_of(machine: &Machine) -> Option<&MachineName> {
     let cluster = machine.record.host_options.cluster.as_ref()?;
     if machine.place.dir.join(files::KUBERNETES).exists() { Some(cluster) } else { None }
 }
 
-/// The finished machines that have a member of the cluster's kv, and thus Kubernetes' control plane.
+/// Returns the finished machines that have a member of the cluster's kv, and thus Kubernetes' control plane.
 fn control_plane(context: &Context, cluster: &MachineName) -> Result<Vec<Machine>, Failure> {
     let members = cluster::find(context, cluster)?.into_iter().flat_map(|stored| stored.members);
     let names = members.filter(|(_, member)| member.complete && !member.worker);
     Ok(names.filter_map(|(name, _)| Machine::load(context, &name).ok()).collect())
 }
 
-/// Fails for a machine that does not run, or whose host another machine has taken over.
+/// Returns a machine as a Kubernetes manager. Fails for a machine that does not run, or whose host another machine has
+/// taken over.
 fn manager(machine: &Machine) -> Result<Manager, Failure> {
     if machine.driver.has_own_ssh() {
         ssh::shell(machine)?;

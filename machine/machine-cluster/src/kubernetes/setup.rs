@@ -1,4 +1,4 @@
-//! Brings Kubernetes to a cluster, to another version, and to machines that come later.
+//! Installs Kubernetes on a cluster, changes its version, and extends it to machines that join later.
 //!
 //! A failure undoes nothing: the machines are of use without Kubernetes, and the next try continues.
 
@@ -25,12 +25,12 @@ use super::{Request, control_plane, directory, forwarder, installed, kubectl, ma
 use crate::routing::PeerAddress;
 use crate::{cluster, firewall, moved, quorum};
 
-/// For any node to get further. Emulated machines that share few CPUs need minutes.
+/// How long to wait for any node to make progress. Emulated machines that share few CPUs need minutes.
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(600);
-/// For another command that installs Kubernetes, or adds a machine.
+/// How long to wait for another command that installs Kubernetes, or adds a machine.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1800);
 
-/// What was checked before anything changes.
+/// An installation that has passed its checks, before anything is changed.
 pub struct Plan {
     pub settings: Settings,
     managers: Vec<Manager>,
@@ -71,8 +71,8 @@ pub fn plan(context: &Context, name: &MachineName, request: &Request) -> Result<
     Ok(Plan { settings, managers, survey })
 }
 
-/// The cluster address of a running machine that is to be a node. kubelet needs it on an interface, which a public
-/// address behind NAT, as on EC2, is not.
+/// Returns the cluster address of a running machine that is to be a node. kubelet needs it on an interface, which a
+/// public address behind NAT, as on EC2, is not.
 pub(crate) fn node_address(
     context: &Context,
     machine: &Machine,
@@ -166,7 +166,7 @@ pub fn warn_if_crowded(context: &Context, name: &MachineName) {
     );
 }
 
-/// The programs of each of these architectures.
+/// Fetches the programs of each of these architectures.
 pub fn fetch(
     context: &Context,
     request: &Request,
@@ -177,7 +177,7 @@ pub fn fetch(
     arches.into_iter().map(one).collect()
 }
 
-/// Those of `arches` that no manager of the cluster has, the `added` ones apart.
+/// Returns the architectures in `arches` that no manager has, not counting the `added` managers.
 pub fn new_architectures(
     context: &Context,
     name: &MachineName,
@@ -216,8 +216,8 @@ fn apply(
     Ok(setup::wait_for_service_account(&client, limit, cancel)?)
 }
 
-/// Waits for machines that have just joined a cluster with Kubernetes. They take it from the others by themselves,
-/// unless they are the first of their architecture.
+/// Waits for machines that have just joined a cluster with Kubernetes. They copy Kubernetes from the other machines by
+/// themselves, unless they are the first of their architecture.
 pub fn add_nodes(context: &Context, name: &MachineName, added: &[MachineName]) -> Result<(), Failure> {
     let Some(record) = installed(context, name)? else { return Ok(()) };
     let (new, old): (Vec<_>, Vec<_>) =
@@ -254,7 +254,7 @@ pub(crate) fn await_restored(context: &Context, name: &MachineName) {
     failure::warn(wait());
 }
 
-/// Marks the machines of the control plane, and opens the ways to their API servers.
+/// Marks the machines of the control plane, and makes their API servers reachable.
 fn open_ports(context: &Context, name: &MachineName) -> Result<(), Failure> {
     for machine in control_plane(context, name)? {
         machine_store::write_atomic(&machine.place.dir.join(files::KUBERNETES), b"", 0o600)?;

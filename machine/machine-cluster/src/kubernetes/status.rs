@@ -18,13 +18,13 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_FINDINGS: usize = 12;
 
-/// What the API reports.
+/// Returns the cluster's health as the Kubernetes API reports it.
 pub fn observe(context: &Context, name: &MachineName, network: Network) -> Result<Health, Failure> {
     let client = directory(context, name).client(forwarder::ensure(context, name)?)?;
     Ok(health::observe(&client, network, TIMEOUT)?)
 }
 
-/// The ports of its Services, if the cluster has Kubernetes.
+/// Returns the ports of the cluster's Services, if it has Kubernetes.
 pub(crate) fn published_ports(
     context: &Context,
     name: &MachineName,
@@ -37,7 +37,8 @@ pub(crate) fn published_ports(
     Ok(machine_kubernetes::ports::published(&client.with_timeout(limit))?)
 }
 
-/// `None` for a cluster without Kubernetes. Without a quorum it is not queried, since all its problems follow from that.
+/// Returns the Kubernetes report, or `None` for a cluster without Kubernetes. Without a quorum the API is not queried,
+/// since the lost quorum causes all its problems.
 pub fn report(
     context: &Context,
     stored: &Cluster,
@@ -82,7 +83,7 @@ pub fn report(
     }))
 }
 
-/// The warning for a cluster whose pods talk across the internet.
+/// Returns the warning for a cluster whose pods talk across the internet.
 pub(super) fn unencrypted(stored: &Cluster, settings: &Settings) -> Option<String> {
     let has_public =
         stored.members.len() > 1 && stored.members.values().any(|it| is_public(it.address.into()));

@@ -12,12 +12,12 @@ use super::kubectl::{files, plugin};
 use crate::kv::Kv;
 use crate::users;
 
-/// Whether this storage path is a user's in that cluster.
+/// Returns whether this storage path has logged in to the cluster as a user.
 pub(super) fn is_logged_in(context: &Context, name: &MachineName) -> bool {
     credential::user(&context.store.cluster(name)).is_some()
 }
 
-/// Whether it is, and a manager offers Kubernetes now.
+/// Returns whether this storage path has logged in to the cluster, and a manager currently offers Kubernetes.
 pub fn has_kubernetes(context: &Context, name: &MachineName) -> bool {
     is_logged_in(context, name) && matches!(users::kubernetes_url(context, name), Ok(Some(_)))
 }
@@ -50,7 +50,7 @@ pub(super) fn exec_credential(context: &Context, name: &MachineName) -> Result<S
     Ok(kubeconfig::exec_credential(&read(&directory, "cert.pem")?, &read(&directory, "key.pem")?))
 }
 
-/// Removes the context. Only warns.
+/// Removes the cluster's kubectl context. Only warns.
 pub(super) fn forget(context: &Context, name: &MachineName) {
     for file in files().unwrap_or_default() {
         failure::warn(

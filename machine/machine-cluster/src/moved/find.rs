@@ -17,9 +17,9 @@ use swarm_node::search::{self, Hint};
 use super::identity::{self, Holder, id_of};
 use crate::cluster;
 
-/// Of the hosts that claim to be one machine.
+/// The maximum number of hosts that are checked when several claim to be the same machine.
 const MAX_CANDIDATES: usize = 8;
-/// The next command finds a machine that is busy now.
+/// How long to wait for a machine's lock. A busy machine is left to the next command.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Looks for these machines, and returns those whose address or state it has corrected. Only warns.
@@ -35,14 +35,15 @@ pub fn find(context: &Context, names: &[MachineName]) -> Vec<MachineName> {
     before.into_iter().filter(|(name, old)| place(name) != *old).map(|(name, _)| name.clone()).collect()
 }
 
-/// The same for all members of a cluster.
+/// Looks for all members of a cluster at new addresses.
 pub fn find_members(context: &Context, name: &MachineName) {
     if let Ok(Some(record)) = cluster::find(context, name) {
         find(context, &Vec::from_iter(record.members.into_keys()));
     }
 }
 
-/// A provider knows the addresses of its machines, and the switch keeps them the same.
+/// Returns whether rmachine must track a machine's address itself. A provider knows the addresses of its machines, and
+/// the switch keeps them the same.
 fn is_followed(context: &Context, name: &MachineName) -> bool {
     let is_routed = |name| matches!(cluster::find(context, &name), Ok(Some(record)) if record.is_routed());
     let Ok(record) = context.store.load(name) else { return false };
@@ -92,7 +93,7 @@ fn find_one(context: &Context, name: &MachineName, hints: &OnceLock<BTreeSet<Hin
     }
 }
 
-/// Whether another member is confirmed at an address. Its fleetd's port is closed while it moves, or is locked.
+/// Returns whether another member is confirmed at an address. Its fleetd's port is closed while it moves, or is locked.
 fn is_another_at(context: &Context, machine: &Machine, address: Ipv4Addr, hints: &BTreeSet<Hint>) -> bool {
     let Some(name) = &machine.record.host_options.cluster else { return false };
     let mut others = cluster::all_machines(context, name).unwrap_or_default();
@@ -107,7 +108,8 @@ fn present_holder(context: &Context, machine: &Machine) -> Option<Holder> {
     identity::holder(context, machine, engine::socket_address(host, port).ok()?)
 }
 
-/// Records a confirmed address, also as that in the cluster if the two were the same. The caller holds the machine's lock.
+/// Records a machine's confirmed address. Its cluster address changes too if the two were equal. The caller holds the
+/// machine's lock.
 pub(super) fn store_address(context: &Context, name: &MachineName, new: Ipv4Addr) -> Result<(), Failure> {
     let machine = Machine::load(context, name)?;
     let old = address::stored(&machine);
@@ -120,7 +122,8 @@ pub(super) fn store_address(context: &Context, name: &MachineName, new: Ipv4Addr
     Ok(())
 }
 
-/// Where the members reach a machine at another address than the workstation does, only its certificate shows a change.
+/// Updates a machine's cluster address from its certificate. Where the members reach a machine at another address than
+/// the workstation does, only its certificate shows a change.
 fn follow_certificate(context: &Context, machine: &Machine, own: &Holder) -> Result<(), Failure> {
     let mut unrelated = machine.record.host_options.auth_options.server_cert_sans.clone();
     unrelated.extend(machine.driver.address());

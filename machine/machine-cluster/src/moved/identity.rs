@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-/// Allows for one lost SYN. The kernel accepts a connection however busy the daemon is.
+/// The connect timeout, which allows for one lost SYN. The kernel accepts a connection however busy the daemon is.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -26,7 +26,7 @@ pub(super) struct Holder {
     pub(super) names: Vec<String>,
 }
 
-/// The id in a machine's cluster certificate.
+/// Returns the id in a machine's cluster certificate.
 pub(super) fn id_of(machine: &Machine) -> String {
     Membership::of(&machine.record).map_or_else(|| machine.record.id.simple().to_string(), |member| member.id)
 }
@@ -38,7 +38,7 @@ pub(super) fn is_at(context: &Context, machine: &Machine, address: Ipv4Addr) -> 
     }
 }
 
-/// The member of this machine's cluster whose fleetd listens at an address.
+/// Returns the member of this machine's cluster whose fleetd listens at an address.
 pub(super) fn holder(context: &Context, machine: &Machine, address: SocketAddr) -> Option<Holder> {
     let ca = context.store.cluster(machine.record.host_options.cluster.as_ref()?).join("ca.pem");
     let connector = TlsConnector::from(Tls::from_files(&ca, None, None).ok()?.for_protocol(b"http/1.1"));
@@ -53,7 +53,7 @@ pub(super) fn holder(context: &Context, machine: &Machine, address: SocketAddr) 
     })
 }
 
-/// Fails without a pinned key.
+/// Logs in to the machine over ssh at `address`. Fails if no host key is pinned.
 fn log_in(machine: &Machine, address: Ipv4Addr) -> Option<()> {
     let endpoint = machine.driver.ssh()?;
     let known_hosts = std::fs::read_to_string(machine.place.dir.join(KNOWN_HOSTS)).ok()?;

@@ -20,7 +20,8 @@ use crate::{cluster, firewall, quorum};
 
 const RETURN_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Changes nothing unless every machine is confirmed at its address. It needs no quorum, and can be repeated.
+/// Records the machines' new addresses. Changes nothing unless every machine is confirmed at its address. It needs no
+/// quorum, and can be repeated.
 pub fn relocate(context: &Context, moves: &BTreeMap<MachineName, Ipv4Addr>) -> Result<(), Failure> {
     let names = Vec::from_iter(moves.keys().cloned());
     each(&names, |name| confirm(context, name, moves[name]))?;

@@ -15,9 +15,9 @@ pub(super) type Entries = BTreeMap<Uuid, Entry>;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct List {
     pub(super) format: u32,
-    /// Counts the changes of `machines`.
+    /// The number of changes to `machines` so far.
     pub(super) serial: u64,
-    /// The store that it was written to. In any other, it comes from a backup.
+    /// The id of the store that the list was written to. In any other store, the list comes from a backup.
     pub(super) store_id: u64,
     pub(super) machines: Entries,
 }
@@ -26,18 +26,18 @@ pub(super) struct List {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub(super) name: MachineName,
-    /// The id in its certificate.
+    /// The id in the machine's certificate.
     pub(super) id: String,
     pub(super) member: Member,
-    /// `None` for a machine that joined by itself.
+    /// How the machine's creator reaches it, or `None` for a machine that joined by itself.
     pub(super) origin: Option<Origin>,
-    /// The public half of the login key that its creator's storage path holds.
+    /// The public half of the login key that the machine's creator's storage path holds.
     pub(crate) login_key: Option<String>,
-    /// Whether that storage path has held its private ssh host key too.
+    /// Whether the creator's storage path has held the machine's private ssh host key too.
     pub(crate) is_host_key_copied: bool,
-    /// Whether another workstation has rotated its keys, so that its creator's no longer work.
+    /// Whether another workstation has rotated the machine's keys, so that the creator's keys no longer work.
     pub(super) is_disowned: bool,
-    /// Public files of its directory, by name.
+    /// Public files of the machine's directory, by name.
     pub(super) files: BTreeMap<String, String>,
 }
 
@@ -45,12 +45,13 @@ pub(crate) struct Entry {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Cache {
     pub(super) list: List,
-    /// Its own records at that time. Only what differs from them is a change, so a stale workstation undoes nothing.
+    /// The workstation's own records at the last exchange. Only what differs from them is a change, so a stale
+    /// workstation undoes nothing.
     pub(super) local: Entries,
 }
 
 impl List {
-    /// The stored list, unless a restore has set it back or replaced it with another cluster's.
+    /// Returns the stored list, unless a restore has set it back or replaced it with another cluster's.
     pub(super) fn newest(stored: Option<&Self>, cached: Option<&Self>, store_id: u64) -> Self {
         let newest = match (stored, cached) {
             (Some(stored), Some(cached)) if stored.store_id != store_id || stored.serial < cached.serial => {
@@ -86,7 +87,8 @@ impl List {
 mod tests {
     use super::*;
 
-    /// Machines as a letter and the last digit of their address. A capital letter is one that joined by itself.
+    /// Parses machines that are written as a letter and the last digit of their address. A capital letter is one that
+    /// joined by itself.
     fn entries(text: &str) -> Entries {
         let entry = |word: &str| {
             let [letter, digit] = word.as_bytes().try_into().unwrap();

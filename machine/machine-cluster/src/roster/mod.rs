@@ -23,13 +23,13 @@ use serde_json::{Value, json};
 use crate::connection::{self, Connection};
 use crate::{cluster, keys, kv};
 
-/// The rules of every release let readers read this key, and keep workers from writing it.
+/// The key of the list. The rules of every release let readers read this key, and keep workers from writing it.
 const KEY: &str = "/_coreos.com/fleet/admin/machines";
-/// By machine id: the account in which fleetd authorises the administrators' ssh keys.
+/// The key prefix that maps each machine id to the account in which fleetd authorises the administrators' ssh keys.
 const SSH_ACCOUNTS: &str = "/_rmachine/cluster/public/ssh-account/";
-/// In a cluster's directory.
+/// The file in a cluster's directory that caches the list.
 const CACHE: &str = "machines.json";
-/// For a command that can do with the records that it has.
+/// The timeout for a command that can continue with its existing records.
 const BRIEF_TIMEOUT: Duration = Duration::from_secs(4);
 const ATTEMPTS: usize = 5;
 
@@ -38,7 +38,7 @@ pub fn sync(context: &Context, name: &MachineName) {
     sync_within(context, name, BRIEF_TIMEOUT);
 }
 
-/// As [`sync`]. Returns the machines that are new, changed or gone, if it has synced.
+/// Syncs as [`sync`] does, with the caller's timeout. On success, returns the machines that are new, changed or gone.
 pub(crate) fn sync_within(
     context: &Context,
     name: &MachineName,
@@ -59,13 +59,13 @@ pub(crate) fn sync_within(
         .ok()
 }
 
-/// A sync that must succeed.
+/// Syncs a cluster through an open connection, and returns any error.
 pub(crate) fn sync_with(context: &Context, name: &MachineName, store: &Connection) -> Result<(), Failure> {
     let _lock = cluster::lock(context, name)?;
     exchange(context, name, store).map(drop)
 }
 
-/// Creates the records of a cluster that has none that work, through the manager at `host`.
+/// Creates a cluster's machine records through the manager at `host`, when no existing record works.
 pub(crate) fn adopt(context: &Context, name: &MachineName, host: &str) -> Result<(), Failure> {
     let endpoints = [format!("{host}:{KV_PORT}")];
     let store = Connection::to(&endpoints, &kv::tls(&context.store.cluster(name))?, connection::TIMEOUT)?;
@@ -98,12 +98,13 @@ pub fn log_out(context: &Context, name: &MachineName) -> Result<(), Failure> {
     crate::keyring::remove_all_but_former(&context.store.cluster(name))
 }
 
-/// The name that its creator gave a machine of another workstation. It has another one here if that name was taken.
+/// Returns the name that another workstation gave a machine on creating it. The local name differs if that name was
+/// taken here.
 pub fn original_name(context: &Context, name: &MachineName) -> Option<MachineName> {
     records::stored_entry(&context.store.machine(name)).map(|entry| entry.name)
 }
 
-/// Records such a machine again, under its [`original_name`] if that is free by now.
+/// Records another workstation's machine again, under its [`original_name`] if that is free by now.
 pub fn record_again(context: &Context, name: &MachineName, machine: &MachineName) -> Result<(), Failure> {
     let store = Connection::open(context, name, connection::TIMEOUT)?;
     let _lock = cluster::lock(context, name)?;
@@ -117,12 +118,12 @@ pub fn record_again(context: &Context, name: &MachineName, machine: &MachineName
     exchange(context, name, &store).map(drop)
 }
 
-/// Whether other workstations may manage this cluster too.
+/// Returns whether other workstations may manage this cluster too.
 pub(crate) fn is_shared(context: &Context, name: &MachineName) -> bool {
     matches!(cluster::find(context, name), Ok(Some(record)) if record.is_routed() && record.is_bootstrapped())
 }
 
-/// The caller holds the cluster's lock.
+/// Publishes the local changes, and updates the records from the store. The caller holds the cluster's lock.
 fn exchange(context: &Context, name: &MachineName, store: &Connection) -> Result<Vec<MachineName>, Failure> {
     let directory = context.store.cluster(name);
     let mut record = cluster::load(context, name)?;
@@ -166,7 +167,7 @@ fn save_cache(context: &Context, name: &MachineName, cache: &Cache) -> Result<()
     )?)
 }
 
-/// The machines that this workstation has not published yet, and that the fleet has removed already.
+/// Returns the machines that this workstation has not published yet, and that the fleet has removed already.
 fn removed_meanwhile(store: &Connection, known: &Entries, local: &Entries) -> Result<Entries, Failure> {
     let mut removed = Entries::new();
     // A machine that boots from the network is invited again under its id.
@@ -218,7 +219,7 @@ fn publish_ssh_accounts(store: &Connection, stored: &List, next: &List) -> Resul
     Ok(())
 }
 
-/// The stored list, and the revision that wrote it.
+/// Returns the stored list, and the revision that wrote it.
 fn read(store: &Connection) -> Result<(Option<List>, i64), Failure> {
     let Some(pair) = store.call(async |client| client.get(KEY).await)? else { return Ok((None, 0)) };
     let value: Value = serde_json::from_slice(&pair.value).unwrap_or_default();

@@ -28,13 +28,14 @@ pub(crate) use super::list::Entry;
 use crate::leave::remove_file;
 use crate::{cluster, joined, keys};
 
-/// In the directory of a machine that another workstation created: its entry.
+/// The file that holds the list entry of a machine that another workstation created, in that machine's directory.
 const ENTRY: &str = "listed.json";
-/// In the directory of a machine whose ssh host key was created on this workstation.
+/// The ssh host key's file, in the directory of a machine whose ssh host key was created on this workstation.
 pub(crate) const HOST_KEY: &str = "ssh_host_ed25519_key";
 const OUR_IMAGE: &str = "hostos";
 
-/// The entries of a cluster's members. One that is joining again, or whose record is unreadable, keeps its `known` entry.
+/// Returns the entries of a cluster's members. One that is joining again, or whose record is unreadable, keeps its
+/// `known` entry.
 pub(super) fn describe_all(context: &Context, record: &Cluster, known: &Entries) -> Entries {
     let entry = |(name, member): (&MachineName, &Member)| {
         let id = member.machine?;
@@ -92,7 +93,7 @@ fn origin(machine: &Machine, member: &Member) -> Origin {
     origin
 }
 
-/// The public half of the login key in a directory, as its type and its data. `None` if ssh-agent has the key.
+/// Returns the public half of the login key in a directory, as its type and its data. `None` if ssh-agent has the key.
 pub(crate) fn public_login_key(directory: &Path) -> Option<String> {
     let line = match LoginKey::parse(&std::fs::read_to_string(directory.join(LOGIN_KEY)).ok()?).ok()? {
         LoginKey::Open(key) => key.public_key().to_string(),
@@ -129,7 +130,8 @@ pub(crate) fn disown(directory: &Path) -> Result<(), Failure> {
         .map_or(Ok(()), |entry| store_entry(directory, &Entry { is_disowned: true, ..entry }))
 }
 
-/// Whether a machine that was created here can now be reached only with the user's credential. A local one needs its driver.
+/// Returns whether a machine that was created here can now be reached only with the user's credential. A local one
+/// needs its driver.
 fn has_lost_keys(context: &Context, name: &MachineName, entry: &Entry) -> bool {
     let is_login = |cluster: MachineName| keys::is_login(&context.store.cluster(&cluster));
     entry.is_disowned
@@ -262,14 +264,15 @@ fn enter(
     Ok(Some(name))
 }
 
-/// These words end up in ssh's configuration and in commands.
+/// Returns whether an entry's values are safe to put into ssh's configuration and into commands.
 fn is_plain(entry: &Entry) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-:@".contains(&byte);
     let words = entry.origin.iter().flat_map(|origin| origin.host.iter().chain([&origin.ssh_user]));
     words.chain([&entry.id]).all(|word| !word.starts_with('-') && word.bytes().all(is_allowed))
 }
 
-/// A machine that joined by itself is followed through the fleet, and one that was created here through its driver.
+/// Returns whether a machine's record must be updated from the list. A machine that joined by itself is followed
+/// through the fleet, and one that was created here through its driver.
 fn needs_update(context: &Context, name: &MachineName, entry: &Entry) -> bool {
     entry.origin.is_some()
         && joined::membership_of(context, name).is_some()

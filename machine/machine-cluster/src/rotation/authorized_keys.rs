@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use machine_control::failure::Failure;
 use machine_provision::{Shell, quote};
 
-/// Marks each line, because login scripts may write too.
+/// The script that prints all authorised keys. It marks each line, because login scripts may write too.
 const READ: &str = r#"cut -d: -f6 /etc/passwd | sort -u | while read -r home; do
     for file in "$home"/.ssh/authorized_keys "$home"/.ssh/authorized_keys2 "$home"/.ssh/authorized_keys.d/*; do
         test -f "$file" || continue
@@ -13,7 +13,7 @@ const READ: &str = r#"cut -d: -f6 /etc/passwd | sort -u | while read -r home; do
     done
 done"#;
 
-/// The lines of each file.
+/// Returns the lines of each file of authorised keys.
 pub(super) fn read(shell: &Shell) -> Result<BTreeMap<String, Vec<String>>, Failure> {
     let mut files: Vec<(String, Vec<String>)> = Vec::new();
     for line in shell.root(READ)?.lines() {
@@ -46,13 +46,14 @@ pub(super) fn edit(shell: &Shell, change: impl Fn(&[String]) -> Vec<String>) -> 
     Ok(())
 }
 
-/// Gives `new`, a whole line, the options of each line that has the key `old`.
+/// Adds a copy of the line `new` for each line that has the key `old`, with that line's options.
 pub(super) fn with_successor(lines: &[String], old: &str, new: &str) -> Vec<String> {
     let successors = lines.iter().filter_map(|line| Some(format!("{}{new}", line.split_once(old)?.0)));
     lines.iter().cloned().chain(successors.filter(|line| !lines.contains(line))).collect()
 }
 
-/// Whether a storage path has held the line's key: it is one of `listed`, or has the comment that rmachine gives its own.
+/// Returns whether a storage path has held the line's key: it is one of `listed`, or has the comment that rmachine
+/// gives its own.
 pub(super) fn is_from_storage_path(line: &str, listed: &[String]) -> bool {
     let words: Vec<&str> = line.split_whitespace().collect();
     let has_comment =
@@ -61,7 +62,7 @@ pub(super) fn is_from_storage_path(line: &str, listed: &[String]) -> bool {
     !is_of_user(line) && (has_comment || listed.iter().any(has))
 }
 
-/// fleetd keeps these lines, and removes them when the CA changes.
+/// Returns whether a line holds a cluster user's key. fleetd manages these lines, and removes them when the CA changes.
 pub(super) fn is_of_user(line: &str) -> bool {
     line.rsplit(' ').next().is_some_and(|comment| comment.starts_with("rmachine-user="))
 }

@@ -28,7 +28,7 @@ impl Journal {
         self.value(&format!("done-{step}"), work)
     }
 
-    /// The value of this name, which is created the first time.
+    /// Returns the stored value of this name, and creates it on first use.
     pub(super) fn value<T>(
         &self,
         name: &str,
@@ -47,7 +47,7 @@ impl Journal {
         Ok(value)
     }
 
-    /// Writes a file that goes with the journal.
+    /// Writes a file that belongs to the journal.
     pub(super) fn file(&self, name: &str, text: &str) -> Result<PathBuf, Failure> {
         let path = self.directory.join(name);
         self.store.make_dir(&self.directory)?;

@@ -16,7 +16,7 @@ use crate::kv::eventually;
 use crate::roles;
 
 const KUBED: &str = "PATH=/opt/rmachine/bin:$PATH kubed";
-/// Each poll takes time from programs that are starting.
+/// The interval between polls, each of which takes CPU time from programs that are starting.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) fn check(name: &MachineName, shell: &Shell) -> Result<(), Failure> {
@@ -87,7 +87,7 @@ fn has_file(shell: &Shell, path: &str) -> Result<bool, Failure> {
     Ok(last_line(&shell.root(&format!("test -e {path} && echo true || echo false"))?) == true)
 }
 
-/// Login scripts may have written before.
+/// Parses the last line of output, since login scripts may have printed other lines first.
 fn last_line(output: &str) -> Value {
     output.lines().last().and_then(|line| serde_json::from_str(line).ok()).unwrap_or_default()
 }

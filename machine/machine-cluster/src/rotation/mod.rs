@@ -38,7 +38,7 @@ struct Rotation<'a> {
     cluster: &'a MachineName,
     journal: Journal,
     printer: Printer,
-    /// For the machines to follow one step.
+    /// How long to wait for the machines to follow one step.
     limit: Duration,
 }
 
@@ -81,7 +81,7 @@ pub fn rotate(
     })
 }
 
-/// Whether this storage path has begun a rotation and not finished it.
+/// Returns whether this storage path has begun a rotation and not finished it.
 pub fn is_unfinished(context: &Context, cluster: &MachineName) -> bool {
     Journal::of(context, cluster).exists()
 }
@@ -152,7 +152,7 @@ impl Rotation<'_> {
         entry.ok_or_else(|| Failure::new(format!("the cluster does not list `{name}`")))
     }
 
-    /// One machine at a time, since a step may restart its engine.
+    /// Runs a step on one machine at a time, since a step may restart its engine.
     fn on_each(&self, step: &str, work: impl Fn(&mut Machine) -> Result<(), Failure>) -> Result<(), Failure> {
         for Machine { record, .. } in self.machines()? {
             self.context.cancel().check()?;

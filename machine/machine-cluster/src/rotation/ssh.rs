@@ -1,4 +1,4 @@
-//! Replaces a machine's ssh keys. An old key goes only after a login with its successor has worked.
+//! Replaces a machine's ssh keys. An old key is removed only after a login with its successor has worked.
 
 use std::time::Duration;
 
@@ -19,14 +19,14 @@ use crate::kv::eventually;
 use crate::leave::remove_file;
 use crate::roster::records::{self, HOST_KEY, public_login_key};
 
-/// For sshd to restart, or for fleetd to authorise a user's key again.
+/// How long to wait for sshd to restart, or for fleetd to authorise a user's key again.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// Prints the id and the title of each OpenSSH process outside containers.
+/// The script that prints the id and the title of each OpenSSH process outside containers.
 const LIST_OPENSSH: &str = r#"cd /proc; for id in $(grep -ls '^sshd' [0-9]*/comm | cut -d/ -f1); do
     test "$(readlink $id/ns/pid $id/ns/net)" != "$(readlink self/ns/pid self/ns/net)" || echo "$id $(tr '\0\n' '  ' < $id/cmdline)"
 done"#;
 
-/// The login keys of the storage paths that created the machines. Providers replace their comments.
+/// Returns the login keys of the storage paths that created the machines. Providers replace their comments.
 pub(super) fn held_keys(rotation: &Rotation<'_>) -> Result<Vec<String>, Failure> {
     let mut keys = Vec::new();
     for machine in rotation.machines()? {
@@ -44,7 +44,7 @@ pub(super) fn discard_boot_keys(rotation: &Rotation<'_>) -> Result<(), Failure> 
     directories.flat_map(|it| [it.join(LOGIN_KEY), it.join(LOGIN_PUBLIC_KEY)]).try_for_each(remove_file)
 }
 
-/// Only our image gets its host key from a workstation.
+/// Replaces a machine's ssh host key. Only our image gets its host key from a workstation.
 pub(super) fn replace_host_key(rotation: &Rotation<'_>, machine: &Machine) -> Result<(), Failure> {
     if !rotation.entry(machine)?.is_host_key_copied {
         return Ok(());
@@ -112,7 +112,7 @@ pub(super) fn finish(rotation: &Rotation<'_>, machine: &Machine, old_keys: &[Str
     Ok(())
 }
 
-/// No server checks a key again, so all connections end that an old one may have opened.
+/// Ends all ssh connections that an old key may have opened, because servers check a key only at login.
 pub(super) fn end_sessions(rotation: &Rotation<'_>, machine: &Machine) -> Result<(), Failure> {
     let session = shell(machine)?;
     let user = target(machine)?.user;

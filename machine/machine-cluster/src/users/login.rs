@@ -32,7 +32,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use super::{NewUser, Role, Token, post};
 use crate::{cluster, joined, keyring, kubernetes, roster};
 
-/// For the first request to each manager, which only reads.
+/// The timeout for the first request to each manager, which only reads.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(8);
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 const LONGEST_ANSWER: usize = 1 << 20;
@@ -77,7 +77,8 @@ pub fn log_in(context: &Context, name: &MachineName, token: &Token, force: bool)
     Ok(user)
 }
 
-/// The storage path that created a cluster gives its keys up only after another workstation has replaced them.
+/// Fails unless the cluster's keys were rotated. The storage path that created a cluster gives its keys up only after
+/// another workstation has replaced them.
 fn check_rotated(context: &Context, name: &MachineName, manager: &Manager) -> Result<(), Failure> {
     let own = CertificateDer::from_pem_file(context.store.cluster(name).join("ca.pem")).map_err(failed)?;
     if own == der(&manager.ca)? {
@@ -159,15 +160,15 @@ fn record_machines(
 
 /// A manager that has shown the expected CA.
 struct Manager {
-    /// `HOST:PORT`.
+    /// The manager's address, as `HOST:PORT`.
     at: String,
     id: String,
-    /// In PEM.
+    /// The CA's certificate, in PEM.
     ca: String,
 }
 
 impl Manager {
-    /// The first that answers with the CA of this digest.
+    /// Returns the first manager that answers with the CA of this digest.
     fn find(addresses: &[String], digest: &str) -> Result<Self, Failure> {
         let query = |at: &String| {
             let unchecked = net_tls::client(ServerCheck::Any).with_no_client_auth();
@@ -191,7 +192,7 @@ impl Manager {
         Err(Failure::new(format!("no manager of the cluster was reached: {}", reasons.join("; "))))
     }
 
-    /// The credential that this user has here, if it works. An interrupted login has spent its token.
+    /// Returns the credential that this user has here, if it works. An interrupted login has spent its token.
     fn resume(&self, directory: &Path, token: &Token) -> Option<(NewUser, Pair)> {
         let user = credential::user(directory).filter(|user| user.name == token.user)?;
         let read = |file: &str| std::fs::read_to_string(directory.join(file)).ok();

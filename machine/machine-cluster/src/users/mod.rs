@@ -25,22 +25,22 @@ use crate::kv::Kv;
 use crate::quorum::require_majority;
 use crate::{cluster, joined, moved, roster};
 
-/// In the cluster's directory: the ids of the removed users that this workstation has seen.
+/// The file in the cluster's directory that holds the ids of the removed users that this workstation has seen.
 const REMOVED: &str = "removed-users.json";
-/// Only the managers of a release with users answer it.
+/// The path that reports whether a manager has Kubernetes. Only managers whose release supports users answer it.
 const HAS_KUBERNETES: &str = "/access/kubernetes";
 
-/// The role of the user who has logged in to a cluster's directory. `None` if it has the cluster's own keys.
+/// Returns the role of the user who has logged in to a cluster's directory. `None` if it has the cluster's own keys.
 pub fn role(directory: &Path) -> Option<Role> {
     Some(credential::user(directory)?.role)
 }
 
-/// The name of that user.
+/// Returns the name of the user who has logged in to a cluster's directory.
 pub fn name(directory: &Path) -> Option<String> {
     Some(credential::user(directory)?.name)
 }
 
-/// By name. It needs no quorum.
+/// Lists a cluster's users by name. It needs no quorum.
 pub fn list(context: &Context, cluster: &MachineName) -> Result<Vec<Listed>, Failure> {
     let kv = managers(context, cluster)?;
     let exchanged = exchange_removals(context, cluster, &kv);
@@ -49,7 +49,8 @@ pub fn list(context: &Context, cluster: &MachineName) -> Result<Vec<Listed>, Fai
     Ok(users)
 }
 
-/// Returns the user's token. One who has not logged in, or whose credential has ended, is replaced.
+/// Adds a user and returns the login token. An existing user who has not logged in, or whose credential has expired, is
+/// replaced.
 pub fn add(context: &Context, cluster: &MachineName, user: &NewUser) -> Result<String, Failure> {
     user.check().map_err(|reason| Failure::new(reason).code(Failure::MISUSED))?;
     let record = cluster::load(context, cluster)?;
@@ -100,7 +101,7 @@ pub fn remove(context: &Context, cluster: &MachineName, name: &str) -> Result<()
     Ok(())
 }
 
-/// The audit log, the oldest entry first, with the names of machines where they are known.
+/// Returns the audit log, the oldest entry first, with the names of machines where they are known.
 pub fn audit(context: &Context, cluster: &MachineName) -> Result<Vec<Entry>, Failure> {
     let mut entries: Vec<Entry> = call(&managers(context, cluster)?, Request::get("/access/audit"))?;
     for (name, member) in &cluster::load(context, cluster)?.members {
@@ -120,7 +121,7 @@ pub fn note(context: &Context, cluster: &MachineName, action: &str) {
     }
 }
 
-/// After a restore or a recovery, whose managers may not know who was removed since.
+/// Repeats the removals of users after a restore or a recovery, since the managers may have lost the recent ones.
 pub(crate) fn repeat_removals(context: &Context, cluster: &MachineName) -> Result<(), Failure> {
     let ids = remembered(context, cluster)?;
     if ids.is_empty() {
@@ -132,7 +133,7 @@ pub(crate) fn repeat_removals(context: &Context, cluster: &MachineName) -> Resul
         .map_err(|failure| failure.within("removed users may be back; see `rmachine cluster user ls`"))
 }
 
-/// Only the workstation that removed a user may still know of that.
+/// Advises a review of the users, because a removal may now be known only to the workstation that made it.
 pub(crate) fn advise_review(context: &Context, cluster: &MachineName) {
     if list(context, cluster).is_ok_and(|users| !users.is_empty()) {
         eprintln!(
@@ -141,7 +142,7 @@ pub(crate) fn advise_review(context: &Context, cluster: &MachineName) {
     }
 }
 
-/// Afterwards the cluster and this workstation know of the same removals.
+/// Exchanges the removed users, so that the cluster and this workstation know the same removals.
 fn exchange_removals(context: &Context, cluster: &MachineName, kv: &Kv) -> Result<(), Failure> {
     let mut ids: BTreeSet<String> = call(kv, Request::get("/access/removed"))?;
     let known = remembered(context, cluster)?;
@@ -165,7 +166,7 @@ fn remembered(context: &Context, cluster: &MachineName) -> Result<BTreeSet<Strin
         .map_err(|error| Failure::because(format!("{} is damaged", file.display()), &error))
 }
 
-/// Where a user reaches Kubernetes: at the first manager that runs it.
+/// Returns the URL at which a user reaches Kubernetes, on the first manager that runs it.
 pub(crate) fn kubernetes_url(context: &Context, cluster: &MachineName) -> Result<Option<String>, Failure> {
     let kv = Kv::of(context, cluster)?;
     let answers = kv.get_from_each(HAS_KUBERNETES, |_| true);
@@ -195,7 +196,7 @@ fn managers(context: &Context, cluster: &MachineName) -> Result<Kv, Failure> {
     answering(context, cluster)
 }
 
-/// A change must not wait for a machine that is down.
+/// Returns a client for only the machines that answer, so that a change does not wait for a machine that is down.
 fn answering(context: &Context, cluster: &MachineName) -> Result<Kv, Failure> {
     let mut kv = Kv::of(context, cluster)?;
     let statuses = kv.statuses();

@@ -25,7 +25,8 @@ use yaml::Node;
 
 use crate::{Result, could_not};
 
-/// After this a client that keeps running calls rmachine again, which restarts a forwarder that has ended.
+/// The lifetime of a credential. After it, a long-running client calls rmachine again, which restarts the forwarder if
+/// needed.
 const CREDENTIAL_LIFE: Duration = Duration::from_secs(300);
 const EXEC_API: &str = "client.authentication.k8s.io/v1";
 const CURRENT: &str = "current-context";
@@ -42,7 +43,8 @@ pub struct Entry<'a> {
     pub port: u16,
     /// The CA's certificate, in PEM.
     pub ca: &'a str,
-    /// Its [`Directory`](crate::Directory), which tells it from a cluster of the same name in another storage path.
+    /// The cluster's [`Directory`](crate::Directory), which tells it from a cluster of the same name in another storage
+    /// path.
     pub directory: &'a Path,
 }
 
@@ -53,7 +55,7 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// `namespace` becomes the context's, unless the user has chosen one.
+    /// Creates a remote server. `namespace` becomes the context's namespace, unless the user has chosen one.
     #[must_use]
     pub fn new(url: String, namespace: Option<String>) -> Self {
         Self { url, namespace }
@@ -64,7 +66,7 @@ impl Remote {
     }
 }
 
-/// What a credential plugin prints for a certificate and its key.
+/// Returns what a credential plugin prints for a certificate and its key.
 #[must_use]
 pub fn exec_credential(cert: &str, key: &str) -> String {
     let until =
@@ -73,13 +75,13 @@ pub fn exec_credential(cert: &str, key: &str) -> String {
     json!({"apiVersion": EXEC_API, "kind": "ExecCredential", "status": status}).to_string()
 }
 
-/// The name of a cluster's context, and of the entries that it refers to.
+/// Returns the name of a cluster's context, and of the entries that it refers to.
 #[must_use]
 pub fn context_name(cluster: &str) -> String {
     format!("rmachine-{cluster}")
 }
 
-/// The files that kubectl reads, from the variables `KUBECONFIG` and `HOME`.
+/// Returns the files that kubectl reads, from the variables `KUBECONFIG` and `HOME`.
 pub fn files(list: Option<OsString>, home: Option<OsString>) -> Result<Vec<PathBuf>> {
     let listed = list.iter().flat_map(std::env::split_paths).filter(|path| !path.as_os_str().is_empty());
     let mut files: Vec<PathBuf> = listed.map(|path| std::path::absolute(&path).unwrap_or(path)).collect();
@@ -92,13 +94,13 @@ pub fn files(list: Option<OsString>, home: Option<OsString>) -> Result<Vec<PathB
     Ok(files)
 }
 
-/// A whole kubeconfig that carries the administrator's certificate and key.
+/// Returns a whole kubeconfig that carries the administrator's certificate and key.
 #[must_use]
 pub fn standalone(entry: &Entry<'_>, cert: &str, key: &str) -> String {
     standalone_at(entry, &Remote::forwarder(entry), cert, key)
 }
 
-/// The same for another server.
+/// Returns a whole kubeconfig with this certificate and key, for a remote server.
 #[must_use]
 pub fn standalone_at(entry: &Entry<'_>, remote: &Remote, cert: &str, key: &str) -> String {
     let mut config = Node::Map(Vec::new());
@@ -112,12 +114,12 @@ pub fn standalone_at(entry: &Entry<'_>, remote: &Remote, cert: &str, key: &str) 
 
 /// Writes the context and selects it. `plugin` is the command that prints its credential. Returns the changed files.
 ///
-/// Of several files, kubectl believes the first that has a name or a selection, and adds to the first that exists.
+/// Of several files, kubectl uses the first that has a name or a selection, and adds to the first that exists.
 pub fn select(files: &[PathBuf], entry: &Entry<'_>, plugin: &[String]) -> Result<Vec<PathBuf>> {
     select_at(files, entry, &Remote::forwarder(entry), plugin)
 }
 
-/// The same for another server.
+/// Writes and selects a context as [`select`] does, for a remote server.
 pub fn select_at(
     files: &[PathBuf],
     entry: &Entry<'_>,
@@ -156,7 +158,7 @@ pub fn select_at(
     Ok(vec![files[index].clone(), files[selecting].clone()])
 }
 
-/// If one of our contexts is selected, selects the one from before, and returns its name, which may be empty.
+/// If one of our contexts is selected, selects the previous context, and returns its name, which may be empty.
 pub fn unselect(files: &[PathBuf]) -> Result<Option<String>> {
     // A file that cannot be read has none of ours.
     let configs: Vec<Node> = files.iter().map(|file| read(file).unwrap_or(Node::Map(Vec::new()))).collect();
@@ -237,7 +239,8 @@ fn find<'a>(config: &'a Node, list: &str, name: &str) -> Option<&'a Node> {
     config.get(list).items().iter().find(|item| item.get("name").text() == name)
 }
 
-/// `kubectl config delete-context` leaves a cluster and a user that no context needs.
+/// Returns whether any context refers to this name. `kubectl config delete-context` leaves a cluster and a user that no
+/// context needs.
 fn is_referred_to(config: &Node, name: &str) -> bool {
     config.get("contexts").items().iter().any(|item| {
         let is_ours = mark(config, item.get("name").text()).is_some();
@@ -246,17 +249,17 @@ fn is_referred_to(config: &Node, name: &str) -> bool {
     })
 }
 
-/// Our extension of a context.
+/// Returns the extension that marks a context as ours.
 fn mark<'a>(config: &'a Node, context: &str) -> Option<&'a Node> {
     Some(find(find(config, "contexts", context)?.get("context"), "extensions", EXTENSION)?.get("extension"))
 }
 
-/// What was selected before `context`, if that is ours.
+/// Returns the context that was selected before `context`, if `context` is ours.
 fn previous<'a>(configs: &'a [Node], context: &str) -> Option<&'a str> {
     configs.iter().find_map(|config| mark(config, context)).map(|mark| mark.get("previous").text())
 }
 
-/// A file that does not exist is empty.
+/// Reads a kubeconfig. A missing file counts as empty.
 fn read(file: &Path) -> Result<Node> {
     let unusable = |reason: String| {
         DriverError::failed(format!(
@@ -280,7 +283,7 @@ fn read(file: &Path) -> Result<Node> {
     }
 }
 
-/// Replaces a file at once, under kubectl's lock. It keeps its owner, and a link to it stays a link.
+/// Replaces a file atomically, under kubectl's lock. It keeps its owner, and a link to it stays a link.
 fn change(file: &Path, edit: &dyn Fn(&mut Node)) -> Result<()> {
     let parent = file.parent().unwrap_or(file);
     DirBuilder::new().recursive(true).mode(0o700).create(parent).map_err(could_not("create", parent))?;
@@ -302,7 +305,7 @@ fn change(file: &Path, edit: &dyn Fn(&mut Node)) -> Result<()> {
     Ok(())
 }
 
-/// `FILE.lock` exists while a program changes the file.
+/// kubectl's lock: the file `FILE.lock`, which exists while a program changes the kubeconfig.
 struct Lock {
     path: PathBuf,
 }

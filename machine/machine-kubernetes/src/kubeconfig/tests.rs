@@ -1,4 +1,4 @@
-//! Kubeconfigs of users, before and after.
+//! Tests that compare users' kubeconfigs before and after a change.
 
 use std::os::unix::fs::PermissionsExt as _;
 

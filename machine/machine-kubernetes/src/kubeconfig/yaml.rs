@@ -11,7 +11,7 @@ use yaml_rust2::parser::Parser;
 use yaml_rust2::scanner::TScalarStyle;
 
 const MAX_DEPTH: usize = 64;
-/// Of all expanded aliases together.
+/// The maximum size of all expanded aliases together.
 const MAX_EXPANSION: usize = 16 << 20;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -29,7 +29,7 @@ struct Reader<'a> {
 }
 
 impl Node {
-    /// An empty text is an empty map.
+    /// Parses a YAML document. An empty text is an empty map.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let mut reader = Reader { parser: Parser::new_from_str(text), anchors: BTreeMap::new(), expanded: 0 };
         let mut documents = Vec::new();
@@ -47,7 +47,7 @@ impl Node {
         }
     }
 
-    /// Keys are plain, and so are the strings that are certain to stay strings.
+    /// Converts a JSON value. Keys are unquoted, and so are strings that cannot be mistaken for another type.
     pub(super) fn of(value: &Value) -> Self {
         let is_word = |text: &str| {
             text.len() > 5
@@ -69,7 +69,7 @@ impl Node {
         matches!(self, Self::Plain(text) if ["", "~", "null", "Null", "NULL"].contains(&text.as_str()))
     }
 
-    /// Empty for all but a scalar.
+    /// Returns a scalar's text, or an empty string for any other node.
     pub(super) fn text(&self) -> &str {
         match self {
             Self::Plain(text) | Self::Quoted(text) if !self.is_null() => text,
@@ -77,19 +77,19 @@ impl Node {
         }
     }
 
-    /// Null if there is no such key.
+    /// Returns the value of a key, or null if there is no such key.
     pub(super) fn get(&self, key: &str) -> &Self {
         static NULL: Node = Node::Plain(String::new());
         let Self::Map(pairs) = self else { return &NULL };
         pairs.iter().find(|(name, _)| name.text() == key).map_or(&NULL, |(_, value)| value)
     }
 
-    /// Empty for all but a list.
+    /// Returns a list's items, or no items for any other node.
     pub(super) fn items(&self) -> &[Self] {
         if let Self::List(items) = self { items } else { &[] }
     }
 
-    /// Does nothing to all but a map.
+    /// Sets a key of a map. Does nothing for any other node.
     pub(super) fn set(&mut self, key: &str, value: Self) {
         let Self::Map(pairs) = self else { return };
         match pairs.iter_mut().find(|(name, _)| name.text() == key) {
@@ -98,7 +98,7 @@ impl Node {
         }
     }
 
-    /// In kubectl's layout.
+    /// Renders the document in kubectl's layout.
     pub(super) fn render(&self) -> String {
         self.lines().into_iter().map(|line| line + "\n").collect()
     }
@@ -140,7 +140,7 @@ impl Reader<'_> {
         self.parser.next_token().map(|(event, _)| event).map_err(|error| error.to_string())
     }
 
-    /// `None` at the end of a list or map.
+    /// Parses the next node, or returns `None` at the end of a list or map.
     fn node(&mut self, depth: usize) -> Result<Option<Node>, String> {
         let (node, anchor) = match self.event()? {
             _ if depth > MAX_DEPTH => return Err("it is nested too deeply".into()),

@@ -1,7 +1,8 @@
 //! Downloads Kubernetes' server archive, checks it, and unpacks the programs into the storage path's cache.
 //!
 //! The archive is about as large as the bare programs, and only its hash is in Kubernetes' release notes. The default
-//! version must have that one, whichever server it comes from; others must have the one that their server publishes.
+//! version must match that hash, whichever server it comes from. Other versions must match the hash that their server
+//! publishes.
 
 use std::fs::{self, File};
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
@@ -21,7 +22,7 @@ use sha2::Sha512;
 use crate::{Result, block_on, could_not};
 
 const SERVER: &str = "https://dl.k8s.io";
-/// SHA-512, from `CHANGELOG/CHANGELOG-1.34.md` of kubernetes/kubernetes.
+/// The SHA-512 of each pinned archive, from `CHANGELOG/CHANGELOG-1.34.md` of kubernetes/kubernetes.
 const PINNED: [(Version, Arch, &str); 2] = [
     (
         Version { minor: 34, patch: 3 },
@@ -34,14 +35,14 @@ const PINNED: [(Version, Arch, &str); 2] = [
         "788e89509219b22e08ec436bc4ba39ccf47237b78253bdb26b1d2287c22d2edabacb8f2102d657fd259e3c7d2d2b671ba33ca60383beabd480873bcc30773d7b",
     ),
 ];
-/// Of the archive, and of each program in it.
+/// The maximum size of the archive, and of each program in it.
 const MAX_SIZE: u64 = 2 << 30;
-/// For another command's download.
+/// How long to wait for another command's download.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3600);
 const BAR_WIDTH: u64 = 30;
 const OFFLINE: &str = "without internet, name a directory with the programs: `--kubernetes-dir DIR`";
 
-/// The directory of a version's programs, which exists only once it is whole.
+/// Returns the directory of a version's programs, which exists only once it is whole.
 pub(super) fn cached(
     mirror: Option<&str>,
     version: Version,

@@ -11,14 +11,14 @@ const PT_DYNAMIC: u64 = 2;
 const PT_INTERP: u64 = 3;
 const DT_NEEDED: u64 = 1;
 const DT_STRTAB: u64 = 5;
-/// Of the dynamic section.
+/// The maximum size of the dynamic section.
 const MAX_TABLE: u64 = 1 << 16;
 const MAX_NAME: usize = 1024;
 
 #[derive(Debug)]
 pub(super) struct Elf {
     pub(super) arch: Arch,
-    /// `None` for a static program.
+    /// The path of the dynamic loader, or `None` for a static program.
     pub(super) loader: Option<String>,
     pub(super) libraries: Vec<String>,
 }
@@ -31,7 +31,7 @@ struct Segment {
 }
 
 impl Elf {
-    /// `None` for any other kind of file, and for one that was cut off.
+    /// Reads an ELF program. Returns `None` for any other kind of file, and for a truncated file.
     pub(super) fn read(path: &Path) -> Option<Self> {
         let file = File::open(path).ok()?;
         let length = file.metadata().ok()?.len();

@@ -29,18 +29,21 @@ use crate::{Result, could_not};
 const LIBRARY_DIRECTORIES: [&str; 4] = ["/lib64", "/usr/lib64", "/lib", "/usr/lib"];
 const VERSION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What the user asked for.
+/// The Kubernetes version, programs and settings that the user requested.
 #[derive(Clone, Debug, Default)]
 pub struct Request {
-    /// Otherwise that of `directory`, the cluster's present one, or the default.
+    /// The requested version. It defaults to the version in `directory`, then to the cluster's current version, then to
+    /// the built-in default.
     pub version: Option<Version>,
-    /// Has the programs, so that nothing is downloaded. Those of another architecture are in `amd64/` or `arm64/` there.
+    /// A directory that has the programs, so that nothing is downloaded. Those of another architecture are in `amd64/`
+    /// or `arm64/` there.
     pub directory: Option<PathBuf>,
-    /// Replaces `https://dl.k8s.io`.
+    /// The URL that replaces `https://dl.k8s.io`.
     pub mirror: Option<String>,
-    /// Otherwise the cluster's present one, or the built-in one.
+    /// The requested pod network. It defaults to the cluster's current network, or else to the built-in network.
     pub network: Option<Network>,
-    /// `PROGRAM=--FLAG`. Together they replace the present ones of their program; `PROGRAM=` leaves it none.
+    /// Extra flags, as `PROGRAM=--FLAG`. Together they replace that program's current flags, and `PROGRAM=` clears
+    /// them.
     pub flags: Vec<String>,
 }
 
@@ -49,12 +52,12 @@ pub struct Request {
 pub struct Programs {
     pub(crate) arch: Arch,
     directory: PathBuf,
-    /// By their paths in the version's directory on a machine.
+    /// The local files, by their paths in the version's directory on a machine.
     pub(crate) files: BTreeMap<String, PathBuf>,
 }
 
 impl Request {
-    /// The settings that result for a cluster that has the `current` ones, if any.
+    /// Returns the settings that result from applying this request to a cluster's `current` settings, if it has any.
     pub fn settings(&self, cluster: &str, current: Option<&Settings>) -> Result<Settings> {
         let mut settings = current.cloned().unwrap_or_else(|| Settings::new(cluster, Version::DEFAULT));
         settings.network = self.network.unwrap_or(settings.network);
@@ -80,7 +83,7 @@ impl Request {
         Ok(settings)
     }
 
-    /// The programs, checked, for machines of this architecture if it is known yet.
+    /// Finds and checks the programs for the machines' architecture, if that is known yet.
     pub fn programs(
         &self,
         version: Version,
@@ -175,7 +178,7 @@ impl Programs {
         Ok(())
     }
 
-    /// The kubectl that came with them, if it runs on this workstation.
+    /// Returns the kubectl that came with the programs, if it runs on this workstation.
     #[must_use]
     pub fn kubectl(&self) -> Option<PathBuf> {
         let path = self.directory.join("kubectl");
@@ -200,7 +203,7 @@ fn read_program(directory: &Path, program: Program) -> Result<Elf> {
     })
 }
 
-/// The version that the programs report. Where they do not run on this workstation, the user must name it.
+/// Returns the version that the programs report. Where they do not run on this workstation, the user must name it.
 fn version_in(directory: &Path, requested: Option<Version>) -> Result<Version> {
     let mut known = requested.map(|version| (version, "the requested version".to_owned()));
     for program in Program::ALL {
@@ -238,7 +241,7 @@ fn reported_version(path: &Path) -> Option<Version> {
     printed.trim().strip_prefix("Kubernetes ")?.split(['-', '+']).next()?.parse().ok()
 }
 
-/// Kubernetes publishes `NAME.sha256` beside each program.
+/// Checks a program against the `NAME.sha256` that Kubernetes publishes beside it.
 fn check_listed_hash(path: &Path) -> Result<()> {
     let list = path.with_extension("sha256");
     if !list.exists() {

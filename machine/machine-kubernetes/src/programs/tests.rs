@@ -74,7 +74,7 @@ fn a_directory_is_refused_for_what_is_wrong_with_it() {
     assert!(refusal(check()).contains("is not a whole Linux program"));
 }
 
-/// Serves the archive of every patch version up to 3, and counts the requests. That of patch 2 has a wrong hash.
+/// Serves the archive of every patch version up to 3, and counts the requests. The archive of patch 2 has a wrong hash.
 fn mirror() -> (String, Arc<AtomicUsize>) {
     let mut tar = tar::Builder::new(flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast()));
     for name in Program::ALL.map(Program::name).into_iter().chain(["kubectl", "kubeadm"]) {

@@ -160,7 +160,7 @@ impl World {
         }
     }
 
-    /// Performs at most so many steps of a new plan. Returns whether nothing is left that can be done.
+    /// Performs at most `steps` steps of a new plan. Returns whether nothing is left that can be done.
     fn run(&mut self, steps: usize) -> bool {
         let plan = plan(&self.file, &self.observe(), self.prune);
         for step in plan.steps.iter().take(steps) {
@@ -265,7 +265,7 @@ impl World {
         self.part(name, |it| set_state(it, state))
     }
 
-    /// One atomic part of a step.
+    /// Performs one atomic part of a step.
     fn part(&mut self, name: &MachineName, change: impl FnOnce(&mut ObservedMachine)) -> Result<(), Crash> {
         let had_quorum = self.has_quorum();
         change(self.machines.get_mut(name).unwrap());
