@@ -1,8 +1,8 @@
-//! Links the static program to a fixed address, equal functions as one, and those of a boot side by side.
+//! Links the static program at a fixed address, merges identical functions, and groups the functions that a boot runs.
 //!
-//! At an address of the kernel's choice each process would first write all its tables of pointers, and
-//! so have 2 MB of its own; as it is, every program of a machine shares them with all others. Functions
-//! that are equal are 3 MB; Rust promises none an address of its own.
+//! At a random address, each process would relocate its pointer tables and so use 2 MB of private memory. At a fixed
+//! address, all processes share them. Merging identical functions saves 3 MB, and Rust does not guarantee distinct
+//! function addresses.
 //!
 //! The price is that the program itself is at a known address. There are no libraries, and stack, heap and mappings
 //! stay random.
@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs, io};
 
-/// The crate `libc` names these with a version that only a shared glibc has. `src/terminal_speed.rs` replaces them.
+/// The functions that `src/terminal_speed.rs` replaces. The crate `libc` requests symbol versions of them that only a
+/// shared glibc has.
 const REPLACED: [(&str, &str); 5] = [
     ("cfgetispeed", "hostbox_get_speed"),
     ("cfgetospeed", "hostbox_get_speed"),
@@ -73,7 +74,7 @@ fn layout_arguments(lld_dir: &Path) -> Vec<String> {
     arguments
 }
 
-/// Returns a directory with `real-ld`, which orders the functions, and with what that needs.
+/// Installs `real-ld`, which orders the functions, with the files that it needs. Returns their directory.
 fn install_wrapper(lld_dir: &Path) -> io::Result<PathBuf> {
     let dir = Path::new(&variable("OUT_DIR")).join("linker");
     if dir.exists() {

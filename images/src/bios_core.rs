@@ -7,21 +7,21 @@ use std::io;
 use std::path::Path;
 use std::process::Command;
 
-/// What it takes to read the other modules.
+/// The modules built into the core, which it needs to read the other modules.
 const BUILT_IN: [&str; 2] = ["biosdisk", "part_gpt"];
-/// What the script of `boot-disk` needs. The signed GRUB for UEFI has its own built in.
+/// The modules that the script of `boot-disk` needs. The signed GRUB for UEFI has them built in.
 const MODULES: &str = "fat normal linux16 loadenv test echo minicmd serial terminal sleep regexp";
-/// Goes on to that script: where the signed GRUB expects it, on the disk that was booted.
+/// The commands that run the script of `boot-disk`. It is on the booted disk, where the signed GRUB expects it.
 const TO_THE_SCRIPT: &str =
     "regexp --set=1:drive '^([^,]*),' $root\nset root=$drive,gpt2\nset prefix=($root)/EFI/debian\n";
 
 const DISK_FORMAT: [&str; 2] = ["--format=i386-pc", "--prefix=(,gpt1)/"];
 const CD_FORMAT: [&str; 2] = ["--format=i386-pc-eltorito", "--prefix=/EFI/debian"];
-/// What the script of an installation medium needs besides. It may go on to that of a disk.
+/// The additional modules for the script of an installation medium, which may continue with a disk's script.
 const CD_MODULES: [&str; 2] = ["iso9660", "configfile"];
 
 const SECTOR: usize = 512;
-/// The room of the core.
+/// The space reserved for the core, in bytes.
 const CORE_BYTES: usize = 64 << 10;
 
 /// The content of the first partition. `program` is grub-mkimage, `directory` has the modules.
@@ -48,7 +48,8 @@ pub(crate) fn build(program: &Command, directory: &Path) -> io::Result<Vec<u8>> 
     Ok(partition)
 }
 
-/// For an installation medium: the boot sector of a stick, and an El Torito image with all modules inside.
+/// Builds GRUB for an installation medium: the boot sector of a USB stick, and an El Torito image with all modules
+/// inside.
 pub(crate) fn build_for_cd(program: &Command, directory: &Path) -> io::Result<Vec<u8>> {
     let mut arguments = [CD_FORMAT, BUILT_IN, CD_MODULES].concat();
     arguments.extend(MODULES.split(' '));

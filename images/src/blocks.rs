@@ -12,13 +12,13 @@ use backhand::kind::Kind;
 use backhand::{BackhandError, FilesystemCompressor, SuperBlock};
 use sha2::{Digest, Sha256};
 
-/// Compressed blocks by the hash of their content. Others are compressed as they come.
+/// The precompressed blocks, by the hash of their content. Any other block is compressed on demand.
 ///
 /// backhand's own support for zstd would add zstd's legacy formats to the programs of the image.
 #[derive(Default)]
 pub(crate) struct Blocks {
     known: Mutex<HashMap<[u8; 32], Vec<u8>>>,
-    /// For the others.
+    /// The zstd level for blocks that were not precompressed.
     level: i32,
 }
 
@@ -69,19 +69,19 @@ impl Blocks {
         })
     }
 
-    /// Frees the blocks: the writer insists on a compressor that lives for ever.
+    /// Frees the blocks. The compressor itself cannot be dropped, because the writer requires a `'static` one.
     pub(crate) fn clear(&self) {
         *self.known.lock().expect("no code panics holding it") = HashMap::new();
     }
 }
 
-/// All that the bytes of a compressed block depend on.
+/// Returns a block's cache key, which covers everything that its compressed bytes depend on.
 fn key(content: &[u8; 32], level: i32) -> [u8; 32] {
     let how = format!("{level} {}", zstd::zstd_safe::version_number());
     Sha256::new().chain_update(content).chain_update(how).finalize().into()
 }
 
-/// The records of a cache file, as far as they are whole: key, length, compressed block.
+/// Parses the complete records of a cache file. Each has a key, a length and a compressed block.
 fn parse(mut saved: &[u8]) -> HashMap<[u8; 32], &[u8]> {
     std::iter::from_fn(|| {
         let (key, rest) = saved.split_first_chunk()?;
@@ -110,7 +110,7 @@ impl CompressionAction for Blocks {
         Ok(())
     }
 
-    /// The level is of no use to a reader.
+    /// Omits the compression options, since a reader does not need the level.
     fn compression_options(
         &self,
         _: &mut SuperBlock,

@@ -36,7 +36,7 @@ pub(crate) fn write_aligned(name: &str, content: &[u8], offset: usize) -> Vec<u8
     out
 }
 
-/// The content of the file `name` in the archive that `archive` begins with; nothing if it is damaged.
+/// Returns the content of the file `name` in the first archive of `archive`, or `None` if that is damaged.
 pub(crate) fn find<'a>(mut archive: &'a [u8], name: &str) -> Option<&'a [u8]> {
     loop {
         let (found, content, rest) = next(archive)?;
@@ -47,7 +47,7 @@ pub(crate) fn find<'a>(mut archive: &'a [u8], name: &str) -> Option<&'a [u8]> {
     }
 }
 
-/// What follows the archives and padding that `bytes` begins with.
+/// Skips the archives and padding at the start of `bytes`, and returns the rest.
 pub(crate) fn skip(mut bytes: &[u8]) -> &[u8] {
     while let Some((_, _, rest)) = next(bytes) {
         bytes = &rest[rest.iter().take_while(|byte| **byte == 0).count()..];

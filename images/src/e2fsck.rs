@@ -23,7 +23,7 @@ const LIBRARIES: [(&str, &str, &str); 2] = [
 
 pub(crate) struct Packages {
     program: Unpacked,
-    /// For their notices, in the order of [`LIBRARIES`].
+    /// The libraries' packages, which provide their notices, in the order of [`LIBRARIES`].
     libraries: Vec<Unpacked>,
 }
 

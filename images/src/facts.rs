@@ -1,28 +1,27 @@
 //! What a build is made from: the commit and its date, for the programs to report (`docker version`).
 //!
-//! Both belong to the source, not to the moment or the machine, so the same source gives the same bytes.
-//! `RMACHINE_COMMIT` and `SOURCE_DATE_EPOCH` of the environment win; then git's word; then that of the
-//! archive the source was unpacked from.
+//! Both depend only on the source, so the same source gives the same bytes. The variables `RMACHINE_COMMIT` and
+//! `SOURCE_DATE_EPOCH` take precedence, then git, then the values recorded in the source archive.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// The names under which the compiler passes them on to the programs.
+/// The environment variable through which the compiler passes the commit to the programs.
 const COMMIT: &str = "RMACHINE_COMMIT";
 const TIME: &str = "RMACHINE_COMMIT_TIME";
-/// Digits of a commit that are shown.
+/// The number of digits that are shown of a commit's hash.
 const SHOWN: usize = 12;
 
 /// The commit and its date, as far as they are known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
     commit: Option<String>,
-    /// Seconds since 1970.
+    /// The commit's date, in seconds since 1970.
     time: Option<u64>,
 }
 
 impl Facts {
-    /// Those of the source at `workspace`.
+    /// Determines the commit and date of the source at `workspace`.
     #[must_use]
     pub fn of(workspace: &Path) -> Self {
         let read = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
@@ -37,7 +36,7 @@ impl Facts {
         }
     }
 
-    /// Passes them to a cargo that is about to run.
+    /// Passes the commit and date to a cargo command.
     pub fn tell(&self, cargo: &mut Command) {
         cargo.env_remove(COMMIT).env_remove(TIME);
         if let Some(commit) = &self.commit {
@@ -63,7 +62,7 @@ fn from_git(workspace: &Path) -> Option<Facts> {
     parse(&git(&["log", "-1", "--format=%H %ct"])?, !changed.is_empty())
 }
 
-/// `COMMIT SECONDS`; what git has not filled in is nothing.
+/// Parses `COMMIT SECONDS`. Returns `None` if git has not filled in the placeholders.
 fn parse(text: &str, changed: bool) -> Option<Facts> {
     let (commit, time) = text.split_once(' ')?;
     if commit.len() < SHOWN || !commit.bytes().all(|b| b.is_ascii_hexdigit()) {

@@ -11,13 +11,13 @@ use crate::notices::{Notices, Part};
 use crate::package::{PackageError, Unpacked};
 use crate::{Progress, cpio};
 
-/// Directories of the packages, and the files in which the kernel looks for their content at its very start.
+/// The packages' microcode directories, each with the file from which the kernel loads it in early boot.
 const MICROCODE: [(&str, &str); 2] = [
     ("amd-ucode", "kernel/x86/microcode/AuthenticAMD.bin"),
     ("intel-ucode", "kernel/x86/microcode/GenuineIntel.bin"),
 ];
 
-/// CPUs read their microcode in place, from an address that is a multiple of this.
+/// The alignment of microcode in the archive. CPUs read it in place, from an aligned address.
 pub(crate) const ALIGNMENT: usize = 16;
 
 /// Unpacked packages of firmware.
@@ -41,7 +41,7 @@ impl Firmware {
         Ok(Self { packages })
     }
 
-    /// The files that the modules name, by that name. Debian does not distribute all of them.
+    /// Returns the firmware files that the modules request, by name. Debian does not distribute all of them.
     pub(crate) fn files_of(&self, modules: &[Module]) -> Result<BTreeMap<String, Vec<u8>>, ModulesError> {
         let names = modules.iter().flat_map(|module| &module.firmware);
         names

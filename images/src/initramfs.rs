@@ -13,15 +13,15 @@ use crate::modules::{Module, device_table};
 use crate::tree::Tree;
 use crate::{cpio, firmware, rootfs};
 
-/// For QEMU and PXE: plain archives of the root and the microcode, then a compressed one of the rest. The root is
-/// compressed already, and a boot disk mounts it straight from this file.
+/// Builds the initramfs for QEMU and PXE: plain archives of the root and the microcode, then a compressed archive of
+/// the rest. The root is already compressed, and a boot disk mounts it straight from this file.
 pub(crate) fn with_root(kernel: &Kernel, stage1: &[u8], root: Vec<u8>, level: i32) -> io::Result<Vec<u8>> {
     let mut plain = cpio::write_aligned("root.squashfs", &root, ROOT_OFFSET as usize);
     plain.resize(plain.len().next_multiple_of(firmware::ALIGNMENT), 0);
     Ok([plain, kernel.microcode.clone(), compress(&base(kernel, stage1), level)?].concat())
 }
 
-/// For the boot loader: disk drivers instead of the root.
+/// Builds the initramfs for the boot loader, which has disk drivers instead of the root.
 pub(crate) fn for_disks(kernel: &Kernel, stage1: &[u8], level: i32) -> io::Result<Vec<u8>> {
     let mut tree = base(kernel, stage1);
     let table = device_table(&kernel.disk, &kernel.disk.iter().collect::<Vec<_>>());
@@ -29,7 +29,7 @@ pub(crate) fn for_disks(kernel: &Kernel, stage1: &[u8], level: i32) -> io::Resul
     Ok([kernel.microcode.clone(), compress(&tree, level)?].concat())
 }
 
-/// Stage 1, from the files of a release.
+/// Extracts the stage 1 program from the files of a release.
 pub(crate) fn stage1_of(files: &BTreeMap<String, Vec<u8>>) -> Option<Vec<u8>> {
     let archive = zstd::decode_all(cpio::skip(files.get(DISK_INITRAMFS_FILE)?)).ok()?;
     cpio::find(&archive, "init").map(<[u8]>::to_vec)

@@ -19,59 +19,59 @@ use crate::{Progress, Series, series};
 /// Why there is no kernel.
 #[derive(Debug, thiserror::Error)]
 pub enum KernelError {
-    /// The package.
+    /// The kernel package could not be fetched.
     #[error(transparent)]
     Package(#[from] PackageError),
-    /// Its modules.
+    /// The kernel's modules could not be selected.
     #[error(transparent)]
     Modules(#[from] ModulesError),
-    /// The package looks different from what is known of Debian's.
+    /// The package does not have the layout expected of Debian's kernel.
     #[error("the kernel package in {} has no {what}", dir.display())]
     Shape {
-        /// Where it is unpacked.
+        /// The directory of the unpacked package.
         dir: PathBuf,
-        /// What is missing.
+        /// What the package lacks.
         what: &'static str,
     },
 }
 
 /// A kernel and the modules that were chosen from it.
 pub(crate) struct Kernel {
-    /// `uname -r`.
+    /// The kernel release, as `uname -r` prints it.
     pub(crate) release: String,
-    /// Its part of the release's version.
+    /// The kernel's part of the release's version.
     pub(crate) stamp: String,
     pub(crate) image: Vec<u8>,
-    /// The text that the modules were chosen by.
+    /// The text of the lists that selected the modules.
     pub(crate) list: String,
-    /// For the initramfs, in load order.
+    /// The initramfs's modules, in load order.
     pub(crate) root: Vec<Module>,
-    /// For the initramfs too, loaded when an update is on trial.
+    /// The initramfs's modules that are loaded when an update is on trial.
     pub(crate) trial: Vec<Module>,
-    /// For the initramfs of boot disks, loaded for the devices that a machine has.
+    /// The drivers in the initramfs of boot disks, which are loaded for the devices that a machine has.
     pub(crate) disk: Vec<Module>,
-    /// Before network and config, in load order.
+    /// The modules loaded before the network and the config, in load order.
     pub(crate) early: Vec<Module>,
-    /// After those, in load order.
+    /// The modules loaded after the network and the config, in load order.
     pub(crate) late: Vec<Module>,
-    /// Once the machine is ready, in load order.
+    /// The modules loaded once the machine is ready, in load order.
     pub(crate) idle: Vec<Module>,
-    /// For the devices that a machine has.
+    /// The drivers that are loaded for the devices that a machine has.
     pub(crate) devices: Vec<Module>,
-    /// Only on request.
+    /// The modules that are loaded only on request.
     pub(crate) spare: Vec<Module>,
     /// `modules.builtin` of the package.
     pub(crate) built_in: String,
     /// Files below `lib/firmware`.
     pub(crate) firmware: BTreeMap<String, Vec<u8>>,
-    /// Uncompressed archives for an initramfs.
+    /// The CPU microcode, as uncompressed archives for an initramfs.
     pub(crate) microcode: Vec<u8>,
     /// The notices of the kernel, the firmware and the microcode.
     pub(crate) notices: Notices,
 }
 
 impl Kernel {
-    /// The names by which a workstation checks a server's hardware.
+    /// Returns the drivers' names, against which a workstation checks a server's hardware.
     pub(crate) fn drivers(&self) -> install_api::takeover::Drivers {
         let with_built_in = |lists: &[&[Module]]| {
             let modules = lists.iter().copied().flatten();
@@ -84,7 +84,7 @@ impl Kernel {
     }
 }
 
-/// What the lists in the directory `lists` request for `flavor`.
+/// Reads the module lists for `flavor` from the directory `lists`.
 pub(crate) fn wanted(flavor: Flavor, arch: Arch, lists: &Path) -> Result<Wanted, KernelError> {
     let mut wanted = Wanted::default();
     if flavor == Flavor::Metal {
@@ -216,7 +216,7 @@ fn newest(flavor: Flavor, arch: Arch, cache: &Path) -> Result<Package, PackageEr
     package::resolve(&meta, "linux-image-", cache)
 }
 
-/// Names of what other configurations have as modules and this kernel has inside.
+/// Returns the names of the modules that are built into this kernel.
 fn names(built_in: &str) -> BTreeSet<String> {
     let stems = built_in.lines().filter_map(|line| Path::new(line.trim()).file_stem());
     stems.map(|stem| crate::modinfo::normal(&stem.to_string_lossy())).collect()

@@ -39,5 +39,5 @@ pub use release::{BuildError, Options, Release, build, build_with, fetch, signin
 pub use series::Series;
 pub use sign::{SignError, Signer, VerifyError, verify};
 
-/// Receives what happens next, in a few words, as often as something starts.
+/// A callback that receives a short description of each step as it starts.
 pub type Progress<'a> = &'a dyn Fn(&str);

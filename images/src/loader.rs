@@ -100,7 +100,8 @@ pub(crate) fn take(
     files.into_iter().map(compress).collect::<io::Result<_>>().map_err(BuildError::Compress)
 }
 
-/// Debian's program with Debian's dynamic linker and libraries, so that it runs on any Linux.
+/// Returns a command that runs Debian's `grub-mkimage` with Debian's dynamic linker and libraries, so that it works on
+/// any Linux.
 fn grub_mkimage(cache: &Path, progress: Progress<'_>) -> Result<Command, PackageError> {
     let files = |name| unpacked(&candidate(name, cache)?, cache, progress);
     let directory = format!("lib/{}-linux-gnu", Arch::NATIVE.uname());

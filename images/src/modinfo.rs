@@ -1,19 +1,19 @@
 //! Reads the `.modinfo` section of a kernel module: `key=value` strings ended by zero bytes.
 
-/// What loading a module requests first.
+/// A module's dependencies, aliases and firmware.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ModInfo {
-    /// Modules it cannot do without.
+    /// The modules that this module requires.
     pub(crate) depends: Vec<String>,
-    /// Modules to load before it, where they exist.
+    /// The modules to load before this module, if they exist.
     pub(crate) soft_before: Vec<String>,
     /// Patterns of what the kernel requests when it needs this module, such as `rtnl-link-veth`.
     pub(crate) aliases: Vec<String>,
-    /// Files that it may request.
+    /// The firmware files that the module may request.
     pub(crate) firmware: Vec<String>,
 }
 
-/// The facts of the module whose ELF file is `elf`; nothing if it is not an ELF file.
+/// Parses the `.modinfo` section of a module. Returns `None` if `elf` is not an ELF file.
 pub(crate) fn parse(elf: &[u8]) -> Option<ModInfo> {
     let section = section(elf, ".modinfo")?;
     let mut info = ModInfo::default();
@@ -32,12 +32,12 @@ pub(crate) fn parse(elf: &[u8]) -> Option<ModInfo> {
     Some(info)
 }
 
-/// Module names use `-` and `_` alike; files and lists here use `_`.
+/// Replaces `-` with `_` in a module's name. The two are equivalent, and our files and lists use `_`.
 pub(crate) fn normal(name: &str) -> String {
     name.replace('-', "_")
 }
 
-/// `pre: a b post: c` names a and b.
+/// Returns the soft dependencies to load first: `a` and `b` in `pre: a b post: c`.
 fn soft_before(value: &str) -> Vec<String> {
     let mut before = false;
     let mut names = Vec::new();

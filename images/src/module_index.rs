@@ -36,7 +36,7 @@ pub(crate) fn files<'a>(
     ]
 }
 
-/// kmod looks names up with `_` for `-`, except in a pattern's ranges.
+/// Converts a name to an index key. kmod replaces `-` with `_`, except in a pattern's ranges.
 fn key(name: &str) -> Vec<u8> {
     let mut key = name.as_bytes().to_vec();
     let mut is_in_range = false;

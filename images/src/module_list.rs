@@ -19,9 +19,9 @@ pub(crate) struct Wanted {
     pub(crate) idle: Vec<String>,
     pub(crate) devices: Vec<String>,
     pub(crate) spare: Vec<String>,
-    /// Left out of all directories.
+    /// The modules to omit when directories are expanded.
     pub(crate) excluded: Vec<String>,
-    /// Names of Debian's packages.
+    /// The names of Debian's firmware packages.
     pub(crate) firmware: Vec<String>,
     /// All lists, as they were read.
     pub(crate) text: String,
@@ -35,7 +35,7 @@ impl Wanted {
         self.add(&text, path, arch)
     }
 
-    /// The same for a list that was read from `path`.
+    /// Adds the list `text`, which was read from `path`. Words for other architectures than `arch` are omitted.
     pub(crate) fn add(&mut self, text: &str, path: &Path, arch: Arch) -> Result<(), ModulesError> {
         self.text += text;
         self.parse(text, arch).map_err(|(line, problem)| ModulesError::List {

@@ -12,30 +12,30 @@ use crate::{modinfo, packed};
 /// Why modules could not be chosen.
 #[derive(Debug, thiserror::Error)]
 pub enum ModulesError {
-    /// A list file that does not read.
+    /// A module list has a syntax error.
     #[error("module list {}, line {line}: {problem}", path.display())]
     List {
-        /// The list.
+        /// The path of the list.
         path: PathBuf,
-        /// Counted from 1.
+        /// The line number, counted from 1.
         line: usize,
-        /// What is wrong.
+        /// What is wrong with the line.
         problem: String,
     },
-    /// The tree of the kernel package, or a file of it.
+    /// A file or directory of the kernel package could not be read.
     #[error("cannot read {}", path.display())]
     Read {
-        /// What.
+        /// The path that could not be read.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// A module that something names and the kernel has not.
+    /// The kernel lacks a requested module.
     #[error("the kernel has no module `{name}`, which {wanted_by} needs")]
     Missing {
-        /// The module.
+        /// The name of the missing module.
         name: String,
-        /// A module, or `the list`.
+        /// The module that needs the missing one, or the text `the list`.
         wanted_by: String,
     },
 }
@@ -66,7 +66,7 @@ impl Modules {
         Ok(Self { files, base: base.to_owned() })
     }
 
-    /// The modules that words of a list stand for: a directory is replaced by what is below it and not `excluded`.
+    /// Expands a list's words to module names. A directory stands for all modules below it that are not `excluded`.
     pub(crate) fn expand(&self, words: &[String], excluded: &[String]) -> Result<Vec<String>, ModulesError> {
         let tree = self.base.join("kernel");
         let covers = |word: &String, (name, path): (&String, &PathBuf)| {
@@ -92,7 +92,8 @@ impl Modules {
         Ok(names)
     }
 
-    /// `names` and all they need, each after what it needs, without those in `loaded`, which grows.
+    /// Returns `names` and their dependencies in load order. Modules in `loaded` are skipped, and the returned modules
+    /// are added to it.
     pub(crate) fn ordered(
         &self,
         names: &[String],
@@ -146,24 +147,24 @@ impl Modules {
 #[derive(Default)]
 pub(crate) struct Module {
     pub(crate) name: String,
-    /// Below `lib/modules/RELEASE`.
+    /// The module's path, relative to `lib/modules/RELEASE`.
     pub(crate) path: String,
-    /// Names of those that must be there first.
+    /// The names of the modules that must be loaded first.
     pub(crate) needs: Vec<String>,
     pub(crate) aliases: Vec<String>,
-    /// Below `lib/firmware`.
+    /// The module's firmware files, relative to `lib/firmware`.
     pub(crate) firmware: Vec<String>,
     pub(crate) content: Vec<u8>,
 }
 
 /// What the kernel's build appends to a module, after its signature.
 const SIGNED: &[u8] = b"~Module signature appended~\n";
-/// `struct module_signature`: at its end the signature's length, most significant byte first.
+/// The size of `struct module_signature`, which ends with the signature's length in big-endian order.
 const SIGNATURE_INFO: usize = 12;
 
 impl Module {
-    /// Takes the signature off, for kernels that accept unsigned modules. Checking one costs an
-    /// emulated processor ten milliseconds.
+    /// Removes the signature, for kernels that accept unsigned modules. Checking a signature takes an emulated CPU ten
+    /// milliseconds.
     pub(crate) fn unsigned(mut self) -> Self {
         let bare = || {
             let info = self.content.strip_suffix(SIGNED)?;
@@ -177,7 +178,7 @@ impl Module {
     }
 }
 
-/// `modules.dep` as depmod writes it: each file, then all it needs, the first to be loaded at the end.
+/// Renders `modules.dep` as depmod does: each file, followed by all its dependencies in reverse load order.
 ///
 /// `modules` are in load order.
 pub(crate) fn dependency_table(modules: &[&Module]) -> String {

@@ -27,7 +27,7 @@ pub(crate) const IN_ROOT: &str = "usr/share/licenses/NOTICES.txt";
 pub(crate) const TEXT_FILE: &str = "NOTICES.txt.zst";
 /// The file of a release that [`Notices`] is stored in.
 pub(crate) const LIST_FILE: &str = "components.json.zst";
-/// Higher levels take much longer and save a few kilobytes.
+/// The compression level of the notices. Higher levels take much longer and save only a few kilobytes.
 const ZSTD_LEVEL: i32 = 9;
 
 const PREFACE: &str = include_str!("notices/preface.txt");
@@ -36,7 +36,7 @@ const PREFACE: &str = include_str!("notices/preface.txt");
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Notices {
     components: Vec<Component>,
-    /// Each text is stored once, under the ID by which components refer to it.
+    /// The licence texts, each stored once under the ID by which components refer to it.
     texts: BTreeMap<String, String>,
 }
 
@@ -48,7 +48,7 @@ pub struct Component {
     pub name: String,
     /// The version, with Debian's revision if it has one.
     pub version: String,
-    /// The part of the release that contains it.
+    /// The part of the release that contains the component.
     pub part: Part,
     /// The main licence as an SPDX expression. Firmware and works in the public domain have none.
     pub license: Option<String>,
@@ -88,12 +88,13 @@ pub enum Part {
 pub struct Source {
     pub(crate) name: String,
     pub(crate) version: String,
-    /// The release of Debian that has it. The C library of another distribution has none.
+    /// The Debian release that has the package, or `None` for another distribution's C library.
     pub(crate) suite: Option<String>,
 }
 
 impl Source {
-    /// The name under which it is published. GitHub renames files that have special characters, so it has none.
+    /// Returns the file name under which the source is published. It has no special characters, because GitHub would
+    /// rename the file.
     #[must_use]
     pub fn file_name(&self) -> String {
         format!("source-{}_{}.tar", self.name, self.version).replace(['+', '~', ':'], "_")

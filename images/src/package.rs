@@ -23,21 +23,21 @@ pub use source::source_package;
 /// The release of Debian for whatever does not belong to a kernel series, such as the boot loader.
 pub(crate) const BASE_SUITE: &str = "bookworm";
 
-/// Why a package is not at hand.
+/// Why a package could not be fetched.
 #[derive(Debug, thiserror::Error)]
 pub enum PackageError {
     /// A program is missing.
     #[error("cannot run `{tool}`, which is needed to fetch Debian's packages")]
     Tool {
-        /// Its name.
+        /// The name of the missing program.
         tool: String,
-        /// Why.
+        /// The error from starting the program.
         source: io::Error,
     },
     /// The package lists do not have the package.
     #[error("Debian's package lists have no `{name}`; check the network and try again")]
     Unknown {
-        /// Its name.
+        /// The name of the package.
         name: String,
     },
     /// The download failed.
@@ -46,25 +46,25 @@ pub enum PackageError {
          RMACHINE_DEBIAN_SECURITY_MIRROR"
     )]
     Download {
-        /// Its name.
+        /// The name of the package.
         name: String,
-        /// Why.
+        /// Why the download failed.
         reason: String,
     },
-    /// The archive does not unpack.
+    /// The package's archive could not be unpacked.
     #[error("could not unpack {}: {reason}", archive.display())]
     Unpack {
-        /// The archive.
+        /// The path of the archive.
         archive: PathBuf,
-        /// Why.
+        /// Why unpacking failed.
         reason: String,
     },
     /// The cache cannot be written.
     #[error("cannot write {}", path.display())]
     Cache {
-        /// What.
+        /// The path that could not be written.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
@@ -74,7 +74,7 @@ pub enum PackageError {
 pub(crate) struct Package {
     pub(crate) name: String,
     pub(crate) version: String,
-    /// Its entry in the package lists.
+    /// The package's entry in the package lists.
     pub(crate) fields: String,
 }
 
@@ -104,7 +104,8 @@ pub(crate) fn resolve(meta: &str, prefix: &str, cache: &Path) -> Result<Package,
     candidate(&name, cache)
 }
 
-/// The newest version of `name`. Here and below, `cache` is one that [`of_suite`] returned.
+/// Returns the newest version of `name`. `cache` must come from [`of_suite`], as for the other functions of this
+/// module.
 pub(crate) fn candidate(name: &str, cache: &Path) -> Result<Package, PackageError> {
     let text = show(name, cache)?;
     let version = field(&text, "Version").ok_or_else(|| PackageError::Unknown { name: name.to_owned() })?;
@@ -158,9 +159,9 @@ pub fn foreign_package(
 /// How current package lists must be.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lists {
-    /// Those of the last build will do if they are recent, or if they cannot be refreshed.
+    /// The last build's lists suffice if they are recent, or if they cannot be refreshed.
     MayBeOld,
-    /// They must be refreshed now.
+    /// The lists must be refreshed now.
     Current,
 }
 
@@ -209,7 +210,7 @@ pub fn uses_apt(cache: &Path) -> bool {
     apt_sources(BASE_SUITE, hostos_api::Arch::NATIVE.name(), cache).is_some()
 }
 
-/// Fails if Debian's archive is out of reach and `cache` has no package lists, so that a long build need not find out.
+/// Fails if Debian's archive is unreachable and `cache` has no package lists, so that a long build fails early.
 pub fn check_archive(cache: &Path) -> Result<(), PackageError> {
     let cache = of_suite(BASE_SUITE, hostos_api::Arch::NATIVE.name(), Lists::MayBeOld, cache)?;
     // To apt, a mirror that it cannot reach is only a warning.

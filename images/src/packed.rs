@@ -4,7 +4,8 @@ use std::fs;
 use std::io::{self, Read as _};
 use std::path::Path;
 
-/// `loop` of `loop.ko` and its packed forms; nothing if the file is not a module.
+/// Returns a module's name, such as `loop` for `loop.ko` and its compressed forms. Returns `None` if the file is not a
+/// module.
 pub(crate) fn module_name(file: &str) -> Option<&str> {
     let plain = [".xz", ".zst", ".gz"].iter().find_map(|packed| file.strip_suffix(packed)).unwrap_or(file);
     plain.strip_suffix(".ko")

@@ -13,18 +13,19 @@ use crate::sign::{SignError, Signer};
 /// The target of everything that runs on a machine of this computer's architecture.
 pub const TARGET: &str = Arch::NATIVE.rust_target();
 
-/// In a static program the crate `getrandom` would poll `/dev/random`, which never ends on an idle machine without
-/// RDRAND or virtio-rng. The system call makes the kernel gather entropy.
+/// The flag that makes the crate `getrandom` use the system call, which has the kernel gather entropy. In a static
+/// program it would otherwise poll `/dev/random`, which blocks for ever on an idle machine without RDRAND or
+/// virtio-rng.
 const RANDOM_BY_SYSTEM_CALL: &str = "--cfg=getrandom_backend=\"linux_getrandom\"";
 
 /// The terminal's sequence with which cargo removes its progress bar.
 const ERASE_LINE: &str = "\x1b[K";
 
-/// What matters more: how fast the programs run, or how soon they are there.
+/// A build profile, which favours either fast programs or a fast build.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Profile {
-    /// What is shipped, tested and measured.
+    /// The profile that is shipped, tested and measured.
     #[default]
     Release,
     /// Hardly optimised or compressed, for a first look.
@@ -32,7 +33,7 @@ pub enum Profile {
 }
 
 impl Profile {
-    /// Its name in `Cargo.toml`, and that of its directory.
+    /// Returns the profile's name in `Cargo.toml`, which is also the name of its directory.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -49,19 +50,19 @@ impl Profile {
     }
 }
 
-/// Why the programs are not there.
+/// Why the programs could not be built.
 #[derive(Debug, thiserror::Error)]
 pub enum ProgramsError {
-    /// cargo itself.
+    /// cargo could not be run.
     #[error("cannot run cargo")]
     Cargo(#[source] std::io::Error),
-    /// The key that images are signed with.
+    /// The key that signs images is unavailable.
     #[error(transparent)]
     Key(SignError),
     /// A program does not build.
     #[error("cargo could not build {packages}: {reason}")]
     Build {
-        /// The packages asked for.
+        /// The packages that were being built.
         packages: String,
         /// The compiler's first error.
         reason: String,
@@ -75,7 +76,7 @@ pub struct Programs {
     pub stage1: PathBuf,
     /// Every program of the userland.
     pub hostbox: PathBuf,
-    /// The process that stands between the engine and one container, once it exists.
+    /// The shim that runs between the engine and each container, if it was built.
     pub engine_shim: Option<PathBuf>,
 }
 
@@ -94,8 +95,8 @@ pub fn build(
     build_as(Arch::NATIVE, Profile::Release, workspace, also, progress)
 }
 
-/// The same for any architecture and in any profile. A foreign one needs its [`cross_compiler`], and its standard
-/// library in the toolchain or in the [`sysroot`].
+/// Builds the programs for any architecture and in any profile. A foreign architecture needs its [`cross_compiler`],
+/// and its standard library in the toolchain or in the [`sysroot`].
 pub fn build_as(
     arch: Arch,
     profile: Profile,
@@ -125,7 +126,7 @@ pub fn build_as(
 
 /// Flags of the compiler, separated as CARGO_ENCODED_RUSTFLAGS has it: a path may contain spaces.
 ///
-/// They keep this computer's paths out of the programs, which are then the same wherever they are built.
+/// The flags keep this computer's paths out of the programs, which are then the same wherever they are built.
 #[must_use]
 pub fn flags(workspace: &Path, target: &Path) -> String {
     let mut flags = ["-C", "target-feature=+crt-static", RANDOM_BY_SYSTEM_CALL].map(String::from).to_vec();
@@ -141,7 +142,7 @@ pub fn flags(workspace: &Path, target: &Path) -> String {
     flags.join("\x1f")
 }
 
-/// [`flags`], and what a foreign architecture needs besides.
+/// Returns [`flags`], plus the flags that a foreign architecture needs.
 fn flags_for(arch: Arch, workspace: &Path, target: &Path) -> String {
     let mut flags = vec![flags(workspace, target)];
     if arch != Arch::NATIVE {
@@ -170,8 +171,8 @@ pub fn sysroot(target: &Path) -> PathBuf {
     target.join("sysroot")
 }
 
-/// cargo without arguments, in the environment that the programs for `arch` are built in. What it builds with
-/// `--target` shares their dependencies.
+/// Returns a cargo command without arguments, in the build environment for `arch`. Anything that it builds with
+/// `--target` shares dependencies with the image's programs.
 pub fn cargo(arch: Arch, workspace: &Path, target: &Path) -> Result<Command, ProgramsError> {
     let key = Signer::at(&signing_key(target)).map_err(ProgramsError::Key)?;
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
@@ -199,7 +200,7 @@ fn run(mut command: Command, packages: &[&str], progress: crate::Progress<'_>) -
     compile(command, &packages.join(", "), progress)
 }
 
-/// Runs a build of cargo's. All that cargo prints goes to `progress`, and each crate is shown with how far the build is.
+/// Runs a cargo build. All output goes to `progress`, and each crate is shown with the build's step count.
 pub fn compile(mut cargo: Command, what: &str, progress: crate::Progress<'_>) -> Result<(), ProgramsError> {
     cargo.env("CARGO_TERM_COLOR", "never");
     // Only cargo's progress bar knows how many steps there are.

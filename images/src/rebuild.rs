@@ -24,13 +24,13 @@ const OTHER_VERSION: &str = " rmachine.version=";
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RebuildError {
-    /// A file of the release.
+    /// A file of the release could not be read.
     #[error("cannot read {}", .0.display())]
     Read(PathBuf, #[source] io::Error),
-    /// Damaged, or of another time.
+    /// The release is damaged, or of an incompatible version.
     #[error("the release in {} cannot be rebuilt: {}", .0.display(), .1)]
     Unusable(PathBuf, String),
-    /// The new kernel.
+    /// The new kernel could not be obtained.
     #[error(transparent)]
     Kernel(#[from] KernelError),
 }
@@ -88,7 +88,7 @@ impl Rebuild {
         &self.parts.notices
     }
 
-    /// Replaces `output` with the new release. The key signs its manifest; it is made if there is none.
+    /// Replaces `output` with the new release. `key` signs the manifest, and is generated if it is missing.
     pub fn write(self, output: &Path, key: &Path, progress: Progress<'_>) -> Result<Release, BuildError> {
         release::finish(self.parts, output, &sign::load_or_make(key)?, &Packing::default(), progress)
     }

@@ -1,4 +1,4 @@
-//! Builds one release and puts it where it belongs, whole or not at all.
+//! Builds one release, and installs it in its output directory completely or not at all.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -26,11 +26,13 @@ use crate::squashfs::Packing;
 use crate::tree::{Node, Tree};
 use crate::{Progress, Series, e2fsck, initramfs, loader, series, squashfs};
 
-/// What every boot needs: screen and serial port for the last words, an end instead of a hang after a panic, and on
-/// x86 no timer check, which fails at times under an emulated CPU. Arm servers have one of two kinds of serial port.
+/// Returns the kernel arguments for every boot. They send messages to the screen and the serial port, and prevent a
+/// hang after a panic. On x86 they skip the timer check, which sometimes fails under emulation. Arm servers have one of
+/// two kinds of serial port.
 ///
-/// `noreplace-smp` and `cryptomgr.notests` spare an emulated CPU a third of its way to PID 1: a machine with one CPU
-/// would take the lock prefixes out of kernel and modules, one by one, and the kernel would try out all its ciphers.
+/// `noreplace-smp` and `cryptomgr.notests` cut the time to PID 1 by a third on an emulated CPU. Without them, a machine
+/// with one CPU would patch every lock prefix out of the kernel and its modules, and the kernel would test all its
+/// ciphers.
 fn cmdline(arch: Arch) -> &'static str {
     match arch {
         Arch::Amd64 => {
@@ -54,10 +56,10 @@ const GENERATED: [&str; 6] = [
     "usr/lib/rmachine/spare.pub",
 ];
 
-/// What to build from what.
+/// The inputs and the output of a build.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Which computers it is for.
+    /// The kind of computer that the release is for.
     pub flavor: Flavor,
     /// The recipes: `modules/` and `rootfs/`; this is `images/` of the workspace.
     pub recipes: PathBuf,
@@ -67,18 +69,18 @@ pub struct Options {
     pub cache: PathBuf,
     /// The directory of the release; replaced as a whole.
     pub output: PathBuf,
-    /// Version of the userland. That of the release names the kernel too.
+    /// The version of the userland. The release's version also includes the kernel's.
     pub version: String,
-    /// Seconds since 1970 that the release is dated at; no clock of a machine may show less.
+    /// The release's date in seconds since 1970. No machine's clock may be earlier.
     pub date: u32,
-    /// Key that signs the manifest; made when there is none.
+    /// The key that signs the manifest. It is generated if it is missing.
     pub signing_key: PathBuf,
 }
 
 impl Options {
-    /// The usual build of the workspace at `workspace`: packages are kept in `TARGET/image/cache`,
-    /// the release goes to `TARGET/image/FLAVOR`, dated at the last commit and signed with the key that
-    /// `RMACHINE_SIGNING_KEY` names, or with one that is made there.
+    /// Returns the default options for `workspace`. Packages are cached in `TARGET/image/cache`, and the release goes
+    /// to `TARGET/image/FLAVOR`. It has the last commit's date, and is signed with the key that `RMACHINE_SIGNING_KEY`
+    /// names or with a generated key.
     #[must_use]
     pub fn for_workspace(workspace: &Path, target: &Path, flavor: Flavor, programs: Programs) -> Self {
         let image = target.join("image");
@@ -111,7 +113,7 @@ pub fn signing_key(target: &Path) -> PathBuf {
 /// Variable that names the signing key. Two builds give the same bytes only under the same key.
 const SIGNING_KEY: &str = "RMACHINE_SIGNING_KEY";
 
-/// When there is no history to ask, releases are dated 2026-11-01.
+/// The date of a release whose source has no history: 2026-11-01.
 const FLOOR: u32 = 1_793_491_200;
 
 fn commit_date(workspace: &Path) -> Option<u32> {
@@ -127,46 +129,46 @@ fn commit_date(workspace: &Path) -> Option<u32> {
 /// A release that was built.
 #[derive(Clone, Debug)]
 pub struct Release {
-    /// Its directory.
+    /// The release's directory.
     pub dir: PathBuf,
-    /// What is in it.
+    /// The manifest that lists the release's contents.
     pub manifest: Manifest,
     /// Bytes of the root's parts before compression, largest first.
     pub components: Vec<(String, u64)>,
 }
 
-/// Why there is no release.
+/// Why a release could not be built.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
-    /// The kernel, or another of Debian's packages.
+    /// The kernel or another Debian package could not be obtained.
     #[error(transparent)]
     Kernel(#[from] KernelError),
-    /// The root.
+    /// The root could not be assembled.
     #[error(transparent)]
     Root(#[from] RootError),
-    /// The stage 1 program, or a file of the boot loader.
+    /// The stage 1 program or a file of the boot loader could not be read.
     #[error("cannot read {}", path.display())]
     Read {
-        /// What.
+        /// The path that could not be read.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The key.
+    /// The signing key is unavailable.
     #[error(transparent)]
     Sign(#[from] SignError),
-    /// The root does not compress.
+    /// The root could not be compressed.
     #[error("cannot write the read-only root")]
     Squashfs(#[source] backhand::BackhandError),
-    /// The initramfs does not compress.
+    /// The initramfs could not be compressed.
     #[error("cannot compress the initramfs")]
     Compress(#[source] io::Error),
     /// The release cannot be written.
     #[error("cannot write the release to {}", path.display())]
     Write {
-        /// Where.
+        /// The path that could not be written.
         path: PathBuf,
-        /// Why; a full disk says so.
+        /// The underlying I/O error, such as a full disk.
         source: io::Error,
     },
 }
@@ -191,7 +193,7 @@ pub fn build(options: &Options, progress: Progress<'_>) -> Result<Release, Build
     build_with(options, Arch::NATIVE, Series::default(), Profile::Release, progress)
 }
 
-/// The same for programs of `arch`, with the newest kernel of `series`, compressed as `profile` asks.
+/// Builds a release for `arch`, with the newest kernel of `series` and the compression of `profile`.
 ///
 /// If nothing has changed since the last build, its release is returned as it is.
 pub fn build_with(
@@ -260,8 +262,7 @@ fn notices_of_workspace(workspace: &Path, arch: Arch) -> io::Result<Notices> {
     Ok(notices)
 }
 
-/// Everything of [`build`] that does not come from outside: the same kernel, programs, recipes, date
-/// and key give the same bytes.
+/// Performs the deterministic part of [`build`]: the same kernel, programs, recipes, date and key give the same bytes.
 fn assemble(
     options: &Options,
     arch: Arch,
@@ -330,7 +331,7 @@ fn check_notices(
 
 /// A release before it is compressed.
 pub(crate) struct Parts {
-    /// Complete but for its list of files.
+    /// The manifest, still without its list of files.
     pub(crate) manifest: Manifest,
     /// Finished files; kernel, initramfs and notices are added or replaced.
     pub(crate) files: BTreeMap<String, Vec<u8>>,
@@ -402,7 +403,7 @@ fn components(root: &Tree) -> Vec<(String, u64)> {
     parts
 }
 
-/// The directory of a release is a PXE tree as it is: iPXE finds the other files beside the script.
+/// Renders the iPXE script. It finds the other files beside itself, so a release's directory is also a PXE tree.
 fn pxe_script(arch: Arch) -> String {
     let cmdline = cmdline(arch);
     format!(
@@ -435,7 +436,7 @@ fn write(
     replace(&fresh.keep(), output)
 }
 
-/// Puts `fresh` where `output` is. A reader sees the old or the new, or for an instant neither.
+/// Replaces `output` with `fresh`. A reader sees the old or the new directory, or for an instant neither.
 fn replace(fresh: &Path, output: &Path) -> io::Result<()> {
     fs::set_permissions(fresh, fs::Permissions::from_mode(0o755))?;
     if output.exists() {
@@ -499,7 +500,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// What a build in `dir` finds, made in an order and at a time of its own.
+    /// Creates a build's inputs in `dir`, writing `files` in the given order, and returns its options.
     pub(crate) fn options(dir: &Path, key: &Path, files: &[&str]) -> Options {
         let program = |name: &str, text: &str| {
             let path = dir.join(name);

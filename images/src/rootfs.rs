@@ -19,20 +19,20 @@ use crate::zones;
 /// Why the root cannot be put together.
 #[derive(Debug, thiserror::Error)]
 pub enum RootError {
-    /// A recipe or a program.
+    /// A recipe or a program could not be read.
     #[error("cannot read {}", path.display())]
     Read {
-        /// What.
+        /// The path that could not be read.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The program does not say what it can be.
+    /// The multi-call program did not list its names.
     #[error("{} does not list its names: {reason}", program.display())]
     Names {
-        /// The program.
+        /// The path of the program.
         program: PathBuf,
-        /// What it said instead.
+        /// What the program reported instead of its names.
         reason: String,
     },
 }
@@ -54,7 +54,7 @@ const DIRS: &[(&str, u32)] = &[
     ("var", 0o755),
 ];
 
-/// Names that lead elsewhere: one place for programs, and what may be written lies below /var.
+/// The root's symlinks. They merge the directories of programs, and move writable paths below /var.
 const LINKS: &[(&str, &str)] = &[
     ("bin", "usr/bin"),
     ("sbin", "usr/bin"),
@@ -78,17 +78,17 @@ const LINKS: &[(&str, &str)] = &[
     ("etc/os-release", "../usr/lib/os-release"),
 ];
 
-/// Files of the recipes that not everyone may read.
+/// The files of the recipes that must not be world-readable.
 const SECRET: &[&str] = &["etc/shadow", "etc/gshadow"];
 
 /// The lists that the modules were chosen by, for a rebuild with another kernel.
 pub(crate) const MODULE_LIST: &str = "usr/lib/rmachine/modules.list";
 
-/// What the root says about itself.
+/// The release information that is written into the root.
 pub(crate) struct Identity<'a> {
     pub(crate) version: &'a str,
     pub(crate) arch: Arch,
-    /// Seconds since 1970: no clock of a machine is right that shows less.
+    /// The release's date in seconds since 1970. A machine's clock is wrong if it is earlier.
     pub(crate) date: u32,
 }
 
@@ -116,8 +116,8 @@ pub(crate) fn assemble(
     Ok(tree)
 }
 
-/// The image has no shared libraries. The places where programs look for a loader, and where Debian's loader looks for
-/// libraries, lead to /opt/lib.
+/// Links the usual paths of dynamic loaders, and Debian's library directories, to /opt/lib. The image itself has no
+/// shared libraries.
 fn add_loader_links(arch: Arch, tree: &mut Tree) {
     let (cpu, glibc) = if arch == Arch::Arm64 {
         ("aarch64", "ld-linux-aarch64.so.1")
@@ -195,7 +195,7 @@ fn add_programs(programs: &Programs, arch: Arch, tree: &mut Tree) -> Result<(), 
     Ok(())
 }
 
-/// The names under which `hostbox` does something: it lists them itself, so that the two cannot differ.
+/// Returns the names of the programs in `hostbox`. The executable lists them itself, so the list cannot be outdated.
 fn applets(hostbox: &Path, arch: Arch) -> Result<Vec<String>, RootError> {
     let emulator = emulator(arch);
     let program = emulator.as_ref().map_or(hostbox, Path::new);
@@ -243,7 +243,7 @@ fn add_modules(kernel: &Kernel, tree: &mut Tree) {
     }
 }
 
-/// One path a line, in load order.
+/// Renders the modules' paths, one per line and in load order.
 pub(crate) fn load_list(modules: &[Module]) -> String {
     modules.iter().map(|module| format!("{}\n", module.path)).collect()
 }

@@ -9,14 +9,15 @@
 
 use std::str::FromStr;
 
-/// The first is the default.
+/// The known kernel series. The first is the default.
 const KNOWN: [Series; 2] =
     [Series { linux: "6.12", suite: "trixie" }, Series { linux: "6.1", suite: "bookworm" }];
 
-/// Where the boot header of an x86 kernel has the offset of its description, and what that counts from.
+/// The position in an x86 kernel's boot header that holds the offset of the kernel's description.
 const DESCRIPTION_POINTER: usize = 0x20e;
 const HEADER_START: usize = 0x200;
-/// An arm64 kernel has this at this offset. It is not compressed, and has no pointer to its description.
+/// The offset and value of an arm64 kernel's magic number. Such a kernel is not compressed, and has no pointer to its
+/// description.
 const ARM64_MAGIC: (usize, &[u8]) = (0x38, b"ARMd");
 
 /// A series of Linux, such as `6.12`, with the release of Debian that maintains it.
@@ -32,7 +33,7 @@ impl Default for Series {
     }
 }
 
-/// From its name, or from the `uname -r` of one of its kernels.
+/// Parses the name of a series, or the `uname -r` of one of its kernels.
 impl FromStr for Series {
     type Err = String;
 
@@ -65,7 +66,7 @@ fn stamp_in(description: &[u8]) -> Option<String> {
     is_valid.then(|| format!("{}.{date}", numbers.join(".")))
 }
 
-/// `version` with `stamp` in place of the kernel that it names, if any.
+/// Replaces the kernel's part of `version` with `stamp`, or appends it.
 pub(crate) fn with_kernel(version: &str, stamp: &str) -> String {
     format!("{}+{stamp}", version.split_once('+').map_or(version, |(programs, _)| programs))
 }

@@ -16,65 +16,65 @@ use sha2::{Digest, Sha256};
 /// Extension of the spare key's public half.
 pub(crate) const SPARE_PUBLIC: &str = "spare.pub";
 
-/// Why there is no key.
+/// Why the signing key is unavailable.
 #[derive(Debug, thiserror::Error)]
 pub enum SignError {
-    /// The file of the key.
+    /// The key file could not be read or written.
     #[error("cannot read or write the signing key {}", path.display())]
     File {
-        /// Where.
+        /// The path of the key file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// What is in it.
+    /// The file does not contain a valid key.
     #[error("{} is not an ed25519 key in PKCS#8", path.display())]
     Format {
-        /// Where.
+        /// The path of the key file.
         path: PathBuf,
     },
 }
 
-/// Why a release is not to be trusted.
+/// Why a release failed verification.
 #[derive(Debug, thiserror::Error)]
 pub enum VerifyError {
-    /// A file of it.
+    /// A file of the release could not be read.
     #[error("cannot read {}", path.display())]
     Read {
-        /// Which.
+        /// The path that could not be read.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The public key.
+    /// The public key is not valid.
     #[error("this is not an ed25519 public key in PEM")]
     Key,
-    /// The signature.
+    /// The manifest's signature is not valid.
     #[error("the manifest in {} is not signed by this key", dir.display())]
     Signature {
-        /// Of the release.
+        /// The release's directory.
         dir: PathBuf,
     },
-    /// The manifest.
+    /// The manifest could not be parsed.
     #[error("the manifest in {} does not read", dir.display())]
     Manifest {
-        /// Of the release.
+        /// The release's directory.
         dir: PathBuf,
-        /// Why.
+        /// The error of the JSON parser.
         source: serde_json::Error,
     },
-    /// A later layout.
+    /// The release has a newer format than this program supports.
     #[error("the release in {} has format {found}, this program knows {FORMAT}", dir.display())]
     Format {
-        /// Of the release.
+        /// The release's directory.
         dir: PathBuf,
-        /// Its format.
+        /// The release's format number.
         found: u32,
     },
-    /// A file that was changed.
+    /// A file does not match the manifest.
     #[error("{} is not what the manifest says: the release is damaged", path.display())]
     Damaged {
-        /// Which.
+        /// The path of the damaged file.
         path: PathBuf,
     },
 }
@@ -85,7 +85,7 @@ pub struct Signer {
 }
 
 impl Signer {
-    /// With the key in this file; it is made if there is none.
+    /// Loads the key at `path`, generating it first if it is missing.
     ///
     /// # Errors
     /// The file cannot be read or written, or holds something else.
@@ -99,18 +99,18 @@ impl Signer {
         signature(&self.key, bytes)
     }
 
-    /// What others check it with, in PEM.
+    /// Returns the public key in PEM.
     ///
     /// # Errors
-    /// The key does not encode.
+    /// The key could not be encoded.
     pub fn public_pem(&self) -> Result<String, SignError> {
         public_pem(&self.key)
     }
 
-    /// The same on one line, without its frame.
+    /// Returns the public key on one line, without PEM's header and footer.
     ///
     /// # Errors
-    /// The key does not encode.
+    /// The key could not be encoded.
     pub fn public_key(&self) -> Result<String, SignError> {
         let pem = self.public_pem()?;
         Ok(pem.lines().filter(|line| !line.starts_with('-')).collect())
@@ -132,8 +132,8 @@ pub(crate) fn load_or_make(path: &Path) -> Result<SigningKey, SignError> {
     }
 }
 
-/// A new signing key comes with a spare that machines trust too, so that it can be replaced. Builds read only the
-/// spare's public half; the private half belongs offline.
+/// Generates a spare key that machines also trust, so that the signing key can be replaced. Builds read only the
+/// spare's public half; keep the private half offline.
 fn make_spare(signing_key: &Path) -> io::Result<()> {
     let public = signing_key.with_extension(SPARE_PUBLIC);
     if public.exists() {
@@ -175,7 +175,7 @@ pub(crate) fn signature(key: &SigningKey, bytes: &[u8]) -> String {
     STANDARD.encode(key.sign(bytes).to_bytes()) + "\n"
 }
 
-/// The manifest of the release in `dir`, once signature and files are found to be good.
+/// Verifies the signature and files of the release in `dir`, and returns its manifest.
 pub fn verify(dir: &Path, public_key_pem: &str) -> Result<Manifest, VerifyError> {
     let read = |name: &str| {
         let path = dir.join(name);

@@ -16,8 +16,8 @@ use crate::blocks::Blocks;
 use crate::programs::Profile;
 use crate::tree::{Node, Tree};
 
-/// Large blocks pack better. Of small ones less is unpacked for each page of a program that is needed: with
-/// 128 KiB a start took a sixth longer after PID 1, and the image would be 2 MB smaller.
+/// The squashfs block size. Larger blocks compress better, but each page fault then unpacks more. With 128 KiB the
+/// image would be 2 MB smaller, but the boot after PID 1 took a sixth longer.
 const BLOCK_SIZE: u32 = 32 * 1024;
 
 /// How a root is compressed.
@@ -79,7 +79,7 @@ pub(crate) fn read(image: &[u8]) -> Result<(Tree, u32), BackhandError> {
     Ok((tree, reader.mod_time))
 }
 
-/// The blocks of the files that have their own, each with its zstd level. Smaller files share blocks.
+/// Returns the blocks of the larger files, each with its zstd level. Smaller files share blocks and are omitted.
 fn blocks_of(tree: &Tree, level: i32) -> Vec<(&[u8], i32)> {
     let mut blocks = Vec::new();
     for (path, entry) in tree.iter() {

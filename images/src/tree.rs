@@ -19,7 +19,7 @@ pub(crate) struct Entry {
     pub(crate) mode: u32,
 }
 
-/// Paths are relative, without a leading slash; parents come into being with their children.
+/// A directory tree. Paths are relative, without a leading slash, and parent directories are created implicitly.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tree {
     entries: BTreeMap<String, Entry>,
@@ -55,7 +55,7 @@ impl Tree {
         self.entries.retain(|path, _| !std::path::Path::new(path).starts_with(dir));
     }
 
-    /// In byte order of their paths, so that a parent always comes before its children.
+    /// Iterates over the entries in byte order of their paths, so that a parent always comes before its children.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &Entry)> {
         self.entries.iter().map(|(path, entry)| (path.as_str(), entry))
     }

@@ -5,7 +5,7 @@ use std::ffi::{CStr, OsStr, c_char};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-/// The kernel's limit.
+/// The maximum number of symlinks to follow, as in the kernel.
 const MAX_LINKS: usize = 40;
 
 /// The links through which this executable was started, in their order. `own` is the first argument.

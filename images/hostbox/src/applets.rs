@@ -89,8 +89,8 @@ mod tests {
 
     use super::*;
 
-    /// What 182 real fleet units call, by first word or inside a shell. Editors, pagers, package managers and
-    /// iptables are absent.
+    /// The programs that 182 real fleet units call, directly or inside a shell. Editors, pagers, package managers and
+    /// iptables are omitted.
     const CALLED: &[&str] = &[
         "awk",
         "bash",

@@ -1,5 +1,5 @@
-//! Every program of the image in one static executable. It does nothing itself: it looks at the name
-//! it was started under, or else at its first argument, and hands over.
+//! Every program of the image in one static executable. It selects the program by the name that it was started under,
+//! or else by its first argument.
 
 mod alias;
 mod applets;
@@ -44,7 +44,7 @@ fn main() -> ExitCode {
     (program.run)(args)
 }
 
-/// A login shell is started as `-bash`.
+/// Returns a program's name without its directory, and without the dash of a login shell such as `-bash`.
 fn base_name(name: &OsStr) -> String {
     let name = Path::new(name).file_name().unwrap_or(name).to_string_lossy();
     name.strip_prefix('-').filter(|rest| !rest.starts_with('-')).unwrap_or(&name).to_owned()

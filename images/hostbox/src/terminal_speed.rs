@@ -24,7 +24,7 @@ extern "C" fn hostbox_set_speed(modes: &mut termios, code: speed_t) -> c_int {
     0
 }
 
-/// An input speed of zero stands for the output speed, and must not hang up the line.
+/// Sets the input speed. Zero stands for the output speed, and must not hang up the line.
 #[unsafe(no_mangle)]
 extern "C" fn hostbox_set_input_speed(modes: &mut termios, code: speed_t) -> c_int {
     let code = if code == B0 { hostbox_get_speed(modes) } else { code };

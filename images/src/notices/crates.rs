@@ -63,7 +63,7 @@ struct Package {
     license: Option<String>,
     authors: Vec<String>,
     manifest_path: PathBuf,
-    /// The crates of the workspace have no source.
+    /// The crate's origin, or `None` for a crate of the workspace.
     source: Option<String>,
 }
 
@@ -87,7 +87,7 @@ struct Dependency {
 
 #[derive(Deserialize)]
 struct Kind {
-    /// This is `build` or `dev`, unless the dependency is linked.
+    /// The kind of dependency: `build`, `dev`, or `None` if it is linked.
     kind: Option<String>,
 }
 

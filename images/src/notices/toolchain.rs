@@ -1,6 +1,6 @@
 //! The notices of what the builder's toolchain links into the static programs: Rust's standard library, glibc and libgcc.
 //!
-//! dpkg knows the exact packages of the last two. On other systems the C compiler reports their upstream versions.
+//! dpkg knows the exact packages of glibc and libgcc. On other systems the C compiler reports their upstream versions.
 
 use std::fs;
 use std::io;
@@ -82,7 +82,8 @@ pub(super) fn add_glibc(notices: &mut Notices, arch: Arch, package: Option<Contr
     notices.add(component, files)
 }
 
-/// GCC's runtime exception requires no source. The package's copyright file is left out, as it describes all of GCC.
+/// Adds libgcc's notice. GCC's runtime exception requires no source. The package's copyright file is omitted, since it
+/// describes all of GCC.
 pub(super) fn add_libgcc(notices: &mut Notices, arch: Arch, package: Option<Control>) -> io::Result<()> {
     let version = match &package {
         Some(package) => package.version().to_owned(),
@@ -101,7 +102,8 @@ fn compiler(arch: Arch) -> Command {
     Command::new(if arch == Arch::NATIVE { "cc".to_owned() } else { cross_compiler(arch) })
 }
 
-/// The result is only `name` if the compiler leaves it to the linker to find the library.
+/// Queries the C compiler for a library's path. The result is just `name` if the compiler leaves the search to the
+/// linker.
 fn library(arch: Arch, name: &str) -> io::Result<PathBuf> {
     let path = PathBuf::from(output(compiler(arch).arg(format!("-print-file-name={name}")))?);
     if path.is_absolute() { path.canonicalize().map_err(cannot_read(&path)) } else { Ok(path) }

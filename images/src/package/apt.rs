@@ -8,10 +8,10 @@ use super::{Lists, Package, PackageError, last_line, run, source};
 use crate::notices::Source;
 
 const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
-/// In a cache that does not use the host's sources.
+/// The name of apt's configuration file in a cache that does not use the host's sources.
 const SETTINGS: &str = "apt.conf";
-/// Whatever the host allows itself, signatures and their dates are checked. Its hooks, pins and installed packages
-/// play no part.
+/// The apt settings that ignore the host's hooks, pins and installed packages. Signatures and their dates are always
+/// checked, whatever the host's settings are.
 const OWN_STATE: &str = r#"
 APT::Architecture "$ARCH";
 #clear APT::Architectures;
@@ -76,7 +76,7 @@ pub(super) fn show(name: &str, cache: &Path) -> Result<String, PackageError> {
     Ok(String::from_utf8_lossy(&shown.stdout).into_owned())
 }
 
-/// A host with apt has dpkg too.
+/// Unpacks a package with dpkg, which every host with apt has.
 pub(super) fn unpack(archive: &Path, into: &Path) -> Result<(), PackageError> {
     let unpacked = run(Command::new("dpkg-deb").arg("-x").arg(archive).arg(into))?;
     if unpacked.status.success() {
@@ -125,7 +125,8 @@ pub(super) fn download_source(source: &Source, cache: &Path, into: &Path) -> Res
     Err(PackageError::Download { name: wanted, reason: reason.to_owned() })
 }
 
-/// Containers turn apt's index cache off, and each call then reads all package lists for seconds. This one has its own.
+/// Builds an apt command with its own index cache. Containers turn apt's cache off, and each call would then spend
+/// seconds reading all package lists.
 fn apt(tool: &str, cache: &Path) -> Result<Command, PackageError> {
     let cache = fs::create_dir_all(cache)
         .and_then(|()| cache.canonicalize())

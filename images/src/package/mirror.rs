@@ -1,5 +1,5 @@
-//! Debian's archive without apt. Debian signs `InRelease`, which has the digests of the package lists, which have those of
-//! the packages. So a mirror need not be trusted.
+//! Debian's archive without apt. Debian signs `InRelease`, which has the digests of the package lists, and those lists
+//! have the digests of the packages. So a mirror need not be trusted.
 //!
 //! `curl` does the transfers: it knows the user's proxies and CAs, and every first build would wait for an HTTP client of
 //! ours to compile.
@@ -22,15 +22,16 @@ use crate::notices::Source;
 
 const SECURITY_VARIABLE: &str = "RMACHINE_DEBIAN_SECURITY_MIRROR";
 const COMPONENTS: [&str; 2] = ["main", "non-free-firmware"];
-/// In a cache: a line for each package list, with its digest and the URL of its archive.
+/// The cache's index file, with a line for each package list: its digest and the URL of its archive.
 const INDEX: &str = "mirror-index-2";
-/// In a cache: those lists, named by their digests, and reduced to [`FIELDS`]. Both names change with those fields.
+/// The cache's directory of package lists, which are named by their digests and reduced to [`FIELDS`]. Change this name
+/// and `INDEX` whenever those fields change.
 pub(super) const LISTS: &str = "mirror-lists-2";
 const FIELDS: [&str; 8] =
     ["Package", "Version", "Source", "Built-Using", "Depends", "Filename", "Size", "SHA256"];
 /// The list of source packages, which is stored with all its fields.
 const SOURCE_LIST: &str = "Sources.xz";
-/// Debian's has 150 kB.
+/// The maximum size of an `InRelease` file. Debian's has 150 kB.
 const MAX_RELEASE_BYTES: u64 = 10 << 20;
 
 pub(super) struct Mirrors {
@@ -41,7 +42,7 @@ pub(super) struct Mirrors {
 
 enum FetchError {
     Unreachable(String),
-    /// What came is not Debian's, or cannot be stored.
+    /// The download is not Debian's file, or cannot be stored.
     Unusable(String),
 }
 
@@ -237,7 +238,7 @@ fn fetch_checked(url: &str, digest: &str, size: u64, path: &Path) -> Result<Vec<
     Err(FetchError::Unusable(format!("{url} does not have the digest that Debian signed")))
 }
 
-/// A transfer may take any time, unless it stalls.
+/// Downloads a file. The transfer has no time limit unless it stalls.
 fn fetch(url: &str, max_bytes: u64, path: &Path) -> Result<Vec<u8>, FetchError> {
     let mut curl = Command::new("curl");
     curl.args(["--fail", "--silent", "--show-error", "--location", "--globoff", "--retry", "3"]);

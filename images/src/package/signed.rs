@@ -11,7 +11,8 @@ use super::field;
 /// `debian-archive-{bookworm,trixie}-{,security-}automatic.gpg` of the package debian-archive-keyring, concatenated.
 pub(super) const DEBIAN_KEYS: &[u8] = include_bytes!("debian-archive-keys.gpg");
 
-/// The text that one of `keys` has signed. It is checked apart from its signature, so nothing unsigned can be part of it.
+/// Verifies that one of `keys` signed `file`, and returns the signed text. The signature is checked as a detached one,
+/// so the text cannot include anything unsigned.
 pub(super) fn verify(file: &str, keys: &[u8], scratch: &Path) -> Result<String, String> {
     let (text, signature) = split(file).ok_or("it is not signed")?;
     for (name, bytes) in [("keys.gpg", keys), ("signature", signature.as_bytes()), ("text", text.as_bytes())]
@@ -43,7 +44,8 @@ fn split(file: &str) -> Option<(&str, &str)> {
     Some(rest.split_at(rest.find("\n-----BEGIN PGP SIGNATURE-----")?))
 }
 
-/// A mirror could withhold fixes by serving a signed file that is old, or is of another release.
+/// Checks that a signed file is current and belongs to `suite`. Otherwise a mirror could withhold fixes by serving an
+/// old file, or one of another release.
 pub(super) fn check_current(text: &str, suite: &str, now: SystemTime) -> Result<(), String> {
     let codename = field(text, "Codename").unwrap_or_default();
     if codename != suite {

@@ -13,7 +13,7 @@ fn parts(version: &str) -> [&str; 3] {
     [epoch, upstream, revision]
 }
 
-/// Text and numbers alternate.
+/// Compares two parts of versions, in which text and numbers alternate.
 fn compare_part(mut left: &str, mut right: &str) -> Ordering {
     while !left.is_empty() || !right.is_empty() {
         let texts = take_text(&mut left).cmp(&take_text(&mut right));
@@ -25,7 +25,8 @@ fn compare_part(mut left: &str, mut right: &str) -> Ordering {
     Ordering::Equal
 }
 
-/// A tilde comes before the end of the text, then letters, then all else.
+/// Splits off the leading text as a sort key. A tilde sorts first, then the end of the text, then letters, then all
+/// other characters.
 fn take_text(rest: &mut &str) -> Vec<i32> {
     let weight = |byte: u8| match byte {
         b'~' => -1,
@@ -35,7 +36,7 @@ fn take_text(rest: &mut &str) -> Vec<i32> {
     take_until(rest, |c| c.is_ascii_digit()).bytes().map(weight).chain([0]).collect()
 }
 
-/// Of any length.
+/// Splits off the leading number as a sort key. The number may have any length.
 fn take_number<'a>(rest: &mut &'a str) -> (usize, &'a str) {
     let digits = take_until(rest, |c| !c.is_ascii_digit()).trim_start_matches('0');
     (digits.len(), digits)

@@ -1,4 +1,4 @@
-//! Against a mirror on loopback that Debian's own tools have packed and signed.
+//! Tests against a mirror on loopback that Debian's own tools have packed and signed.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
@@ -9,7 +9,7 @@ use super::*;
 use crate::package::{candidate, resolve, unpacked};
 
 const TOOLS: [&str; 6] = ["curl", "dpkg-deb", "gpg", "gpg-agent", "gpgv", "xz"];
-/// `package ARCHIVE NAME VERSION COMPRESSION` and `publish ARCHIVE SUITE [FIELD]`.
+/// The shell functions `package ARCHIVE NAME VERSION COMPRESSION` and `publish ARCHIVE SUITE [FIELD]`.
 const FUNCTIONS: &str = r#"
 export GNUPGHOME=$PWD; umask 022; trap 'gpgconf --kill gpg-agent' EXIT
 package() {
@@ -76,7 +76,7 @@ impl Archive {
         self.mirrors.refresh("test", "amd64", lists, &self.cache()).map_err(|error| error.to_string())
     }
 
-    /// The version as a file in the package states it.
+    /// Fetches a package, and returns the version that a file in it states.
     fn fetched(&self, name: &str) -> Result<String, PackageError> {
         let dir = unpacked(&candidate(name, &self.cache())?, &self.cache(), &|_| {})?;
         Ok(fs::read_to_string(dir.join("link")).unwrap().trim().to_owned())
