@@ -13,10 +13,11 @@ use crate::failure::Failure;
 use crate::joined::Membership;
 use crate::machine::Machine;
 
-/// In a machine's directory while another member answers at its address.
+/// A marker file that exists in a machine's directory while another member answers at its address.
 const DISPLACED: &str = "displaced";
 
-/// Stores the addresses that a driver has learned, unless a command works on the machine. The next one asks again.
+/// Stores the addresses that a driver has learned, unless a command works on the machine. In that case the next command
+/// queries them again.
 pub(crate) fn remember(machine: &Machine) {
     let name = &machine.record.name;
     let saved = Store::at(&machine.place.store).and_then(|store| {
@@ -33,7 +34,7 @@ pub(crate) fn remember(machine: &Machine) {
     }
 }
 
-/// Whether the engine's certificate is for another address than the provider last reported.
+/// Returns whether the engine's certificate is for another address than the provider last reported.
 pub fn has_moved(machine: &Machine) -> bool {
     let read = |file: &str| std::fs::read_to_string(machine.place.dir.join(file)).unwrap_or_default();
     let lacks = |address| {
@@ -42,14 +43,14 @@ pub fn has_moved(machine: &Machine) -> bool {
     can_move(machine) && machine.driver.address().is_some_and(lacks)
 }
 
-/// Whether a provider or a router chooses the address that its engine's certificate names.
+/// Returns whether a provider or a router chooses the address that the engine's certificate names.
 pub fn can_move(machine: &Machine) -> bool {
     let is_remote = machine.kind.hypervisor().is_none() && machine.kind.info().scope == Scope::Machine;
     let is_adopted = stored(machine).is_some() && !machine.driver.has_own_engine();
     (is_remote || is_adopted) && machine.record.is_complete()
 }
 
-/// The address of a machine for which only its record knows one: no provider, name server or switch does.
+/// Returns a machine's address if only its record has it, and no provider, name server or switch does.
 pub fn stored(machine: &Machine) -> Option<Ipv4Addr> {
     let is_stored = machine.kind.bare_metal().is_some()
         || machine.record.driver_name == GenericDriver::NAME
@@ -69,8 +70,8 @@ pub fn store(context: &Context, machine: &Machine, address: Ipv4Addr) -> Result<
     set_displaced(machine, false)
 }
 
-/// Whether another member was last seen at its address. It then counts as stopped: the other's engine has a valid
-/// certificate for that address, so a Docker client could not tell them apart.
+/// Returns whether another member was last seen at the machine's address. The machine then counts as stopped: the
+/// other's engine has a valid certificate for that address, so a Docker client could not tell them apart.
 pub fn is_displaced(machine: &Machine) -> bool {
     machine.record.host_options.cluster.is_some()
         && std::fs::read_to_string(machine.place.dir.join(DISPLACED))

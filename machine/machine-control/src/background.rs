@@ -13,12 +13,12 @@ use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use crate::failure::Failure;
 use crate::machine::Machine;
 
-/// systemd sends both to the processes of a session.
+/// The signals that systemd sends to the processes of a session.
 pub const SIGNALS: [Signal; 2] = [Signal::SIGTERM, Signal::SIGHUP];
-/// In the machine's directory. It has the pid of the QEMU that is watched.
+/// The watcher's lock file in the machine's directory. It holds the pid of the watched QEMU.
 const LOCK: &str = "watcher.lock";
 
-/// While it exists, the processes that this thread starts have the [`SIGNALS`] blocked.
+/// A guard that blocks the [`SIGNALS`] in the processes that this thread starts.
 pub struct Shield {
     previous_mask: SigSet,
 }
@@ -59,7 +59,8 @@ pub(crate) fn ensure_watcher(machine: &Machine, _shield: &Shield) -> Result<(), 
     command.spawn().map(drop).map_err(failed)
 }
 
-/// Each run of the machine gets a new file, because the watcher of the last run may not have ended yet.
+/// Opens the watcher's lock file. Each run of the machine gets a new file, because the watcher of the last run may not
+/// have ended yet.
 fn open_lock(path: &Path, pid: i32) -> io::Result<File> {
     let pid = pid.to_string();
     if !fs::read_to_string(path).is_ok_and(|watched| watched == pid) {
@@ -68,12 +69,12 @@ fn open_lock(path: &Path, pid: i32) -> io::Result<File> {
     File::options().write(true).open(path)
 }
 
-/// `None` unless the machine runs on this workstation.
+/// Returns the hypervisor's pid, or `None` unless the machine runs on this workstation.
 pub fn hypervisor_pid(machine: &Machine) -> Option<i32> {
     machine.driver.live(&machine.place)["Pid"].as_i64()?.try_into().ok()
 }
 
-/// The command by which a driver starts the file server of a virtiofs device.
+/// Returns the command by which a driver starts the file server of a virtiofs device.
 pub fn server_command(place: &MachineDir) -> Vec<OsString> {
     let Ok(program) = std::env::current_exe() else { return Vec::new() };
     vec![

@@ -19,7 +19,7 @@ use crate::tasks::runtime;
 
 const RESTART_LIMIT: Duration = Duration::from_secs(60);
 
-/// Whether the machine's certificate should be replaced: less than a third of its life is left.
+/// Returns whether the machine's certificate should be replaced: less than a third of its life is left.
 pub fn is_due(machine: &Machine) -> bool {
     let read = |file: &str| std::fs::read_to_string(machine.place.dir.join(file)).unwrap_or_default();
     !machine.driver.has_own_engine()
@@ -27,7 +27,7 @@ pub fn is_due(machine: &Machine) -> bool {
             .is_ok_and(|cert| cert.is_old(OffsetDateTime::now_utc()))
 }
 
-/// Days until the engine's certificate ends, if rmachine made it.
+/// Returns the days until the engine's certificate expires, if rmachine issued it.
 pub fn days_left(machine: &Machine) -> Option<i64> {
     if machine.driver.has_own_engine() {
         return None;
@@ -37,7 +37,7 @@ pub fn days_left(machine: &Machine) -> Option<i64> {
     Some((cert.not_after - OffsetDateTime::now_utc()).whole_days())
 }
 
-/// Whether the machine's certificate is without a name or address that the machine has by now.
+/// Returns whether the machine's certificate lacks a name or address that the machine has by now.
 pub fn lacks_names(machine: &Machine) -> bool {
     let read = |file: &str| std::fs::read_to_string(machine.place.dir.join(file)).unwrap_or_default();
     !machine.driver.has_own_engine()
@@ -45,7 +45,7 @@ pub fn lacks_names(machine: &Machine) -> bool {
             .is_ok_and(|cert| !cert.covers(&certificate_names(machine)))
 }
 
-/// Brings keys and settings into the machine, new ones if they are due or with `renew` in any case.
+/// Copies keys and settings to the machine. The keys are renewed first if they are due or `renew` is set.
 pub fn install(context: &Context, machine: &mut Machine, renew: bool) -> Result<(), Failure> {
     if renew {
         let (ca, _) = store_keys(context)?;

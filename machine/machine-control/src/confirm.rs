@@ -1,4 +1,4 @@
-//! Questions before something that may be regretted.
+//! Asks the user to confirm risky actions.
 
 use std::io::{BufRead, IsTerminal, Write};
 
@@ -8,13 +8,13 @@ use crate::failure::Failure;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Answer {
-    /// By `-f` or `-y`.
+    /// The user has confirmed with `-f` or `-y`.
     Yes,
-    /// Not yet.
+    /// No flag has answered the question.
     Open,
 }
 
-/// Asks on the terminal, or wherever standard input comes from. Anything but a word with `y` is a no.
+/// Asks a question and reads the answer from standard input. Only an answer that begins with `y` confirms.
 pub fn ask(question: &str) -> Result<bool, Failure> {
     eprint!("{question} (y/n): ");
     let mut answer = String::new();

@@ -15,7 +15,7 @@ use crate::interrupt;
 /// How long a command waits for another one that works on the same machine.
 const LOCK_LIMIT: Duration = Duration::from_secs(10);
 
-/// What every command needs.
+/// The state that every command needs: the store, the key files and the cancellation flag.
 pub struct Context {
     pub store: Store,
     pub certs: Certs,
@@ -33,7 +33,7 @@ pub struct Certs {
 }
 
 impl Context {
-    /// Without a `storage_path`, the environment decides. Nothing is created yet.
+    /// Creates the context without writing anything. Without a `storage_path`, the environment chooses the store.
     pub fn new(storage_path: Option<PathBuf>) -> Result<Self, Failure> {
         let store = Store::at(&store_path(storage_path)?)?.on_wait(report_wait);
         let dir = store.certs();
@@ -46,13 +46,13 @@ impl Context {
         Ok(Self { store, certs, cancel: OnceLock::new() })
     }
 
-    /// The same for another thread, which is cancelled with this one.
+    /// Returns a context for another thread, which shares this context's cancellation flag.
     pub fn for_thread(&self) -> Self {
         let cancel = OnceLock::from(self.cancel().clone());
         Self { store: self.store.clone(), certs: self.certs.clone(), cancel }
     }
 
-    /// The same for a task that is never interrupted, and leaves Ctrl-C as it is.
+    /// Returns a context for a task that is never cancelled and does not handle Ctrl-C.
     pub fn uninterrupted(&self) -> Self {
         Self {
             store: self.store.clone(),
@@ -61,7 +61,7 @@ impl Context {
         }
     }
 
-    /// The cancellation flag. From its first use on, Ctrl-C sets it instead of ending the program.
+    /// Returns the cancellation flag. From its first use on, Ctrl-C sets it instead of ending the program.
     pub fn cancel(&self) -> &Cancel {
         self.cancel.get_or_init(|| {
             let cancel = Cancel::default();
@@ -70,13 +70,13 @@ impl Context {
         })
     }
 
-    /// Keeps other commands from changing a machine. It waits ten seconds for one that does.
+    /// Locks a machine against changes by other commands. Waits up to ten seconds for the lock.
     pub fn lock(&self, name: &MachineName) -> Result<Lock, Failure> {
         let cancel = self.cancel();
         Ok(self.store.lock_machine(name, LOCK_LIMIT, &|| cancel.is_cancelled())?)
     }
 
-    /// A file as the store's records name it: relative if it is inside.
+    /// Returns a path in the form that records use: relative to the store if it is inside the store.
     pub fn relative(&self, path: &Path) -> String {
         path.strip_prefix(self.store.root()).unwrap_or(path).display().to_string()
     }
@@ -98,17 +98,18 @@ fn store_path(given: Option<PathBuf>) -> Result<PathBuf, Failure> {
         })
 }
 
-/// Where programs look that call this one by docker-machine's name, such as GitLab's runner.
+/// Returns the default storage directory. It depends on the program's name, because callers of `docker-machine`, such
+/// as GitLab's runner, look in that program's directory.
 fn default_directory(program: Option<OsString>) -> &'static str {
     if is_docker_machine(program) { ".docker/machine" } else { ".rmachine" }
 }
 
-/// Whether the program was called by that name, through a link.
+/// Returns whether the program was called as `docker-machine`, through a link.
 pub fn is_docker_machine(program: Option<OsString>) -> bool {
     program.map(PathBuf::from).unwrap_or_default().file_stem().is_some_and(|name| name == "docker-machine")
 }
 
-/// An empty variable counts as unset, as for Docker.
+/// Reads an environment variable. An empty variable counts as unset, as for Docker.
 pub fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }

@@ -13,9 +13,9 @@ use time::OffsetDateTime;
 use crate::failure::Failure;
 
 const FILE: &str = "login.json";
-/// An administrator's private and public ssh key.
+/// The files of an administrator's private and public ssh key.
 pub const SSH_FILES: [&str; 2] = ["id_ed25519", "id_ed25519.pub"];
-/// Below the prefix of fleet's API.
+/// The path for renewals, below the prefix of fleet's API.
 pub const RENEW_PATH: &str = "/access/renew";
 const RENEWAL_SECONDS: i64 = 86_400;
 const RETRY_SECONDS: i64 = 300;
@@ -24,16 +24,17 @@ const RETRY_SECONDS: i64 = 300;
 #[serde(rename_all = "camelCase")]
 struct Login {
     user: NewUser,
-    /// Seconds since 1970.
+    /// The time after which the certificate is renewed, in seconds since 1970.
     renew_after: i64,
 }
 
-/// `None` in a directory that has the cluster's own keys instead.
+/// Returns the logged-in user, or `None` in a directory that has the cluster's own keys instead.
 pub fn user(directory: &Path) -> Option<NewUser> {
     Some(load(directory)?.user)
 }
 
-/// Whether the caller should renew the certificate now. Other callers then wait some minutes, in case the cluster is down.
+/// Returns whether the caller should renew the certificate now. Other callers then wait some minutes, in case the
+/// cluster is down.
 pub fn claim_renewal(directory: &Path) -> bool {
     let due = load(directory).filter(|login| login.renew_after <= OffsetDateTime::now_utc().unix_timestamp());
     due.is_some_and(|login| schedule(directory, login.user, RETRY_SECONDS).is_ok())

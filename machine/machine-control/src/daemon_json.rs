@@ -10,10 +10,11 @@ use crate::failure::Failure;
 
 pub const PATH: &str = engine_settings::PATH;
 
-/// Of configs within configs, as on the machine.
+/// The maximum nesting depth of configs, which is the same as on the machine.
 const MAX_DEPTH: usize = 16;
 
-/// The config without that file, and what the file says. One that is a link, or has to be fetched, stays in the config.
+/// Splits `daemon.json` off a config, and returns the remaining config and the file's settings. A file that is a link
+/// or must be fetched stays in the config.
 pub fn take_out(config: &Config) -> Result<(Config, Map<String, Value>), Failure> {
     let mut rest = config.clone();
     let Some(bytes) = extract(&mut rest, 0).storage.files.first().and_then(contents) else {
@@ -27,8 +28,8 @@ pub fn take_out(config: &Config) -> Result<(Config, Map<String, Value>), Failure
     Ok((rest, settings))
 }
 
-/// The user's config as it is laid over the machine's. If it may still bring the file, the machine gets a copy of its
-/// own `settings` to join that to.
+/// Returns the user's config as it is merged over the machine's config. If the user's config may still supply
+/// `daemon.json`, the machine gets a copy of its own `settings` to merge with that file.
 pub(crate) fn overlay(config: &Config, settings: &str) -> Result<Config, Failure> {
     let (mut rest, _) = take_out(config)?;
     if !rest.ignition.config.merge.is_empty() || has_entry(&rest) {
@@ -37,7 +38,7 @@ pub(crate) fn overlay(config: &Config, settings: &str) -> Result<Config, Failure
     Ok(rest)
 }
 
-/// Moves the entries for the file from a config and those that it holds into a config of their own.
+/// Moves the entries for `daemon.json` from a config and its nested configs into a separate config.
 fn extract(config: &mut Config, depth: usize) -> Config {
     let mut entries = Config::default();
     entries.storage.files = config.storage.files.extract_if(.., |file| file.path == PATH).collect();

@@ -14,10 +14,10 @@ use crate::machine::Machine;
 use crate::ssh::output_as_root;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The machine's own threshold: less than a twentieth is free, and less than this.
+/// The machine's own threshold for a full disk: the free space is below both this size and a twentieth of the disk.
 const FULL_KIB: u64 = 256 << 10;
 
-/// The problem and the way out, if there is a problem.
+/// Returns the machine's problem, if it has one, together with the remedy.
 pub fn problem(machine: &Machine, state: State) -> Option<String> {
     cause_and_remedy(machine, state).map(|(cause, remedy)| format!("{cause}: {remedy}"))
 }
@@ -42,7 +42,7 @@ pub fn cause_and_remedy(machine: &Machine, state: State) -> Option<(String, Stri
     }
 }
 
-/// What helps a machine that counts as stopped.
+/// Returns advice on how to start a machine that counts as stopped.
 pub fn how_to_start(machine: &Machine) -> String {
     let name = &machine.record.name;
     let start = format!("start it with `rmachine start {name}`");
@@ -54,13 +54,13 @@ pub fn how_to_start(machine: &Machine) -> String {
     format!("{start}; if it runs at a new address: `rmachine relocate {name}=ADDRESS`")
 }
 
-/// For a machine that [waits for space](Machine::waits_for_space).
+/// Returns the failure for a machine that [waits for space](Machine::waits_for_space).
 pub(crate) fn no_space(machine: &Machine) -> Failure {
     Failure::new("the machine is halted because this workstation's disk is full")
         .hint(format!("free some space for {}, and it continues by itself", machine.place.store.display()))
 }
 
-/// The cause and the remedy, if a local machine has run out of memory since its start.
+/// Returns the cause and the remedy, if a local machine has run out of memory since its start.
 pub fn out_of_memory(machine: &Machine) -> Option<(String, String)> {
     let console = fs::read(machine.place.dir.join(files::SERIAL)).ok()?;
     let console = String::from_utf8_lossy(&console);
@@ -73,13 +73,14 @@ pub fn out_of_memory(machine: &Machine) -> Option<(String, String)> {
     ))
 }
 
-/// For a container that exceeds its own limit, the kernel writes "Memory cgroup out of memory" instead.
+/// Returns the last process that was killed because the machine ran out of memory. For a container that exceeds its own
+/// limit, the kernel writes "Memory cgroup out of memory" instead.
 fn last_victim(console: &str) -> Option<&str> {
     let (_, rest) = console.rsplit_once("Out of memory: Killed process ")?;
     Some(rest.lines().next()?.split_once('(')?.1.split_once(") ")?.0)
 }
 
-/// For a machine that ran on this workstation and whose disk is not there any more.
+/// Returns the problem and its remedy if a machine ran on this workstation and its disk is now missing.
 pub fn lost_disk(machine: &Machine) -> Option<String> {
     missing_disk(machine).map(|(cause, remedy)| format!("{cause}: {remedy}"))
 }
@@ -98,7 +99,8 @@ fn missing_disk(machine: &Machine) -> Option<(String, String)> {
     Some(("its disk is gone".to_owned(), advice))
 }
 
-/// A machine reports that its disk filled up, but not that there is room again: so one that did is queried.
+/// Detects a full disk. A machine reports when its disk fills up, but not when there is room again, so the report is
+/// verified over ssh.
 fn full_disk(machine: &Machine) -> Option<(String, String)> {
     if !fs::read_to_string(machine.place.dir.join(files::REPORT)).ok()?.contains(hostos_api::STATE_DISK_FULL)
     {
@@ -113,9 +115,9 @@ fn full_disk(machine: &Machine) -> Option<(String, String)> {
     })
 }
 
-/// After the store was replaced by a copy, the machine may run on with its deleted disk.
+/// Detects a machine that still runs on its deleted disk, as after the store was replaced by a copy.
 fn orphan(machine: &Machine) -> Option<(String, String)> {
-    /// Of the processes that were started with a disk; read once for a whole list.
+    /// The deleted files that are open in processes started with a disk. They are read once for all machines.
     static DELETED: LazyLock<Vec<(i32, PathBuf)>> =
         LazyLock::new(|| workstation_os::deleted_open_files(files::DISK.as_bytes()));
     let disk = machine.place.dir.canonicalize().ok()?.join(files::DISK);

@@ -28,14 +28,14 @@ fn built_in(name: &str) -> Option<&'static dyn DriverKind> {
     BUILT_IN.iter().copied().find(|kind| kind.info().name == name)
 }
 
-/// The built-in drivers, then those on `PATH`.
+/// Returns the built-in drivers, then those on `PATH`.
 pub fn all() -> Vec<&'static dyn DriverKind> {
     let external =
         machine_driver_external::all().into_iter().filter(|kind| built_in(kind.info().name).is_none());
     BUILT_IN.iter().copied().chain(external).collect()
 }
 
-/// The driver of a stored machine. Those of machines that joined by themselves are not values of `--driver`.
+/// Returns the driver of a stored machine. Those of machines that joined by themselves are not values of `--driver`.
 pub(crate) fn of(record: &Record) -> Result<&'static dyn DriverKind, Failure> {
     match joined::KINDS.into_iter().find(|kind| kind.info().name == record.driver_name) {
         Some(kind) if Membership::of(record).is_some() => Ok(kind),
@@ -43,7 +43,7 @@ pub(crate) fn of(record: &Record) -> Result<&'static dyn DriverKind, Failure> {
     }
 }
 
-/// The driver of this name.
+/// Returns the driver of this name.
 pub fn find(name: &str) -> Result<&'static dyn DriverKind, Failure> {
     built_in(name).or_else(|| machine_driver_external::find(name)).ok_or_else(|| {
         let names: Vec<&str> = all().iter().map(|kind| kind.info().name).collect();
@@ -55,7 +55,8 @@ pub fn find(name: &str) -> Result<&'static dyn DriverKind, Failure> {
     })
 }
 
-/// The socket of the serial console in a machine's directory, or else where the driver's machines have their console.
+/// Returns the socket of the serial console in a machine's directory, or else where the driver's machines have their
+/// console.
 pub fn console(driver: &str) -> Result<&'static str, &'static str> {
     match driver {
         machine_driver_qemu::NAME => Ok(machine_driver_qemu::files::CONSOLE),
@@ -73,7 +74,7 @@ fn hypervisors() -> impl Iterator<Item = (&'static str, &'static dyn Hypervisor)
     BUILT_IN.iter().filter_map(|kind| Some((kind.info().name, kind.hypervisor()?)))
 }
 
-/// The driver that runs imported machines, with its name.
+/// Returns the driver that runs imported machines, with its name.
 pub fn importer() -> Result<(&'static str, &'static dyn Hypervisor), Failure> {
     hypervisors().next().ok_or_else(|| Failure::new("no driver runs machines on this workstation"))
 }

@@ -12,7 +12,7 @@ use crate::ssh::shell;
 
 const STATE_LIMIT: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// A checked change.
+/// A validated change of the emulation setting.
 #[non_exhaustive]
 pub enum Change {
     On(Emulators),
@@ -20,7 +20,8 @@ pub enum Change {
 }
 
 impl Change {
-    /// For a machine that may not exist yet. Downloads the emulators if this workstation lacks them.
+    /// Prepares the change for a machine that may not exist yet. Downloads the emulators if this workstation lacks
+    /// them.
     pub fn new(context: &Context, machine: &Machine, is_wanted: bool) -> Result<Self, Failure> {
         if machine.driver.has_own_engine() {
             let message =
@@ -35,7 +36,7 @@ impl Change {
         Ok(Self::On(Emulators::find(machine.driver.arch(), &context.store, context.cancel())?))
     }
 
-    /// For a machine that exists, which must run.
+    /// Prepares the change for a machine that exists, which must run.
     pub fn for_running(context: &Context, machine: &Machine, is_wanted: bool) -> Result<Self, Failure> {
         let name = &machine.record.name;
         match machine.state(STATE_LIMIT)? {
@@ -48,7 +49,7 @@ impl Change {
         }
     }
 
-    /// Returns what is so now, to follow the machine's name.
+    /// Applies the change, and returns a description of the new state to print after the machine's name.
     pub fn apply(&self, machine: &Machine) -> Result<String, Failure> {
         let shell = shell(machine)?;
         Ok(match self {

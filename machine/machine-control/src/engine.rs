@@ -51,7 +51,7 @@ fn request_failure(url: &str, error: io::Error) -> Failure {
     failure.with_kind(kind).with_source(error)
 }
 
-/// An IPv6 address keeps its brackets.
+/// Splits a URL into host and port. An IPv6 address keeps its brackets.
 pub fn host_and_port(url: &str) -> Option<(&str, u16)> {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let (host, port) = rest.trim_end_matches('/').rsplit_once(':').filter(|(host, _)| !host.is_empty())?;
@@ -66,7 +66,7 @@ pub fn socket_address(host: &str, port: u16) -> Result<SocketAddr, Failure> {
     Ok(SocketAddr::new(*found.first().ok_or_else(|| Failure::new(failed()))?, port))
 }
 
-/// TLS towards an engine, with the keys in this directory.
+/// Builds the TLS client config for an engine, with the keys in this directory.
 pub fn client_config(keys: &Path) -> Result<ClientConfig, Failure> {
     let read = |file: &str, error: rustls::pki_types::pem::Error| {
         Failure::because(format!("{} is unusable", keys.join(file).display()), &error)
@@ -87,7 +87,7 @@ pub fn client_config(keys: &Path) -> Result<ClientConfig, Failure> {
         .map_err(tls)
 }
 
-/// The certificate that the server at `HOST:PORT` presents, if the CA in `keys` accepts it.
+/// Returns the certificate that the server at `HOST:PORT` presents, if the CA in `keys` accepts it.
 pub fn server_certificate(at: &str, keys: &Path, limit: Duration) -> Option<CertificateDer<'static>> {
     let mut stream = connect(host_and_port(at)?, client_config(keys).ok()?, Instant::now() + limit).ok()?;
     stream.conn.complete_io(&mut stream.sock).ok()?;
@@ -115,12 +115,13 @@ fn connect(
     Ok(StreamOwned::new(tls, TcpConnection::connect(bare, port, deadline)?))
 }
 
-/// Waits until the engine answers over TLS. A machine that is ready has it listen at once or soon.
+/// Waits until the engine answers over TLS. The engine of a ready machine listens at once or soon after.
 pub fn wait_until_reachable(context: &Context, machine: &Machine) -> Result<(), Failure> {
     wait_for_answer(context, machine, scaled(READY_LIMIT))
 }
 
-/// Waits until the engine answers over TLS. One that has accepted the connection and is only slow gets all of `limit`.
+/// Waits until the engine answers over TLS. An engine that has accepted the connection and is only slow gets all of
+/// `limit`.
 pub fn wait_for_answer(context: &Context, machine: &Machine, limit: Duration) -> Result<(), Failure> {
     if machine.driver.has_own_engine() {
         return Ok(());

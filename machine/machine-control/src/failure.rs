@@ -1,4 +1,4 @@
-//! How a command fails: what it says and its exit code.
+//! The error type of commands.
 
 use std::error::Error;
 use std::panic::AssertUnwindSafe;
@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use machine_core::driver::{DriverError, ErrorKind};
 use machine_store::{ArchiveError, ImageError, StoreError};
 
-/// What a failed command says, and its exit code.
+/// The error of a failed command: its message, hint and exit code, and a kind for callers to examine.
 #[derive(Debug)]
 pub struct Failure {
     pub message: String,
@@ -15,7 +15,7 @@ pub struct Failure {
     /// Lines of a log, which are shown below the message.
     pub evidence: Vec<String>,
     pub code: u8,
-    /// The message is docker-machine's own line. Scripts compare it whole, so nothing stands before it.
+    /// Whether the message is docker-machine's own line. Scripts compare the whole line, so it gets no prefix.
     verbatim: bool,
     kind: FailureKind,
     /// The wrapper keeps `Failure` unwind safe, which is sound because the source is only read.
@@ -48,7 +48,7 @@ impl Failure {
     /// The exit code that a shell reports after Ctrl-C.
     pub const INTERRUPTED: u8 = 130;
 
-    /// With exit code 1 and no hint.
+    /// Creates a failure with exit code 1 and no hint.
     pub fn new(message: impl Into<String>) -> Self {
         let message = message.into();
         Self {
@@ -62,7 +62,7 @@ impl Failure {
         }
     }
 
-    /// In docker-machine's own words.
+    /// Creates a failure with docker-machine's exact message, which is printed without a prefix.
     pub fn compat(message: impl Into<String>) -> Self {
         Self { verbatim: true, ..Self::new(message) }
     }
@@ -74,7 +74,7 @@ impl Failure {
         self
     }
 
-    /// With an error and all its causes.
+    /// Creates a failure whose message is followed by `error` and all its causes.
     pub fn because(message: impl Into<String>, error: &dyn Error) -> Self {
         Self::new(format!("{}: {}", message.into(), chain(error)))
     }
@@ -119,7 +119,7 @@ impl Failure {
         Some(source.as_ref())
     }
 
-    /// Several failures as one; the first one's code counts.
+    /// Combines several failures into one, which has the exit code of the first.
     pub fn join(mut failures: Vec<Self>) -> Option<Self> {
         if failures.len() < 2 {
             return failures.pop();
@@ -128,7 +128,7 @@ impl Failure {
         Some(Self::compat(texts.join("\n")).code(failures[0].code))
     }
 
-    /// Prints it on stderr, and returns the exit code.
+    /// Prints the failure on stderr, and returns the exit code.
     pub fn print(&self) -> ExitCode {
         if !self.message.is_empty() {
             eprintln!("{}", self.text());
@@ -162,14 +162,14 @@ fn has_unknown_issuer(error: &(dyn Error + 'static)) -> bool {
     }
 }
 
-/// Whether a full disk is behind it.
+/// Returns whether a full disk caused the error.
 fn is_full(error: &(dyn Error + 'static)) -> bool {
     let io = error.downcast_ref::<std::io::Error>();
     io.is_some_and(|error| error.kind() == std::io::ErrorKind::StorageFull)
         || error.source().is_some_and(is_full)
 }
 
-/// An error with its causes, each once.
+/// Formats an error with its causes, each once.
 pub fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
@@ -253,7 +253,7 @@ pub fn warn(result: Result<(), Failure>) {
     }
 }
 
-/// The message with its hint.
+/// Formats a failure's message and hint as one line.
 pub fn one_line(failure: &Failure) -> String {
     match failure.hint.as_str() {
         "" => failure.message.clone(),

@@ -1,7 +1,7 @@
 //! Keys for the first boot of a server that gets its config as user data, which its provider keeps and containers can read.
 //!
 //! The engine starts with a certificate that no client trusts. The ssh host key is trusted for one purpose: to send the
-//! lasting one, which is pinned from the beginning.
+//! permanent host key, which is pinned from the beginning.
 
 use std::time::{Duration, Instant};
 
@@ -19,17 +19,18 @@ use crate::machine::Machine;
 use crate::progress::Printer;
 use crate::{certificate, ssh};
 
-/// In the machine's directory, so that an interrupted create can still log in.
+/// The file of the temporary host key. It is stored in the machine's directory, so that an interrupted create can still
+/// log in.
 const FIRST_HOST_KEY: &str = "first_host_key";
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Whether the machine's config leaves this workstation in another way than by ssh.
+/// Returns whether the machine's config leaves this workstation in another way than by ssh.
 #[must_use]
 pub fn are_needed(machine: &Machine) -> bool {
     !machine.driver.has_own_ssh() && machine.kind.hypervisor().is_none()
 }
 
-/// The machine's keys, with temporary ones in place of those that are private.
+/// Returns the machine's keys, with temporary ones in place of those that are private.
 pub fn instead_of(lasting: &MachineKeys, machine: &Machine) -> Result<MachineKeys, Failure> {
     let now = OffsetDateTime::now_utc();
     let untrusted =
@@ -42,7 +43,7 @@ pub fn instead_of(lasting: &MachineKeys, machine: &Machine) -> Result<MachineKey
     })
 }
 
-/// Waits for the server's first boot, and gives it the lasting keys.
+/// Waits for the server's first boot, and gives it the permanent keys.
 pub fn replace(
     context: &Context,
     machine: &mut Machine,

@@ -15,7 +15,7 @@ use crate::ignition;
 use crate::keys::own_keys;
 use crate::machine::Machine;
 
-/// Files of a machine's config that say who it is. All others may have been changed on the machine since.
+/// Files of a machine's config that hold its identity. All others may have been changed on the machine since.
 const OWN: [&str; 6] = [
     "/etc/hostname",
     "/etc/machine-id",
@@ -27,7 +27,7 @@ const OWN: [&str; 6] = [
 /// Where the engine keeps its own id.
 const ENGINE_ID: &str = "/var/lib/docker/engine-id";
 
-/// Whether the image of a machine can do this; older ones cannot.
+/// Fails if the machine's image is too old to take a new identity.
 pub fn require(context: &Context, machine: &Machine) -> Result<(), Failure> {
     let Some(id) = machine.driver.image() else { return Ok(()) };
     let image = Image::find(&context.store, &id)?;
@@ -66,13 +66,13 @@ fn engine_id() -> Value {
     })
 }
 
-/// What an earlier identity says of the engine: the machine may not have seen it yet.
+/// Returns the engine id from an earlier identity, which the machine may not have applied yet.
 fn kept_engine_id(identity: &[u8]) -> Option<Value> {
     let identity: Value = serde_json::from_slice(identity).ok()?;
     identity["storage"]["files"].as_array()?.iter().find(|file| file["path"] == ENGINE_ID).cloned()
 }
 
-/// What of a machine's config says who it is.
+/// Extracts the identity files from a machine's config.
 fn only_identity(config: &str) -> Value {
     let config: Value = serde_json::from_str(config).expect("it was made as JSON");
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The Ignition config of a machine: its own, with the user's laid over it.
+//! The Ignition config of a machine: the generated config, with the user's config merged over it.
 
 use std::path::Path;
 
@@ -16,15 +16,15 @@ use crate::machine::Machine;
 
 /// The part of a machine's Ignition config that makes it a member, in its directory.
 pub const MEMBER_CONFIG: &str = "cluster.ign";
-/// The user's part, kept in the machine's directory for when keys change.
+/// The user's Ignition config, kept in the machine's directory for when keys change.
 pub const EXTRA: &str = "extra.ign";
 
-/// A user's config, checked.
+/// Reads and validates a user's config.
 pub fn read(path: &Path) -> Result<Config, Failure> {
     read_with(path, None)
 }
 
-/// As [`read`], with the directory of a Butane config's local files.
+/// Reads and validates a user's config. `files_dir` holds the local files of a Butane config.
 pub fn read_with(path: &Path, files_dir: Option<&Path>) -> Result<Config, Failure> {
     let shown = path.display().to_string();
     let bytes = machine_store::read(path).map_err(|error| {
@@ -37,18 +37,18 @@ pub fn read_with(path: &Path, files_dir: Option<&Path>) -> Result<Config, Failur
     Ok(config)
 }
 
-/// The user's part of a machine that is there already.
+/// Returns the user's config that is stored with an existing machine.
 pub fn stored(machine: &Machine) -> Result<Option<Config>, Failure> {
     let path = &machine.record.host_options.ignition;
     (!path.is_empty()).then(|| read(&machine.place.store.join(path))).transpose()
 }
 
-/// The configuration file of a machine's engine: ours, with the user's settings.
+/// Returns the configuration file of a machine's engine: ours, with the user's settings.
 pub(crate) fn engine_settings(machine: &Machine, extra: Option<&Config>) -> Result<Value, Failure> {
     engine_settings_with(machine, &machine.record.host_options.engine_options, extra)
 }
 
-/// The same with other options than the machine's record has.
+/// Returns the engine's configuration file for other options than those in the machine's record.
 pub fn engine_settings_with(
     machine: &Machine,
     options: &machine_types::EngineOptions,
@@ -66,7 +66,7 @@ pub fn engine_settings_with(
     Ok(own)
 }
 
-/// The machine's whole config as JSON.
+/// Returns the machine's whole config as JSON.
 pub fn render(machine: &Machine, keys: &MachineKeys, extra: Option<&Config>) -> Result<String, Failure> {
     let record = &machine.record;
     let mut own = config(&Identity {
@@ -105,7 +105,7 @@ pub fn render(machine: &Machine, keys: &MachineKeys, extra: Option<&Config>) -> 
     Ok(merged)
 }
 
-/// Where the engine listens in the machine: forwards may show it elsewhere.
+/// Returns the port on which the engine listens inside the machine. A forward may expose it on another port.
 pub(crate) fn engine_port(machine: &Machine) -> u16 {
     let direct = machine.driver.has_own_ssh().then(|| machine.driver.engine_url()).flatten();
     direct.as_deref().and_then(host_and_port).map_or(ENGINE_PORT, |(_, port)| port)
@@ -118,7 +118,7 @@ fn parse(name: &str, bytes: &[u8]) -> Result<Config, Failure> {
     Ok(config)
 }
 
-/// Says what a machine ignores, and what was meant if that can be guessed.
+/// Prints the parts of a config that a machine ignores, with a suggestion where possible.
 pub(crate) fn warn(warnings: &[Diagnostic]) {
     for warning in warnings {
         eprintln!("warning: {warning}");

@@ -17,11 +17,11 @@ use crate::context::{Certs, Context};
 use crate::failure::Failure;
 use crate::machine::Machine;
 
-/// Files of a machine's directory that are larger are not keys.
+/// The size above which a file in a machine's directory cannot be a key.
 const LARGEST_KEY: u64 = 64 * 1024;
 const LOCK_LIMIT: Duration = Duration::from_secs(30);
 
-/// What a new machine is given.
+/// The keys and certificates that a new machine gets.
 pub struct MachineKeys {
     pub ca: String,
     pub server: Pair,
@@ -29,8 +29,8 @@ pub struct MachineKeys {
     pub ssh_authorized_key: String,
 }
 
-/// The CA and the client, created on first use, by one rmachine only. A caller that relies on them beyond a
-/// crash of this computer calls [`sync_store_keys`].
+/// Returns the store's CA and client certificate. Exactly one rmachine process creates them, on first use. A caller
+/// that relies on them beyond a crash of this computer calls [`sync_store_keys`].
 pub(crate) fn store_keys(context: &Context) -> Result<(Pair, Pair), Failure> {
     let _lock = context.store.lock_certs(scaled(LOCK_LIMIT))?;
     context.store.make_dir(&context.store.certs())?;
@@ -66,7 +66,7 @@ pub(crate) fn store_keys(context: &Context) -> Result<(Pair, Pair), Failure> {
     Ok((ca, user))
 }
 
-/// A new certificate for the client. Machines trust the CA, so they take it at once.
+/// Issues a new client certificate. Machines trust the CA, so they accept the certificate at once.
 pub fn renew_client(context: &Context) -> Result<(), Failure> {
     let (ca, _) = store_keys(context)?;
     let _lock = context.store.lock_certs(scaled(LOCK_LIMIT))?;
@@ -89,7 +89,7 @@ pub fn replace_authority(context: &Context) -> Result<(), Failure> {
     sync_keys(context, &former)
 }
 
-/// Ensures that the CA and the client outlive a crash: a machine trusts them.
+/// Flushes the CA and the client certificate to disk. Machines trust them, so they must survive a crash.
 pub(crate) fn sync_store_keys(context: &Context) -> Result<(), Failure> {
     let Certs { ca, ca_key, client, client_key } = context.certs.clone();
     Ok(machine_store::sync_paths(&[ca, ca_key, client, client_key])?)
@@ -116,8 +116,8 @@ pub fn renew_client_copy(context: &Context, dir: &Path) {
     }
 }
 
-/// A machine's own keys in its directory, and copies of what a client of it needs. Missing ones are created. The caller
-/// ensures that they reach the disk before the machine counts as created.
+/// Returns a machine's own keys in its directory, and copies of what a client of it needs. Missing ones are created.
+/// The caller ensures that they reach the disk before the machine counts as created.
 ///
 /// A machine that had an ssh server before us gets no host key, and the key to log in with is in the directory already.
 pub fn own_keys(context: &Context, machine: &Machine) -> Result<MachineKeys, Failure> {
@@ -143,14 +143,14 @@ pub fn own_keys(context: &Context, machine: &Machine) -> Result<MachineKeys, Fai
     Ok(MachineKeys { ca: ca.cert, server, ssh_host_key: host.private, ssh_authorized_key: login.public })
 }
 
-/// What a client of a machine needs that makes its other keys itself.
+/// The keys that a client needs for a machine which generates its other keys itself.
 #[non_exhaustive]
 pub struct LoginKeys {
     pub ca: String,
     pub ssh_authorized_key: String,
 }
 
-/// Makes them in the machine's directory.
+/// Creates the login keys in the machine's directory.
 pub fn login_keys(context: &Context, dir: &Path, name: &MachineName) -> Result<LoginKeys, Failure> {
     let (ca, _) = store_keys(context)?;
     context.store.make_dir(dir)?;
@@ -158,7 +158,7 @@ pub fn login_keys(context: &Context, dir: &Path, name: &MachineName) -> Result<L
     Ok(LoginKeys { ca: ca.cert, ssh_authorized_key: login.public })
 }
 
-/// The machine's certificate: the one that is there if it is good and not to be renewed.
+/// Returns the machine's certificate. The existing certificate is reused if it is valid and `renew` is not set.
 pub(crate) fn server_pair(machine: &Machine, ca: &Pair, renew: bool) -> Result<Pair, Failure> {
     let dir = &machine.place.dir;
     let names = &certificate_names(machine);
@@ -181,7 +181,7 @@ pub(crate) fn server_pair(machine: &Machine, ca: &Pair, renew: bool) -> Result<P
     Ok(pair)
 }
 
-/// Whether the client's files are the store's own, so that we may replace them.
+/// Returns whether the client's files are the store's own, so that we may replace them.
 fn is_ours(context: &Context, certs: &Certs) -> bool {
     certs.client.starts_with(context.store.root())
 }
@@ -199,8 +199,8 @@ pub(crate) fn ssh_pair(dir: &Path, name: &str, comment: &str) -> Result<KeyPair,
     Ok(pair)
 }
 
-/// Whether a file is there with something in it: a crash may have left an empty one. One that this user may not look
-/// at is there too, and reading it says so.
+/// Returns whether a file exists and is not empty, as a crash may leave it. A file that this user cannot access counts
+/// as existing, so that reading it reports the error.
 fn is_there(path: &Path) -> bool {
     match std::fs::metadata(path) {
         Ok(metadata) => metadata.len() > 0,
@@ -208,7 +208,7 @@ fn is_there(path: &Path) -> bool {
     }
 }
 
-/// Both files, or nothing when the certificate is missing.
+/// Reads a certificate and its key, or returns `None` if the certificate is missing.
 pub fn read_pair(cert: &Path, key: &Path) -> Result<Option<Pair>, Failure> {
     if !is_there(cert) {
         return Ok(None);
@@ -229,7 +229,7 @@ pub fn write_pair(cert: &Path, key: &Path, pair: &Pair) -> Result<(), Failure> {
     Ok(write_unsynced(cert, pair.cert.as_bytes(), 0o644)?)
 }
 
-/// Writes a file unless it says so already.
+/// Writes a file unless it already has these contents.
 fn write_if_changed(path: &Path, contents: &str, mode: u32) -> Result<(), Failure> {
     if std::fs::read(path).is_ok_and(|found| found == contents.as_bytes()) {
         return Ok(());
@@ -252,7 +252,7 @@ pub(crate) fn pki(error: &machine_pki::PkiError) -> Failure {
     Failure::because("could not create a certificate", error)
 }
 
-/// A machine counts as created once its keys, and those it trusts, outlive a crash.
+/// Flushes a machine's keys, and the keys that it trusts, to disk. Only then does the machine count as created.
 pub fn sync_keys(context: &Context, dir: &Path) -> Result<(), Failure> {
     machine_store::sync_files(dir, LARGEST_KEY)?;
     sync_store_keys(context)

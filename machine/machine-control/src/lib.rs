@@ -2,7 +2,8 @@
 //! [`machine::Machine`], a record with its driver; and [`failure::Failure`], the error that a user reads.
 //! [`drivers`] is the table of drivers. Clusters, and a machine's ports and shares, are in the crates above this one.
 //!
-//! It is a part of the program `rmachine`: it reports to the user on stderr, and starts that program's hidden commands.
+//! This crate is part of the program `rmachine`: it reports to the user on stderr, and starts that program's hidden
+//! commands.
 
 pub mod address;
 pub mod background;

@@ -17,9 +17,9 @@ use crate::{address, diagnosis, drivers};
 
 /// The machine that commands mean when no name is given.
 const DEFAULT: &str = "default";
-/// More names than these do not help in a hint.
+/// The maximum number of machine names that a hint lists.
 const MAX_NAMES_SHOWN: usize = 8;
-/// What a command allows a start, unless it has a flag for it.
+/// The time that a command allows for a machine to start, unless a flag overrides it.
 pub const READY_LIMIT: Duration = scaled_timeout::DEFAULT;
 
 /// A machine of the store together with its driver.
@@ -32,7 +32,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A machine whose record may not be stored yet.
+    /// Creates a machine whose record may not be stored yet.
     pub fn new(
         record: Record,
         kind: &'static dyn DriverKind,
@@ -57,28 +57,28 @@ impl Machine {
         Ok(Self { record, kind, driver, place })
     }
 
-    /// How other machines reach it, if it runs on this workstation.
+    /// Returns how other machines reach this machine, if it runs on this workstation.
     pub fn local_network(&self) -> Option<LocalNetwork> {
         Some(self.kind.hypervisor()?.network(&self.record.driver))
     }
 
-    /// The cluster whose switch it is attached to.
+    /// Returns the cluster whose switch the machine is attached to.
     pub fn switch(&self) -> Option<&MachineName> {
         let cluster = self.record.host_options.cluster.as_ref()?;
         if self.local_network() == Some(LocalNetwork::Switch) { Some(cluster) } else { None }
     }
 
-    /// Whether ports that its containers publish are forwarded from this workstation.
+    /// Returns whether ports that the machine's containers publish are forwarded from this workstation.
     pub fn forwards_published_ports(&self) -> bool {
         self.kind.hypervisor().is_some_and(|it| it.forwards_published_ports(&self.record.driver))
     }
 
-    /// Whether it is halted because this workstation's disk is full.
+    /// Returns whether the machine is halted because this workstation's disk is full.
     pub fn waits_for_space(&self) -> bool {
         self.kind.hypervisor().is_some_and(|it| it.waits_for_space(&self.place))
     }
 
-    /// Fails if its resources could not be removed.
+    /// Checks in advance that the machine's resources can be removed.
     pub fn check_removal(&self) -> Result<(), Failure> {
         let observer = &Printer::new(&self.record.name);
         let cancel = &Cancel::default();
@@ -96,7 +96,7 @@ impl Machine {
         Ok(self.driver.remove(&Session { place: &self.place, observer, cancel, ready_limit: READY_LIMIT })?)
     }
 
-    /// Calls the driver, and keeps what it changed of itself, whether it succeeded or not.
+    /// Calls the driver, and saves the driver's changed data whether or not the call succeeded.
     pub fn drive(
         &mut self,
         context: &Context,
@@ -138,7 +138,7 @@ impl Machine {
         Ok(state)
     }
 
-    /// The URL of its engine while it runs.
+    /// Returns the URL of the machine's engine while it runs.
     pub fn url(&self) -> Result<String, Failure> {
         match self.state(Duration::from_secs(5))? {
             State::Running | State::Starting => {}
@@ -155,18 +155,18 @@ impl Machine {
     }
 }
 
-/// Where a machine of this name and id is stored.
+/// Returns where a machine of this name and id is stored.
 pub fn directory(store: &Store, name: &MachineName, id: Uuid) -> MachineDir {
     MachineDir { store: store.root().to_owned(), dir: store.machine(name), name: name.clone(), id }
 }
 
-/// A word of the command line as the name of a machine that may be there.
+/// Parses a command-line argument as the name of a machine that may exist.
 pub fn known(word: &str) -> Result<MachineName, Failure> {
     // No machine can have such a name, so there is none.
     word.parse().map_err(|_| machine_store::StoreError::NoMachine(word.to_owned()).into())
 }
 
-/// The names given, or the default machine if there is one.
+/// Returns the names given, or the default machine if there is one.
 pub fn names_or_default(context: &Context, names: &[String]) -> Result<Vec<MachineName>, Failure> {
     if !names.is_empty() {
         return names.iter().map(|name| known(name)).collect();
@@ -186,7 +186,8 @@ pub fn names_or_default(context: &Context, names: &[String]) -> Result<Vec<Machi
     }
 }
 
-/// As [`names_or_default`], for commands that change machines: none is touched unless the records of all can be read.
+/// Resolves names as [`names_or_default`] does, and fails unless all records are readable. Commands call it before they
+/// change any machine.
 pub fn all_known(context: &Context, names: &[String]) -> Result<Vec<MachineName>, Failure> {
     let unknown = |name: &String| known(name).and_then(|name| Ok(context.store.load(&name)?)).err();
     match Failure::join(names.iter().filter_map(unknown).collect()) {
@@ -195,7 +196,7 @@ pub fn all_known(context: &Context, names: &[String]) -> Result<Vec<MachineName>
     }
 }
 
-/// The name given, or the default machine if there is one.
+/// Returns the name given, or the default machine if there is one.
 pub fn name_or_default(context: &Context, name: Option<&String>) -> Result<MachineName, Failure> {
     Ok(names_or_default(context, name.map_or(&[], std::slice::from_ref))?.remove(0))
 }
@@ -208,7 +209,7 @@ pub fn locked(context: &Context, name: &MachineName) -> Result<(Machine, machine
     Ok((Machine::load(context, name)?, lock))
 }
 
-/// Whether there is a whole machine to work with.
+/// Fails if the machine's creation has not finished.
 pub fn refuse_unfinished(machine: &Machine) -> Result<(), Failure> {
     let name = &machine.record.name;
     if machine.record.is_complete() {
@@ -218,7 +219,7 @@ pub fn refuse_unfinished(machine: &Machine) -> Result<(), Failure> {
         .hint(format!("finish it with the same `rmachine create`, or `rmachine rm {name}`")))
 }
 
-/// The error of every command that needs an answer of the machine itself.
+/// Returns the error for a command that needs a response from a paused machine.
 pub fn paused(name: &MachineName) -> Failure {
     Failure::new(format!("machine `{name}` is paused"))
         .hint(format!("resume it with `rmachine resume {name}`"))

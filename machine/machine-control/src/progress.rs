@@ -1,4 +1,4 @@
-//! What a person sees while something takes its time, on stderr unless [`follow_docker_machine`] moves it.
+//! Progress output for slow operations. It goes to stderr, unless [`follow_docker_machine`] redirects it.
 
 use std::io::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,7 +25,7 @@ pub fn report(line: &str) {
     }
 }
 
-/// Prints events with the machine's name and the time since it began.
+/// Prints events with the machine's name and the elapsed time.
 pub struct Printer {
     name: MachineName,
     start: Instant,
@@ -56,7 +56,7 @@ impl Observer for Printer {
     }
 }
 
-/// For commands that say nothing.
+/// An observer that discards events, for commands that print no progress.
 pub struct Silent;
 
 impl Observer for Silent {

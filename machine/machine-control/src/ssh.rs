@@ -18,7 +18,7 @@ use crate::tasks::runtime;
 
 const CONNECT: Duration = Duration::from_secs(20);
 
-/// Where and how to log in to a machine that runs.
+/// Returns where and how to log in to a machine that runs.
 pub fn target(machine: &Machine) -> Result<Target, Failure> {
     let name = &machine.record.name;
     match machine.state(Duration::from_secs(5))? {
@@ -59,25 +59,27 @@ pub fn target(machine: &Machine) -> Result<Target, Failure> {
     Ok(target)
 }
 
-/// Where a machine's ssh server is, or was when it last ran.
+/// Returns where a machine's ssh server is, or was when it last ran.
 pub fn endpoint(machine: &Machine) -> Result<SshEndpoint, Failure> {
     let name = &machine.record.name;
     let unknown = || Failure::new(format!("machine `{name}` has no ssh server that rmachine knows of"));
     machine.driver.ssh().ok_or_else(unknown)
 }
 
-/// The file of the key to log in with.
+/// Returns the file of the key to log in with.
 pub fn key_path(machine: &Machine) -> Result<PathBuf, Failure> {
     Ok(foreign_key(machine)?.unwrap_or_else(|| machine.place.dir.join("id_ed25519")))
 }
 
-/// The same for another program. On a workstation that has logged in to the machine's cluster, that file gets the user's key.
+/// Returns the login key's file for use by another program. On a workstation that has logged in to the machine's
+/// cluster, that file gets the user's key.
 pub fn current_key_path(machine: &Machine) -> Result<PathBuf, Failure> {
     joined::login::use_personal_key(machine)?;
     key_path(machine)
 }
 
-/// docker-machine believes any host key. So does the first connection here, and later ones insist on the same.
+/// Pins the host key that the first connection sees. docker-machine accepts any host key, whereas later connections
+/// here require the pinned key.
 fn pin(name: &MachineName, target: &Target, known_hosts: &Path) -> Result<(), Failure> {
     let runtime = runtime()?;
     let seen = runtime.block_on(async {
@@ -94,7 +96,7 @@ fn pin(name: &MachineName, target: &Target, known_hosts: &Path) -> Result<(), Fa
     Ok(machine_store::write_atomic(known_hosts, line.as_bytes(), 0o600)?)
 }
 
-/// The key of a machine that docker-machine made.
+/// Returns the key of a machine that docker-machine made.
 fn foreign_key(machine: &Machine) -> Result<Option<PathBuf>, Failure> {
     if machine_store::is_there(&machine.place.dir.join("id_ed25519"))? {
         return Ok(None);
@@ -103,12 +105,12 @@ fn foreign_key(machine: &Machine) -> Result<Option<PathBuf>, Failure> {
     Ok(kept.map(|path| machine.place.store.join(path)))
 }
 
-/// Runs a command on a machine as root; anything but 0 is a failure with what it said.
+/// Runs a command on a machine as root. A nonzero exit code is a failure that includes the command's stderr.
 pub fn run_as_root(machine: &Machine, command: &str) -> Result<(), Failure> {
     output_as_root(machine, command, CONNECT).map(drop)
 }
 
-/// The same within `limit`, and returns what the command printed.
+/// Runs a command on a machine as root within `limit`, and returns what the command printed.
 pub fn output_as_root(machine: &Machine, command: &str, limit: Duration) -> Result<String, Failure> {
     let mut target = target(machine)?;
     let limit = scaled(limit);
@@ -152,8 +154,8 @@ pub fn ssh_failure(error: &SshError) -> Failure {
     Failure::because("ssh failed", error).hint(hint).code(255)
 }
 
-/// A session that can run commands as root: by `sudo` on other systems, by root's login on ours if that is allowed.
-/// It is refused if another machine has taken the host over.
+/// Opens a session that can run commands as root: by `sudo` on other systems, by root's login on ours if that is
+/// allowed. It is refused if another machine has taken the host over.
 pub fn shell(machine: &Machine) -> Result<Shell, Failure> {
     let target = target(machine)?;
     let connect = |user| Shell::connect(&machine.place, target.address, user);

@@ -5,7 +5,7 @@ use std::thread;
 
 use crate::failure::Failure;
 
-/// Does the same to all these machines at once, and joins what failed.
+/// Runs a task for all these machines in parallel, and combines the failures.
 pub fn each<N: Sync>(
     names: &[N],
     work: impl Fn(&N) -> Result<(), Failure> + Sync,
@@ -26,7 +26,7 @@ pub fn each<N: Sync>(
     }
 }
 
-/// A runtime on the calling thread.
+/// Creates a runtime on the calling thread.
 pub fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -28,7 +28,7 @@ pub enum Call {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum IfMissing {
-    /// It is created as a directory, as for `-v`.
+    /// The source is created as a directory, as for `-v`.
     Create,
     /// The request fails, as for `--mount`.
     Fail,
@@ -39,11 +39,11 @@ pub enum IfMissing {
 /// A path that a request mounts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bind {
-    /// Absolute, as the client wrote it.
+    /// The absolute source path, as the client wrote it.
     pub source: String,
-    /// Whether the container may only read it.
+    /// Whether the container may only read the source.
     pub read_only: bool,
-    /// What happens if it does not exist.
+    /// What happens if the source does not exist.
     pub if_missing: IfMissing,
     /// The JSON pointer of the string that begins with `source`.
     pointer: String,
@@ -72,7 +72,7 @@ impl Call {
         }
     }
 
-    /// The binds in the request's body. For a start, `body` is the container as the engine describes it.
+    /// Returns the binds in the request's body. For a start, `body` is the container as the engine describes it.
     #[must_use]
     pub fn binds(&self, body: &Value) -> Vec<Bind> {
         let body = Node { value: body, pointer: String::new() };
@@ -97,7 +97,7 @@ impl Call {
 }
 
 impl Bind {
-    /// Makes the body that this bind came from mount `source` instead.
+    /// Rewrites this bind in its request body so that it mounts `source`.
     ///
     /// # Errors
     /// The request's syntax cannot express that path.
@@ -115,7 +115,7 @@ impl Bind {
     }
 }
 
-/// `SOURCE:TARGET[:OPTIONS]`
+/// Parses a bind of the form `SOURCE:TARGET[:OPTIONS]`.
 fn short_form(bind: &Node<'_>) -> Option<Bind> {
     let (source, options) = match bind.text().split(':').collect::<Vec<_>>()[..] {
         [source, _] => (source, ""),
@@ -142,7 +142,7 @@ fn mount(mount: &Node<'_>) -> Option<Bind> {
     }
 }
 
-/// A volume of the local driver with `o=bind`.
+/// Returns the bind of a volume of the local driver with `o=bind`.
 fn volume(driver: &Node<'_>, options: &Node<'_>) -> Option<Bind> {
     let (flags, device) = (options.get("o").text(), options.get("device"));
     if !matches!(driver.text(), "" | "local") || !(has_option(flags, "bind") || has_option(flags, "rbind")) {
@@ -155,14 +155,14 @@ fn has_option(options: &str, option: &str) -> bool {
     options.split(',').any(|word| word == option)
 }
 
-/// A value and its place in the body. What is absent is null.
+/// A JSON value and its position in the body. An absent value is null.
 struct Node<'a> {
     value: &'a Value,
     pointer: String,
 }
 
 impl<'a> Node<'a> {
-    /// Like Go's decoder, it ignores the case of field names.
+    /// Returns a field, ignoring the case of its name as Go's decoder does.
     fn get(&self, name: &str) -> Self {
         let found = self.value.as_object().and_then(|fields| {
             fields
@@ -184,14 +184,14 @@ impl<'a> Node<'a> {
         self.value.as_str().unwrap_or_default()
     }
 
-    /// A source that is not an absolute path is a volume's name, or an error.
+    /// Creates a bind for an absolute source. A source that is not an absolute path is a volume's name, or an error.
     fn bind(&self, source: &str, read_only: bool, if_missing: IfMissing) -> Option<Bind> {
         let pointer = self.pointer.clone();
         source.starts_with('/').then(|| Bind { source: source.to_owned(), read_only, if_missing, pointer })
     }
 }
 
-/// The paths of the machine that an entry of the engine's lists of containers, volumes or services mounts.
+/// Returns the machine paths that a container, volume or service mounts, given its entry in the engine's list.
 #[must_use]
 pub fn mounted_by(entry: &Value) -> Vec<PathBuf> {
     let mounts = [&entry["Mounts"], &entry["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"]];
@@ -200,7 +200,7 @@ pub fn mounted_by(entry: &Value) -> Vec<PathBuf> {
     paths.filter(|path| path.starts_with('/')).map(PathBuf::from).collect()
 }
 
-/// Whether one of these paths of the machine is in the share.
+/// Returns whether one of these paths of the machine is in the share.
 #[must_use]
 pub fn is_used(share: &Directory, mounted: &[PathBuf]) -> bool {
     mounted.iter().any(|path| path.starts_with(Path::new(&share.target)))

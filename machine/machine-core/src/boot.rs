@@ -7,15 +7,15 @@ use hostos_api::{Failure, Report, Stage};
 
 use crate::driver::Event;
 
-/// Where the last boot stands.
+/// The progress of the last boot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
-    /// Nothing was heard yet.
+    /// The machine has reported nothing yet.
     #[default]
     Silent,
-    /// On the way; the last stage that is done.
+    /// The machine is booting, and this is the last completed stage.
     Booting(Stage),
-    /// Everything its config declares is up.
+    /// Everything that the machine's config declares is up.
     Ready {
         /// Version of the image.
         version: String,
@@ -24,20 +24,20 @@ pub enum Phase {
         /// Addresses of the machine.
         addresses: Vec<IpAddr>,
     },
-    /// It will not get ready, in its own words.
+    /// The machine has reported that it will not become ready.
     Failed(Failure),
-    /// It wants to be started again, with these words on the kernel's command line and without those.
+    /// The machine requests a restart with a changed kernel command line.
     Restarting {
-        /// What must be there.
+        /// The kernel arguments that must be present.
         should_exist: Vec<String>,
-        /// What must not.
+        /// The kernel arguments that must be absent.
         should_not_exist: Vec<String>,
     },
-    /// It is going down in an orderly way.
+    /// The machine is shutting down cleanly.
     Stopping(String),
 }
 
-/// Reads reports as they come, in whatever pieces.
+/// Parses a machine's boot reports, which may arrive in arbitrary chunks.
 #[derive(Debug, Default)]
 pub struct BootWatch {
     partial: Vec<u8>,
@@ -47,7 +47,7 @@ pub struct BootWatch {
 }
 
 impl BootWatch {
-    /// Takes the next bytes of the port and returns what is worth showing.
+    /// Parses the next bytes from the report port, and returns the events to show.
     pub fn feed(&mut self, bytes: &[u8]) -> Vec<Event> {
         self.partial.extend_from_slice(bytes);
         let mut events = Vec::new();
@@ -64,19 +64,19 @@ impl BootWatch {
         events
     }
 
-    /// Where the last boot stands.
+    /// Returns the progress of the last boot.
     #[must_use]
     pub fn phase(&self) -> &Phase {
         &self.phase
     }
 
-    /// The stages that are done, each with milliseconds since the kernel started.
+    /// Returns the stages that are done, each with milliseconds since the kernel started.
     #[must_use]
     pub fn stages(&self) -> &[(Stage, u64)] {
         &self.stages
     }
 
-    /// What went wrong in the last boot without ending it.
+    /// Returns the non-fatal problems of the last boot.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.warnings
@@ -120,8 +120,8 @@ impl BootWatch {
     }
 }
 
-/// The lines of a serial log that a person needs to see: the last `count` that say something,
-/// without the colours and cursor movements that firmware and shells send.
+/// Returns the last `count` non-empty lines of a serial log, without the colours and cursor movements that firmware and
+/// shells send.
 #[must_use]
 pub fn last_lines(serial: &[u8], count: usize) -> Vec<String> {
     let text = String::from_utf8_lossy(serial);
@@ -130,7 +130,7 @@ pub fn last_lines(serial: &[u8], count: usize) -> Vec<String> {
     lines[lines.len().saturating_sub(count)..].to_vec()
 }
 
-/// The sentence of the kernel when it panics, if it did.
+/// Returns the kernel's panic message from a serial log, if there is one.
 #[must_use]
 pub fn panic_sentence(serial: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(serial);

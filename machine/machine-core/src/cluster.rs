@@ -1,10 +1,8 @@
-//! A cluster as rmachine keeps it: who belongs to it and under which address, and what each machine
-//! knows of the others.
+//! rmachine's record of a cluster: its members, their addresses, and what each machine knows of the others.
 //!
-//! A machine **bootstraps** the cluster when no kv member of it has ever served; a later one
-//! **joins**: it is made known to the members first, learns, and then votes. A member that comes back
-//! with an empty disk is a new one and joins as well, after its old self was removed: an id that kv
-//! has seen must never return without its log.
+//! A machine **bootstraps** the cluster if no kv member has ever served. A later machine **joins**: it is announced to
+//! the members, catches up as a learner, and then votes. A member that returns with an empty disk joins as a new member
+//! after its old id is removed, because an id that kv has seen must never return without its log.
 //!
 //! rmachine chooses the addresses and gives them to the switch as reserved leases, so that the initial members know
 //! each other before they boot.
@@ -22,58 +20,58 @@ pub use settings::{Authority, Bootstrap, JOIN_UNIT, Part, Proof, config, remove_
 
 /// Layout of `cluster.json` that this version writes.
 pub const CLUSTER_VERSION: u32 = 1;
-/// Last bytes of addresses that machines get.
+/// The range for the last byte of a machine's address.
 const HOSTS: std::ops::RangeInclusive<u8> = 10..=250;
 
-/// What `cluster.json` keeps.
+/// The contents of `cluster.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
     /// [`CLUSTER_VERSION`] of the writer.
     pub version: u32,
-    /// Its name.
+    /// The cluster's name.
     pub name: MachineName,
-    /// RFC 3339.
+    /// The creation time, in RFC 3339 format.
     pub created: String,
-    /// Keeps two clusters of the same addresses apart; no secret.
+    /// The token that distinguishes two clusters with the same addresses. It is not a secret.
     pub token: String,
-    /// The network of its switch, a /24; `0.0.0.0` in a routed cluster, which has no switch.
+    /// The network of the cluster's switch, a /24; `0.0.0.0` in a routed cluster, which has no switch.
     pub network: Ipv4Addr,
-    /// Where its first machines found each other, or empty: rmachine listed them.
+    /// The discovery URL of the initial members, or empty if rmachine listed them itself.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub discovery: String,
-    /// Its machines, by name.
+    /// The cluster's machines, by name.
     pub members: BTreeMap<MachineName, Member>,
 }
 
 /// One machine of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// The address at which other members reach it.
+    /// The address at which other members reach the machine.
     pub address: Ipv4Addr,
-    /// Which machine it is, once it is made.
+    /// The machine's id, once the machine is created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<Uuid>,
-    /// Whether it is an initial member. The field's name is part of the stored format.
+    /// Whether the machine is an initial member. The field's name is part of the stored format.
     pub founder: bool,
-    /// Whether it has finished joining: its kv has served, or the fleet has seen it as a worker.
+    /// Whether the machine has finished joining: its kv has served, or the fleet has seen it as a worker.
     pub complete: bool,
-    /// Whether it has no kv of its own: it booted from the network and only runs units.
+    /// Whether the machine has no kv of its own: it booted from the network and only runs units.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub worker: bool,
-    /// Its hardware address, where that does not follow from its identity.
+    /// The machine's MAC address, if it is not derived from the machine's id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mac: Option<String>,
 }
 
 impl Member {
-    /// Where the other members of the store reach this one.
+    /// Returns the URL at which the other members of the store reach this one.
     #[must_use]
     pub fn peer_url(&self) -> String {
         format!("https://{}:2380", self.address)
     }
 }
 
-/// A locally administered MAC address, the same in every start and different for every machine.
+/// Returns a locally administered MAC address, the same in every start and different for every machine.
 #[must_use]
 pub fn mac(id: Uuid, interface: u8) -> String {
     let b = id.as_bytes();
@@ -89,11 +87,11 @@ pub enum AdmitError {
     /// The discovery list is used up.
     #[error("the discovery of cluster `{cluster}` names {count} machines; `{name}` would be one more")]
     Unlisted {
-        /// Which cluster.
+        /// The cluster's name.
         cluster: MachineName,
-        /// How many there are.
+        /// The number of addresses in the discovery list.
         count: usize,
-        /// The one too many.
+        /// The machine for which no address is left.
         name: MachineName,
     },
 }
@@ -101,32 +99,32 @@ pub enum AdmitError {
 /// How a machine gets into its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// As an initial member, together with the others.
+    /// The machine bootstraps the cluster together with the other initial members.
     Found,
-    /// Made known to the members first.
+    /// The machine joins after it is announced to the existing members.
     Join,
-    /// As `Join`, and its old self is removed before.
+    /// The machine joins after its former member is removed.
     Replace,
 }
 
 impl Cluster {
-    /// An empty one.
+    /// Creates a cluster without members.
     #[must_use]
     pub fn new(name: MachineName, created: String, token: String, network: Ipv4Addr) -> Self {
         let members = BTreeMap::new();
         Self { version: CLUSTER_VERSION, name, created, token, network, discovery: String::new(), members }
     }
 
-    /// Whether a kv member of it has ever served.
+    /// Returns whether a kv member of the cluster has ever served.
     #[must_use]
     pub fn is_bootstrapped(&self) -> bool {
         self.members.values().any(|member| member.complete)
     }
 
-    /// Takes a machine in; `listed` are the addresses that a discovery list gives to initial members, in order.
+    /// Adds a machine; `listed` are the addresses that a discovery list gives to initial members, in order.
     ///
     /// # Errors
-    /// No address is left for it.
+    /// No address is left for the machine.
     pub fn admit(&mut self, name: &MachineName, listed: &[Ipv4Addr]) -> Result<Entry, AdmitError> {
         let bootstrapped = self.is_bootstrapped();
         if let Some(member) = self.members.get_mut(name) {
@@ -174,14 +172,14 @@ impl Cluster {
         Ok(if bootstrapped { Entry::Join } else { Entry::Found })
     }
 
-    /// Adds a machine that is created as a worker. It is never an initial member of the store, even if it boots together
-    /// with those, which must be admitted first. Without an `address` of its own it gets one on the switch, from `listed`
-    /// if one is left there.
+    /// Adds a machine that is created as a worker. It is never an initial member of the store, even if it boots
+    /// together with the initial members, which must be admitted first. Without an `address` of its own it gets one on
+    /// the switch, from `listed` if one is left there.
     ///
-    /// Its record is that of a demoted manager: the store says which role a member has now.
+    /// The worker is recorded like a demoted manager, because the store decides which role a member currently has.
     ///
     /// # Errors
-    /// No address is left for it.
+    /// No address is left for the machine.
     pub fn admit_as_worker(
         &mut self,
         name: &MachineName,
@@ -205,7 +203,7 @@ impl Cluster {
         self.members.values().any(|member| member.address == address)
     }
 
-    /// Whether its members reach each other at their own addresses instead of through a local switch.
+    /// Returns whether the cluster's members reach each other at their own addresses instead of through a local switch.
     #[must_use]
     pub fn is_routed(&self) -> bool {
         self.network.is_unspecified()
@@ -226,10 +224,10 @@ impl Cluster {
         Ok(entry)
     }
 
-    /// Adds a machine that only runs units, under its hardware address; answers its address.
+    /// Adds a machine that only runs units, under its hardware address, and returns its IP address.
     ///
     /// # Errors
-    /// No address is left for it.
+    /// No address is left for the machine.
     pub fn admit_worker(&mut self, name: &MachineName, mac: &str) -> Result<Ipv4Addr, AdmitError> {
         let known = self.members.get_mut(name).filter(|member| member.worker);
         if let Some(member) = known {
@@ -249,15 +247,15 @@ impl Cluster {
         Ok(address)
     }
 
-    /// Notes who votes in the store: it knows better than a record that an interrupted command left behind.
+    /// Records the store's voters. The store is more reliable than a record that an interrupted command left behind.
     pub fn note_voters(&mut self, peer_urls: &[String]) {
         for member in self.members.values_mut().filter(|member| peer_urls.contains(&member.peer_url())) {
             member.complete = true;
         }
     }
 
-    /// Begins anew with one machine and its data. The others with a kv of their own leave the cluster and are
-    /// returned: a member of the old store must never meet the new one, hence the new token.
+    /// Restarts the cluster from one machine and its data. Removes and returns the other machines that run kv. The new
+    /// token keeps members of the old store from talking to the new store.
     ///
     /// Machines without a kv stay: they only run units.
     pub fn restart_from(&mut self, survivor: &MachineName, token: String) -> Vec<MachineName> {
@@ -280,7 +278,7 @@ impl Cluster {
         all.find(|address| !self.has_address(*address)).ok_or_else(|| AdmitError::Full(self.name.clone()))
     }
 
-    /// The members whose kv has served, without `except`.
+    /// Returns the members whose kv has served, without `except`.
     pub fn others<'a>(
         &'a self,
         except: &'a MachineName,
@@ -288,8 +286,8 @@ impl Cluster {
         self.members.iter().filter(move |(name, member)| *name != except && member.complete)
     }
 
-    /// The initial members as `NAME`, address. Addresses of `listed` that are still free stand for machines that
-    /// are still to come; a member's id follows from its address, so their names do not matter.
+    /// Returns the name and address of each initial member. Addresses of `listed` that are still free stand for
+    /// machines that are still to come; a member's id follows from its address, so their names do not matter.
     #[must_use]
     pub fn initial_members(&self, listed: &[Ipv4Addr]) -> Vec<(String, Ipv4Addr)> {
         let mut initial_members: Vec<(String, Ipv4Addr)> = self

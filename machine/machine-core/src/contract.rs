@@ -20,13 +20,13 @@ pub struct Subject<'a> {
     pub load: &'a dyn Fn(serde_json::Value) -> Result<Box<dyn Driver>, DriverError>,
     /// The machine's Ignition config.
     pub ignition: &'a [u8],
-    /// How long it may take until it is ready.
+    /// How long the machine may take to become ready.
     pub ready_limit: Duration,
 }
 
 type Outcome = Result<(), DriverError>;
 
-/// Each case continues with the machine that the previous one left.
+/// The test cases. Each case continues with the machine that the previous one left.
 const CASES: [(&str, fn(&mut Run<'_>) -> Outcome); 9] = [
     ("stored data loads unchanged", data_round_trips),
     ("check creates nothing", check_creates_nothing),

@@ -4,22 +4,22 @@ use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// In a machine's directory: where QEMU waits for the back end of its virtiofs device.
+/// The socket in a machine's directory on which QEMU waits for the back end of its virtiofs device.
 pub const DEVICE_SOCKET: &str = "virtiofs.sock";
-/// In a machine's directory: QEMU's end of the control channel, see `hostos_api::shares`.
+/// The socket in a machine's directory for QEMU's end of the control channel, see `hostos_api::shares`.
 pub const CHANNEL_SOCKET: &str = "shares.sock";
-/// In a machine's directory: where the file server takes requests of other commands.
+/// The socket in a machine's directory on which the file server accepts requests from other commands.
 pub const SERVER_SOCKET: &str = "file-server.sock";
-/// In a machine's directory: errors of its file servers.
+/// The error log of the file servers, in a machine's directory.
 pub const SERVER_LOG: &str = "directories.log";
 
-/// Directories that were shared on demand are numbered from here on, those that the user named from 1.
+/// The first number for directories that are shared on demand. Directories that the user named are numbered from 1.
 pub const FIRST_ON_DEMAND: u32 = 1_000_000;
 
-/// Where a machine has what it cannot have under the workstation's path.
+/// The directory in which a machine mounts shares that cannot keep their workstation path.
 const PREFIX: &str = "/mnt/workstation";
 
-/// Where a machine can create mount points, and has nothing of its own.
+/// The directories in which a machine can create mount points and has no files of its own.
 const FREE: &[&str] =
     &["/data", "/home", "/media", "/mnt", "/opt", "/root", "/srv", "/tmp", "/work", "/workspace"];
 
@@ -27,40 +27,41 @@ const FREE: &[&str] =
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Directory {
-    /// Distinguishes it from others of the machine, and is never used twice at a time.
+    /// The share's number, which is unique among the machine's current shares.
     pub number: u32,
-    /// Where it is on this workstation, absolute.
+    /// The absolute path on this workstation.
     pub source: PathBuf,
-    /// Where the machine has it, absolute.
+    /// The absolute path on the machine.
     pub target: String,
-    /// Whether the machine may only read it.
+    /// Whether the machine may only read the share.
     #[serde(default)]
     pub read_only: bool,
 }
 
 impl Directory {
-    /// Whether it was shared because a container binds it, and not by `rmachine mount`.
+    /// Returns whether the directory was shared because a container binds it, and not by `rmachine mount`.
     #[must_use]
     pub fn is_on_demand(&self) -> bool {
         self.number >= FIRST_ON_DEMAND
     }
 
-    /// Where the machine finds `source` in it. No share leads into a `closed` directory from outside.
+    /// Returns the path at which the machine sees `source` through this share. No share leads into a `closed` directory
+    /// from outside.
     fn path_of(&self, source: &Path, closed: &[PathBuf]) -> Option<PathBuf> {
         let inside = source.strip_prefix(&self.source).ok()?;
         let is_closed = closed.iter().any(|dir| source.starts_with(dir) && !self.source.starts_with(dir));
         (!is_closed).then(|| normalize(&Path::new(&self.target).join(inside)))
     }
 
-    /// Whether it shows all of `other` at the same path, with at least the same rights.
+    /// Returns whether this share shows all of `other` at the same path, with at least the same rights.
     #[must_use]
     pub fn includes(&self, other: &Self, closed: &[PathBuf]) -> bool {
         (other.read_only || !self.read_only)
             && self.path_of(&other.source, closed).is_some_and(|path| path == Path::new(&other.target))
     }
 
-    /// Whether the innermost of `all` around it shows the same already, so that it needs no mount of its own. Such a
-    /// mount would only keep containers from renaming and removing it.
+    /// Returns whether the innermost enclosing share in `all` already shows the same files, so that this share needs no
+    /// mount of its own. Such a mount would only keep containers from renaming and removing it.
     #[must_use]
     pub fn is_redundant(&self, all: &[Self], closed: &[PathBuf]) -> bool {
         let around = Path::new(&self.target).parent().and_then(|parent| innermost(all, parent));
@@ -73,12 +74,12 @@ impl Directory {
     }
 }
 
-/// The share that a path of the machine is in.
+/// Returns the share that a path of the machine is in.
 fn innermost<'a>(all: &'a [Directory], path: &Path) -> Option<&'a Directory> {
     all.iter().filter(|share| path.starts_with(&share.target)).max_by_key(|share| share.target.len())
 }
 
-/// The share through which a machine sees `source` with these rights, and the path there.
+/// Returns the share through which a machine sees `source` with these rights, and the path there.
 #[must_use]
 pub fn locate<'a>(
     all: &'a [Directory],
@@ -91,7 +92,7 @@ pub fn locate<'a>(
     found.filter(|(share, path)| innermost(all, path) == Some(*share)).min_by_key(|(_, path)| path != source)
 }
 
-/// A new share for `source`, an absolute path. It is at the same path if it can be, and otherwise below
+/// Creates a new share for `source`, an absolute path. It is at the same path if it can be, and otherwise below
 /// `/mnt/workstation`. It overlaps none of `all`, except those that it `replaces`: binds are recursive, so a container
 /// would get the nested share too, with that share's rights.
 #[must_use]
@@ -124,15 +125,15 @@ pub fn on_demand(
 /// A directory as a user writes it: `DIR[:PATH][:ro]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
-    /// As it was written; may be relative or begin with `~`.
+    /// The source path as the user wrote it, which may be relative or begin with `~`.
     pub source: String,
-    /// Where the machine is to have it, if not under the same path.
+    /// The path on the machine, if it differs from the source path.
     pub target: Option<String>,
-    /// Whether the machine may only read it.
+    /// Whether the machine may only read the directory.
     pub read_only: bool,
 }
 
-/// What a machine's own system lies in. Nothing below these can be hidden by a mount.
+/// The directories of a machine's operating system. No mount may hide anything below them.
 const SYSTEM: &[&str] = &[
     "/bin",
     "/boot",
@@ -151,7 +152,7 @@ const SYSTEM: &[&str] = &[
     "/var/run",
 ];
 
-/// What is a machine's own, while directories below may come from elsewhere.
+/// The directories that belong to the machine, but below which shares may be mounted.
 const SHARED: &[&str] =
     &["/", "/home", "/media", "/mnt", "/opt", "/root", "/srv", "/tmp", "/var", "/var/home"];
 
@@ -159,7 +160,7 @@ impl Wanted {
     /// Reads `DIR[:PATH][:ro]`. A directory's own name may hold colons.
     ///
     /// # Errors
-    /// A sentence that says what is wrong.
+    /// A message that says what is wrong.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (rest, read_only) = match text.rsplit_once(':') {
             Some((rest, "ro")) => (rest, true),
@@ -177,7 +178,7 @@ impl Wanted {
     }
 }
 
-/// An absolute path without `.`, `..` and doubled slashes.
+/// Returns an absolute path without `.`, `..` and doubled slashes.
 #[must_use]
 pub fn normalize(path: &Path) -> PathBuf {
     let mut plain = PathBuf::from("/");
@@ -193,10 +194,10 @@ pub fn normalize(path: &Path) -> PathBuf {
     plain
 }
 
-/// Whether a machine can have a directory there; `user` is who logs in to it.
+/// Checks that a machine can mount a directory at `target`. `user` is the machine's login user.
 ///
 /// # Errors
-/// A sentence that says what is there.
+/// A message that says what the machine has at that path.
 pub fn check_target(target: &Path, user: &str) -> Result<(), String> {
     let shown = target.display();
     let is_system = SYSTEM.iter().any(|own| target.starts_with(own));
@@ -210,10 +211,10 @@ pub fn check_target(target: &Path, user: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a machine may see a directory. Both paths are free of symbolic links.
+/// Checks whether a machine may see a directory. Both paths are free of symbolic links.
 ///
 /// # Errors
-/// A sentence that says what it would give away.
+/// A message that says what the share would expose.
 pub fn check_source(source: &Path, store: &Path) -> Result<(), String> {
     if source == Path::new("/") {
         return Err("`/` is this whole workstation, with all its keys and passwords".to_owned());
@@ -227,10 +228,10 @@ pub fn check_source(source: &Path, store: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a machine without virtiofs can have a directory beside others: it mounts them in no particular order.
+/// Checks that a new share overlaps no other, because a machine without virtiofs mounts shares in no particular order.
 ///
 /// # Errors
-/// A sentence that names both.
+/// A message that names both directories.
 pub fn check_apart(others: &[Directory], new: &Directory) -> Result<(), String> {
     match others.iter().find(|other| other.overlaps(new)) {
         Some(other) => {

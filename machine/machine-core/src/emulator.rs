@@ -6,7 +6,7 @@ use hostos_api::Arch;
 
 use crate::driver::DriverError;
 
-/// The value of `-machine`, without the devices that no machine needs.
+/// Returns the value of `-machine`, without the devices that no machine needs.
 #[must_use]
 pub fn machine_type(arch: Arch) -> String {
     // The default interrupt controller of `virt` serves 8 CPUs at most, and KVM does not have it everywhere.
@@ -14,7 +14,7 @@ pub fn machine_type(arch: Arch) -> String {
     format!("{},{options}", arch.qemu_machine())
 }
 
-/// The value of `-cpu`.
+/// Returns the value of `-cpu`.
 #[must_use]
 pub fn cpu(arch: Arch, kvm: bool) -> &'static str {
     match arch {
@@ -28,7 +28,7 @@ pub fn cpu(arch: Arch, kvm: bool) -> &'static str {
     }
 }
 
-/// The hint for a missing emulator.
+/// Returns the hint for a missing emulator.
 #[must_use]
 pub fn install_hint(arch: Arch) -> &'static str {
     if arch.is_amd64() {
@@ -40,7 +40,7 @@ pub fn install_hint(arch: Arch) -> &'static str {
     }
 }
 
-/// The installed UEFI firmware.
+/// Returns the installed UEFI firmware.
 pub fn firmware(arch: Arch) -> Result<&'static str, DriverError> {
     arch.firmware().iter().copied().find(|path| Path::new(path).exists()).ok_or_else(|| {
         let (debian, others) = if arch.is_amd64() { ("ovmf", "edk2-ovmf") } else { ("qemu-efi-aarch64", "edk2-aarch64") };

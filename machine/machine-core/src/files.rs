@@ -16,7 +16,7 @@ pub const REPORT: &str = "report.log";
 pub const HYPERVISOR_LOG: &str = "qemu.log";
 /// Errors while forwarding the ports that containers publish.
 pub const PORTS_LOG: &str = "ports.log";
-/// Exists while the machine is a manager of Kubernetes, so that its firewall opens those ports too.
+/// A marker file that exists while the machine is a manager of Kubernetes, so that its firewall opens those ports too.
 pub const KUBERNETES: &str = "kubernetes";
 /// The private key to log in with. Despite its name, it may be of any type.
 pub const LOGIN_KEY: &str = "id_ed25519";
@@ -25,7 +25,7 @@ pub const LOGIN_PUBLIC_KEY: &str = "id_ed25519.pub";
 /// The pinned ssh host key.
 pub const KNOWN_HOSTS: &str = "known_hosts";
 
-/// The socket on which a shared directory is served.
+/// Returns the socket on which a shared directory is served.
 #[must_use]
 pub fn directory_socket(number: u32) -> String {
     format!("directory-{number}.sock")

@@ -21,31 +21,31 @@ pub struct Ports {
 }
 
 impl Ports {
-    /// A single port.
+    /// Creates a range of a single port.
     #[must_use]
     pub fn one(protocol: Protocol, port: u16) -> Self {
         Self { first: port, last: port, protocol }
     }
 
-    /// Every port of a protocol.
+    /// Creates the range with every port of a protocol.
     #[must_use]
     pub fn all(protocol: Protocol) -> Self {
         Self { first: 1, last: u16::MAX, protocol }
     }
 
-    /// TCP or UDP.
+    /// Returns the range's protocol, TCP or UDP.
     #[must_use]
     pub fn protocol(self) -> Protocol {
         self.protocol
     }
 
-    /// The numbers alone, as `80` or `8000-8100`.
+    /// Formats the port numbers without the protocol, as `80` or `8000-8100`.
     #[must_use]
     pub fn range(self) -> String {
         if self.first == self.last { self.first.to_string() } else { format!("{}-{}", self.first, self.last) }
     }
 
-    /// Whether all of `other` is in this range.
+    /// Returns whether all of `other` is in this range.
     #[must_use]
     pub fn contains(self, other: Self) -> bool {
         self.protocol == other.protocol && self.first <= other.first && other.last <= self.last
@@ -115,17 +115,17 @@ impl fmt::Display for Source {
     }
 }
 
-/// Each rule admits one source to one range of ports.
+/// A set of firewall rules. Each rule admits one source to one range of ports.
 pub type Rules = BTreeSet<(Ports, Source)>;
 
-/// The rules that admit each of the sources to each of the ranges.
+/// Returns the rules that admit each of the sources to each of the ranges.
 #[must_use]
 pub fn admitting(ports: &[Ports], sources: &[Source]) -> Rules {
     ports.iter().flat_map(|ports| sources.iter().map(|source| (*ports, *source))).collect()
 }
 
-/// The sources that reach all of these ports. A wider rule for every port of one host does not count, since it admits
-/// a member.
+/// Returns the sources that reach all of these ports. A wider rule for every port of one host does not count, since it
+/// admits a member.
 #[must_use]
 pub fn clients(rules: &Rules, wanted: Ports) -> BTreeSet<Source> {
     let covering = rules.iter().filter(|(ports, source)| {
@@ -134,13 +134,13 @@ pub fn clients(rules: &Rules, wanted: Ports) -> BTreeSet<Source> {
     covering.map(|(_, source)| *source).collect()
 }
 
-/// Whether the ports have any [`clients`].
+/// Returns whether the ports have any [`clients`].
 #[must_use]
 pub fn is_open(rules: &Rules, wanted: Ports) -> bool {
     !clients(rules, wanted).is_empty()
 }
 
-/// Whether any one of the ports has [`clients`].
+/// Returns whether any one of the ports has [`clients`].
 #[must_use]
 pub fn is_partly_open(rules: &Rules, wanted: Ports) -> bool {
     let overlaps =
@@ -152,8 +152,8 @@ fn admits_member((ports, Source { network }): &(Ports, Source)) -> bool {
     *ports == Ports::all(ports.protocol) && network.prefix_len() == network.max_prefix_len()
 }
 
-/// The rules that a cluster needs for its members and its workstation. `admitted` are those that were added for them
-/// before; of these, the workstation's stay while its address is unknown.
+/// Returns the rules that a cluster needs for its members and its workstation. `admitted` holds the rules that were
+/// added for them earlier. The workstation's earlier rules stay while its address is unknown.
 #[must_use]
 pub fn of_cluster(
     members: &[IpAddr],
@@ -175,8 +175,8 @@ pub fn of_cluster(
     rules
 }
 
-/// The rules to remove so that `ports` are closed to `sources`, or without sources to all. The error is a port of
-/// `needed` that no client would reach any more.
+/// Returns the rules to remove so that `ports` are closed to `sources`, or to all sources if none is given. The error
+/// is a port of `needed` that no client would reach any more.
 pub fn closing(rules: &Rules, ports: &[Ports], sources: &[Source], needed: &[Ports]) -> Result<Rules, Ports> {
     let is_meant = |rule: &&(Ports, Source)| match sources {
         [] => !admits_member(rule),

@@ -14,50 +14,51 @@ pub const SPEC_VERSION: &str = "3.3.0";
 /// Keys and options that become a config.
 #[derive(Clone, Debug)]
 pub struct Identity<'a> {
-    /// Becomes the host name.
+    /// The machine's name, which becomes the host name.
     pub name: &'a MachineName,
-    /// Becomes the machine id, which the journal and fleet know it by.
+    /// The machine id, by which the journal and fleet identify the machine.
     pub id: Uuid,
     /// Name of the driver, for the engine's `provider` label.
     pub driver: &'a str,
-    /// How the engine runs.
+    /// The engine's options.
     pub engine: &'a EngineOptions,
-    /// Where the engine listens in the machine.
+    /// The port on which the engine listens in the machine.
     pub engine_port: u16,
-    /// Authority whose clients the engine accepts, PEM.
+    /// The CA whose clients the engine accepts, in PEM.
     pub ca: &'a str,
-    /// What it proves itself by to clients.
+    /// The keys with which the machine authenticates itself to clients.
     pub keys: Keys<'a>,
-    /// User to log in as, made if the image has no such user.
+    /// The login user, who is created if the image has no such user.
     pub ssh_user: &'a str,
-    /// Key of that user, one `authorized_keys` line.
+    /// The login user's key, as one `authorized_keys` line.
     pub ssh_authorized_key: &'a str,
 }
 
-/// What a machine's engine and ssh server prove themselves by.
+/// The keys with which a machine's engine and ssh server authenticate themselves.
 #[derive(Clone, Copy, Debug)]
 pub enum Keys<'a> {
-    /// Made for it. Only for configs that are delivered confidentially.
+    /// Keys that were generated for the machine in advance. Only for configs that are delivered confidentially.
     Made {
         /// The engine's certificate, PEM.
         server_cert: &'a str,
-        /// Its key, PEM.
+        /// The engine's private key, in PEM.
         server_key: &'a str,
         /// The ssh server's key, in OpenSSH's format.
         ssh_host_key: &'a str,
     },
-    /// Made on board: the ssh server's at its first start, the engine's by the unit `after`.
+    /// Keys that the machine generates: the ssh host key at the server's first start, and the engine's key in the unit
+    /// `after`.
     OnBoard {
         /// Where the engine's certificate will be.
         cert: &'a str,
-        /// Where its key will be.
+        /// Where the engine's key will be.
         key: &'a str,
-        /// Brings both.
+        /// The unit that creates the certificate and the key.
         after: &'a str,
     },
 }
 
-/// The machine's own config.
+/// Builds the machine's own config.
 #[must_use]
 pub fn config(identity: &Identity<'_>) -> Value {
     let mut engine = daemon_json(identity.driver, identity.engine, identity.engine_port);
@@ -111,7 +112,7 @@ pub fn config(identity: &Identity<'_>) -> Value {
     config
 }
 
-/// The engine's own configuration file, with what the user asked for.
+/// Builds the engine's `daemon.json` from the user's options.
 #[must_use]
 pub fn daemon_json(driver: &str, engine: &EngineOptions, port: u16) -> Value {
     let mut labels = engine.labels.clone();
@@ -140,18 +141,18 @@ pub fn daemon_json(driver: &str, engine: &EngineOptions, port: u16) -> Value {
     config
 }
 
-/// Settings of the engine's that a machine cannot do without: who may speak to it, and how it proves itself.
+/// The engine settings that users cannot override: which clients the engine accepts, and how it authenticates itself.
 pub const FIXED: [&str; 5] = hostos_config::engine_settings::FIXED;
 
-/// Adds what the user's own daemon.json says to the machine's. Lists and maps are joined, so that `hosts` and `labels`
-/// of ours stay; TLS stays as it is; for everything else the user's word counts.
+/// Merges the user's daemon.json into the machine's. Lists and maps are joined, so that our `hosts` and `labels` stay.
+/// The TLS settings never change. For everything else, the user's value wins.
 pub fn merge_settings(own: &mut Value, user: &Map<String, Value>) {
     if let Some(own) = own.as_object_mut() {
         hostos_config::engine_settings::join(own, user);
     }
 }
 
-/// Gives a file of a config made here other contents.
+/// Replaces the contents of a file in a config that this module built.
 pub fn set_contents(config: &mut Value, path: &str, contents: &str) {
     let files = config["storage"]["files"].as_array_mut();
     if let Some(file) = files.into_iter().flatten().find(|file| file["path"] == *path) {
@@ -162,8 +163,8 @@ pub fn set_contents(config: &mut Value, path: &str, contents: &str) {
     }
 }
 
-/// `flag=value` and `--flag=value` as daemon.json spells them. What the engine does not know is left to it to refuse:
-/// rmachine checks flags before it makes a machine, and records of machines may be older.
+/// Adds `flag=value` or `--flag=value` in daemon.json's spelling. Unknown flags are left for the engine to reject,
+/// because rmachine checks flags when it creates a machine, and records may be older than that check.
 fn add_flag(config: &mut Map<String, Value>, text: &str) {
     let text = text.trim_start_matches("--");
     let (name, value) = text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
@@ -191,13 +192,13 @@ fn add_flag(config: &mut Map<String, Value>, text: &str) {
     }
 }
 
-/// The mode for a file of engine settings: only root may read one that may hold a URL with a password.
+/// Returns the mode for a file of engine settings: only root may read one that may hold a URL with a password.
 #[must_use]
 pub fn settings_mode(contents: &str) -> u32 {
     if contents.contains('@') { 0o600 } else { 0o644 }
 }
 
-/// The drop-in that gives the engine these variables.
+/// Returns the drop-in that gives the engine these variables.
 #[must_use]
 pub fn engine_environment(env: &[String]) -> String {
     let mut unit = String::from("[Service]\n");
@@ -217,7 +218,7 @@ pub(crate) fn file(path: &str, mode: u32, contents: &str) -> Value {
     })
 }
 
-/// A `data:` URL of a text (RFC 2397), escaped as RFC 3986 wants it.
+/// Encodes a text as a `data:` URL (RFC 2397), escaped as RFC 3986 requires.
 #[must_use]
 pub fn data_url(contents: &str) -> String {
     let mut url = String::from("data:,");

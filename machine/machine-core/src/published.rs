@@ -1,4 +1,4 @@
-//! What containers publish on their machine, and under which number that is open on this workstation.
+//! The ports that containers publish on their machine, and the port numbers that they get on this workstation.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -10,27 +10,27 @@ use serde_json::Value;
 
 use crate::driver::{Forward, Protocol};
 
-/// What is added to a number that only root may take: 80 becomes 8080, 443 becomes 8443.
+/// The offset that is added to a privileged port: 80 becomes 8080, 443 becomes 8443.
 const UNPRIVILEGED: u16 = 8000;
 const FIRST_UNPRIVILEGED: u16 = 1024;
 
-/// A port as the machine counts.
+/// A port on the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct MachinePort {
-    /// Transport.
+    /// The transport protocol.
     pub protocol: Protocol,
-    /// Number.
+    /// The port number.
     pub port: u16,
 }
 
-/// Where a port of a machine leads.
+/// The container behind a machine's port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct Published {
-    /// The only address of the machine where it is open; nothing for all.
+    /// The only address of the machine on which the port is open, or `None` for all addresses.
     pub only_at: Option<IpAddr>,
-    /// Name of the container behind it.
+    /// The name of the container that publishes the port.
     pub container: String,
 }
 
@@ -38,26 +38,26 @@ pub struct Published {
 #[doc(hidden)]
 pub type PublishedPorts = BTreeMap<MachinePort, Published>;
 
-/// A port, and the only address of the machine where it is open; nothing for all.
+/// A port, and the only address of the machine on which it is open, or `None` for all addresses.
 pub type Binding = (MachinePort, Option<IpAddr>);
 
-/// The names of the containers behind ports. It has a port once for each address.
+/// The name of the container behind each binding. A port appears once for each of its addresses.
 pub type Bindings = BTreeMap<Binding, String>;
 
 impl MachinePort {
-    /// The numbers to try on this workstation, the best first.
+    /// Returns the port numbers to try on this workstation, the best first.
     pub fn numbers(self) -> impl Iterator<Item = u16> {
         let second = (self.port < FIRST_UNPRIVILEGED).then_some(self.port + UNPRIVILEGED);
         [Some(self.port), second].into_iter().flatten()
     }
 
-    /// Whether this way in leads to it.
+    /// Returns whether `forward` leads to this port.
     #[must_use]
     pub fn is_behind(self, forward: &Forward) -> bool {
         (forward.protocol, forward.guest_port) == (self.protocol, self.port)
     }
 
-    /// Whether a way in that the user opened makes another one needless.
+    /// Returns whether a forward that the user opened already serves this port, so that no other is needed.
     #[must_use]
     pub fn is_served_by(self, forward: &Forward) -> bool {
         let is_local =
@@ -72,7 +72,7 @@ impl fmt::Display for MachinePort {
     }
 }
 
-/// [`bindings_of_list`] with one address for each port.
+/// Returns [`bindings_of_list`] with one address for each port.
 #[deprecated(note = "use `bindings_of_list`")]
 #[doc(hidden)]
 #[must_use]
@@ -80,7 +80,7 @@ pub fn of_list(containers: &Value) -> PublishedPorts {
     by_port(bindings_of_list(containers))
 }
 
-/// What the containers of `GET /containers/json` publish.
+/// Returns the ports that the containers of `GET /containers/json` publish.
 #[must_use]
 pub fn bindings_of_list(containers: &Value) -> Bindings {
     let mut all = Bindings::new();
@@ -100,7 +100,7 @@ pub fn bindings_of_list(containers: &Value) -> Bindings {
     all
 }
 
-/// [`bindings_of_request`] with one address for each port.
+/// Returns [`bindings_of_request`] with one address for each port.
 #[deprecated(note = "use `bindings_of_request`")]
 #[doc(hidden)]
 #[must_use]
@@ -108,8 +108,8 @@ pub fn of_request(container: &Value) -> PublishedPorts {
     by_port(bindings_of_request(container))
 }
 
-/// What the container of `GET /containers/ID/json` is about to publish, as far as its numbers are known before it
-/// runs.
+/// Returns the ports that the container of `GET /containers/ID/json` is about to publish, as far as its numbers are
+/// known before it runs.
 #[must_use]
 pub fn bindings_of_request(container: &Value) -> Bindings {
     let mut all = Bindings::new();
@@ -126,7 +126,7 @@ pub fn bindings_of_request(container: &Value) -> Bindings {
     all
 }
 
-/// [`bindings_of_ingress`] with one address for each port.
+/// Returns [`bindings_of_ingress`] with one address for each port.
 #[deprecated(note = "use `bindings_of_ingress`")]
 #[doc(hidden)]
 #[must_use]
@@ -134,7 +134,7 @@ pub fn of_ingress(ports: &Value) -> PublishedPorts {
     by_port(bindings_of_ingress(ports))
 }
 
-/// What the services of `GET /_node/ports` publish through the routing mesh.
+/// Returns the ports that the services of `GET /_node/ports` publish through the routing mesh.
 #[must_use]
 pub fn bindings_of_ingress(ports: &Value) -> Bindings {
     let mut all = Bindings::new();
@@ -146,7 +146,8 @@ pub fn bindings_of_ingress(ports: &Value) -> Bindings {
     all
 }
 
-/// Adds a port, unless it has no number or cannot be forwarded. One that is open on all addresses needs no other.
+/// Adds a port, unless it has no number or cannot be forwarded. A port that is open on all addresses needs no further
+/// binding.
 fn add(all: &mut Bindings, protocol: &str, port: u16, address: &str, container: &str) {
     let protocol = match protocol {
         "tcp" => Protocol::Tcp,
@@ -171,7 +172,7 @@ fn add(all: &mut Bindings, protocol: &str, port: u16, address: &str, container: 
     all.entry((port, only_at)).or_insert_with(|| container.to_owned());
 }
 
-/// Of several addresses the one that is easiest to reach counts.
+/// Keeps one binding for each port: the one whose address is easiest to reach.
 fn by_port(bindings: Bindings) -> PublishedPorts {
     let effort = |only_at: Option<IpAddr>| only_at.map(|at| (at.is_ipv6(), !at.is_loopback()));
     let mut all = PublishedPorts::new();

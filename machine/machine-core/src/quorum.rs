@@ -1,5 +1,5 @@
-//! Whether the key-value store of a cluster can decide: how many of its voters serve, how many must, and what is
-//! left after machines are stopped or removed. The callers find out who votes; the majority rule is `cluster_core`'s.
+//! Whether the key-value store of a cluster has a quorum: how many of its voters serve, how many must, and what is left
+//! after machines are stopped or removed. The callers find out who votes; the majority rule is `cluster_core`'s.
 
 use std::fmt;
 
@@ -9,49 +9,51 @@ use machine_types::MachineName;
 /// A voting member of a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
-    /// The machine it runs on; none if that machine is no longer in the cluster.
+    /// The machine that the voter runs on, or `None` if that machine is no longer in the cluster.
     pub machine: Option<MachineName>,
-    /// Whether it answers.
+    /// Whether the voter answers.
     pub serves: bool,
 }
 
 /// The voters of one cluster's store at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Quorum {
-    /// Which cluster.
+    /// The cluster's name.
     pub cluster: MachineName,
     /// All voting members, serving or not.
     pub voters: Vec<Voter>,
 }
 
 impl Quorum {
-    /// How many voters serve.
+    /// Returns how many voters serve.
     #[must_use]
     pub fn serving(&self) -> usize {
         self.voters.iter().filter(|voter| voter.serves).count()
     }
 
-    /// How many voters must serve for the store to take a write.
+    /// Returns how many voters must serve for the store to take a write.
     #[must_use]
     pub fn needed(&self) -> usize {
         majority(self.voters.len())
     }
 
-    /// Whether the store can decide. A store without voters was never started, so nothing hinders its start.
+    /// Returns whether a majority of the voters serves. A store without voters counts as having one, because it has yet
+    /// to be started.
     #[must_use]
     pub fn has_majority(&self) -> bool {
         self.voters.is_empty() || self.serving() >= self.needed()
     }
 
-    /// Whether machines that stay behind lose the majority when these stop. Where nothing that serves stays behind,
-    /// the cluster as a whole is stopped, and no machine is left that needs the store.
+    /// Returns whether stopping these machines costs the remaining machines their majority. If no serving voter
+    /// remains, the whole cluster is stopped and no machine needs the store.
     #[must_use]
     pub fn stopping_ends_it(&self, stopped: &[MachineName]) -> bool {
         let stays = self.voters.iter().filter(|voter| voter.serves && !voter.is_one_of(stopped)).count();
         self.has_majority() && stays > 0 && stays < self.needed()
     }
 
-    /// Whether the others are without a majority once these were removed, in the order of [`Self::removal_order`].
+    /// Returns whether the remaining voters lack a majority after these machines are removed in the order of
+    /// [`Self::removal_order`].
     #[must_use]
     pub fn removing_ends_it(&self, removed: &[MachineName]) -> bool {
         let stay: Vec<&Voter> = self.voters.iter().filter(|voter| !voter.is_one_of(removed)).collect();
@@ -63,8 +65,8 @@ impl Quorum {
         !self.has_majority() || serving < majority(stay.len())
     }
 
-    /// The machines in the order in which they can leave: each removal needs a majority of those who still vote, so
-    /// those that do not serve go first.
+    /// Returns the order in which the machines can be removed. Each removal needs a majority of the remaining voters,
+    /// so voters that do not serve go first.
     #[must_use]
     pub fn removal_order(&self, removed: &[MachineName]) -> Vec<MachineName> {
         let serves = |name: &MachineName| {
@@ -75,19 +77,19 @@ impl Quorum {
         order
     }
 
-    /// The machines whose member does not serve.
+    /// Returns the machines whose member does not serve.
     #[must_use]
     pub fn silent(&self) -> Vec<&MachineName> {
         self.voters.iter().filter(|voter| !voter.serves).filter_map(|voter| voter.machine.as_ref()).collect()
     }
 
-    /// A machine whose member serves, and that the others could be made anew from.
+    /// Returns a machine whose member serves, and from which the cluster could be recovered.
     #[must_use]
     pub fn survivor(&self) -> Option<&MachineName> {
         self.voters.iter().filter(|voter| voter.serves).find_map(|voter| voter.machine.as_ref())
     }
 
-    /// What to type when there is no majority.
+    /// Returns the commands to suggest when there is no majority.
     #[must_use]
     pub fn advice(&self) -> String {
         let start = match self.silent()[..] {
@@ -108,7 +110,7 @@ impl Voter {
     }
 }
 
-/// `1 of 3 kv members of cluster `demo` runs, 2 are needed`.
+/// Formats the quorum as in "1 of 3 kv members of cluster `demo` runs, 2 are needed".
 impl fmt::Display for Quorum {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (serving, needed) = (self.serving(), self.needed());
@@ -135,7 +137,7 @@ mod tests {
         text.split_whitespace().map(name).collect()
     }
 
-    /// `a b! c` are three voters of which `b` does not serve; `?` one whose machine is gone.
+    /// Parses voters. In `a b! c`, `b` does not serve. A `?` is a voter whose machine is gone.
     fn quorum(text: &str) -> Quorum {
         let voter = |word: &str| match word.strip_suffix('!') {
             _ if word == "?" => Voter { machine: None, serves: false },

@@ -1,53 +1,53 @@
-//! What a machine is made of, and how that may change after it was made.
+//! A machine's memory, CPUs and disk, and how they may change after its creation.
 
 use std::fmt;
 
 use crate::driver::DriverError;
 
-/// What a machine is made of.
+/// The memory, CPUs and disk of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resources {
-    /// MiB.
+    /// The memory, in MiB.
     pub memory: u32,
     /// Number of virtual CPUs.
     pub cpus: u32,
-    /// MB of the state disk.
+    /// The size of the state disk, in MB.
     pub disk: u64,
 }
 
-/// What is to change; the rest stays.
+/// A change of resources. Fields that are `None` stay unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Change {
-    /// MiB.
+    /// The new memory size, in MiB.
     pub memory: Option<u32>,
     /// Number of virtual CPUs.
     pub cpus: Option<u32>,
-    /// MB of the state disk.
+    /// The new size of the state disk, in MB.
     pub disk: Option<u64>,
 }
 
-/// What the workstation has.
+/// The workstation's resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capacity {
-    /// MiB of memory.
+    /// The memory, in MiB.
     pub memory: u64,
-    /// Processors.
+    /// The number of CPUs.
     pub cpus: usize,
-    /// MB that are free where the machine is kept.
+    /// The free space in the machine's directory, in MB.
     pub disk: u64,
 }
 
 impl Change {
-    /// Whether nothing is to change.
+    /// Returns whether nothing is to change.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// The same machine after the change.
+    /// Returns the resources after the change.
     ///
     /// # Errors
-    /// The disk would become smaller, with what is at its end.
+    /// The disk would shrink, and lose the data at its end.
     pub fn apply(&self, old: Resources) -> Result<Resources, DriverError> {
         let new = Resources {
             memory: self.memory.unwrap_or(old.memory),
@@ -65,8 +65,8 @@ impl Change {
 }
 
 impl Capacity {
-    /// What a machine wants beyond what is there, as sentences. It may work all the same: neither memory nor disk is
-    /// taken before it is used.
+    /// Returns a warning for each resource of which a machine wants more than the workstation has. The machine may
+    /// still work, since memory and disk are allocated only when used.
     #[must_use]
     pub fn warnings(&self, wanted: &Resources) -> Vec<String> {
         let mut warnings = Vec::new();
@@ -95,7 +95,7 @@ impl fmt::Display for Resources {
     }
 }
 
-/// `1536 MiB`, `2 GiB`.
+/// Formats a memory size, as `1536 MiB` or `2 GiB`.
 #[must_use]
 pub fn mebibytes(count: u64) -> String {
     if count >= 1024 && count.is_multiple_of(1024) {
@@ -105,7 +105,7 @@ pub fn mebibytes(count: u64) -> String {
     }
 }
 
-/// `1500 MB`, `20 GB`.
+/// Formats a disk size, as `1500 MB` or `20 GB`.
 #[must_use]
 pub fn megabytes(count: u64) -> String {
     if count >= 1000 && count.is_multiple_of(1000) {

@@ -1,20 +1,21 @@
-//! Sizes as people write them: a plain number counts in the unit of the flag, others name theirs.
+//! Parses sizes. A plain number is in the flag's default unit, and a suffix selects another unit.
 
 const UNITS: [(&str, u32); 4] = [("k", 1), ("m", 2), ("g", 3), ("t", 4)];
 
-/// A size in MiB: `512`, `512M`, `2G`, `2GiB`. Memory comes in powers of two, so that is what a letter means.
+/// Parses a memory size into MiB: `512`, `512M`, `2G` or `2GiB`. Suffixes are powers of two, as is usual for memory.
 pub fn mebibytes(text: &str) -> Result<u32, String> {
     let bytes = bytes(text, 1 << 20, 1024).ok_or("write it as 512, 512M or 2G")?;
     u32::try_from(bytes >> 20).map_err(|_| "that is more than any machine has".to_owned())
 }
 
-/// A size in MB: `20000`, `20G`, `20GB`; `20GiB` is 21475. Disks are sold in powers of ten.
+/// Parses a disk size into MB: `20000`, `20G`, `20GB`; `20GiB` is 21475. Disks are sold in powers of ten.
 pub fn megabytes(text: &str) -> Result<u64, String> {
     let bytes = bytes(text, 1_000_000, 1000).ok_or("write it as 20000, 20G or 20GiB")?;
     Ok(bytes.div_ceil(1_000_000))
 }
 
-/// `plain` is what a number without a unit counts in, `base` what the next letter is worth.
+/// Parses a size into bytes. `plain` is the unit of a number without a suffix, and `base` is the factor between
+/// successive suffixes.
 fn bytes(text: &str, plain: u64, base: u64) -> Option<u64> {
     let text = text.trim().to_lowercase();
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());

@@ -1,4 +1,4 @@
-//! Making keys and signing certificates.
+//! Generates keys and signs certificates.
 
 use std::net::IpAddr;
 
@@ -10,7 +10,7 @@ use time::{Duration, OffsetDateTime};
 
 use crate::{AUTHORITY_LIFE, CERTIFICATE_LIFE};
 
-/// Clocks of machines may be behind the workstation's by this much.
+/// How far certificates are backdated, since a machine's clock may be behind the workstation's.
 const BACKDATE: Duration = Duration::hours(1);
 
 /// A certificate and its key, both PEM.
@@ -18,7 +18,7 @@ const BACKDATE: Duration = Duration::hours(1);
 pub struct Pair {
     /// The certificate.
     pub cert: String,
-    /// Its key. Secret.
+    /// The certificate's private key, which is secret.
     pub key: String,
 }
 
@@ -28,24 +28,24 @@ impl std::fmt::Debug for Pair {
     }
 }
 
-/// Why no certificate could be made or read.
+/// Why a certificate could not be issued or read.
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
-    /// A key could not be made.
+    /// A key could not be generated.
     #[error("could not create a key")]
     MakeKey(#[source] rcgen::Error),
-    /// A stored key is none.
+    /// A stored key is invalid.
     #[error("the stored key is unreadable")]
     ReadKey(#[source] rcgen::Error),
-    /// A stored certificate is none.
+    /// A stored certificate is invalid.
     #[error("the stored certificate is unreadable: {0}")]
     ReadCertificate(String),
-    /// A name cannot stand in a certificate.
+    /// A name is not allowed in a certificate.
     #[error("`{name}` cannot be used in a certificate")]
     Name {
-        /// Which.
+        /// The invalid name.
         name: String,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: rcgen::Error,
     },
@@ -54,7 +54,7 @@ pub enum PkiError {
     Sign(#[source] rcgen::Error),
 }
 
-/// A new authority for `organization`.
+/// Creates a CA for `organization`.
 pub fn authority(organization: &str, now: OffsetDateTime) -> Result<Pair, PkiError> {
     let mut params = params("rmachine authority", organization, now, AUTHORITY_LIFE);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -64,14 +64,14 @@ pub fn authority(organization: &str, now: OffsetDateTime) -> Result<Pair, PkiErr
     Ok(Pair { cert: cert.pem(), key: key.serialize_pem() })
 }
 
-/// A certificate for clients of engines.
+/// Issues a certificate for clients of engines.
 pub fn client(authority: &Pair, organization: &str, now: OffsetDateTime) -> Result<Pair, PkiError> {
     let mut params = params("rmachine client", organization, now, CERTIFICATE_LIFE);
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     sign(authority, params)
 }
 
-/// A certificate for a machine's engine under all these names and addresses. It cannot authenticate a client.
+/// Issues a certificate for a machine's engine under all these names and addresses. It cannot authenticate a client.
 pub fn server(
     authority: &Pair,
     organization: &str,
@@ -81,8 +81,8 @@ pub fn server(
     sign(authority, server_params(organization, names, now)?)
 }
 
-/// A certificate for a classic swarm's master that docker-machine created. Its manager presents the machine's certificate to the
-/// other engines, so this one is also a client's.
+/// Issues a certificate for a classic swarm's master that docker-machine created. Its manager presents the machine's
+/// certificate to the other engines, so this one is also a client's.
 pub fn swarm_master(
     authority: &Pair,
     organization: &str,

@@ -1,4 +1,4 @@
-//! Private keys as people have them: PKCS #8 is what ring reads, OpenSSL and docker-machine also write PKCS #1 ("RSA
+//! Private keys in the common formats: PKCS #8 is what ring reads, OpenSSL and docker-machine also write PKCS #1 ("RSA
 //! PRIVATE KEY") and SEC 1 ("EC PRIVATE KEY").
 
 use pkcs8::der::Encode;
@@ -12,19 +12,19 @@ use crate::PkiError;
 
 const RSA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.1");
 const ELLIPTIC: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.2.1");
-/// P-256 and P-384, which are all that certificates here can be signed with.
+/// The curves that this crate can sign with: P-256 and P-384.
 const CURVES: [ObjectIdentifier; 2] =
     [ObjectIdentifier::new_unwrap("1.2.840.10045.3.1.7"), ObjectIdentifier::new_unwrap("1.3.132.0.34")];
 
-/// Whether a private key, PEM, can sign here.
+/// Checks that this crate can sign with a private key in PEM format.
 ///
 /// # Errors
-/// It cannot be read, or is of a kind that is not supported.
+/// The key cannot be read, or is of a kind that is not supported.
 pub fn check_key(pem: &str) -> Result<(), PkiError> {
     read(pem).map(drop)
 }
 
-/// Reads a private key, PEM.
+/// Parses a private key in PEM format.
 pub(crate) fn read(pem: &str) -> Result<KeyPair, PkiError> {
     let wrapped = |algorithm, parameters: AnyRef<'_>, key: &[u8]| {
         let algorithm = AlgorithmIdentifierRef { oid: algorithm, parameters: Some(parameters) };

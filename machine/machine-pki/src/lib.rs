@@ -1,7 +1,7 @@
 //! The certificate authority of a store, and the certificates of its machines' engines: P-256 keys, PEM in,
 //! PEM out. A cluster's authority is the crate `fleet-join`'s.
 //!
-//! No file is read or written here, and no clock is read: `now` comes in.
+//! This crate does no file I/O and reads no clock. Callers pass in `now`.
 
 mod issue;
 mod key;
@@ -11,8 +11,8 @@ pub use issue::{Pair, PkiError, authority, client, server, swarm_master};
 pub use key::check_key;
 pub use look::{Certificate, key_matches};
 
-/// Ten years: the authority outlives its machines.
+/// The lifetime of a CA: ten years, so that it outlives its machines.
 pub const AUTHORITY_LIFE: time::Duration = time::Duration::days(3650);
 
-/// As docker-machine's certificates.
+/// The lifetime of a certificate, which is the same as with docker-machine.
 pub const CERTIFICATE_LIFE: time::Duration = time::Duration::days(1080);

@@ -1,4 +1,4 @@
-//! Reading certificates back: until when, for which names, by whom.
+//! Reads a certificate's validity period, names and issuer.
 
 use std::net::IpAddr;
 
@@ -10,16 +10,16 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use crate::PkiError;
 
-/// What one needs to know of a stored certificate.
+/// The properties of a stored certificate that rmachine checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
-    /// First moment it is valid.
+    /// The start of the validity period.
     pub not_before: OffsetDateTime,
-    /// Last moment it is valid.
+    /// The end of the validity period.
     pub not_after: OffsetDateTime,
-    /// DNS names and addresses in it, as text.
+    /// The DNS names and addresses in the certificate, as text.
     pub names: Vec<String>,
-    /// Whether the given authority signed it.
+    /// Whether the given CA signed the certificate.
     pub signed_by_authority: bool,
 }
 
@@ -42,20 +42,20 @@ impl Certificate {
         })
     }
 
-    /// Whether less than a third of its life is left.
+    /// Returns whether less than a third of the certificate's life is left.
     #[must_use]
     pub fn is_old(&self, now: OffsetDateTime) -> bool {
         self.not_after - now < (self.not_after - self.not_before) / 3
     }
 
-    /// Whether it carries all these names.
+    /// Returns whether the certificate carries all these names.
     #[must_use]
     pub fn covers(&self, names: &[String]) -> bool {
         names.iter().all(|name| self.names.contains(name))
     }
 }
 
-/// Whether a key (PEM) belongs to a certificate (PEM).
+/// Returns whether a key (PEM) belongs to a certificate (PEM).
 #[must_use]
 pub fn key_matches(cert: &str, key: &str) -> bool {
     let (Ok(bytes), Ok(key)) = (der(cert), crate::key::read(key)) else { return false };

@@ -7,11 +7,11 @@ use machine_core::driver::{DriverError, ErrorKind, Event, Session};
 
 use crate::Shell;
 
-/// A longer `--timeout` replaces it.
+/// How long to wait for cloud-init, unless `--timeout` is longer.
 const LIMIT: Duration = Duration::from_secs(900);
-/// Each command waits briefly, so that Ctrl-C is noticed.
+/// How long each poll waits. It is short, so that Ctrl-C is noticed.
 const WAIT: Duration = Duration::from_secs(5);
-/// On a host that has booted without running it, cloud-init would wait forever.
+/// The command that detects a host which booted without running cloud-init. Waiting there would never end.
 const NEVER_RAN: &str = "cloud-init status 2>&1 | grep -Eq 'not (run|started)' \
     && systemctl is-system-running | grep -Eqx 'running|degraded'";
 
@@ -47,7 +47,7 @@ pub fn wait(shell: &Shell, session: &Session<'_>) -> Result<(), DriverError> {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Status {
-    /// It has finished, or will never run.
+    /// cloud-init has finished, or will never run.
     Done,
     Failed,
     Pending {

@@ -8,7 +8,7 @@ use sha2::{Digest as _, Sha256};
 /// Where `create` keeps the config of `--ignition`.
 const USERS_CONFIG: &str = "extra.ign";
 
-/// The config with these entries of `passwd.users` and of `storage.files`.
+/// Renders the config with these entries of `passwd.users` and of `storage.files`.
 pub fn render(place: &MachineDir, users: &[Value], mut files: Vec<Value>) -> Result<String, DriverError> {
     files.extend([
         file("/etc/hostname", 0o644, &format!("{}\n", place.name.host_name())),
@@ -33,13 +33,13 @@ pub fn render(place: &MachineDir, users: &[Value], mut files: Vec<Value>) -> Res
     Ok(hostos_config::merge(&parse(own.to_string().as_bytes())?, &extra).to_json())
 }
 
-/// An entry of `storage.files`.
+/// Builds an entry of `storage.files`.
 #[must_use]
 pub fn file(path: &str, mode: u32, text: &str) -> Value {
     json!({ "path": path, "mode": mode, "overwrite": true, "contents": { "source": data_url(text) } })
 }
 
-/// Shows a repeated command whether the disk has its config.
+/// Returns a config's digest, by which a repeated command can tell whether the disk already has that config.
 #[must_use]
 pub fn digest(config: &str) -> String {
     hex::encode(Sha256::digest(config))

@@ -1,6 +1,7 @@
 //! Finds `hostbox`, the static program with all daemons, for the architecture of a host.
 //!
-//! Drivers pass on the one that [`find_hostbox`] returns. That of another architecture is beside it, as `hostbox-ARCH`.
+//! Drivers pass on the path that [`find_hostbox`] returns. The program for another architecture is beside it, as
+//! `hostbox-ARCH`.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -11,7 +12,7 @@ use machine_core::driver::DriverError;
 
 use crate::Shell;
 
-/// `RMACHINE_HOSTBOX`, the one beside this program, or that of its package.
+/// Finds `hostbox` in `RMACHINE_HOSTBOX`, beside this program, or in this program's package.
 #[must_use]
 pub fn find_hostbox() -> Option<PathBuf> {
     if let Some(path) = std::env::var_os("RMACHINE_HOSTBOX") {
@@ -33,7 +34,8 @@ pub fn require_hostbox(hostbox: Option<&Path>) -> Result<(), DriverError> {
     ))
 }
 
-/// `hostbox` if it is for this architecture; otherwise the one beside it, or in the checkout that built it.
+/// Returns `hostbox` if it is for this architecture; otherwise the matching program beside it, or in the checkout that
+/// built it.
 pub fn hostbox_for(hostbox: Option<&Path>, arch: Arch) -> Result<PathBuf, DriverError> {
     require_hostbox(hostbox)?;
     let given = hostbox.unwrap_or(Path::new(""));
@@ -53,7 +55,7 @@ pub fn hostbox_for(hostbox: Option<&Path>, arch: Arch) -> Result<PathBuf, Driver
     })
 }
 
-/// The architecture of a host, if it is one of ours. It must be the `expected` one.
+/// Returns a host's architecture, if it is supported. Fails if it differs from `expected`.
 pub fn host_arch(shell: &Shell, expected: Option<Arch>) -> Result<Option<Arch>, DriverError> {
     // The installation reports a host that does not answer.
     let found = shell.run("uname -sm").ok().and_then(|system| of_system(&system));
@@ -65,7 +67,7 @@ pub fn host_arch(shell: &Shell, expected: Option<Arch>) -> Result<Option<Arch>, 
     }
 }
 
-/// Reads the output of `uname -sm`. Login scripts may have written before.
+/// Reads the output of `uname -sm`. Login scripts may have printed other lines first.
 pub(crate) fn of_system(system: &str) -> Option<Arch> {
     system.lines().last()?.strip_prefix("Linux ")?.parse().ok()
 }
@@ -74,7 +76,8 @@ fn file_name(arch: Arch) -> String {
     format!("hostbox-{arch}")
 }
 
-/// By its ELF header. A file without one, such as a script, is taken to be for this workstation.
+/// Returns whether a program is built for `arch`, judging by its ELF header. A file without one, such as a script, is
+/// taken to be for this workstation.
 fn runs_on(path: &Path, arch: Arch) -> bool {
     let mut head = Vec::new();
     if File::open(path).and_then(|file| file.take(20).read_to_end(&mut head)).is_err() {

@@ -16,11 +16,12 @@ use crate::{Shell, cloud_init, host, our_image, settings};
 pub(crate) const BIN: &str = "/opt/rmachine/bin";
 pub(crate) const UNIT: &str = "rmachine-engine.service";
 pub(crate) const DROP_INS: &str = "/etc/systemd/system/docker.service.d/";
-/// A host that shuts down may admit several logins before it is gone.
+/// The maximum number of attempts to provision a host. A host that shuts down may admit several logins before it is
+/// gone.
 const ATTEMPTS: u32 = 20;
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 
-/// As [`provision`], and begins again with a new `login` when the host reboots or drops the session.
+/// Runs [`provision`], and begins again with a new `login` when the host reboots or drops the session.
 pub fn provision_host(
     login: &dyn Fn() -> Result<Shell, DriverError>,
     hostbox: Option<&Path>,
@@ -30,7 +31,7 @@ pub fn provision_host(
     claim_and_provision(login, Claim::by_programs(hostbox), hostbox, ignition, session)
 }
 
-/// As [`provision_host`], for a host that may belong to another machine.
+/// Provisions a host as [`provision_host`] does, after checking whether it belongs to another machine.
 pub fn claim_and_provision(
     login: &dyn Fn() -> Result<Shell, DriverError>,
     claim: Claim,
@@ -99,7 +100,7 @@ fn replace_docker_certificates(shell: &Shell, ignition: &[u8]) -> Result<(), Dri
     shell.root(restart).map(drop)
 }
 
-/// Checks that the daemons can run there, and returns the name of the operating system.
+/// Checks that the daemons can run on the host, and returns the name of the operating system.
 fn inspect(shell: &Shell, system: String, session: &Session<'_>) -> Result<String, DriverError> {
     shell
         .run("test -d /run/systemd/system")
@@ -147,7 +148,7 @@ pub(crate) fn link_programs(shell: &Shell) -> Result<(), DriverError> {
     shell.root(&link).map(drop)
 }
 
-/// Nothing of a Docker that the host had before is lost.
+/// Writes the engine's files, and preserves those of any Docker that the host had before.
 fn write_engine_files(shell: &Shell, ignition: &[u8], session: &Session<'_>) -> Result<(), DriverError> {
     let warn = |text| session.observer.notice(Event::Warning(text));
     let is_first = shell.root(&format!("test -e /etc/systemd/system/{UNIT} || echo first"))? == "first";
@@ -171,7 +172,7 @@ fn write_engine_files(shell: &Shell, ignition: &[u8], session: &Session<'_>) -> 
     Ok(())
 }
 
-/// `false` if the host has it already.
+/// Copies the program to the host. Returns `false` if the host has it already.
 pub(crate) fn copy_program(
     shell: &Shell,
     program: &Path,
@@ -208,7 +209,8 @@ pub(crate) struct File {
     pub(crate) contents: Vec<u8>,
 }
 
-/// The rest of a machine's config does not apply to a host that has its own operating system.
+/// Extracts the engine's files from a config. The rest of a machine's config does not apply to a host that has its own
+/// operating system.
 fn engine_files(ignition: &[u8]) -> Result<Vec<File>, DriverError> {
     let mut files = files(ignition, |path| path.starts_with("/etc/docker/") || path.starts_with(DROP_INS))?;
     for file in &mut files {
@@ -217,7 +219,7 @@ fn engine_files(ignition: &[u8]) -> Result<Vec<File>, DriverError> {
     Ok(files)
 }
 
-/// The selected files of a config. Their contents must be inline.
+/// Returns the selected files of a config. Their contents must be inline.
 pub(crate) fn files(ignition: &[u8], select: fn(&str) -> bool) -> Result<Vec<File>, DriverError> {
     let config: Value = serde_json::from_slice(ignition)
         .map_err(|error| DriverError::failed("the machine's Ignition config is damaged").source(error))?;

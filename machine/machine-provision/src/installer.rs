@@ -12,13 +12,13 @@ use machine_store::{Store, write_atomic};
 const DIRECTORY: &str = "installer";
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The file of the private key, which exists once [`public_key`] has been called.
+/// Returns the file of the private key, which exists once [`public_key`] has been called.
 #[must_use]
 pub fn private_key_path(store_root: &Path) -> PathBuf {
     store_root.join(DIRECTORY).join("id_ed25519")
 }
 
-/// The `authorized_keys` line. The first call creates the key pair.
+/// Returns the `authorized_keys` line. The first call creates the key pair.
 pub fn public_key(store_root: &Path) -> Result<String, DriverError> {
     let private = private_key_path(store_root);
     let failed =

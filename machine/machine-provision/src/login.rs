@@ -14,7 +14,7 @@ use crate::Shell;
 const DOCKER_MACHINE_KEY: &str = "id_rsa";
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Whether docker-machine created this machine, which therefore runs Docker's engine.
+/// Returns whether docker-machine created this machine, which therefore runs Docker's engine.
 pub fn is_from_docker_machine(machine: &MachineDir) -> bool {
     !machine.dir.join(LOGIN_KEY).exists() && machine.dir.join(DOCKER_MACHINE_KEY).exists()
 }

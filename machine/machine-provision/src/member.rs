@@ -5,7 +5,7 @@ use machine_core::driver::{DriverError, MachineDir};
 use crate::Shell;
 use crate::install::{BIN, files};
 
-/// Other programs keep their variables in this file too.
+/// The host's environment file, which other programs use too.
 const ENVIRONMENT: &str = "/etc/environment";
 
 /// Writes the files of the cluster's part of an Ignition config.

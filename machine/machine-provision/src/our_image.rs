@@ -12,14 +12,14 @@ use crate::install::{DROP_INS, File, UNIT, files};
 use crate::owner::{self, Claim, holds};
 use crate::shell::quote;
 
-/// Half of the hour by which certificates are backdated.
+/// The tolerated clock offset: half of the hour by which certificates are backdated.
 const CLOCK_TOLERANCE: Duration = Duration::from_mins(30);
-/// An empty file in a machine's directory.
+/// The empty file in a machine's directory that marks the machine as running our image.
 const MARK: &str = "hostos";
 /// The engine's settings from before the adoption, to which the machine's are added each time.
 const FORMER_SETTINGS: &str = "/etc/docker/daemon.json.before-rmachine";
 
-/// Whether a machine that is reached over ssh runs our image, instead of our daemons on another system.
+/// Returns whether a machine that is reached over ssh runs our image, instead of our daemons on another system.
 #[must_use]
 pub fn runs_our_image(machine: &MachineDir) -> bool {
     machine.dir.join(MARK).exists()
@@ -32,7 +32,8 @@ pub fn mark_our_image(machine: &MachineDir) -> Result<(), DriverError> {
     })
 }
 
-/// A computer on which 0.4.0 has installed a second copy of the daemons keeps that copy, and counts as another system.
+/// Returns whether a host runs our image. A computer on which 0.4.0 has installed a second copy of the daemons keeps
+/// that copy, and counts as another system.
 pub(crate) fn is_on(shell: &Shell) -> Result<bool, DriverError> {
     holds(shell, &format!("grep -qsx ID=rmachine /etc/os-release && test ! -e /etc/systemd/system/{UNIT}"))
 }
@@ -70,7 +71,8 @@ pub(crate) fn adopt(
     Ok(())
 }
 
-/// Without a time server, a computer whose battery is empty would take every new certificate for not yet valid.
+/// Corrects the host's clock. With an empty battery and no time server, a computer would reject every new certificate
+/// as not yet valid.
 fn correct_clock(shell: &Shell, session: &Session<'_>) -> Result<(), DriverError> {
     let own = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     if holds(shell, &format!("test $(date +%s) -lt {}", own.saturating_sub(CLOCK_TOLERANCE.as_secs())))? {
@@ -82,8 +84,8 @@ fn correct_clock(shell: &Shell, session: &Session<'_>) -> Result<(), DriverError
     Ok(())
 }
 
-/// A computer that was installed with this config has fetched its remote files itself. For an adopted one they stay in the
-/// config, and are refused.
+/// Drops the remote files from a config if the computer was installed with it, and so has fetched them itself. For an
+/// adopted computer they stay in the config, and are rejected.
 fn without_fetched_files(ignition: &[u8], has_config: bool) -> Vec<u8> {
     let Ok(mut config) = serde_json::from_slice::<serde_json::Value>(ignition) else {
         return ignition.to_vec();
@@ -105,7 +107,8 @@ fn without_fetched_files(ignition: &[u8], has_config: bool) -> Vec<u8> {
     config.to_string().into_bytes()
 }
 
-/// The cluster knows a machine by the id in its certificate, and its updater takes the restart lock under that id.
+/// Gives the host the machine's identity. The cluster knows a machine by the id in its certificate, and its updater
+/// takes the restart lock under that id.
 fn set_identity(shell: &Shell, machine: &MachineDir) -> Result<(), DriverError> {
     let name = quote(&machine.name.host_name());
     shell.root(&format!("echo {name} > /etc/hostname && hostname {name}"))?;
@@ -117,7 +120,8 @@ fn set_identity(shell: &Shell, machine: &MachineDir) -> Result<(), DriverError> 
     Ok(())
 }
 
-/// The settings that the computer had stay, such as a data root on another disk, unless the machine's replace them.
+/// Keeps the computer's earlier engine settings, such as a data root on another disk, unless the machine's settings
+/// override them.
 fn add_former_settings(shell: &Shell, file: &mut File) -> Result<(), DriverError> {
     let path = engine_settings::PATH;
     let former = shell.root(&format!(

@@ -1,4 +1,4 @@
-//! Finds out whose a host is before anything is written to it.
+//! Finds out which machine owns a host before anything is written to it.
 //!
 //! Anyone with root's login can reach a host from another storage path, or under another name. This module prevents accidents,
 //! not attacks. An installation records its machine in [`OWNER_FILE`]. Releases up to 0.4.0 did not, so a new machine judges a host
@@ -13,13 +13,13 @@ use crate::Shell;
 use crate::install::{BIN, UNIT};
 use crate::login::is_from_docker_machine;
 
-/// Holds the id of the machine that the host was last installed as.
+/// The file that holds the id of the machine that the host was last installed as.
 const OWNER_FILE: &str = "/opt/rmachine/owner";
-/// In the storage path: an empty file for each id that it has given to an existing host. It outlives the machine, and so tells
-/// a removed machine from one that a copy of the storage path has created.
+/// The directory in the storage path with an empty file for each id given to an existing host. The file outlives its
+/// machine, which distinguishes a removed machine from one that a copy of the storage path created.
 const ADOPTED: &str = "adopted";
 
-/// By what right a machine is installed on a host.
+/// The basis on which a machine may be installed on a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Claim {
@@ -34,7 +34,7 @@ pub enum Claim {
 }
 
 impl Claim {
-    /// Only a new machine has programs to install.
+    /// Infers the claim from whether there are programs to install, which only a new machine has.
     pub(crate) fn by_programs(hostbox: Option<&Path>) -> Self {
         if hostbox.is_some() { Self::Created } else { Self::Installed }
     }
@@ -44,7 +44,7 @@ impl Claim {
 #[derive(Clone, Debug, Default)]
 struct Installation {
     owner_id: String,
-    /// Whether this storage path gave the host that id.
+    /// Whether this storage path gave the host its machine id.
     was_adopted_here: bool,
     /// The CA that the engine trusts. It is empty if our engine is not installed.
     engine_ca: String,
@@ -79,7 +79,8 @@ impl Installation {
         Ok(found)
     }
 
-    /// A host is free if it has no engine of ours, or if this storage path has removed its machine.
+    /// Returns why the host is taken, if it is. A host is free if it has no engine of ours, or if this storage path has
+    /// removed its machine.
     fn conflict(&self, id: &str, name: &str, ca: &str) -> Option<Conflict> {
         let is_interrupted_create = self.owner_id == id || self.known_as.as_deref() == Some(name);
         if is_interrupted_create {
@@ -116,7 +117,7 @@ pub(crate) fn claim(shell: &Shell, session: &Session<'_>, claim: Claim) -> Resul
     shell.write(OWNER_FILE, 0o644, format!("{id}\n").as_bytes())
 }
 
-/// The id of the host's machine, or an empty text. Up to 0.4.0, only the unit of a cluster's member named it.
+/// Returns the id of the host's machine, or an empty text. Up to 0.4.0, only the unit of a cluster's member named it.
 fn owner_id(shell: &Shell) -> Result<String, DriverError> {
     let output = shell.root(&format!(
         "if test -e {OWNER_FILE}; then cat {OWNER_FILE}
@@ -204,7 +205,7 @@ fn set_aside(shell: &Shell, session: &Session<'_>, is_cluster_member: bool) -> R
     Ok(())
 }
 
-/// The machine beside `machine` in its storage path whose engine has this certificate.
+/// Returns the machine beside `machine` in its storage path whose engine has this certificate.
 fn holder_of(certificate: &str, machine: &MachineDir) -> Option<String> {
     let mut machines = fs::read_dir(machine.dir.parent()?).ok()?.flatten();
     let holder = machines.find(|entry| {
@@ -213,12 +214,13 @@ fn holder_of(certificate: &str, machine: &MachineDir) -> Option<String> {
     Some(holder.file_name().to_string_lossy().into_owned())
 }
 
-/// Unlike an exit code, the answer cannot be confused with a broken session.
+/// Evaluates a shell condition on the host. The result is printed, because an exit code could be confused with a broken
+/// session.
 pub(crate) fn holds(shell: &Shell, condition: &str) -> Result<bool, DriverError> {
     Ok(shell.root(&format!("if {condition} >/dev/null; then echo yes; else echo no; fi"))?.ends_with("yes"))
 }
 
-/// The certificate in a file, without what login scripts print. It is empty if the file is missing.
+/// Returns the certificate in a file, without what login scripts print. It is empty if the file is missing.
 fn read_certificate(shell: &Shell, path: &str) -> Result<String, DriverError> {
     let output = shell.root(&format!("test ! -e {path} || cat {path}"))?;
     Ok(from_pem_start(&output).to_owned())

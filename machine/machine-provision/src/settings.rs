@@ -1,16 +1,15 @@
-//! The engine's settings on a host that may have its own `daemon.json`. That file is never written: the engine reads one
-//! of ours, which holds the host's settings below the machine's.
-//! Ours is `/etc/docker/rmachine.json`.
+//! The engine's settings on a host that may have its own `daemon.json`. That file is never written. The engine reads
+//! `/etc/docker/rmachine.json` instead, in which the machine's settings override the host's.
 
 use engine_options::Config;
 use serde_json::{Map, Value};
 
 /// The host's file, and the path of the machine's settings in its Ignition config.
 pub(crate) const HOST_FILE: &str = "/etc/docker/daemon.json";
-/// What the engine reads.
+/// The settings file that the engine reads.
 pub(crate) const OWN_FILE: &str = "/etc/docker/rmachine.json";
 
-/// The contents of [`OWN_FILE`], and a warning for each of the host's settings that does not apply.
+/// Returns the contents of [`OWN_FILE`], and a warning for each of the host's settings that does not apply.
 pub(crate) fn merge(own: &[u8], host: &str) -> (Vec<u8>, Vec<String>) {
     let host = host.trim_start_matches('\u{feff}').trim();
     let (mut merged, host): (Map<String, Value>, Map<String, Value>) =
@@ -46,7 +45,7 @@ pub(crate) fn merge(own: &[u8], host: &str) -> (Vec<u8>, Vec<String>) {
     (format!("{:#}\n", Value::Object(merged)).into_bytes(), warnings)
 }
 
-/// Whether the engine would start with these settings.
+/// Checks whether the engine would start with these settings.
 fn check(settings: &Map<String, Value>) -> Result<(), String> {
     let settings = engine_options::parse(Value::Object(settings.clone()).to_string().as_bytes())?;
     Config::new(&settings, &|_| None).map(drop)

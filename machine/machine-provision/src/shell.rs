@@ -15,7 +15,7 @@ use tokio::runtime::{Builder, Runtime};
 use crate::login::login_key;
 
 const CONNECT: Duration = Duration::from_secs(20);
-/// From the last input that a command took.
+/// The timeout of a command, counted from the last input that it consumed.
 const COMMAND: Duration = Duration::from_secs(600);
 /// The words between a failed command and its stderr in an error message.
 pub(crate) const STDERR_PREFIX: &str = "failed on the host: ";
@@ -93,12 +93,12 @@ impl Shell {
         })
     }
 
-    /// As root.
+    /// Runs a command as root.
     pub fn root(&self, command: &str) -> Result<String, DriverError> {
         self.root_with(command, &[])
     }
 
-    /// As root, with this input.
+    /// Runs a command as root, with this input.
     pub fn root_with(&self, command: &str, input: &[u8]) -> Result<String, DriverError> {
         if self.is_root {
             return self.run_with(command, input);
@@ -149,7 +149,7 @@ fn pin(path: &std::path::Path, key: &HostKey, address: SocketAddr) -> Result<(),
         .map_err(|error| DriverError::failed("could not pin the ssh host key").source(error))
 }
 
-/// One word for a POSIX shell.
+/// Quotes a text as one word for a POSIX shell.
 #[must_use]
 pub fn quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', "'\\''"))

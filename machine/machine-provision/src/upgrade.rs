@@ -9,20 +9,20 @@ use machine_core::driver::{DriverError, Event, Session};
 use crate::Shell;
 use crate::install::{BIN, UNIT, copy_program, link_programs};
 
-/// Whether rmachine has installed its daemons on the host.
+/// Returns whether rmachine has installed its daemons on the host.
 #[must_use]
 pub fn has_daemons(shell: &Shell) -> bool {
     shell.root(&format!("test -x {BIN}/hostbox")).is_ok()
 }
 
-/// The SHA-256 of the host's `hostbox` in hex, and whether the upgrade to it is unfinished.
+/// Returns the SHA-256 of the host's `hostbox` in hex, and whether the upgrade to it is unfinished.
 pub fn installed_daemons(shell: &Shell) -> Result<(String, bool), DriverError> {
     let output = shell.root(&format!("cd {BIN} && sha256sum hostbox && ls"))?;
     let digest = output.split_whitespace().next().unwrap_or_default();
     Ok((digest.to_owned(), output.lines().any(|file| file == "hostbox.previous")))
 }
 
-/// Installs `hostbox` and restarts the daemons that are enabled. `false` if the host has it already.
+/// Installs `hostbox` and restarts the daemons that are enabled. Returns `false` if the host has it already.
 pub fn upgrade(shell: &Shell, hostbox: &Path, session: &Session<'_>) -> Result<bool, DriverError> {
     let keep = format!(
         "cd {BIN} && if test -e hostbox.previous; then echo resumed; else ln hostbox hostbox.previous; fi"

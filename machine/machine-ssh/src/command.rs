@@ -6,22 +6,22 @@ use tokio::sync::mpsc::Receiver;
 
 use crate::{Session, SshError};
 
-/// Enough to fill the largest packets, of which an emulated machine then has fewer to handle.
+/// The size of the input buffer. It fills the largest packets, so that an emulated machine has fewer packets to handle.
 const INPUT_BUFFER: usize = 256 << 10;
 
 /// How a remote command ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// With this code.
+    /// The command exited with this code.
     Code(u32),
-    /// By a signal, without the `SIG`.
+    /// The command was killed by this signal, named without `SIG`.
     Signal(String),
-    /// The connection closed without either.
+    /// The connection closed without an exit code or a signal.
     Unknown,
 }
 
 impl Exit {
-    /// As a shell would give it: 128 and more for signals, 255 for a lost connection.
+    /// Returns the exit code as a shell would give it: 128 and more for signals, 255 for a lost connection.
     #[must_use]
     pub fn code(&self) -> u8 {
         match self {
@@ -42,9 +42,9 @@ impl Exit {
 pub struct Pty {
     /// Value of `TERM`.
     pub term: String,
-    /// Columns and rows.
+    /// The terminal's size, in columns and rows.
     pub size: (u32, u32),
-    /// New sizes as they come.
+    /// The channel that delivers the new size after each resize.
     pub resized: Receiver<(u32, u32)>,
 }
 
@@ -126,7 +126,7 @@ impl Session {
         self.output_from(command, &mut input).await
     }
 
-    /// As [`Self::output_with_input`], with input that need not fit in memory.
+    /// Runs a command with streamed input, which need not fit in memory, and returns its output.
     pub async fn output_from(
         &self,
         command: &str,

@@ -15,9 +15,10 @@ use tokio::time::timeout;
 use crate::{Session, SshError};
 
 const OPEN_LIMIT: Duration = Duration::from_secs(20);
-/// A request waits behind up to 4 MiB of others, so the default of ten seconds would need 3 Mbit/s.
+/// The timeout of an SFTP request. A request waits behind up to 4 MiB of others, so the default of ten seconds would
+/// need 3 Mbit/s.
 const REQUEST_LIMIT: Duration = Duration::from_secs(300);
-/// Deeper directories than this are taken for a loop.
+/// The directory depth beyond which a loop is assumed.
 const DEPTH: usize = 64;
 /// The bits of a mode that hold the type of a file, and their values.
 const FILE_TYPE: u32 = 0o170_000;
@@ -25,7 +26,7 @@ const DIRECTORY: u32 = 0o040_000;
 const REGULAR: u32 = 0o100_000;
 const SYMLINK: u32 = 0o120_000;
 
-/// The files of a machine.
+/// An SFTP session with a machine.
 pub struct Files {
     sftp: SftpSession,
 }
@@ -36,42 +37,42 @@ pub enum CopyError {
     /// The session broke.
     #[error(transparent)]
     Ssh(#[from] SshError),
-    /// The machine has no file transfer, or it broke.
+    /// The machine has no SFTP server, or the server failed.
     #[error("the machine did not start its file transfer")]
     Start(#[source] SftpError),
-    /// It did not start in time.
+    /// The SFTP server did not start in time.
     #[error("the machine did not start its file transfer within {} s", OPEN_LIMIT.as_secs())]
     Late,
-    /// A file on the machine.
+    /// A file on the machine could not be accessed.
     #[error("`{path}` on the machine")]
     Remote {
-        /// Which.
+        /// The file's path on the machine.
         path: String,
-        /// Why.
+        /// The underlying SFTP error.
         #[source]
         source: SftpError,
     },
-    /// A file here.
+    /// A local file could not be accessed.
     #[error("`{path}`")]
     Local {
-        /// Which.
+        /// The path of the local file.
         path: String,
-        /// Why.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// A directory without leave to copy directories.
+    /// The source is a directory, but the copy is not recursive.
     #[error("`{0}` is a directory: use -r to copy it")]
     Folder(String),
-    /// A socket, a pipe, a device or a broken link in a directory. The rest was copied.
+    /// These sockets, pipes, devices or broken links were skipped. Everything else was copied.
     #[error("left out, because they are not regular files: {}", .0.join(", "))]
     Skipped(Vec<String>),
-    /// Nothing fits a pattern, or several files would become one.
+    /// No file matches a pattern, or several files would be copied to the same file.
     #[error("`{pattern}` on the machine: {why}")]
     Pattern {
-        /// Which.
+        /// The pattern as the user wrote it.
         pattern: String,
-        /// Why.
+        /// The reason why the pattern cannot be copied.
         why: String,
     },
     /// A name that would leave the directory it is copied into, or a loop.
@@ -80,7 +81,7 @@ pub enum CopyError {
 }
 
 impl Session {
-    /// Opens the file transfer.
+    /// Opens an SFTP session.
     pub async fn files(&self) -> Result<Files, CopyError> {
         let channel = self.handle.channel_open_session().await.map_err(SshError::from)?;
         let started = match self.sudo {
@@ -96,7 +97,7 @@ impl Session {
 }
 
 impl Files {
-    /// Replaces a file: written beside it, then renamed.
+    /// Replaces a file by writing a temporary file beside it and renaming that.
     pub async fn write(&self, path: &str, contents: &[u8], mode: u32) -> Result<(), CopyError> {
         let remote = |source| CopyError::Remote { path: path.to_owned(), source };
         let beside = format!("{path}.new");
@@ -115,7 +116,7 @@ impl Files {
         Ok(())
     }
 
-    /// Copies a file or directory to the machine. Into `remote` if that is a directory there.
+    /// Copies a file or directory to the machine. If `remote` is a directory, the copy is placed inside it.
     pub async fn upload(&self, local: &Path, remote: &str, recursive: bool) -> Result<(), CopyError> {
         let target = self.inside(remote, name_in_target(&local.to_string_lossy())).await;
         let mut skipped = Vec::new();
@@ -123,12 +124,13 @@ impl Files {
         check_complete(skipped)
     }
 
-    /// Whether a path on the machine leads to a directory.
+    /// Returns whether a path on the machine leads to a directory.
     pub async fn is_directory(&self, path: &str) -> bool {
         self.sftp.metadata(in_home(path)).await.is_ok_and(|attributes| attributes.is_dir())
     }
 
-    /// Copies a file or directory from the machine, or all that fit a pattern. Into `local` if that is a directory.
+    /// Copies a file, a directory or all matches of a pattern from the machine. If `local` is a directory, the copies
+    /// are placed inside it.
     pub async fn download(&self, remote: &str, local: &Path, recursive: bool) -> Result<(), CopyError> {
         let found = self.matching(in_home(remote)).await?;
         if found.len() > 1 && !local.is_dir() {
@@ -143,7 +145,7 @@ impl Files {
         check_complete(skipped)
     }
 
-    /// The files that a path with `*`, `?` or `[…]` names, as a shell there would find them.
+    /// Returns the files that a path with `*`, `?` or `[…]` names, as a shell there would find them.
     async fn matching(&self, path: &str) -> Result<Vec<String>, CopyError> {
         // A file may really be called so.
         if !path.contains(['*', '?', '[']) || self.sftp.metadata(path).await.is_ok() {
@@ -302,7 +304,7 @@ impl Files {
         Ok(())
     }
 
-    /// Follows a link.
+    /// Returns whether a path is a regular file or a directory, following symbolic links.
     async fn is_file_or_directory(&self, path: &str, listed: FileAttributes) -> bool {
         let kind =
             |attributes: FileAttributes| attributes.permissions.map_or(REGULAR, |mode| mode & FILE_TYPE);
@@ -326,12 +328,13 @@ impl Files {
     }
 }
 
-/// A new file has its mode before it has contents. One that is there, such as /dev/null, keeps its own.
+/// Opens a file for writing. A new file gets its mode before it has contents. An existing file, such as /dev/null,
+/// keeps its mode.
 fn create(path: &Path, mode: u32) -> std::io::Result<fs::File> {
     fs::File::options().write(true).create(true).truncate(true).mode(mode & 0o777).open(path)
 }
 
-/// What a source is called inside a target directory. `dir/.` stands for the contents of `dir`.
+/// Returns what a source is called inside a target directory. `dir/.` stands for the contents of `dir`.
 fn name_in_target(source: &str) -> &str {
     match source.trim_end_matches('/').rsplit('/').next() {
         None | Some("" | "..") => ".",
@@ -343,7 +346,7 @@ fn check_complete(skipped: Vec<String>) -> Result<(), CopyError> {
     if skipped.is_empty() { Ok(()) } else { Err(CopyError::Skipped(skipped)) }
 }
 
-/// A path as the file transfer takes it, which begins in the home directory and knows no `~`.
+/// Converts a path for SFTP, which starts in the home directory and does not expand `~`.
 fn in_home(path: &str) -> &str {
     let path = match path.strip_prefix('~') {
         Some(rest) if rest.is_empty() || rest.starts_with('/') => rest.trim_start_matches('/'),
@@ -352,13 +355,13 @@ fn in_home(path: &str) -> &str {
     if path.is_empty() { "." } else { path }
 }
 
-/// As a shell: hidden files only for a pattern that begins with a dot.
+/// Matches a name as a shell does: hidden files match only a pattern that begins with a dot.
 fn fits(pattern: &Pattern, name: &str) -> bool {
     let options = MatchOptions { require_literal_leading_dot: true, ..MatchOptions::new() };
     ![".", ".."].contains(&name) && pattern.matches_with(name, options)
 }
 
-/// A file name from a machine is no path: it cannot lead elsewhere.
+/// Rejects a file name from a machine that could lead outside the target directory.
 fn checked_name(name: &str) -> Result<&str, CopyError> {
     if name.is_empty() || name == "." || name == ".." || name.contains(['/', '\0']) {
         return Err(CopyError::Insane(name.to_owned()));

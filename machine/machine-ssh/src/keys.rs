@@ -7,9 +7,9 @@ use russh::keys::ssh_key::{LineEnding, PrivateKey, PublicKey};
 
 /// A key pair.
 pub struct KeyPair {
-    /// As in `id_ed25519`. Secret.
+    /// The private key, as in `id_ed25519`. It is secret.
     pub private: String,
-    /// As in `id_ed25519.pub`, one line.
+    /// The public key on one line, as in `id_ed25519.pub`.
     pub public: String,
 }
 
@@ -19,7 +19,7 @@ pub enum KeyError {
     /// The kernel gave no random bytes.
     #[error("no random bytes for a key")]
     Random(#[source] rand::rand_core::OsError),
-    /// It cannot be written or read.
+    /// The key cannot be encoded or parsed.
     #[error("the ssh key is unreadable")]
     Format(#[source] russh::keys::ssh_key::Error),
     /// There is no key where one should be.
@@ -28,7 +28,7 @@ pub enum KeyError {
 }
 
 impl KeyPair {
-    /// Makes a new one.
+    /// Generates a new key pair.
     pub fn generate(comment: &str) -> Result<Self, KeyError> {
         let mut seed = [0; 32];
         OsRng.try_fill_bytes(&mut seed).map_err(KeyError::Random)?;
@@ -48,22 +48,22 @@ pub struct HostKey {
 }
 
 impl HostKey {
-    /// From a public key line (`ssh-ed25519 AAAA… comment`).
+    /// Parses a public key line (`ssh-ed25519 AAAA… comment`).
     pub fn from_public(line: &str) -> Result<Self, KeyError> {
         let mut key = PublicKey::from_openssh(line.trim()).map_err(KeyError::Format)?;
         key.set_comment("");
         Ok(Self { key })
     }
 
-    /// From the first entry of a `known_hosts` file. Host names in it are for other programs: the
-    /// file belongs to one machine, and ports may move.
+    /// Parses the first entry of a `known_hosts` file. Host names in it are for other programs: the file belongs to one
+    /// machine, and ports may move.
     pub fn from_known_hosts(text: &str) -> Result<Self, KeyError> {
         let entry = text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'));
         let (_, key) = entry.and_then(|line| line.split_once(' ')).ok_or(KeyError::Missing)?;
         Self::from_public(key)
     }
 
-    /// An entry of `known_hosts` for these names.
+    /// Formats the key as an entry of `known_hosts` for these names.
     pub fn to_known_hosts(&self, names: &[String]) -> Result<String, KeyError> {
         let key = self.key.to_openssh().map_err(KeyError::Format)?;
         Ok(format!("{} {}\n", names.join(","), key.trim()))

@@ -1,7 +1,7 @@
-//! An ssh client for machines: keys are made here, host keys are pinned from the first connection,
-//! a command's output and exit code arrive as they are.
+//! An ssh client for machines. It generates keys, pins host keys from the first connection, and passes on a command's
+//! output and exit code unchanged.
 //!
-//! Deliberately not here: which machine, which file. Keys come in as text.
+//! This crate knows neither stored machines nor key files. Callers pass keys as text.
 
 mod command;
 mod files;

@@ -14,17 +14,17 @@ use russh::keys::{self, PrivateKey, PrivateKeyWithHashAlg, PublicKey, decode_sec
 use crate::SshError;
 use crate::session::Client;
 
-/// Servers end a connection after six tries.
+/// The maximum number of keys to try. Servers end a connection after six tries.
 const TRIES: usize = 5;
 
-/// What a private key file allows.
+/// The ways in which a private key file can be used to log in.
 #[derive(Clone, Debug)]
 pub enum LoginKey {
-    /// It is usable as it is.
+    /// The key has no passphrase.
     Open(Box<PrivateKey>),
-    /// It has a passphrase. Its public half is known where the format has it in the clear.
+    /// The key has a passphrase. Its public half is known where the format has it in the clear.
     Locked(Option<PublicKey>),
-    /// There is no file: any key of ssh-agent.
+    /// There is no key file, so any key of ssh-agent may be used.
     Agent,
 }
 
@@ -52,7 +52,7 @@ impl LoginKey {
         }
     }
 
-    /// Logs in; answers whether the server accepted a key.
+    /// Logs in, and returns whether the server accepted a key.
     pub(crate) async fn log_in(
         &self,
         handle: &mut Handle<Client>,
@@ -82,8 +82,8 @@ async fn with_key(handle: &mut Handle<Client>, user: &str, key: &PrivateKey) -> 
     Ok(false)
 }
 
-/// The hashes to sign with. OpenSSH accepts RSA keys with SHA-2 only since 8.8; servers that do not say what they
-/// accept may be too old for it.
+/// Returns the hashes to sign with. OpenSSH accepts RSA keys with SHA-2 only since 8.8; servers that do not say what
+/// they accept may be too old for it.
 async fn hashes(handle: &Handle<Client>, algorithm: &Algorithm) -> Result<Vec<Option<HashAlg>>, SshError> {
     if !matches!(algorithm, Algorithm::Rsa { .. }) {
         return Ok(vec![None]);
@@ -94,7 +94,7 @@ async fn hashes(handle: &Handle<Client>, algorithm: &Algorithm) -> Result<Vec<Op
     })
 }
 
-/// Nothing if there is no agent, or it has no such key.
+/// Logs in through ssh-agent. Returns `None` if there is no agent, or the agent has no such key.
 async fn with_agent(
     handle: &mut Handle<Client>,
     user: &str,

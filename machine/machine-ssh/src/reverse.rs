@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use crate::{Session, SshError};
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(20);
-/// Of one session at a time.
+/// The maximum number of concurrent connections in one session.
 const CONNECTIONS: usize = 512;
 
 /// One end of a forwarded connection.
@@ -68,7 +68,7 @@ impl Session {
     }
 }
 
-/// What a server names when it opens a channel.
+/// The origin that a server names when it opens a channel.
 #[derive(PartialEq, Eq, Hash)]
 pub(crate) enum Origin {
     Port(String, u32),

@@ -1,4 +1,4 @@
-//! Connecting and logging in, with a limit and a pinned host key.
+//! Connecting and logging in, with a timeout and a pinned host key.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -14,42 +14,42 @@ use tokio::time::timeout;
 use crate::reverse::{Origin, Routes};
 use crate::{HostKey, LoginKey};
 
-/// Where to log in, as whom, and what proves both sides.
+/// The server and user to log in to, and the keys that authenticate both sides.
 #[derive(Clone)]
 pub struct Target {
-    /// Address and port.
+    /// The server's address and port.
     pub address: SocketAddr,
-    /// User.
+    /// The user to log in as.
     pub user: String,
     /// The text of a private key file, as [`LoginKey::parse`] reads it.
     pub private_key: String,
-    /// What the server must prove; nothing means that any server is believed, once.
+    /// The host key that the server must have. With `None`, any key is accepted for this connection.
     pub host_key: Option<HostKey>,
-    /// For connecting and logging in.
+    /// The timeout for connecting and logging in.
     pub limit: Duration,
 }
 
 /// Why ssh did not work.
 #[derive(Debug, thiserror::Error)]
 pub enum SshError {
-    /// Nothing listens there.
+    /// The connection to the server failed.
     #[error("could not connect to {address}")]
     Connect {
-        /// Where.
+        /// The server's address.
         address: SocketAddr,
-        /// Why.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// No answer in time.
+    /// The server did not answer in time.
     #[error("the ssh server at {address} did not complete the login within {} s", limit.as_secs())]
     TimedOut {
-        /// Where.
+        /// The server's address.
         address: SocketAddr,
-        /// The limit.
+        /// The timeout that expired.
         limit: Duration,
     },
-    /// Someone else answers.
+    /// The server's host key differs from the pinned key.
     #[error(
         "the ssh server at {0} has another key than the one pinned for this machine: it is not this machine"
     )]
@@ -57,9 +57,9 @@ pub enum SshError {
     /// Authentication failed.
     #[error("the ssh server at {address} does not let `{user}` in with this machine's key")]
     Denied {
-        /// Where.
+        /// The server's address.
         address: SocketAddr,
-        /// Who.
+        /// The user who was denied.
         user: String,
     },
     /// The private key is unusable.
@@ -74,13 +74,13 @@ pub enum SshError {
     /// There is no private key.
     #[error("there is no private key, and ssh-agent has none either")]
     NoKey,
-    /// The agent broke.
+    /// A request to ssh-agent failed.
     #[error("ssh-agent does not answer")]
     Agent(#[source] russh::keys::Error),
-    /// The protocol broke.
+    /// An ssh protocol error occurred.
     #[error("the ssh connection broke")]
     Protocol(#[source] russh::Error),
-    /// Own standard streams broke.
+    /// Reading or writing a local standard stream failed.
     #[error("could not pass on the data of the ssh session")]
     Io(#[source] std::io::Error),
 }
@@ -96,7 +96,7 @@ pub struct Session {
     pub(crate) handle: Handle<Client>,
     seen: Arc<Mutex<Option<HostKey>>>,
     pub(crate) routes: Arc<Routes>,
-    /// Commands and file transfers go through `sudo`.
+    /// Whether commands and file transfers go through `sudo`.
     pub(crate) sudo: bool,
 }
 
@@ -107,7 +107,7 @@ impl Session {
         Self::connect_with(target, agent.as_deref()).await
     }
 
-    /// A session whose [`Self::output`] and [`Self::files`] work as root. Where root may not log in, as under
+    /// Opens a session whose [`Self::output`] and [`Self::files`] work as root. Where root may not log in, as under
     /// `PermitRootLogin no`, the target's user does and uses `sudo`.
     pub async fn connect_as_root(target: &Target) -> Result<Self, SshError> {
         match Self::connect(&Target { user: "root".into(), ..target.clone() }).await {
@@ -118,19 +118,19 @@ impl Session {
         }
     }
 
-    /// As [`Self::connect`], with the ssh-agent at this socket.
+    /// Connects and logs in, using the ssh-agent at this socket.
     pub(crate) async fn connect_with(target: &Target, agent: Option<&Path>) -> Result<Self, SshError> {
         let late = || SshError::TimedOut { address: target.address, limit: target.limit };
         timeout(target.limit, Self::log_in(target, agent)).await.map_err(|_| late())?
     }
 
-    /// The key that the server proved to have.
+    /// Returns the key that the server proved to have.
     #[must_use]
     pub fn host_key(&self) -> Option<HostKey> {
         self.seen.lock().ok().and_then(|seen| seen.clone())
     }
 
-    /// Says goodbye; errors no longer matter then.
+    /// Disconnects, ignoring errors.
     pub async fn close(self) {
         let goodbye = self.handle.disconnect(russh::Disconnect::ByApplication, "", "en");
         let _ = timeout(Duration::from_secs(1), goodbye).await;
@@ -165,7 +165,7 @@ impl Session {
     }
 }
 
-/// Believes only the pinned key, and accepts only the channels that were requested.
+/// The connection's handler, which trusts only the pinned key, and accepts only the channels that were requested.
 pub(crate) struct Client {
     pinned: Option<HostKey>,
     seen: Arc<Mutex<Option<HostKey>>>,

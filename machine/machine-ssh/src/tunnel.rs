@@ -1,4 +1,4 @@
-//! Ports here that lead to addresses as the machine sees them: ssh's `-L`.
+//! Local port forwarding to addresses that the machine can reach, like ssh's `-L`.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use tokio::task::JoinSet;
 
 use crate::{Session, SshError};
 
-/// How often it is looked at whether the connection is still there.
+/// The interval between checks whether the connection is still open.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A listener that cannot accept, for want of files, may again soon.
+/// The pause before retrying an `accept` that failed for lack of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 const BUFFER: usize = 64 << 10;
 
 impl Session {
-    /// Carries every connection to `listener` through this session to `host:port`. Ends with the session; dropping it
+    /// Forwards every connection to `listener` through this session to `host:port`. Ends with the session; dropping it
     /// ends the connections.
     pub async fn tunnel(&self, listener: TcpListener, host: &str, port: u16) {
         let mut connections = JoinSet::new();
@@ -42,7 +42,7 @@ impl Session {
         }
     }
 
-    /// Carries one connection through this session to `host:port`, to its end.
+    /// Forwards one connection through this session to `host:port`, until it closes.
     pub async fn carry(&self, stream: TcpStream, host: &str, port: u16) -> Result<(), SshError> {
         let from = stream.peer_addr().map_err(SshError::Io)?;
         let origin = (from.ip().to_string(), u32::from(from.port()));
@@ -62,7 +62,7 @@ impl Session {
         Ok(near)
     }
 
-    /// Whether the connection to the machine is gone.
+    /// Returns whether the connection to the machine is gone.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.handle.is_closed()

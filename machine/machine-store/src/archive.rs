@@ -1,7 +1,7 @@
-//! Files of a machine in one file, to be carried elsewhere: a tar below zstd, whose last entry has the checksums of all
-//! others. So `tar --zstd -xf FILE && sha256sum -c SHA256SUMS` reads it too.
+//! The archive of an exported machine: a zstd-compressed tar whose last entry holds the checksums of all other entries.
+//! So `tar --zstd -xf FILE && sha256sum -c SHA256SUMS` reads it too.
 //!
-//! It may be written to a pipe and read from one.
+//! An archive may be written to a pipe and read from one.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -10,43 +10,43 @@ use std::path::{Component, Path};
 
 use sha2::{Digest as _, Sha256};
 
-/// The last entry, as `sha256sum` writes it.
+/// The name of the last entry, which has the format of `sha256sum`.
 const SUMS: &str = "SHA256SUMS";
 const LARGEST_SUMS: u64 = 1 << 20;
-/// zstd's own default: disks are more often written than read.
+/// The compression level, which is zstd's own default: disks are more often written than read.
 const LEVEL: i32 = 3;
 
 /// Why an archive cannot be written or read.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// A file that is to be in it.
+    /// A file could not be added to the archive.
     #[error("could not add {name}")]
     Add {
-        /// Which.
+        /// The file's name in the archive.
         name: String,
-        /// Why.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// Where it goes to.
+    /// The archive could not be written to its destination.
     #[error("could not write it to its end")]
     Write(#[source] io::Error),
-    /// It is something else, cut off, or changed on its way.
+    /// The input is not an archive, is truncated, or was corrupted.
     #[error("it is no exported machine, or damaged")]
     Damaged(#[source] io::Error),
-    /// It has what a file of ours never has.
+    /// The archive has an entry that rmachine never writes.
     #[error("it is damaged: {0}")]
     Content(String),
 }
 
-/// An archive in the making.
+/// An archive that is being written.
 pub struct Archive<W: Write> {
     tar: tar::Builder<zstd::Encoder<'static, W>>,
     sums: String,
 }
 
 impl<W: Write> Archive<W> {
-    /// An empty one.
+    /// Starts an empty archive.
     pub fn new(to: W) -> Result<Self, ArchiveError> {
         let mut encoder = zstd::Encoder::new(to, LEVEL).map_err(ArchiveError::Write)?;
         encoder.include_checksum(true).map_err(ArchiveError::Write)?;
@@ -58,7 +58,7 @@ impl<W: Write> Archive<W> {
         self.append(name, contents.len() as u64, contents, &|| false)
     }
 
-    /// Adds a file of the disk.
+    /// Adds a file from the disk.
     pub fn add_file(
         &mut self,
         name: &str,
@@ -70,7 +70,7 @@ impl<W: Write> Archive<W> {
         self.append(name, size, file, give_up)
     }
 
-    /// Adds the checksums, and gives back what it was written to.
+    /// Appends the checksums, and returns the writer.
     pub fn finish(mut self) -> Result<W, ArchiveError> {
         let sums = std::mem::take(&mut self.sums);
         self.add(SUMS, sums.as_bytes())?;
@@ -103,8 +103,8 @@ impl<W: Write> Archive<W> {
     }
 }
 
-/// Reads an archive in one go. `take` gets each file with its name, its size and its contents; what it made of them
-/// counts only once this function has returned without an error, for the checksums come last.
+/// Reads an archive in one pass, and calls `take` with each file's name, size and contents. The checksums come last, so
+/// the files can be trusted only after this function has succeeded.
 pub fn read_archive<E: From<ArchiveError>>(
     from: impl Read,
     give_up: &dyn Fn() -> bool,
@@ -150,7 +150,7 @@ pub fn read_archive<E: From<ArchiveError>>(
     }
 }
 
-/// What is read, with its checksum.
+/// A reader that computes the checksum of the bytes it reads.
 struct HashingReader<'a, R> {
     source: R,
     hasher: Sha256,

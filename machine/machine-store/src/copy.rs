@@ -1,5 +1,5 @@
-//! Copies large files with holes in them, such as disks: at once where the filesystem can share their contents
-//! (btrfs, XFS), else only what is no hole.
+//! Copies large sparse files, such as disks. It shares their blocks where the filesystem can (btrfs, XFS), and
+//! otherwise copies only the data between the holes.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, Write as _};
@@ -11,16 +11,15 @@ use rustix::io::Errno;
 
 use crate::StoreError;
 
-/// What is copied between two questions whether to give up.
+/// The number of bytes copied between two checks for cancellation.
 const CHUNK: u64 = 64 << 20;
 
-/// Zeros are looked for in pieces of this size: a cluster of a qcow2 disk.
+/// The block size for detecting zeros, which is one cluster of a qcow2 disk.
 const BLOCK: usize = 64 << 10;
-/// What running machines may still write.
+/// The space that is left free for running machines to write.
 const LEFT_FREE: u64 = 256 << 20;
 
-/// Copies `from` into the new file `to` and brings it to the disk. When `give_up` says so, or after an error, nothing is
-/// left of `to`.
+/// Copies `from` to the new file `to`, and syncs it. `to` is removed after an error, or if `give_up` returns true.
 pub fn copy_file(from: &Path, to: &Path, give_up: &dyn Fn() -> bool) -> Result<(), StoreError> {
     let mut source = File::open(from).map_err(|source| StoreError::Read { path: from.to_owned(), source })?;
     let write = |source| StoreError::Write { path: to.to_owned(), source };
@@ -36,7 +35,7 @@ pub fn copy_file(from: &Path, to: &Path, give_up: &dyn Fn() -> bool) -> Result<(
     })
 }
 
-/// Refuses what would fill the disk that `dir` is on: machines stand still when theirs cannot grow.
+/// Fails if `bytes` would fill the disk that `dir` is on, because machines halt when their disks cannot grow.
 pub fn check_room(dir: &Path, bytes: u64) -> Result<(), StoreError> {
     let stat = statvfs(dir).map_err(io::Error::from);
     stat.and_then(|stat| enough(&stat, bytes))
@@ -52,7 +51,7 @@ fn enough(stat: &StatVfs, bytes: u64) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::StorageFull, what))
 }
 
-/// Writes all that `source` gives into the new file `to`, with holes where it gives zeros.
+/// Writes all of `source` to the new file `to`, with holes in place of zeros.
 pub fn write_sparse(source: &mut dyn io::Read, to: &Path, give_up: &dyn Fn() -> bool) -> io::Result<()> {
     let mut target = OpenOptions::new().write(true).create_new(true).mode(0o600).open(to)?;
     let mut block = vec![0; BLOCK];
@@ -115,7 +114,7 @@ fn copy(source: &mut File, target: &mut File, give_up: &dyn Fn() -> bool) -> io:
     Ok(())
 }
 
-/// Where the next data or hole begins, if there is one.
+/// Returns where the next data or hole begins, if there is one.
 fn next(file: &File, from: SeekFrom) -> io::Result<Option<u64>> {
     match seek(file, from) {
         Ok(at) => Ok(Some(at)),

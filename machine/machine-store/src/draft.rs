@@ -1,4 +1,4 @@
-//! A directory in the making: it appears under its name as a whole, or never.
+//! Builds a directory that appears under its final name atomically.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -10,7 +10,7 @@ use replace_file::directory_of;
 use crate::StoreError;
 use crate::file::sync_dir;
 
-/// A directory in the making. Unless it is finished, it is removed when it is dropped.
+/// A directory under construction. Unless it is finished, it is removed when it is dropped.
 #[derive(Debug)]
 pub struct Draft {
     path: PathBuf,
@@ -19,8 +19,8 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// An empty one beside `target`, for its owner only. What ended processes left of earlier ones is removed: the
-    /// caller holds the lock of whatever `target` belongs to.
+    /// Creates an empty, private draft beside `target`, and removes the drafts of dead processes. The caller holds the
+    /// lock that protects `target`.
     pub fn begin(target: &Path) -> Result<Self, StoreError> {
         let path = replace_file::unique_temporary(target);
         let parent = directory_of(target);
@@ -39,16 +39,16 @@ impl Draft {
         Ok(Self { path, target: target.to_owned(), finished: false })
     }
 
-    /// Where it is while it is made.
+    /// Returns the draft's temporary path.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Gives it its name. What has that name already is replaced.
+    /// Renames the draft to its target, replacing any existing directory.
     ///
     /// # Errors
-    /// The disk; then all is as before.
+    /// A file system operation failed, in which case nothing has changed.
     pub fn finish(mut self) -> Result<(), StoreError> {
         let failed = |source| StoreError::Write { path: self.target.clone(), source };
         sync_dir(&self.path).map_err(failed)?;
@@ -81,7 +81,8 @@ impl Drop for Draft {
     }
 }
 
-/// What a draft is to become, or what is being removed was: `.NAME.PID.NUMBER.tmp`, where `NAME` may have dots too.
+/// Extracts `NAME`, which may contain dots, from the temporary name `.NAME.PID.NUMBER.tmp` of a draft or of a directory
+/// being removed.
 pub(crate) fn name_of(file: &str) -> Option<&str> {
     let (rest, number) = file.strip_prefix('.')?.strip_suffix(".tmp")?.rsplit_once('.')?;
     let (name, pid) = rest.rsplit_once('.')?;

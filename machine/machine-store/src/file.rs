@@ -1,4 +1,4 @@
-//! Files that are either the old or the new ones, never half of each.
+//! Atomic file writes: readers see either the old or the new contents.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -17,13 +17,13 @@ pub fn write_atomic(path: &Path, contents: &[u8], mode: u32) -> Result<(), Store
     replace(path, contents, mode, Durability::Synced)
 }
 
-/// As [`write_atomic`] towards other processes, but a crash of this computer may still lose it:
-/// for files of a machine that is not finished. [`sync_files`] makes up for it later.
+/// Replaces a file atomically but without `fsync`, so a crash of this computer may lose it. It is meant for unfinished
+/// machines, whose files [`sync_files`] syncs later.
 pub fn write_unsynced(path: &Path, contents: &[u8], mode: u32) -> Result<(), StoreError> {
     replace(path, contents, mode, Durability::Unsynced)
 }
 
-/// Brings the plain files of a directory, up to `largest` bytes each, and the directory itself to the disk.
+/// Syncs a directory, and its regular files of up to `largest` bytes each, to disk.
 pub fn sync_files(dir: &Path, largest: u64) -> Result<(), StoreError> {
     let failed = |source| StoreError::Write { path: dir.to_owned(), source };
     let is_small = |entry: &fs::DirEntry| {
@@ -35,8 +35,8 @@ pub fn sync_files(dir: &Path, largest: u64) -> Result<(), StoreError> {
     sync_dir(dir).map_err(failed)
 }
 
-/// Brings these files and their directories to the disk, all at once: a disk that is asked for several
-/// commits together needs hardly longer than for one.
+/// Syncs these files and their directories in parallel, because a disk needs hardly longer for several commits than for
+/// one.
 pub fn sync_paths(files: &[PathBuf]) -> Result<(), StoreError> {
     let sync = |path: &Path| {
         let synced = File::open(path).and_then(|file| file.sync_all());
@@ -60,7 +60,7 @@ fn replace(path: &Path, contents: &[u8], mode: u32, durability: Durability) -> R
     .map_err(|source| StoreError::Write { path: path.to_owned(), source })
 }
 
-/// The contents of a file.
+/// Reads the contents of a file.
 pub fn read(path: &Path) -> Result<Vec<u8>, StoreError> {
     fs::read(path).map_err(|source| StoreError::Read { path: path.to_owned(), source })
 }

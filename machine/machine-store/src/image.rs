@@ -1,5 +1,5 @@
-//! Releases that machines boot, as directories `images/ID/`. `ID` is the version and the first digits
-//! of the manifest's digest, so that two builds of one version lie side by side.
+//! Releases that machines boot, as directories `images/ID/`. `ID` is the version and the first digits of the manifest's
+//! digest, so that two builds of one version can coexist.
 //!
 //! A release is copied in and checked once. Later uses compare sizes and times only.
 
@@ -20,14 +20,14 @@ use crate::{Store, StoreError};
 const STAMP: &str = ".verified.json";
 const LOCK_LIMIT: Duration = Duration::from_secs(60);
 
-/// A release in the store, checked.
+/// A verified release in the store.
 #[derive(Clone, Debug)]
 pub struct Image {
-    /// Name of its directory.
+    /// The name of the image's directory.
     pub id: String,
-    /// Its directory, absolute.
+    /// The absolute path of the image's directory.
     pub dir: PathBuf,
-    /// What it says of itself.
+    /// The image's manifest.
     pub manifest: Manifest,
 }
 
@@ -37,40 +37,40 @@ pub enum ImageError {
     /// There is no release in that directory.
     #[error("there is no image in {}: it has no {MANIFEST_FILE}", .0.display())]
     NoManifest(PathBuf),
-    /// The manifest is not readable as one.
+    /// The manifest cannot be parsed.
     #[error("{} is not a valid manifest of an image", path.display())]
     Manifest {
-        /// Which file.
+        /// The manifest's path.
         path: PathBuf,
-        /// Why.
+        /// The JSON parser's error.
         #[source]
         source: serde_json::Error,
     },
-    /// Written by another version of the builder.
+    /// The manifest was written by another version of the builder.
     #[error("{} has format {found}, this rmachine reads format {FORMAT}", path.display())]
     Format {
-        /// Which file.
+        /// The manifest's path.
         path: PathBuf,
-        /// What it says.
+        /// The format version in the manifest.
         found: u32,
     },
     /// A name in the manifest leads out of the directory, or is missing from the list.
     #[error("{} lists the file name `{name}`, which cannot be", path.display())]
     FileName {
-        /// Which manifest.
+        /// The manifest's path.
         path: PathBuf,
-        /// Which name.
+        /// The invalid file name.
         name: String,
     },
     /// A file differs from what the manifest says.
     #[error("{} is damaged: {what}", path.display())]
     Damaged {
-        /// Which file.
+        /// The path of the damaged file.
         path: PathBuf,
-        /// How.
+        /// How the file differs from the manifest.
         what: String,
     },
-    /// No image of that name.
+    /// No image has this name.
     #[error("there is no image `{0}` in the store")]
     NoImage(String),
     /// The store could not be read or written.
@@ -87,25 +87,25 @@ struct FileStamp {
 }
 
 impl Image {
-    /// The kernel to boot.
+    /// Returns the path of the kernel to boot.
     #[must_use]
     pub fn kernel(&self) -> PathBuf {
         self.dir.join(&self.manifest.kernel)
     }
 
-    /// Its initramfs.
+    /// Returns the path of the image's initramfs.
     #[must_use]
     pub fn initramfs(&self) -> PathBuf {
         self.dir.join(&self.manifest.initramfs)
     }
 
-    /// Bytes of all its files.
+    /// Returns the total size of the image's files, in bytes.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.manifest.files.values().map(|file| file.size).sum()
     }
 
-    /// Brings a release directory into the store, unless it is there, and returns it checked.
+    /// Copies a release directory into the store, unless it is already there, and returns the verified image.
     pub fn add(store: &Store, source: &Path) -> Result<Self, ImageError> {
         let (bytes, manifest) = read_manifest(source)?;
         let id = id_of(&manifest, &bytes);
@@ -130,7 +130,7 @@ impl Image {
         Ok(image)
     }
 
-    /// An image of the store by its id, or the newest whose version or id begins so.
+    /// Finds an image by its id, or else the newest image whose version or id begins with `wanted`.
     pub fn find(store: &Store, wanted: &str) -> Result<Self, ImageError> {
         if let Err(error @ ImageError::Format { .. }) = read_manifest(&store.images().join(wanted)) {
             return Err(error);
@@ -143,12 +143,12 @@ impl Image {
         Ok(image)
     }
 
-    /// The newest image of the store, if there is one.
+    /// Returns the newest image of the store, if there is one.
     pub fn newest(store: &Store) -> Result<Option<Self>, ImageError> {
         Ok(Self::list(store)?.pop())
     }
 
-    /// All images that can be read, oldest first: by version, then by the time they came.
+    /// Returns all images that can be read, oldest first: by version, then by the time they were added.
     pub fn list(store: &Store) -> Result<Vec<Self>, ImageError> {
         let entries = match fs::read_dir(store.images()) {
             Ok(entries) => entries,
@@ -187,13 +187,13 @@ impl Image {
         Ok(write_atomic(&self.dir.join(STAMP), &stamp, 0o600)?)
     }
 
-    /// Removes it. The caller knows that no machine needs it.
+    /// Removes the image. The caller has checked that no machine needs it.
     pub fn remove(self, store: &Store) -> Result<(), ImageError> {
         let _lock = store.lock_images(LOCK_LIMIT)?;
         Ok(fs::remove_dir_all(&self.dir).map_err(|source| StoreError::Remove { path: self.dir, source })?)
     }
 
-    /// Believes an earlier [`Self::verify`] when no file changed since.
+    /// Checks the image, but trusts an earlier [`Self::verify`] if no file has changed since.
     fn check_quickly(&self) -> Result<(), ImageError> {
         self.check_manifest()?;
         let stamp: Option<BTreeMap<String, FileStamp>> =
@@ -201,7 +201,7 @@ impl Image {
         if stamp.is_some() && stamp == self.stamps().ok() { Ok(()) } else { self.verify() }
     }
 
-    /// The id holds the digest that the manifest had when the image was added.
+    /// Checks the manifest against the image's id, which holds the manifest's digest from when the image was added.
     fn check_manifest(&self) -> Result<(), ImageError> {
         let (bytes, manifest) = read_manifest(&self.dir)?;
         if id_of(&manifest, &bytes) == self.id {

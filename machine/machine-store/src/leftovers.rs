@@ -15,7 +15,7 @@ const LEFTOVERS: &str = "leftovers";
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Store {
-    /// The id that tags this store's resources at providers. Generated on first use.
+    /// Returns the id that tags this store's resources at providers. Generated on first use.
     pub fn id(&self) -> Result<Uuid, StoreError> {
         let _lock = self.lock("id", "the id of the store", LOCK_TIMEOUT, &|| false)?;
         let path = self.root().join("id");
@@ -35,7 +35,7 @@ impl Store {
             .map_err(|source| StoreError::Write { path: dir, source })
     }
 
-    /// The root of the store that this one is a leftover of, or else its own.
+    /// Returns the root of the main store if this store is a leftover, and otherwise this store's own root.
     #[must_use]
     pub fn main_root(&self) -> &std::path::Path {
         let root = self.root();
@@ -47,7 +47,7 @@ impl Store {
         }
     }
 
-    /// Every leftover machine with the store that holds it.
+    /// Returns every leftover machine with the store that holds it.
     pub fn leftovers(&self) -> Result<Vec<(Self, Record)>, StoreError> {
         let dir = self.root().join(LEFTOVERS);
         let mut leftovers = Vec::new();

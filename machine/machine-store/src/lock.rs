@@ -1,5 +1,5 @@
-//! Locks between rmachine processes: `flock` on files in `locks/`, freed by the kernel when their
-//! holder dies. They lie outside the machines' directories, so that removing a machine keeps its lock.
+//! Locks between rmachine processes: `flock` on files in `locks/`, freed by the kernel when their holder dies. They are
+//! outside the machines' directories, so that removing a machine keeps its lock.
 //!
 //! A `create` announces its machines by locks before they have records. Otherwise another `create` of the same
 //! cluster would take them for abandoned ones.
@@ -16,7 +16,7 @@ use crate::StoreError;
 pub struct Lock(#[expect(dead_code, reason = "held for its drop")] File);
 
 const POLL: Duration = Duration::from_millis(20);
-/// A wait shorter than this is not worth a word.
+/// How long a wait for a lock lasts before it is reported.
 const REPORT_AFTER: Duration = Duration::from_secs(1);
 
 impl Lock {

@@ -13,20 +13,20 @@ use crate::{Draft, StoreError, write_atomic};
 
 const DIRECTORY: &str = "snapshots";
 const RECORD: &str = "snapshot.json";
-/// The disk, as the driver copied it.
+/// The file that holds the disk, as the driver copied it.
 const DISK: &str = "disk";
 
-/// What is kept of a snapshot.
+/// The metadata of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Snapshot {
-    /// Its name.
+    /// The snapshot's name.
     pub name: String,
-    /// RFC 3339.
+    /// The creation time, in RFC 3339 format.
     pub created: String,
-    /// Whether the machine ran at that moment: its disk is as after a power cut.
+    /// Whether the machine was running during the snapshot. If so, the disk is as after a power cut.
     pub running: bool,
-    /// Bytes that it takes here.
+    /// The bytes that the snapshot occupies on this workstation.
     #[serde(skip)]
     pub size: u64,
 }
@@ -38,13 +38,13 @@ pub struct Snapshots {
 }
 
 impl Snapshots {
-    /// Those in this machine's directory.
+    /// Returns the snapshots in this machine's directory.
     #[must_use]
     pub fn of(machine: &Path) -> Self {
         Self { dir: machine.join(DIRECTORY) }
     }
 
-    /// All, the oldest first.
+    /// Lists all snapshots, the oldest first.
     pub fn list(&self) -> Result<Vec<Snapshot>, StoreError> {
         let entries = match fs::read_dir(&self.dir) {
             Ok(entries) => entries,
@@ -60,19 +60,19 @@ impl Snapshots {
         Ok(all)
     }
 
-    /// The snapshot of this name, if there is one.
+    /// Returns the snapshot of this name, if there is one.
     pub fn find(&self, name: &str) -> Result<Option<Snapshot>, StoreError> {
         Ok(self.list()?.into_iter().find(|snapshot| snapshot.name == name))
     }
 
-    /// Where its disk is.
+    /// Returns the path of a snapshot's disk.
     #[must_use]
     pub fn disk(&self, name: &str) -> PathBuf {
         self.dir.join(name).join(DISK)
     }
 
-    /// Makes one, or replaces that of the same name: `copy` is given the new file for the disk. If it fails, nothing has
-    /// changed.
+    /// Creates a snapshot, replacing any of the same name. `copy` gets the path to write the disk to. After a failure,
+    /// nothing has changed.
     pub fn make<E: From<StoreError>>(
         &self,
         snapshot: &Snapshot,
@@ -86,7 +86,7 @@ impl Snapshots {
         Ok(draft.finish()?)
     }
 
-    /// Removes one.
+    /// Removes a snapshot.
     pub fn remove(&self, name: &str) -> Result<(), StoreError> {
         let path = self.dir.join(name);
         // First out of sight, then piece by piece: no reader sees half of it.
@@ -96,7 +96,7 @@ impl Snapshots {
         fs::remove_dir_all(&aside).map_err(failed)
     }
 
-    /// Removes what killed processes left. The caller holds the machine's lock, so it is not in use.
+    /// Removes the temporary files of killed processes. The caller holds the machine's lock, so they are not in use.
     fn sweep(&self) {
         for entry in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
             if name_of(&entry.file_name().to_string_lossy()).is_some() {

@@ -1,4 +1,4 @@
-//! The store itself: directories, records, who may touch what.
+//! The store's directories, records and locks.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -23,63 +23,63 @@ pub struct Store {
 }
 
 impl Store {
-    /// The store in this directory, which need not exist yet: reading commands make nothing.
+    /// Opens the store in this directory. The directory need not exist, and read-only commands do not create it.
     pub fn at(root: &Path) -> Result<Self, StoreError> {
         let root =
             std::path::absolute(root).map_err(|source| StoreError::Read { path: root.to_owned(), source })?;
         Ok(Self { root, on_wait: |_| {} })
     }
 
-    /// The same, and `on_wait` learns what another rmachine works on when a lock of it takes a while.
+    /// Sets a callback that gets a description of the locked object when waiting for another rmachine takes a while.
     #[must_use]
     pub fn on_wait(mut self, on_wait: fn(&str)) -> Self {
         self.on_wait = on_wait;
         self
     }
 
-    /// Its directory, absolute.
+    /// Returns the store's absolute path.
     #[must_use]
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// Directory of the authority and the client.
+    /// Returns the directory of the CA and the client certificate.
     #[must_use]
     pub fn certs(&self) -> PathBuf {
         self.root.join("certs")
     }
 
-    /// Directory of a machine.
+    /// Returns the directory of a machine.
     #[must_use]
     pub fn machine(&self, name: &MachineName) -> PathBuf {
         self.root.join("machines").join(name.as_str())
     }
 
-    /// Directory of the images.
+    /// Returns the directory of the images.
     #[must_use]
     pub fn images(&self) -> PathBuf {
         self.root.join("images")
     }
 
-    /// Directory of an image that is not whole yet.
+    /// Returns the directory for unfinished image downloads.
     #[must_use]
     pub fn downloads(&self) -> PathBuf {
         self.images().join(".download")
     }
 
-    /// Directory of what can be found out again.
+    /// Returns the directory for cached data, which can be recreated.
     #[must_use]
     pub fn cache(&self) -> PathBuf {
         self.root.join("cache")
     }
 
-    /// Directory of serial logs of machines that never got ready.
+    /// Returns the directory of serial logs of machines that never got ready.
     #[must_use]
     pub fn failed(&self) -> PathBuf {
         self.root.join("failed")
     }
 
-    /// Makes a directory of the store, for its owner only.
+    /// Creates a directory in the store that only its owner can access.
     pub fn make_dir(&self, dir: &Path) -> Result<(), StoreError> {
         DirBuilder::new()
             .recursive(true)
@@ -98,14 +98,14 @@ impl Store {
         self.lock(&format!("machine-{name}"), &format!("machine `{name}`"), limit, give_up)
     }
 
-    /// Whether another rmachine works on this machine right now.
+    /// Returns whether another rmachine works on this machine right now.
     #[must_use]
     pub fn is_locked(&self, name: &MachineName) -> bool {
         matches!(self.lock_machine(name, Duration::ZERO, &|| false), Err(StoreError::Busy { .. }))
     }
 
-    /// Says that this machine is being made, from before it has a record and for as long as the lock is
-    /// held. Nothing if another rmachine says so already.
+    /// Announces that this machine is being created, even before it has a record, for as long as the returned lock is
+    /// held. Returns `None` if another rmachine has already announced it.
     pub fn announce(&self, name: &MachineName) -> Result<Option<Lock>, StoreError> {
         match self.lock(&format!("making-{name}"), &format!("machine `{name}`"), Duration::ZERO, &|| false) {
             Ok(lock) => Ok(Some(lock)),
@@ -114,13 +114,13 @@ impl Store {
         }
     }
 
-    /// Whether an rmachine makes this machine right now.
+    /// Returns whether an rmachine is creating this machine right now.
     #[must_use]
     pub fn is_announced(&self, name: &MachineName) -> bool {
         matches!(self.announce(name), Ok(None))
     }
 
-    /// Waits until no other rmachine makes keys of the store.
+    /// Waits until no other rmachine generates keys of the store.
     pub fn lock_certs(&self, limit: Duration) -> Result<Lock, StoreError> {
         self.lock("certs", "the keys of the store", limit, &|| false)
     }
@@ -130,7 +130,7 @@ impl Store {
         self.lock(&format!("cluster-{name}"), &format!("cluster `{name}`"), limit, &|| false)
     }
 
-    /// Directory of everything about a cluster.
+    /// Returns a cluster's directory.
     #[must_use]
     pub fn cluster(&self, name: &MachineName) -> PathBuf {
         self.root.join("clusters").join(name.as_str())
@@ -189,7 +189,7 @@ impl Store {
         Lock::take(&dir.join(file), what, limit, give_up, self.on_wait)
     }
 
-    /// Names of all machines, in natural order without regard to case.
+    /// Returns the names of all machines, in natural order without regard to case.
     pub fn names(&self) -> Result<Vec<MachineName>, StoreError> {
         let dir = self.root.join("machines");
         let entries = match fs::read_dir(&dir) {
@@ -209,23 +209,23 @@ impl Store {
         Ok(names)
     }
 
-    /// Whether there is anything of that name, be it whole or not. A store that cannot be read is no answer: see
-    /// [`Self::has`].
+    /// Returns whether a machine of this name exists, finished or not. Use [`Self::has`] to detect a store that cannot
+    /// be read.
     #[must_use]
     pub fn exists(&self, name: &MachineName) -> bool {
         self.has(name).unwrap_or(false)
     }
 
-    /// Whether there is anything of that name, be it whole or not.
+    /// Returns whether a machine of this name exists, finished or not.
     ///
     /// # Errors
-    /// This user may not look, or the disk does not answer.
+    /// The user lacks permission, or the disk failed.
     pub fn has(&self, name: &MachineName) -> Result<bool, StoreError> {
         is_there(&self.machine(name))
     }
 
-    /// Whether a create was ended before it could write a record: there is a directory, with nothing in
-    /// it or with half a record.
+    /// Returns whether a create was ended before it could write a record: there is a directory, with nothing in it or
+    /// with half a record.
     #[must_use]
     pub fn is_unrecorded(&self, name: &MachineName) -> bool {
         let half = |entry: fs::DirEntry| {
@@ -244,7 +244,7 @@ impl Store {
         self.is_unrecorded(name)
     }
 
-    /// The error for a word that names no machine.
+    /// Returns the error for a word that names no machine.
     #[must_use]
     pub fn missing(&self, word: &str) -> StoreError {
         let names = self.names().unwrap_or_default();
@@ -254,7 +254,7 @@ impl Store {
         }
     }
 
-    /// The record of a machine.
+    /// Loads the record of a machine.
     pub fn load(&self, name: &MachineName) -> Result<Record, StoreError> {
         if !self.has(name)? {
             return Err(match self.new_name(name) {
@@ -280,7 +280,7 @@ impl Store {
         self.save_in(&self.machine(&record.name), record)
     }
 
-    /// The same for a machine whose directory is still a draft.
+    /// Writes the record of a machine whose directory is still a draft.
     pub fn save_in(&self, dir: &Path, record: &Record) -> Result<(), StoreError> {
         self.make_dir(dir)?;
         keep_legacy(dir)?;
@@ -294,8 +294,8 @@ impl Store {
         write(&dir.join(CONFIG), &text, 0o600)
     }
 
-    /// Gives a machine's directory another name, and remembers that for those who ask for the old one. The caller holds
-    /// the locks of both, and knows that the new name is free.
+    /// Renames a machine's directory, and records the new name for commands that use the old name. The caller holds the
+    /// locks of both names, and has checked that the new name is free.
     pub fn rename(&self, from: &MachineName, to: &MachineName) -> Result<(), StoreError> {
         let failed = |source| StoreError::Write { path: self.machine(to), source };
         fs::rename(self.machine(from), self.machine(to)).map_err(failed)?;
@@ -305,7 +305,7 @@ impl Store {
         write_unsynced(&notes.join(from.as_str()), to.as_str().as_bytes(), 0o600)
     }
 
-    /// What a machine is called that once had this name, however often it was renamed.
+    /// Returns the current name of the machine that once had this name, following any number of renames.
     fn new_name(&self, name: &MachineName) -> Option<MachineName> {
         let mut name = name.clone();
         // Names may go round in a circle.
@@ -319,8 +319,8 @@ impl Store {
         None
     }
 
-    /// Removes what killed processes left of machines that they copied, imported or removed: disks, which may be large.
-    /// Whose lock is held is still being worked on.
+    /// Removes the disks that killed processes left behind while copying, importing or removing machines. Locked
+    /// machines are skipped, since they are still being worked on.
     pub fn sweep(&self) {
         for entry in fs::read_dir(self.root.join("machines")).into_iter().flatten().flatten() {
             let file = entry.file_name();
@@ -333,8 +333,7 @@ impl Store {
         }
     }
 
-    /// Removes a machine's directory: it is gone at once, or still there whole. The caller holds the
-    /// machine's lock.
+    /// Removes a machine's directory atomically. The caller holds the machine's lock.
     pub fn remove(&self, name: &MachineName) -> Result<(), StoreError> {
         let dir = self.machine(name);
         let aside = replace_file::unique_temporary(&dir);
@@ -353,7 +352,7 @@ impl Store {
     }
 }
 
-/// Whether a file or directory is there; that one may not look is an error, not a no.
+/// Returns whether a file or directory exists. A lack of permission is an error.
 pub fn is_there(path: &Path) -> Result<bool, StoreError> {
     match fs::symlink_metadata(path) {
         Ok(_) => Ok(true),
@@ -362,7 +361,7 @@ pub fn is_there(path: &Path) -> Result<bool, StoreError> {
     }
 }
 
-/// docker-machine cannot read our records, so its own stays beside them, as it does at its own upgrades.
+/// Keeps docker-machine's record beside ours, which it cannot read. docker-machine does the same at its own upgrades.
 fn keep_legacy(dir: &Path) -> Result<(), StoreError> {
     let (config, backup) = (dir.join(CONFIG), dir.join("config.json.bak"));
     let Ok(text) = fs::read(&config) else { return Ok(()) };

@@ -1,7 +1,7 @@
-//! Reads what docker-machine's last release kept of a machine, version 3 of `config.json`, as a record of ours.
+//! Converts version 3 of `config.json`, which docker-machine's last release wrote, into our record.
 //!
-//! Such a machine is finished, its lists may be `null`, and its paths are absolute. What a driver of ours does not
-//! know is left in the driver's data: a token or the number of a key is needed to remove the machine.
+//! Such a machine is finished, its lists may be `null`, and its paths are absolute. Unknown fields stay in the driver's
+//! data, because a token or a key's id is needed to remove the machine.
 
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
@@ -11,8 +11,8 @@ use crate::{CONFIG_VERSION, Progress};
 /// The last version that docker-machine wrote.
 pub(crate) const LAST_VERSION: u64 = 3;
 
-/// Turns such a record into one of ours. `text` is the whole file: it gives the machine an identity that stays the
-/// same until the record is written anew.
+/// Converts a docker-machine record into our format. The machine's id is derived from `text`, the whole file, so it
+/// stays the same until the record is rewritten.
 pub(crate) fn upgrade(mut record: Value, text: &[u8]) -> Value {
     let id = identity(text);
     let store = record["Driver"]["StorePath"].as_str().unwrap_or_default().trim_end_matches('/').to_owned();
@@ -47,7 +47,7 @@ pub(crate) fn upgrade(mut record: Value, text: &[u8]) -> Value {
     record
 }
 
-/// docker-machine keeps the tags as one text, and no identity.
+/// Converts a droplet's data, in which docker-machine stores the tags as one string and has no machine id.
 fn droplet(driver: &mut Map<String, Value>, id: Uuid) {
     let tags = driver.get("Tags").and_then(Value::as_str).unwrap_or_default();
     let tags: Vec<&str> = tags.split(',').map(str::trim).filter(|tag| !tag.is_empty()).collect();
@@ -64,7 +64,7 @@ fn make_relative(path: &mut Value, store: &str) {
     }
 }
 
-/// What is `null` in Go's JSON is empty.
+/// Removes `null` values, which mean "empty" in Go's JSON.
 fn drop_nulls(value: &mut Value) {
     if let Some(fields) = value.as_object_mut() {
         fields.retain(|_, field| !field.is_null());
@@ -72,7 +72,7 @@ fn drop_nulls(value: &mut Value) {
     }
 }
 
-/// FNV-1a over the file, marked as an identity of a custom kind (RFC 9562, version 8).
+/// Derives a custom UUID (RFC 9562, version 8) from the file's FNV-1a hash.
 fn identity(text: &[u8]) -> Uuid {
     const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;
     let hash = text.iter().fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58d_u128, |hash, byte| {

@@ -1,4 +1,4 @@
-//! Names and shapes a machine is described by: what `config.json` holds and what commands print.
+//! The types that describe a machine: what `config.json` holds and what commands print.
 //!
 //! Plain values only. Nothing here touches a disk, a clock or a network.
 

@@ -1,11 +1,12 @@
-//! The name of a machine: also a directory of the store and, without what no host name has, its host name.
+//! A machine's name, which also names its directory in the store and, after normalisation, is its host name.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// A name that is safe as a directory. docker-machine takes the same, but longer ones too.
+/// A machine name that is safe to use as a directory name. docker-machine accepts the same characters, but also longer
+/// names.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct MachineName {
@@ -15,13 +16,13 @@ pub struct MachineName {
 /// Why a text is not a valid machine name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
-    /// Nothing was given.
+    /// The name is empty.
     #[error("a machine name cannot be empty")]
     Empty,
-    /// Longer than a host name can be.
+    /// The name is longer than a host name can be.
     #[error("`{0}` is not a valid machine name: it is longer than 63 characters")]
     TooLong(String),
-    /// A character that docker-machine does not take either.
+    /// The name has an invalid character, which docker-machine rejects too.
     #[error(
         "`{0}` is not a valid machine name: use letters, digits, `-` and `.`, and begin with a letter or digit"
     )]
@@ -29,13 +30,13 @@ pub enum NameError {
 }
 
 impl MachineName {
-    /// As text.
+    /// Returns the name as text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// As a host name and in certificates: no label is empty there, or begins or ends with a `-`.
+    /// Returns the name as a host name, also for certificates. No label is empty, or begins or ends with `-`.
     #[must_use]
     pub fn host_name(&self) -> String {
         let labels =

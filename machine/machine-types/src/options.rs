@@ -1,30 +1,29 @@
-//! What the user asked of a machine, whatever its driver. The keys are docker-machine's, so that
-//! `inspect --format '{{.HostOptions…}}'` of old scripts keeps working. All paths are relative to
-//! the store.
+//! The options of a machine that do not depend on its driver. The keys are docker-machine's, so that `inspect --format
+//! '{{.HostOptions…}}'` of old scripts keeps working. All paths are relative to the store.
 
 use serde::{Deserialize, Serialize};
 
 use crate::MachineName;
 
-/// Everything the user asked for that is not the driver's own.
+/// All options of a machine except the driver's own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HostOptions {
-    /// How the engine runs.
+    /// The engine's options.
     pub engine_options: EngineOptions,
-    /// How the machine finds others.
+    /// The options by which the machine finds the others of its swarm.
     pub swarm_options: SwarmOptions,
-    /// Where its keys are.
+    /// The paths of the machine's keys.
     pub auth_options: AuthOptions,
-    /// A file with an Ignition config of the user's, merged into the machine's own, or empty.
+    /// The path of the user's Ignition config, which is merged into the machine's config, or empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub ignition: String,
-    /// The cluster whose network it is on.
+    /// The cluster whose network the machine is on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<MachineName>,
 }
 
-/// How the engine of a machine runs.
+/// The options of a machine's engine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct EngineOptions {
@@ -32,11 +31,11 @@ pub struct EngineOptions {
     pub arbitrary_flags: Vec<String>,
     /// `NAME=value` for the engine's environment.
     pub env: Vec<String>,
-    /// Registries that may be spoken to without TLS.
+    /// Registries that may be contacted without TLS.
     pub insecure_registry: Vec<String>,
     /// `key=value` labels.
     pub labels: Vec<String>,
-    /// Mirrors asked before the real registry.
+    /// Mirrors that are tried before the real registry.
     pub registry_mirror: Vec<String>,
     /// Storage driver, or empty for the engine's choice.
     pub storage_driver: String,
@@ -49,11 +48,11 @@ pub struct EngineOptions {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SwarmOptions {
-    /// Whether it takes part at all.
+    /// Whether the machine is part of a swarm.
     pub is_swarm: bool,
-    /// Whether it leads.
+    /// Whether the machine is a swarm master.
     pub master: bool,
-    /// Address it announces, or empty for its own.
+    /// The address that the machine advertises, or empty for its own address.
     pub address: String,
     /// Discovery URL, or empty.
     pub discovery: String,
@@ -63,9 +62,9 @@ pub struct SwarmOptions {
     pub image: String,
     /// Placement strategy.
     pub strategy: String,
-    /// `key=value` for a master.
+    /// Extra `key=value` flags for a master.
     pub arbitrary_flags: Vec<String>,
-    /// `key=value` for a member.
+    /// Extra `key=value` flags for a member.
     pub arbitrary_join_flags: Vec<String>,
     /// Classic Swarm's switch for unfinished features.
     pub is_experimental: bool,
@@ -75,11 +74,11 @@ pub struct SwarmOptions {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AuthOptions {
-    /// Directory of the authority.
+    /// The CA's directory.
     pub cert_dir: String,
-    /// The authority's certificate.
+    /// The CA's certificate.
     pub ca_cert_path: String,
-    /// The authority's key.
+    /// The CA's key.
     pub ca_private_key_path: String,
     /// The client's certificate.
     pub client_cert_path: String,

@@ -1,4 +1,4 @@
-//! One machine as `config.json` keeps it.
+//! One machine as `config.json` stores it.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -12,49 +12,48 @@ pub const CONFIG_VERSION: u32 = 4;
 /// number makes release 0.2.0 refuse a machine that it would take for amd64.
 pub const ARCH_CONFIG_VERSION: u32 = 5;
 
-/// How far `create` came. Each step can be repeated without harm, so an interrupted create starts
-/// over and finds done what is done.
+/// The progress of `create`. Each step is idempotent, so an interrupted create starts over and skips finished work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Progress {
     /// The record is written, nothing else is certain.
     Recorded,
-    /// Keys and certificates are there.
+    /// Keys and certificates exist.
     Keys,
-    /// The driver may have made something: a disk, a process, a server that costs money.
+    /// The driver may have created something: a disk, a process, a server that costs money.
     Driver,
     /// The machine answered over TLS once.
     Done,
 }
 
-/// One machine as `config.json` keeps it.
+/// One machine as `config.json` stores it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Record {
     /// [`CONFIG_VERSION`] of the writer.
     pub config_version: u32,
-    /// Name in the store.
+    /// The machine's name in the store.
     pub name: MachineName,
-    /// Never changes, never used twice; also the SMBIOS UUID of a virtual machine.
+    /// The machine's id, which never changes and is never reused. It is also the SMBIOS UUID of a virtual machine.
     pub id: Uuid,
-    /// RFC 3339.
+    /// The creation time, in RFC 3339 format.
     pub created: String,
-    /// How far `create` came.
+    /// The progress of `create`.
     pub progress: Progress,
-    /// Which driver owns it.
+    /// The name of the machine's driver.
     pub driver_name: String,
-    /// The driver's own data, its shape is the driver's.
+    /// The driver's data, in a format that the driver defines.
     pub driver: serde_json::Value,
-    /// What the user asked for.
+    /// The options that the user requested.
     #[serde(default)]
     pub host_options: HostOptions,
 }
 
 impl Record {
-    /// Reads `config.json`, also docker-machine's own.
+    /// Parses `config.json`, in our format or in docker-machine's.
     ///
     /// # Errors
-    /// It is not JSON, or does not describe a machine.
+    /// The text is not JSON, or does not describe a machine.
     pub fn from_json(text: &[u8]) -> Result<Self, serde_json::Error> {
         let value: serde_json::Value = serde_json::from_slice(text)?;
         let version = value["ConfigVersion"].as_u64().unwrap_or(u64::MAX);
@@ -64,13 +63,13 @@ impl Record {
         serde_json::from_value(legacy::upgrade(value, text))
     }
 
-    /// The oldest layout whose readers understand it.
+    /// Returns the oldest layout version whose readers understand this record.
     #[must_use]
     pub fn needed_version(&self) -> u32 {
         if self.driver["Arch"].is_string() { ARCH_CONFIG_VERSION } else { self.config_version }
     }
 
-    /// Whether `create` came to its end.
+    /// Returns whether `create` has finished.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.progress == Progress::Done

@@ -8,25 +8,25 @@ use serde::{Deserialize, Serialize};
 /// What a machine is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum State {
-    /// It runs and said that it is ready.
+    /// The machine runs and has reported that it is ready.
     Running,
-    /// Its processors are halted, memory and devices are kept.
+    /// The machine's CPUs are halted, while its memory and devices are preserved.
     Paused,
-    /// Its memory is on disk.
+    /// The machine's memory is on disk.
     Saved,
-    /// It is off.
+    /// The machine is off.
     Stopped,
-    /// It is going down.
+    /// The machine is shutting down.
     Stopping,
-    /// It is on, but did not say yet that it is ready.
+    /// The machine is on, but has not yet reported that it is ready.
     Starting,
-    /// It said that it will not get ready, or was never finished, or cannot be read.
+    /// The machine has reported a failed boot, was never finished, or has an unreadable record.
     Error,
-    /// It did not respond in time.
+    /// The machine did not respond in time.
     Timeout,
 }
 
-/// A text that is none of the states.
+/// The error for a text that names no state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{0}` is not a valid state: use Running, Paused, Saved, Stopped, Stopping, Starting, Error or Timeout"
@@ -45,7 +45,7 @@ impl State {
         Self::Timeout,
     ];
 
-    /// The word for it.
+    /// Returns the state's name.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {

@@ -21,10 +21,10 @@ use crate::{ssh, tasks};
 
 pub(crate) const KINDS: [&dyn DriverKind; 2] = [&Kind { name: PXE }, &Kind { name: JOINED }];
 
-/// In a machine's directory, once its engine has answered: what `uname -m` prints there.
+/// The file in a machine's directory that caches the machine's `uname -m`, once its engine has answered.
 const ARCHITECTURE: &str = "architecture";
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// A server's firmware alone may take minutes.
+/// The timeout of a restart. A server's firmware alone may take minutes.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const FIREWALL_DELAY: Duration = Duration::from_secs(1);
@@ -133,7 +133,8 @@ impl Driver for Joined {
         Ok(())
     }
 
-    /// Also opens the ports of a running machine, since callers ask for its state before they connect.
+    /// Returns the machine's state. Also opens the ports of a running machine, since callers ask for its state before
+    /// they connect.
     fn state(&self, place: &MachineDir, limit: Duration) -> Result<State, DriverError> {
         let start = Instant::now();
         let state = block_on(async { timeout(limit, self.probe()).await })?.unwrap_or(Ok(State::Timeout))?;
@@ -170,7 +171,7 @@ impl Driver for Joined {
         }
     }
 
-    /// The certificate is the relay's, and never leaves this workstation.
+    /// Returns the names for the relay's certificate, which never leaves this workstation.
     fn certificate_names(&self) -> Vec<String> {
         vec!["127.0.0.1".into(), "localhost".into()]
     }
@@ -185,7 +186,8 @@ impl Driver for Joined {
 }
 
 impl Joined {
-    /// A machine whose fleetd is down or has another CA counts as running, so that it can be repaired over ssh.
+    /// Probes the machine's state. A machine whose fleetd is down or has another CA counts as running, so that it can
+    /// be repaired over ssh.
     async fn probe(&self) -> Result<State, DriverError> {
         // A provider's firewall may admit this workstation to ssh alone.
         let has_firewall = self.link.member.origin.as_ref().is_some_and(|origin| origin.server.is_some());
@@ -280,7 +282,8 @@ fn from_failure(failure: Failure) -> DriverError {
     DriverError::failed(failure.message).hint(failure.hint)
 }
 
-/// Runs on a thread of its own, because the caller's may have a runtime. It does not wait for abandoned blocking calls.
+/// Runs `work` on a thread of its own, because the caller's may have a runtime. It does not wait for abandoned blocking
+/// calls.
 pub(super) fn block_on<T: Send>(work: impl Future<Output = T> + Send) -> Result<T, DriverError> {
     let run = || {
         let runtime = tasks::runtime().map_err(from_failure)?;

@@ -26,7 +26,7 @@ use crate::{credential, ssh};
 pub(super) const SSH_PORT: u16 = 22;
 /// Where fleetd listens after `docker swarm join`.
 const SWARM_PORT: u16 = 2377;
-/// Allows for one lost SYN. The kernel accepts a connection however busy the daemon is.
+/// The connect timeout, which allows for one lost SYN. The kernel accepts a connection however busy the daemon is.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(2500);
 const RENEW_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_RESPONSE: usize = 1 << 20;
@@ -47,7 +47,7 @@ pub(super) enum LinkError {
     Refused(String),
 }
 
-/// The way to one member.
+/// A connector for one member.
 #[derive(Clone)]
 pub(super) struct Link {
     pub(super) store: PathBuf,
@@ -55,7 +55,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// A connection to a port at the member's address. It does not prove who answers.
+    /// Opens a connection to a port at the member's address. It does not prove who answers.
     pub(super) async fn dial(&self, port: u16) -> Result<Stream, LinkError> {
         let gateway = if self.member.on_switch { Some(self.gateway().await?) } else { None };
         let host = self.member.host();
@@ -70,7 +70,7 @@ impl Link {
         timeout(DIAL_TIMEOUT, connect).await.map_err(|_| LinkError::Silent)?.map_err(LinkError::Closed)
     }
 
-    /// A connection to the member's own fleetd, as an administrator. The caller sets a deadline.
+    /// Opens a connection to the member's own fleetd, as an administrator. The caller sets a deadline.
     pub(super) async fn fleetd(&self) -> Result<Stream, LinkError> {
         let stream = match self.dial(FLEET_PORT).await {
             // A firewall may drop that port, so its silence does not mean that the machine is off.
@@ -92,7 +92,7 @@ impl Link {
         Ok(Box::new(stream))
     }
 
-    /// A connection to the socket of its engine. The caller sets a deadline.
+    /// Opens a connection to the socket of the member's engine. The caller sets a deadline.
     pub(super) async fn engine(&self) -> Result<Stream, LinkError> {
         if let Ok(Err(error)) = timeout(RENEW_TIMEOUT, self.renew()).await {
             tracing::debug!(%error, "credential not renewed");
@@ -109,7 +109,7 @@ impl Link {
         Ok(upgrade(response).await?)
     }
 
-    /// A client of its engine, with this limit for each call.
+    /// Creates a client for the member's engine, with this timeout for each call.
     pub(super) fn client(&self, limit: Duration) -> Client {
         let link = self.clone();
         let remote = Remote::new(1, move || {
@@ -146,7 +146,7 @@ impl Link {
         Err(LinkError::NoGateway)
     }
 
-    /// The logins of the running machines of this workstation that are on the member's switch.
+    /// Returns the logins of the running machines of this workstation that are on the member's switch.
     fn gateways(&self) -> Vec<Target> {
         let Ok(store) = Store::at(&self.store) else { return Vec::new() };
         let cluster = Some(&self.member.cluster);

@@ -24,8 +24,9 @@ use crate::ssh::ssh_failure;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Takes the login key, or nothing, and a user. A host key from Ignition has no `.pub` file, but OpenSSH's format of the private key
-/// holds the 51 bytes of the public key at a fixed place.
+/// The script that the container runs. Its arguments are the login key, which may be empty, and a user. A host key from
+/// Ignition has no `.pub` file, but OpenSSH's format of the private key holds the 51 bytes of the public key at a fixed
+/// place.
 const SCRIPT: &str = r#"
 umask 077
 for user in root "$2"; do
@@ -40,7 +41,8 @@ done
 echo "ssh-ed25519 $(grep -v '^-' /etc/ssh/ssh_host_ed25519_key | base64 -d | tail -c +44 | head -c 51 | base64)"
 "#;
 
-/// Makes a member's login key that of this workstation's user, if it has logged in to the cluster. Returns whether it has.
+/// Uses this workstation's personal key as a member's login key, if the user has logged in to the cluster. Returns
+/// whether that is the case.
 pub(crate) fn use_personal_key(machine: &Machine) -> Result<bool, Failure> {
     let Some(member) = Membership::of(&machine.record) else { return Ok(false) };
     let cluster = machine_store::Store::at(&machine.place.store)?.cluster(&member.cluster);
@@ -113,7 +115,7 @@ async fn run_on_host(engine: &Client, command: &[&str]) -> Result<String, engine
     Ok(String::from_utf8_lossy(&output?).into_owned())
 }
 
-/// An archive of links to the machine's programs and libraries.
+/// Builds an archive of links to the machine's programs and libraries.
 fn image() -> io::Result<Vec<u8>> {
     let mut archive = tar::Builder::new(Vec::new());
     for directory in ["bin", "lib", "lib64", "sbin", "usr"] {

@@ -28,26 +28,27 @@ use serde::{Deserialize, Serialize};
 
 /// The driver of machines that booted from the network.
 pub const PXE: &str = "pxe";
-/// The driver of all others.
+/// The driver of joined machines that did not boot from the network.
 pub const JOINED: &str = "joined";
 
-/// The driver's data in the record of such a machine.
+/// The driver's data in the record of a joined machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 #[non_exhaustive]
 pub struct Membership {
     pub cluster: MachineName,
-    /// The id in its certificate. That of a node which `docker swarm join` added is not a UUID.
+    /// The id in the machine's certificate. It is not a UUID for a node that `docker swarm join` added.
     #[serde(rename = "MemberID")]
     pub id: String,
-    /// Where other members reach it.
+    /// The address at which other members reach the machine.
     #[serde(rename = "IPAddress")]
     pub address: Ipv4Addr,
-    /// Whether that address is on the cluster's switch, which this workstation reaches only through another machine.
+    /// Whether the machine's address is on the cluster's switch, which this workstation reaches only through another
+    /// machine.
     pub on_switch: bool,
-    /// Whether it is a manager whose store this workstation can query.
+    /// Whether the machine is a manager whose store this workstation can query.
     pub serves_store: bool,
-    /// Only for a machine that another workstation created.
+    /// How the machine's creator reaches it, if another workstation created it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<Origin>,
 }
@@ -57,23 +58,23 @@ pub struct Membership {
 #[serde(rename_all = "PascalCase")]
 #[non_exhaustive]
 pub struct Origin {
-    /// The driver that created it.
+    /// The driver that created the machine.
     pub driver: String,
-    /// Its host name or address, if that is not the one at which the members reach it.
+    /// The machine's host name or address, if that is not the one at which the members reach it.
     pub host: Option<String>,
     pub ssh_user: String,
     pub ssh_port: Option<u16>,
-    /// See [`provider::shared_data`].
+    /// The cloud driver's data about the server; see [`provider::shared_data`].
     pub server: Option<serde_json::Value>,
 }
 
 impl Membership {
-    /// A worker that this workstation reaches directly.
+    /// Creates the membership of a worker that this workstation reaches directly.
     pub fn new(cluster: MachineName, id: String, address: Ipv4Addr) -> Self {
         Self { cluster, id, address, on_switch: false, serves_store: false, origin: None }
     }
 
-    /// Where this workstation reaches it.
+    /// Returns the host at which this workstation reaches the machine.
     pub(crate) fn host(&self) -> String {
         self.origin
             .as_ref()
@@ -85,7 +86,7 @@ impl Membership {
         self.origin.as_ref().and_then(|origin| origin.ssh_port).unwrap_or(link::SSH_PORT)
     }
 
-    /// `None` for a machine that rmachine created.
+    /// Returns the membership in a record, or `None` for a machine that rmachine created.
     pub fn of(record: &Record) -> Option<Self> {
         if ![PXE, JOINED].contains(&record.driver_name.as_str()) {
             return None;

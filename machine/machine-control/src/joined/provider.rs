@@ -19,11 +19,12 @@ const CLOUDS: [(&str, &[&str]); 3] = [
     ("digitalocean", &["DIGITALOCEAN_ENDPOINT"]),
     ("hetzner", &["HCLOUD_ENDPOINT"]),
 ];
-/// How these drivers store the provider's own endpoint.
+/// The values with which cloud drivers record the provider's default endpoint.
 const DEFAULT_ENDPOINTS: [&str; 2] = ["", "https://api.hetzner.cloud/v1"];
 const SETTINGS: &str = "ProviderSettings";
 
-/// The driver's data for other workstations, if they can use it. docker-machine's has the credentials in it.
+/// Returns the driver's data for other workstations, if they can use it. Data from docker-machine is not shared, since
+/// it contains credentials.
 pub fn shared_data(machine: &Machine) -> Option<Value> {
     let is_cloud = CLOUDS.iter().any(|(driver, _)| *driver == machine.record.driver_name);
     if !is_cloud || machine_provision::is_from_docker_machine(&machine.place) {
@@ -37,13 +38,14 @@ pub fn shared_data(machine: &Machine) -> Option<Value> {
     Some(data)
 }
 
-/// Whether these drivers need this file of a machine's directory.
+/// Returns whether the cloud drivers need this file of a machine's directory.
 pub fn needs_file(name: &str) -> bool {
     ["account", "cleanup.json", machine_driver_digitalocean::files::CLEANUP].contains(&name)
         || name.strip_prefix("uses-").is_some_and(|id| Uuid::try_parse(id).is_ok())
 }
 
-/// The machine with its provider's driver, if it is such a server, and otherwise as it is. Saving its record ends the other ways to it.
+/// Returns the machine with its provider's driver if it is another workstation's cloud server, and unchanged otherwise.
+/// Saving the returned record would lose the other ways to reach the machine.
 pub fn view(machine: Machine) -> Result<Machine, Failure> {
     let Some(origin) = Membership::of(&machine.record).and_then(|member| member.origin) else {
         return Ok(machine);
@@ -70,7 +72,7 @@ pub fn view(machine: Machine) -> Result<Machine, Failure> {
     ))
 }
 
-/// A setting that would send requests elsewhere than to the provider or to an `allowed` endpoint.
+/// Returns a setting that would send requests elsewhere than to the provider or to an `allowed` endpoint.
 fn other_destination<'a>(data: &'a Value, allowed: &[String]) -> Option<&'a Value> {
     let is_other = |(key, value): &(&String, &Value)| {
         let text = value.as_str().unwrap_or_default();

@@ -37,18 +37,18 @@ use super::link::{Link, SSH_PORT};
 use crate::failure::{Failure, chain};
 use crate::tasks;
 
-/// In the storage path, with the socket and the lock.
+/// The directory in the storage path that holds the relay's socket and lock.
 const DIRECTORY: &str = "network";
 const SOCKET: &str = "relay.sock";
 const LOCK: &str = "relay.lock";
-/// In a machine's directory.
+/// The file in a machine's directory that records its relay ports.
 const PORTS: &str = "relay.json";
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often the relay looks for removed machines, and how long it waits for a line.
 const TICK: Duration = Duration::from_secs(1);
 const LONGEST_LINE: u64 = 1024;
-/// For each port.
+/// The maximum number of connections for each port.
 const CONNECTIONS: usize = 1024;
 
 /// A machine's ports. The next relay opens the same ones if they are free.
@@ -202,7 +202,7 @@ impl Listeners {
     }
 }
 
-/// Where a port leads. Each connection reads the record and the keys again, since both may change.
+/// The destination of a relay port. Each connection reads the record and the keys again, since both may change.
 #[derive(Clone)]
 struct Route {
     store: Store,
@@ -238,7 +238,7 @@ impl Route {
         Ok(Link { store: self.store.root().to_owned(), member })
     }
 
-    /// Admits the same clients as an engine that rmachine configured.
+    /// Builds a TLS acceptor that admits the same clients as an engine that rmachine configured.
     fn acceptor(&self) -> io::Result<TlsAcceptor> {
         let dir = self.store.machine(&self.name);
         let mut roots = RootCertStore::empty();

@@ -12,7 +12,7 @@ use crate::directory::{Directory, normalize};
 
 /// The engine's socket on a machine.
 const ENGINE_SOCKET: &str = "/var/run/docker.sock";
-/// As in Linux.
+/// The maximum number of symbolic links to follow, as in Linux.
 const MAX_LINKS: usize = 40;
 
 /// Paths that describe the system that runs the containers, with everything below them.
@@ -37,17 +37,18 @@ const MACHINE_TREES: &[&str] = &[
     "/var/log/pods",
     "/var/run",
 ];
-/// How the path of a share begins that cannot have its own path on the machine; a number may follow.
+/// The path prefix for a share that cannot keep its own path on the machine. A number may follow the prefix.
 const RELOCATED: &str = "/mnt/workstation";
-/// The user's own files among the machine's trees.
+/// The directories inside the machine's trees that hold the user's own files.
 const USER_TREES: &[&str] = &["/run/media", "/run/user"];
-/// These are the machine's as a whole. A path below them is the workstation's if it exists there, or is the user's.
+/// The directories that refer to the machine when bound as a whole. A path below them refers to the workstation if it
+/// exists there or belongs to the user.
 const SYSTEM: &[&str] = &["/etc", "/lib", "/usr", "/var", "/var/lib", "/var/log"];
 
 /// What is at a path of the workstation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// Nothing.
+    /// The path does not exist.
     Missing,
     /// A directory or a regular file.
     Shareable,
@@ -59,16 +60,16 @@ pub enum Entry {
 
 /// The workstation's file system. No method follows a link.
 pub trait Files {
-    /// What is there.
+    /// Returns the kind of file at `path`.
     ///
     /// # Errors
-    /// Why that is not known, such as missing permissions.
+    /// The reason why the path cannot be examined, such as missing permissions.
     fn entry(&self, path: &Path) -> Result<Entry, String>;
 
-    /// When it was last created, moved or changed: its ctime, which no program can set.
+    /// Returns when the file was last created, moved or changed: its ctime, which no program can set.
     fn changed(&self, path: &Path) -> Option<SystemTime>;
 
-    /// Whether it belongs to the user rather than to the system.
+    /// Returns whether the file belongs to the user rather than to the system.
     fn is_own(&self, _path: &Path) -> bool {
         false
     }
@@ -77,15 +78,15 @@ pub trait Files {
 /// Directories that a machine could ever write to, and since when.
 pub type Exposed = BTreeMap<PathBuf, SystemTime>;
 
-/// Everything that the decision depends on. Its paths are free of symbolic links.
+/// The state of the workstation that decides what a bind mounts. Its paths are free of symbolic links.
 pub struct Workstation<'a> {
-    /// Its file system.
+    /// The workstation's file system.
     pub files: &'a dyn Files,
-    /// The machine's socket on it.
+    /// The machine's socket on the workstation.
     pub socket: &'a Path,
-    /// Directories with keys.
+    /// The directories that hold keys and must not be shared.
     pub closed: &'a [PathBuf],
-    /// Where links may come from containers.
+    /// The directories in which containers may have created links.
     pub exposed: &'a Exposed,
     /// The shares that the user set up.
     pub permanent: &'a [Directory],
@@ -100,7 +101,7 @@ pub enum Place {
     Machine(PathBuf),
     /// This path of the workstation, which has no links in it.
     Share(PathBuf),
-    /// The same, after creating it as a directory.
+    /// This path of the workstation, which must first be created as a directory.
     Create(PathBuf),
 }
 
@@ -114,7 +115,7 @@ impl Workstation<'_> {
     /// Decides what a bind mounts.
     ///
     /// # Errors
-    /// The message for the client: why it is refused, and what to do.
+    /// The message for the client: why the bind is refused, and what to do.
     pub fn place(&self, bind: &Bind) -> Result<Place, String> {
         let written = normalize(Path::new(&bind.source));
         // The user's choice of another place, or of `:ro`, stands.
@@ -173,13 +174,13 @@ impl Workstation<'_> {
         }
     }
 
-    /// Whether the nearest directory that exists above a missing path is the user's, as `/var/www/shop` may be.
+    /// Returns whether the nearest directory that exists above a missing path is the user's, as `/var/www/shop` may be.
     fn is_in_project(&self, path: &Path) -> bool {
         let nearest = path.ancestors().find(|dir| self.files.entry(dir) != Ok(Entry::Missing));
         nearest.is_some_and(|dir| !is_of_the_machine(dir) && self.files.is_own(dir))
     }
 
-    /// The path without links; its end need not exist.
+    /// Resolves the symbolic links in a path, whose last components need not exist.
     fn resolve(&self, path: &Path) -> Result<(PathBuf, Vec<Suspect<'_>>), String> {
         let (mut resolved, mut rest) = (PathBuf::new(), path.to_owned());
         let (mut suspects, mut links) = (Vec::new(), 0);
@@ -209,7 +210,8 @@ impl Workstation<'_> {
         }
     }
 
-    /// A link is the user's if it, and the directories that could have been moved with it, are older than the share.
+    /// Returns the ways in which a container may have created a link. A link is the user's if it, and the directories
+    /// that could have been moved with it, are older than the share.
     fn suspects(&self, link: &Path) -> Vec<Suspect<'_>> {
         let around = link.ancestors().skip(1).filter_map(|dir| self.exposed.get_key_value(dir));
         let is_newer = |(dir, since): &(&PathBuf, &SystemTime)| {
@@ -230,7 +232,7 @@ fn is_of_the_machine(path: &Path) -> bool {
     is_whole || is_relocated || (is_below(path, MACHINE_TREES) && !is_below(path, USER_TREES))
 }
 
-/// Some systems keep home directories and temporary files below `/var`.
+/// Returns whether a path belongs to the system. Some systems keep home directories and temporary files below `/var`.
 fn is_system(path: &Path) -> bool {
     is_below(path, SYSTEM) && !is_below(path, &["/var/home", "/var/mnt", "/var/tmp"])
 }

@@ -15,74 +15,75 @@ pub enum Bootstrap {
     Founders(Vec<(String, Ipv4Addr)>),
     /// A discovery service lists the initial members.
     Discovery(String),
-    /// These are members already, and know of the machine.
+    /// The existing members, which already know of the machine.
     Existing(Vec<(String, Ipv4Addr)>),
 }
 
 /// A machine's settings as a member of its cluster.
 #[derive(Clone, Debug)]
 pub struct Part<'a> {
-    /// Its name.
+    /// The machine's name.
     pub name: &'a MachineName,
-    /// Its address on the cluster's network.
+    /// The machine's address on the cluster's network.
     pub address: Ipv4Addr,
-    /// How its kv begins; a machine without one only runs units.
+    /// How the machine's kv bootstraps, or `None` for a machine that only runs units.
     pub bootstrap: Option<&'a Bootstrap>,
     /// The cluster's token.
     pub token: &'a str,
-    /// Milliseconds between heartbeats. Ten missed ones start an election; as few as five where that exceeds 1.5 s.
+    /// Milliseconds between heartbeats. An election starts after ten missed heartbeats, or after as few as five if ten
+    /// would exceed 1.5 s.
     pub heartbeat_ms: u32,
-    /// `key=value` that units may ask for.
+    /// The `key=value` metadata that units can require.
     pub metadata: &'a [String],
-    /// Addresses of other members, for when its own is down.
+    /// The addresses of other members, used when the machine's own kv is down.
     pub others: &'a [Ipv4Addr],
-    /// The cluster's authority, PEM.
+    /// The cluster's CA certificate, in PEM.
     pub ca: &'a str,
     /// How the machine proves that it belongs to the cluster.
     pub proof: Proof<'a>,
-    /// Only for machines that admit others.
+    /// The CA's key and revocation list, only for machines that admit others.
     pub authority: Option<Authority<'a>>,
 }
 
 /// How a machine proves that it belongs to its cluster.
 #[derive(Clone, Copy, Debug)]
 pub enum Proof<'a> {
-    /// By a certificate that was made for it. Only for configs that are delivered confidentially.
+    /// A certificate that was issued for the machine in advance. Only for configs that are delivered confidentially.
     Made {
         /// The certificate, PEM.
         cert: &'a str,
-        /// Its key, PEM.
+        /// The certificate's private key, in PEM.
         key: &'a str,
     },
-    /// By none yet: it makes a key on board, and a member signs what it says of it.
+    /// An invitation: the machine generates its own key, and a member signs its certificate request.
     Invited {
         /// A join token that works once, for this machine.
         token: &'a str,
     },
 }
 
-/// A cluster's authority as its managers have it.
+/// The parts of a cluster's CA that its managers hold.
 #[derive(Clone, Copy, Debug)]
 pub struct Authority<'a> {
-    /// Its key, PEM.
+    /// The CA's private key, in PEM.
     pub key: &'a str,
-    /// Its list of revoked certificates, PEM; fleetd writes the next ones.
+    /// The CA's initial revocation list, in PEM. fleetd writes the later lists.
     pub revoked: &'a str,
 }
 
-/// The part of a machine's Ignition config that makes it a member.
+/// Returns the part of a machine's Ignition config that makes it a member.
 #[must_use]
 pub fn config(part: &Part<'_>) -> Value {
     config_with(part, "etcd_request_timeout = 5")
 }
 
-/// The same for a machine that often waits seconds for a CPU, and must not count as lost for that.
+/// Returns the member config for a machine that often waits seconds for a CPU, and must not count as lost for that.
 #[must_use]
 pub fn slow_config(part: &Part<'_>) -> Value {
     config_with(part, "etcd_request_timeout = 15\nagent_ttl = 30s")
 }
 
-/// `timeouts` are lines of fleet.conf.
+/// Builds the member config. `timeouts` are lines of fleet.conf.
 fn config_with(part: &Part<'_>, timeouts: &str) -> Value {
     let environment = format!(
         "COREOS_PRIVATE_IPV4={0}\nCOREOS_PUBLIC_IPV4={0}\nETCDCTL_API=3\n\
@@ -145,7 +146,7 @@ const STORE_RULES_FILE: &str = "/etc/kv-client-cert-rules.json";
 
 /// Where an invited machine finds its token, until it has used it.
 const INVITATION: &str = "/etc/fleet/invitation.env";
-/// What brings an invited machine its certificate; units that need that come after it.
+/// The unit that fetches an invited machine's certificate. Units that need the certificate are ordered after it.
 pub const JOIN_UNIT: &str = "fleet-join.service";
 
 fn join_unit(part: &Part<'_>) -> String {
@@ -162,13 +163,13 @@ fn join_unit(part: &Part<'_>) -> String {
     )
 }
 
-/// Where the machine finds kv: its own first, then the others.
+/// Returns the kv endpoints for a machine, its own endpoint first.
 fn servers(part: &Part<'_>) -> Vec<String> {
     let own = part.bootstrap.map(|_| "https://127.0.0.1:2379".to_owned());
     own.into_iter().chain(part.others.iter().map(|address| format!("https://{address}:2379"))).collect()
 }
 
-/// kvd's settings as `ETCD_*` lines: TLS on every port, and a certificate required of every client.
+/// Returns kvd's settings as `ETCD_*` lines: TLS on every port, and a certificate required of every client.
 fn kv_environment(part: &Part<'_>, bootstrap: &Bootstrap) -> String {
     let list = |members: &[(String, Ipv4Addr)]| {
         let urls: Vec<String> =

@@ -3,11 +3,11 @@
 /// The category of a [`DriverError`]; callers choose exit codes and retries by it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// Detected before anything was created.
+    /// The problem was detected before anything was created.
     Check,
     /// The user interrupted the command.
     Cancelled,
-    /// This driver cannot do that, ever.
+    /// The driver does not support the operation.
     Unsupported,
     /// The machine reported a failure or crashed.
     Guest,
@@ -17,17 +17,17 @@ pub enum ErrorKind {
     Failed,
 }
 
-/// What happened to what, why, and what to do next.
+/// The error of a driver call, with its cause and a hint for the user.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct DriverError {
-    /// The category.
+    /// The error's category.
     pub kind: ErrorKind,
-    /// One sentence without its cause.
+    /// A one-sentence message that does not repeat the cause.
     pub message: String,
     /// What to do next, or empty.
     pub hint: String,
-    /// Diagnostic lines: the end of a serial log, what a program wrote.
+    /// Diagnostic lines, such as the end of a serial log or a program's output.
     pub evidence: Vec<String>,
     /// The cause.
     #[source]
@@ -35,40 +35,40 @@ pub struct DriverError {
 }
 
 impl DriverError {
-    /// An error of this category.
+    /// Creates an error of this category.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into(), hint: String::new(), evidence: Vec::new(), source: None }
     }
 
-    /// A general failure.
+    /// Creates a general failure.
     pub fn failed(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Failed, message)
     }
 
-    /// A create cannot work.
+    /// Creates the error for a check that failed before anything was created.
     pub fn check(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Check, message)
     }
 
-    /// The user interrupted the command.
+    /// Creates the error for a command that the user interrupted.
     #[must_use]
     pub fn cancelled() -> Self {
         Self::new(ErrorKind::Cancelled, "interrupted")
     }
 
-    /// The driver lacks a feature.
+    /// Creates the error for a feature that the driver lacks.
     #[must_use]
     pub fn unsupported(driver: &str, what: &str) -> Self {
         Self::new(ErrorKind::Unsupported, format!("the driver `{driver}` has no {what}"))
     }
 
-    /// The change must be made at the provider.
+    /// Creates the error for a change that must be made at the provider.
     pub(super) fn missing_feature(driver: &str, what: &str) -> Self {
         Self::unsupported(driver, what)
             .hint("do it where the machine was created, at its provider or on the host itself; rmachine continues to use it")
     }
 
-    /// Adds what to do next.
+    /// Adds a hint that says what the user can do next.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = hint.into();

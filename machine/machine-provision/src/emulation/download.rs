@@ -4,21 +4,21 @@
 
 const MIRROR: &str = "https://deb.debian.org/debian";
 pub(super) const MIRROR_VARIABLE: &str = "RMACHINE_DEBIAN_MIRROR";
-/// Has each file under its SHA-1.
+/// Debian's snapshot archive, which has each file under its SHA-1.
 const SNAPSHOTS: &str = "https://snapshot.debian.org/file";
 
-/// The archive that the user has named, or the default.
+/// Returns the archive that the user has named, or the default.
 pub(super) fn mirror() -> String {
     std::env::var(MIRROR_VARIABLE).ok().filter(|it| !it.is_empty()).unwrap_or_else(|| MIRROR.to_owned())
 }
 
-/// The default of the security archive.
+/// Returns the default URL of the security archive.
 #[allow(dead_code, reason = "only `images` uses it")]
 pub(super) fn security_archive() -> String {
     format!("{MIRROR}-security")
 }
 
-/// The URL of a file that mirrors may have dropped.
+/// Returns the URL of a file that mirrors may have dropped.
 #[allow(dead_code, reason = "`images` does not use it")]
 pub(super) fn snapshot(sha1: &str) -> String {
     format!("{SNAPSHOTS}/{sha1}")

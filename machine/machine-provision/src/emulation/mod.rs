@@ -1,7 +1,7 @@
 //! Lets a host run programs of the other architecture: copies QEMU's static user-mode emulators to it, with a unit that
 //! registers them with binfmt_misc at each boot.
 //!
-//! All of it is in `/etc` and `/opt`, so it outlasts updates of the image and works on any host with systemd.
+//! All files are in `/etc` and `/opt`, so the setup outlasts updates of the image and works on any host with systemd.
 
 mod download;
 mod package;
@@ -17,16 +17,16 @@ use crate::Shell;
 const DIRECTORY: &str = "/opt/rmachine/emulators";
 const UNIT: &str = "rmachine-emulate.service";
 const HANDLERS: &str = "/proc/sys/fs/binfmt_misc";
-/// Names a directory with the emulators.
+/// The environment variable that names a directory with the emulators.
 const VARIABLE: &str = "RMACHINE_EMULATORS";
 
-/// What one emulator runs.
+/// An architecture that one emulator runs.
 struct Guest {
-    /// As in `qemu-NAME`.
+    /// The architecture's name, as in `qemu-NAME`.
     name: &'static str,
-    /// 1 for 32 bits, 2 for 64.
+    /// The ELF class: 1 for 32 bits, 2 for 64.
     class: u8,
-    /// `e_machine`
+    /// The ELF header's `e_machine`.
     machine: u8,
 }
 
@@ -40,13 +40,15 @@ fn guests(host: Arch) -> [Guest; 2] {
 }
 
 impl Guest {
-    /// Debian's QEMU knows by this name that the kernel passes `argv[0]` on, whichever kernel it is.
+    /// Returns the emulator's path on the host. Debian's QEMU knows by this name that the kernel passes `argv[0]` on,
+    /// whichever kernel it is.
     fn path(&self) -> String {
         format!("{DIRECTORY}/{}-binfmt-P", self.name)
     }
 
-    /// Matches little-endian executables and shared objects of any OS ABI. With `F` the kernel keeps the emulator open,
-    /// so containers need no copy. Without `C`, set-uid programs gain nothing: the caller's environment controls QEMU.
+    /// Returns the binfmt_misc rule, which matches little-endian executables and shared objects of any OS ABI. With `F`
+    /// the kernel keeps the emulator open, so containers need no copy. Without `C`, set-uid programs gain nothing: the
+    /// caller's environment controls QEMU.
     fn rule(&self) -> String {
         let escaped = |bytes: [u8; 20]| bytes.map(|byte| format!("\\x{byte:02x}")).concat();
         let (mut magic, mut mask) = ([0; 20], [0xff; 20]);
@@ -65,7 +67,8 @@ pub struct Emulators {
 }
 
 impl Emulators {
-    /// Takes those in `RMACHINE_EMULATORS`, else those installed here if they suit, else Debian's, downloaded once.
+    /// Finds the emulators in `RMACHINE_EMULATORS`, or else among the installed programs. If neither suits, downloads
+    /// Debian's once.
     pub fn find(host: Arch, store: &Store, cancel: &Cancel) -> Result<Self, DriverError> {
         let directory = match std::env::var_os(VARIABLE).filter(|it| !it.is_empty()) {
             Some(directory) => PathBuf::from(directory),
@@ -91,13 +94,14 @@ impl Emulators {
         Ok(Self { host, programs: guests(host).into_iter().map(find).collect::<Result<_, _>>()? })
     }
 
-    /// What the host runs with them, as Docker names it.
+    /// Returns the platforms that the host can run with these emulators, in Docker's notation.
     #[must_use]
     pub fn platforms(&self) -> &'static str {
         if self.host == Arch::Arm64 { "linux/amd64 and linux/386" } else { "linux/arm64 and linux/arm" }
     }
 
-    /// Takes effect at once, and replaces handlers of the same names. Running containers keep their emulator.
+    /// Installs the emulators on a host. This takes effect at once, and replaces handlers of the same names. Running
+    /// containers keep their emulator.
     pub fn install(&self, shell: &Shell) -> Result<(), DriverError> {
         let guests = guests(self.host);
         for (guest, program) in guests.iter().zip(&self.programs) {
@@ -144,7 +148,7 @@ fn script(guests: &[Guest]) -> String {
     script
 }
 
-/// systemd-binfmt begins by removing all handlers.
+/// Returns the unit that registers the emulators. systemd-binfmt begins by removing all handlers.
 fn unit() -> String {
     format!(
         "[Unit]\nDescription=Emulators for programs of other architectures\n\
@@ -154,7 +158,7 @@ fn unit() -> String {
     )
 }
 
-/// Whether this is a program for `arch` that needs no loader; `None` if it is too short to tell.
+/// Returns whether this is a program for `arch` that needs no loader; `None` if it is too short to tell.
 fn is_static(path: &Path, arch: Arch) -> Option<bool> {
     use std::os::unix::fs::FileExt as _;
     const PT_INTERP: u64 = 3;
@@ -176,7 +180,7 @@ fn is_static(path: &Path, arch: Arch) -> Option<bool> {
 mod tests {
     use super::*;
 
-    /// An ELF header and one segment of this type.
+    /// Builds an ELF header and one segment of this type.
     fn program(machine: u8, segment: u8) -> Vec<u8> {
         let mut bytes = vec![0; 120];
         bytes[..6].copy_from_slice(b"\x7fELF\x02\x01");

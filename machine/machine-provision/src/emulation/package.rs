@@ -1,7 +1,7 @@
 //! Downloads Debian's package of static emulators, and unpacks two of them into the storage path's cache.
 //!
-//! Its hash is pinned, so the workstation needs neither apt nor Debian's keys, and any mirror will do. Mirrors drop a
-//! package when it has a successor; Debian's snapshot archive keeps it.
+//! The package's hash is pinned, so the workstation needs neither apt nor Debian's keys, and any mirror will do.
+//! Mirrors drop a package when it has a successor; Debian's snapshot archive keeps it.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write as _};
@@ -17,12 +17,12 @@ use machine_store::Store;
 use super::download::{MIRROR_VARIABLE, mirror, snapshot};
 use super::{VARIABLE, guests};
 
-/// Of Debian 13.
+/// The package's version in Debian 13.
 const VERSION: &str = "10.0.13+ds-0+deb13u1";
-/// For another command's download.
+/// How long to wait for another command's download.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// Size and SHA-256 as in Debian's signed package index, and SHA-1.
+/// Returns the package's size and SHA-256, as in Debian's signed package index, and its SHA-1.
 fn pinned(host: Arch) -> (u64, &'static str, &'static str) {
     if host == Arch::Arm64 {
         (
@@ -39,7 +39,7 @@ fn pinned(host: Arch) -> (u64, &'static str, &'static str) {
     }
 }
 
-/// The directory of the emulators for `host`, which exists only once it is whole.
+/// Returns the directory of the emulators for `host`, which exists only once it is whole.
 pub(super) fn cached(host: Arch, store: &Store, cancel: &Cancel) -> Result<PathBuf, DriverError> {
     let cache = store.cache().join("emulators");
     let [directory, package, part] =
@@ -127,7 +127,7 @@ fn unpack(package: &Path, host: Arch, directory: &Path, cancel: &Cancel) -> io::
     Err(io::Error::other(format!("the package has no {}", wanted.join(" or "))))
 }
 
-/// One file of an `ar` archive, which is what a Debian package is.
+/// Opens one file of an `ar` archive, which is what a Debian package is.
 fn member<R: Read>(mut archive: R, name: &str) -> io::Result<io::Take<R>> {
     archive.read_exact(&mut [0; 8])?;
     loop {

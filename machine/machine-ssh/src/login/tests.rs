@@ -1,4 +1,4 @@
-//! Keys as people have them, against a server that accepts what OpenSSH accepts since 8.8: no RSA with SHA-1.
+//! Tests the common key formats against a server that accepts what OpenSSH accepts since 8.8: no RSA with SHA-1.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -103,7 +103,7 @@ fn has_openssh() -> bool {
     is_there
 }
 
-/// A key pair as `ssh-keygen` writes it.
+/// Generates a key pair as `ssh-keygen` writes it.
 fn key(dir: &Path, name: &str, words: &[&str], passphrase: &str) -> PathBuf {
     let path = dir.join(name);
     run_checked(Command::new("ssh-keygen").args(["-q", "-N", passphrase, "-f"]).arg(&path).args(words));
