@@ -1,5 +1,5 @@
-//! Tells a program that plain cargo builds where its source is, and at which commit, so that `rmachine image build` can build
-//! the matching image. Builds that keep this computer's paths out of their programs, as xtask's do, get neither.
+//! Embeds the source path and commit in a plain cargo build, so that `rmachine image build` can build the matching
+//! image. Builds that keep this computer's paths out of their programs, as xtask's do, get neither.
 
 use std::env;
 use std::path::{Path, PathBuf};

@@ -20,25 +20,25 @@ use machine_core::driver::{Event, Observer};
 use machine_types::MachineName;
 use serde::{Deserialize, Serialize};
 
-/// For a running machine to mount a directory.
+/// How long to wait for a running machine to mount a directory.
 const MOUNT_LIMIT: Duration = Duration::from_secs(20);
 const STATE_LIMIT: Duration = Duration::from_secs(5);
-/// Program on the machine that mounts them.
+/// The unit that mounts shared directories on the machine.
 const UNIT: &str = "directories.service";
-/// Keys of this user that a machine cannot reach through a larger directory, below the home directory.
+/// The key directories in the user's home, which a machine cannot reach through a share of a parent directory.
 const KEYS: [&str; 2] = [".ssh", ".gnupg"];
 
-/// How far a share has come.
+/// The state of a share.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum State {
-    /// No server serves it.
+    /// No server serves the share.
     Off,
     /// The machine has not answered yet.
     Connected,
-    /// The machine sees it.
+    /// The machine has mounted the share.
     Mounted,
-    /// The machine cannot mount it, in its own words.
+    /// The machine cannot mount the share, and reported this reason.
     Refused(String),
 }
 
@@ -62,7 +62,7 @@ pub fn run(context: &Context, name: &MachineName, number: Option<u32>) -> Result
     }
 }
 
-/// Directories that no share leads into, with and without symbolic links resolved.
+/// Returns the directories that no share leads into, with and without symbolic links resolved.
 pub(crate) fn closed(store: &Path) -> Vec<PathBuf> {
     let home = std::env::var_os("HOME").map(PathBuf::from);
     let homes = home.iter().flat_map(|home| home.canonicalize().into_iter().chain([home.clone()]));
@@ -73,7 +73,7 @@ pub(crate) fn closed(store: &Path) -> Vec<PathBuf> {
     closed
 }
 
-/// How a share of a machine is.
+/// Returns the state of one of a machine's shares.
 pub fn state(machine: &Machine, number: u32) -> State {
     client::query(&machine.place, &Request::State { number })
         .unwrap_or_else(|_| serial::state(machine, number))
@@ -94,7 +94,7 @@ pub fn ensure_all(context: &Context, machine: &mut Machine, observer: &dyn Obser
     Ok(())
 }
 
-/// Reports shares that a machine is ready without.
+/// Reports the shares that are still missing although the machine is ready.
 pub fn report_missing(machine: &Machine, observer: &dyn Observer) {
     for directory in machine.driver.directories().iter().filter(|directory| directory.source.exists()) {
         let reason = match state(machine, directory.number) {
@@ -117,7 +117,7 @@ pub(crate) fn warm_up(context: &Context, name: &MachineName) {
     }
 }
 
-/// The shares that [`share`] made and the user never named.
+/// Returns the shares that [`share`] created and the user never named.
 pub(crate) fn on_demand(machine: &Machine) -> Vec<Directory> {
     machine.driver.directories().into_iter().filter(Directory::is_on_demand).collect()
 }
@@ -243,7 +243,7 @@ pub fn detach(
     Ok(())
 }
 
-/// Whether the machine uses virtiofs. A server that has ended is replaced.
+/// Returns whether the machine uses virtiofs. A server that has ended is replaced.
 fn has_server(context: &Context, machine: &mut Machine, observer: &dyn Observer) -> Result<bool, Failure> {
     let mut has_server = client::is_listening(&machine.place);
     if !has_server {
@@ -264,7 +264,7 @@ struct Change<'a> {
 }
 
 impl Change<'_> {
-    /// Mounts a recorded share again if it was gone when the machine started, or its server has ended.
+    /// Mounts a recorded share again if its source was missing when the machine started, or its server has ended.
     fn restore(&self, machine: &mut Machine, share: Directory) -> Result<(), Failure> {
         if self.has_server {
             self.mount(machine, &share)
@@ -275,7 +275,7 @@ impl Change<'_> {
         }
     }
 
-    /// Puts `new` in the place of `replaced`. If that fails, the record lists what it did before.
+    /// Replaces the shares in `replaced` with `new`. After a failure, the record is as before.
     fn apply(&self, machine: &mut Machine, new: Directory, replaced: &[Directory]) -> Result<(), Failure> {
         if !self.has_server {
             check_without_virtiofs(machine, &new, replaced)?;
@@ -290,7 +290,7 @@ impl Change<'_> {
         result
     }
 
-    /// Returns the added shares with their numbers.
+    /// Updates the shares in the machine's record. Returns the added shares with their numbers.
     fn record(
         &self,
         machine: &mut Machine,

@@ -4,7 +4,8 @@
 //! other functions are what commands need of it. [`settings`], [`sleep`] and [`autostart`] write files that a boot or a
 //! login reads. Nothing here changes a cluster.
 //!
-//! It is a part of the program `rmachine`: it reports to the user on stderr, and starts that program's hidden commands.
+//! This crate is part of the program `rmachine`: it reports to the user on stderr, and starts that program's hidden
+//! commands.
 
 pub mod autostart;
 pub mod directories;

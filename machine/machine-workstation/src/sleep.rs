@@ -9,7 +9,7 @@ use machine_control::machine::Machine;
 use machine_store::Image;
 use sleep_core::{Delay, FEATURE, FILE};
 
-/// What the user chose for the machine in this directory.
+/// Returns the delay that the user chose for the machine in this directory.
 pub fn recorded(dir: &Path) -> Option<Delay> {
     fs::read_to_string(dir.join(FILE)).ok()?.parse().ok()
 }

@@ -29,14 +29,15 @@ use workstation_os::Notifications;
 use crate::settings::network::Follower;
 
 const TICK_MILLISECONDS: u16 = 500;
-/// Nothing announces a signal that only QEMU gets, room on the disk, or new name servers.
+/// The polling interval, since no event announces a signal that only QEMU gets, free disk space, or new name servers.
 const IDLE_MILLISECONDS: u16 = 5000;
-/// For so long after an event the watcher ticks: QEMU's signal follows its own, and name servers follow routes.
+/// How long the watcher polls quickly after an event. QEMU's signal arrives after the watcher's, and name servers
+/// change after routes.
 const ALERT: Duration = Duration::from_secs(5);
 /// QEMU is queried this often even if nothing points to a full disk.
 const QUERY_INTERVAL: Duration = Duration::from_secs(60);
 const SYNC_LIMIT: Duration = Duration::from_secs(3);
-/// Free bytes with which a halted machine is resumed.
+/// The number of free bytes at which a halted machine is resumed.
 const ROOM: u64 = 32 << 20;
 
 /// Watches a machine until its QEMU ends.
@@ -131,7 +132,7 @@ fn has_room() -> bool {
     stat.is_ok_and(|stat| stat.blocks_available().saturating_mul(stat.fragment_size()) >= ROOM)
 }
 
-/// Unlike [`Machine::drive`] it never writes the record, of which the watcher has an old copy.
+/// Calls the driver. Unlike [`Machine::drive`] it never writes the record, of which the watcher has an old copy.
 fn drive(
     machine: &mut Machine,
     call: impl FnOnce(&mut dyn Driver, &Session<'_>) -> Result<(), DriverError>,

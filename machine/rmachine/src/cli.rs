@@ -60,7 +60,7 @@ pub(crate) struct Global {
 }
 
 impl Global {
-    /// The store and the keys that these flags select.
+    /// Returns the store and the keys that these flags select.
     pub(crate) fn context(self) -> Result<Context, Failure> {
         let mut context = Context::new(self.storage_path)?;
         context.certs.ca = self.tls_ca_cert.unwrap_or(context.certs.ca);
@@ -71,7 +71,7 @@ impl Global {
     }
 }
 
-/// What docker-machine takes for yes and no in the environment; empty counts as not set.
+/// Parses a boolean environment variable as docker-machine does. An empty value counts as unset.
 pub(crate) fn go_bool(text: &str) -> Result<bool, String> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),

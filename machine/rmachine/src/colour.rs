@@ -1,8 +1,8 @@
-//! Colour for a person at a terminal. Words always say the same without it.
+//! Colours for terminal output. Colour never carries meaning on its own.
 
 use std::io::IsTerminal;
 
-/// The text in red, if standard output is a terminal and the user has not switched colours off.
+/// Returns the text in red, if standard output is a terminal and the user has not switched colours off.
 pub(crate) fn red(text: &str) -> String {
     let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     let is_dumb = std::env::var_os("TERM").is_none_or(|term| term == "dumb");

@@ -75,7 +75,7 @@ fn subcommand_position(command: &Command, args: &[&str]) -> usize {
     position.min(args.len())
 }
 
-/// The value that `--driver` will have.
+/// Returns the value that `--driver` will have.
 fn selected_driver(command: &Command, args: &[&str]) -> Option<String> {
     let flag = command.get_arguments().find(|flag| flag.get_long() == Some("driver"))?;
     let values =
@@ -128,8 +128,8 @@ fn is_of_a_driver(flag: &Arg) -> bool {
     flag.get_help_heading().is_some_and(|it| it.starts_with("Driver "))
 }
 
-/// To docker-machine's drivers an empty value is no value, and templates write one for every flag that they do not set.
-/// A flag with a default keeps it, since there it turns the default off.
+/// Removes driver flags with empty values, which docker-machine's drivers treat as unset and which templates write for
+/// every unused flag. A flag with a default keeps its empty value, which disables the default.
 fn drop_empty_values(command: Command, line: &mut Vec<OsString>) -> Command {
     command.mut_args(|flag| {
         if !is_of_a_driver(&flag) {
@@ -149,7 +149,8 @@ fn drop_empty_values(command: Command, line: &mut Vec<OsString>) -> Command {
     })
 }
 
-/// Only flags that are written with a value change, so that help pages stay as they are.
+/// Lets boolean flags accept Go's `--flag=true`. Only flags that are written with a value change, so that help pages
+/// stay as they are.
 fn accept_boolean_values(command: Command, args: &[&str]) -> Command {
     let with_value: Vec<&str> = args.iter().filter_map(|arg| Some(arg.split_once('=')?.0)).collect();
     command.mut_args(|flag| {

@@ -1,4 +1,4 @@
-//! What the help page says first, examples, and the words that people type for our commands.
+//! The layout of the help page, its examples, and synonyms for our commands.
 //!
 //! A new command is listed under the last heading until it is given a place here.
 
@@ -60,7 +60,7 @@ pub(crate) const GROUPS: Groups = &[
     ("More", &["active", "completion", "config", "image", "provision", "regenerate-certs", "version"]),
 ];
 
-/// Lines below the flags of a command.
+/// The examples that help prints below a command's flags.
 pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     (
         "apply",
@@ -286,6 +286,6 @@ mod tests {
         }
     }
 
-    /// Commands of ours that are wrong words one level below.
+    /// The top-level commands that users mistakenly type as subcommands.
     const NESTED: &[&str] = &["inspect"];
 }

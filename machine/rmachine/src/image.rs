@@ -15,27 +15,29 @@ use machine_control::tasks::runtime;
 use machine_release::{Origin, PublicKey, ReleaseError};
 use machine_store::Image;
 
-/// Images are of the same release as this program, where there is a choice.
+/// This program's version. Images of the same version are preferred.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// In a cluster's file, the release that this program gives to machines by default.
 pub(crate) const CURRENT: &str = "current";
-/// The web server with releases, each in a directory named by its version.
+/// The variable that names the web server with releases, each in a directory named by its version.
 const SERVER: &str = "RMACHINE_RELEASE_URL";
-/// The public key that they are signed with: a file or its text.
+/// The variable with the public key that verifies releases, as a path or as text.
 const KEY: &str = "RMACHINE_RELEASE_KEY";
 /// The key of this program's publisher.
 const BUILT_IN_KEY: Option<&str> = option_env!("RMACHINE_RELEASE_KEY");
-/// Waiting for another rmachine that fetches an image.
+/// How long to wait for another rmachine that fetches an image.
 const FETCH_LIMIT: Duration = Duration::from_secs(1800);
 
-/// The requested image, or else: `RMACHINE_IMAGE`, the one that came with this program, then that of its version in the
-/// store or on the server that `RMACHINE_RELEASE_URL` names, then the newest in the store. `wanted` is a directory or the
-/// id of an image in the store. Without `arch`, an image that the user named decides, and else the workstation.
+/// Chooses the image for a new machine. `wanted` is a directory or the id of a stored image. Without it, the order is:
+/// `RMACHINE_IMAGE`, the image that came with this program, this version's image in the store or at
+/// `RMACHINE_RELEASE_URL`, and the newest stored image. `arch` defaults to the architecture of an image that the user
+/// named, or else to the workstation's.
 pub(crate) fn choose(context: &Context, wanted: Option<&str>, arch: Option<Arch>) -> Result<Image, Failure> {
     hold(find(context, wanted, arch)?, arch)
 }
 
-/// As [`choose`], for real computers. Only `wanted` can select an image of another flavor than `metal`.
+/// Chooses an image as [`choose`] does, but for real computers. Only `wanted` can select an image of another flavor
+/// than `metal`.
 pub(crate) fn choose_metal(
     context: &Context,
     wanted: Option<&str>,
@@ -47,7 +49,8 @@ pub(crate) fn choose_metal(
     }
 }
 
-/// The image of a cluster file's `release`: [`CURRENT`], a directory, an id, or a version, which is fetched if need be.
+/// Returns the image of a cluster file's `release`: [`CURRENT`], a directory, an id, or a version, which is fetched if
+/// need be.
 pub(crate) fn of_release(
     context: &Context,
     release: &str,
@@ -84,7 +87,8 @@ pub(crate) fn of_release(
     hold(fetch(context, &machine_release::image_url(&server, release, &directory), Some(arch))?, Some(arch))
 }
 
-/// As [`choose_metal`], for an image that computers boot as the installer. It checks its own signature before it installs.
+/// Chooses the image that computers boot as the installer, as [`choose_metal`] does. The installer checks its own
+/// signature before it installs.
 pub(crate) fn choose_installer(
     context: &Context,
     wanted: Option<&str>,
@@ -117,12 +121,12 @@ fn hold(image: Image, arch: Option<Arch>) -> Result<Image, Failure> {
     Ok(image)
 }
 
-/// The architecture of an image, unless it is one that this program does not know.
+/// Returns the architecture of an image, unless it is one that this program does not know.
 pub(crate) fn arch_of(image: &Image) -> Result<Arch, Failure> {
     check_arch(&image.manifest, None)
 }
 
-/// The architecture of a release, which must be `needed` if that is given.
+/// Returns the architecture of a release, which must be `needed` if that is given.
 fn check_arch(manifest: &Manifest, needed: Option<Arch>) -> Result<Arch, Failure> {
     let arch = needed.or(Arch::from_name(manifest.arch_name())).unwrap_or(Arch::NATIVE);
     match manifest.check_arch(arch) {
@@ -131,18 +135,18 @@ fn check_arch(manifest: &Manifest, needed: Option<Arch>) -> Result<Arch, Failure
     }
 }
 
-/// A version that names no kernel stands for all of its builds.
+/// Returns whether an image has this version. A version that names no kernel stands for all of its builds.
 pub(crate) fn has_version(image: &Image, version: &str) -> bool {
     image.manifest.version == version || image.manifest.version.split('+').next() == Some(version)
 }
 
-/// Whether another rmachine has chosen this image and is still running.
+/// Returns whether another rmachine has chosen this image and is still running.
 pub(crate) fn is_held(image: &Image) -> bool {
     let manifest = std::fs::File::open(image.dir.join(MANIFEST_FILE));
     manifest.is_ok_and(|file| matches!(file.try_lock(), Err(std::fs::TryLockError::WouldBlock)))
 }
 
-/// The ids of the images among those of the store that new machines get, unless they can be copied or fetched again.
+/// Returns the ids of the stored images that new machines would get, and that cannot be copied or fetched again.
 pub(crate) fn only_copies_for_new_machines(images: &[Image]) -> Vec<String> {
     let program = std::env::current_exe().ok();
     let only_copy = |arch| match from_environment() {
@@ -162,7 +166,7 @@ pub(crate) fn only_copies_for_new_machines(images: &[Image]) -> Vec<String> {
     copies.flatten().map(|image| image.id.clone()).collect()
 }
 
-/// Whether [`choose`] has a default image for `arch` that is of this program's version and needs no download.
+/// Returns whether [`choose`] has a default image for `arch` that is of this program's version and needs no download.
 pub(crate) fn is_at_hand(context: &Context, arch: Arch) -> bool {
     let images = Image::list(&context.store).unwrap_or_default();
     match from_environment() {
@@ -179,7 +183,7 @@ pub(crate) fn is_at_hand(context: &Context, arch: Arch) -> bool {
     }
 }
 
-/// The images that a repeated `--image` names.
+/// Returns the images that a repeated `--image` names.
 pub(crate) fn one_of_each(context: &Context, wanted: &[String]) -> Result<BTreeMap<Arch, Image>, Failure> {
     let mut images = BTreeMap::new();
     for wanted in wanted {
@@ -196,37 +200,37 @@ fn from_environment() -> Option<String> {
     std::env::var("RMACHINE_IMAGE").ok().filter(|value| !value.is_empty())
 }
 
-/// The last of `images` that has this architecture and whose id begins so.
+/// Returns the last of `images` that has this architecture and whose id begins with `prefix`.
 fn by_prefix<'a>(images: &'a [Image], prefix: &str, arch: Arch) -> Option<&'a Image> {
     images.iter().rfind(|image| image.id.starts_with(prefix) && image.manifest.check_arch(arch).is_ok())
 }
 
-/// The last of `images` that has this architecture, and `version` if one is given. One for virtual machines is
-/// preferred, so that installing a real computer does not change what those boot.
+/// Returns the last of `images` that has this architecture, and `version` if given. It prefers an image for virtual
+/// machines, so that installing a real computer does not change what virtual machines boot.
 fn newest_usable<'a>(images: &'a [Image], version: Option<&str>, arch: Arch) -> Option<&'a Image> {
     let usable = images.iter().filter(|image| image.manifest.check_arch(arch).is_ok());
     let fitting = usable.filter(|image| version.is_none_or(|version| has_version(image, version)));
     fitting.max_by_key(|image| image.manifest.flavor == Flavor::Vm)
 }
 
-/// The last of `images` that is for real computers of this architecture, and has this program's version.
+/// Returns the last of `images` that is for real computers of this architecture, and has this program's version.
 fn own_metal(images: &[Image], arch: Arch) -> Option<&Image> {
     let mut metal = images.iter().filter(|image| image.manifest.flavor == Flavor::Metal);
     metal.rfind(|image| image.manifest.check_arch(arch).is_ok() && has_version(image, VERSION))
 }
 
-/// The manifest in a directory. What is wrong with an unreadable one is the store's to say.
+/// Reads the manifest in a directory. Errors are ignored here, since the store reports them later.
 fn peek(dir: &Path) -> Option<Manifest> {
     serde_json::from_str(&text_input::read(dir.join(MANIFEST_FILE)).ok()?).ok()
 }
 
-/// The release for `arch` that lies beside a release for another architecture, as `vm-arm64` does beside `vm`.
+/// Returns the release for `arch` that is beside a release for another architecture, as `vm-arm64` does beside `vm`.
 fn sibling(dir: &Path, arch: Arch) -> Option<PathBuf> {
     let other = peek(dir).filter(|manifest| manifest.check_arch(arch).is_err())?;
     Some(dir.with_file_name(arch.release_directory(other.flavor))).filter(|dir| peek(dir).is_some())
 }
 
-/// The image that a directory, an id or a version stands for. A version may have one of each architecture.
+/// Returns the image that a directory, an id or a version stands for. A version may have one of each architecture.
 fn named(context: &Context, wanted: &str, arch: Option<Arch>) -> Result<Image, Failure> {
     let dir = Path::new(wanted);
     if wanted.contains('/') || dir.join(MANIFEST_FILE).exists() {
@@ -306,7 +310,7 @@ fn add_supplied(context: &Context, dir: &Path) -> Result<Image, Failure> {
     Ok(Image::add(&context.store, dir)?)
 }
 
-/// An image that the user did not name must be signed by one of `keys`.
+/// Checks that an image which the user did not name is signed by one of `keys`.
 fn check_signature(dir: &Path, keys: &[PublicKey]) -> Result<(), Failure> {
     let path = dir.join(MANIFEST_FILE);
     let manifest = std::fs::read(&path)
@@ -319,7 +323,7 @@ fn check_signature(dir: &Path, keys: &[PublicKey]) -> Result<(), Failure> {
         .hint(format!("install rmachine again; if you trust that image, set RMACHINE_IMAGE={dir}")))
 }
 
-/// The address of releases, if one is set or built in. An empty variable turns the latter off.
+/// Returns the URL of the release server, if one is set or built in. An empty variable disables the built-in URL.
 pub(crate) fn server() -> Option<String> {
     // The publisher has no image of a development version.
     let publisher = if VERSION.ends_with("-dev") { None } else { Origin::built_in(BUILT_IN_KEY) };
@@ -327,12 +331,12 @@ pub(crate) fn server() -> Option<String> {
     std::env::var(SERVER).ok().or(built_in).filter(|value| !value.is_empty())
 }
 
-/// The image that belongs to this program on a server.
+/// Returns the URL of this version's image on a server.
 pub(crate) fn of_own_version(server: &str, arch: Arch) -> String {
     machine_release::image_url(server, VERSION, &arch.release_directory(Flavor::Vm))
 }
 
-/// Brings the release at this address into the store, once its signature and its architecture are right.
+/// Downloads the release at this URL, verifies its signature and architecture, and adds it to the store.
 pub(crate) fn fetch(context: &Context, url: &str, arch: Option<Arch>) -> Result<Image, Failure> {
     let key = key()?;
     let _lock = context.store.lock_downloads(FETCH_LIMIT, &|| context.cancel().is_cancelled())?;
@@ -407,13 +411,13 @@ fn key() -> Result<PublicKey, Failure> {
     PublicKey::parse(&text).map_err(|error| Failure::because(format!("{KEY} is not valid"), &error))
 }
 
-/// The `vm` image that this program came with.
+/// Returns the `vm` image that this program came with.
 fn came_with(program: Option<&Path>, arch: Arch) -> Option<PathBuf> {
     supplied(program, &arch.release_directory(Flavor::Vm))
 }
 
-/// A release that this program came with: beside it, in its package, or of the checkout that built it. Nowhere else:
-/// what lies in some parent directory may be another user's.
+/// Finds a release that came with this program: beside it, in its package, or in the checkout that built it. Other
+/// parent directories are not searched, since their contents may belong to another user.
 fn supplied(program: Option<&Path>, directory: &str) -> Option<PathBuf> {
     let dir = program?.parent()?;
     // Cargo puts programs into `target/PROFILE` or `target/PLATFORM/PROFILE`, and marks `target`.

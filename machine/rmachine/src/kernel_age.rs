@@ -10,17 +10,17 @@ use time::{Date, OffsetDateTime};
 /// Debian usually publishes a kernel every few weeks.
 const OUTDATED_DAYS: i64 = 60;
 
-/// A kernel as it is today.
+/// A kernel's version and current age.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Kernel {
-    /// Since Debian built it.
+    /// The days since Debian built the kernel.
     pub(crate) days: i64,
-    /// That of Debian's package.
+    /// The version of Debian's package.
     pub(crate) version: String,
 }
 
 impl Kernel {
-    /// From a release's version or id; nothing if that names no kernel.
+    /// Parses the kernel from a release's version or id. Returns `None` if that names no kernel.
     pub(crate) fn of(release: &str) -> Option<Self> {
         Self::on(release, OffsetDateTime::now_utc().date())
     }
@@ -52,7 +52,7 @@ impl fmt::Display for Kernel {
     }
 }
 
-/// Ages are printed on stderr, and only if a person reads all output.
+/// Returns whether kernel ages are shown. Ages are printed on stderr, and only if a person reads all output.
 pub(crate) fn is_shown() -> bool {
     std::io::stdout().is_terminal() && std::io::stderr().is_terminal()
 }

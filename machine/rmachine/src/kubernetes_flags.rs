@@ -47,7 +47,8 @@ impl Flags {
             && self.kubernetes_flag.is_empty()
     }
 
-    /// With the variables, which count only where Kubernetes is asked for.
+    /// Builds the request from the flags and their environment variables. The variables apply only when Kubernetes is
+    /// requested.
     pub(crate) fn request(&self) -> Result<Request, Failure> {
         let version = match (self.kubernetes_version, variable(VERSION)) {
             (None, Some(text)) => {

@@ -30,7 +30,7 @@ use clap::{CommandFactory, FromArgMatches};
 
 pub use version::built_from;
 
-/// The definition of all commands and flags, for help pages, man pages and completions.
+/// Returns the definition of all commands and flags, for help pages, man pages and completions.
 #[must_use]
 pub fn command() -> clap::Command {
     command_guide::guided(cli::Cli::command(), guide::GROUPS, guide::EXAMPLES)

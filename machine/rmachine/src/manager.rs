@@ -34,7 +34,7 @@ pub(crate) struct Manager {
 }
 
 impl Manager {
-    /// Any but those in `except`.
+    /// Connects to any serving manager that is not in `except`.
     pub(crate) fn of(context: &Context, name: &MachineName, except: &[MachineName]) -> Result<Self, Failure> {
         let voters = quorum::observe(context, &cluster::load(context, name)?)?.quorum.voters;
         let serving = voters.into_iter().filter(|voter| voter.serves).filter_map(|voter| voter.machine);
@@ -48,7 +48,7 @@ impl Manager {
         Err(last)
     }
 
-    /// Also for requests to the engine of a worker.
+    /// Connects to this machine's engine. The machine may also be a worker.
     pub(crate) fn at(machine: Machine) -> Result<Self, Failure> {
         let url = machine.url()?.replacen("tcp://", "https://", 1);
         let tls = Tls::from_rustls(Arc::new(engine::client_config(&machine.place.dir)?));
@@ -57,19 +57,19 @@ impl Manager {
         Ok(manager)
     }
 
-    /// The objects at a path such as `/nodes`.
+    /// Returns the objects at a path such as `/nodes`.
     pub(crate) fn list(&self, path: &str) -> Result<Vec<Value>, Failure> {
         self.call(async |engine| engine.json(&Request::get(path)).await)
     }
 
-    /// The services, each with its `ServiceStatus`.
+    /// Returns the services, each with its `ServiceStatus`.
     pub(crate) fn services_with_status(&self) -> Result<Vec<Value>, Failure> {
         let mut request = Request::get("/services");
         request.set("status", "true");
         self.call(async |engine| engine.json(&request).await)
     }
 
-    /// The names of the volumes whose data is on this machine's own disk.
+    /// Returns the names of the volumes whose data is on this machine's own disk.
     pub(crate) fn local_volumes(&self) -> Result<Vec<String>, Failure> {
         let listed: Value = self.call(async |engine| engine.json(&Request::get("/volumes")).await)?;
         let is_remote = |it: &Value| matches!(it["Options"]["type"].as_str(), Some("nfs" | "nfs4" | "cifs"));
@@ -90,7 +90,7 @@ impl Manager {
     }
 
     /// Runs a command of the machines' `docker` in this process, where the user's files and variables are. That client
-    /// has neither TLS nor timeouts, so it gets a private socket, whose end also ends the command.
+    /// has neither TLS nor timeouts, so it gets a private socket, whose closing also ends the command.
     pub(crate) fn docker(&self, context: &Context, words: &[&str], limit: Duration) -> Result<(), Failure> {
         let failed = |error: io::Error| self.failure(&error);
         let dir =
@@ -113,7 +113,7 @@ impl Manager {
         })
     }
 
-    /// Ends only with an error.
+    /// Relays connections from `listener` to the engine. Returns only on an error.
     async fn relay(&self, listener: UnixListener) -> io::Result<()> {
         let target = Target::parse(&self.url, Some(&self.tls), None).map_err(io::Error::other)?;
         let mut connections = JoinSet::new();

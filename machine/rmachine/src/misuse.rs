@@ -1,7 +1,6 @@
 //! Invalid command lines: their messages and exit codes.
 //!
-//! docker-machine ends with 1 where other programs end with 2, and its own sentences about names are
-//! what scripts look for.
+//! docker-machine exits with 1 where other programs exit with 2, and scripts look for its exact messages about names.
 
 use std::process::ExitCode;
 
@@ -11,7 +10,7 @@ use crate::guide::SYNONYMS;
 
 const NO_NAME: &str = "Error: No machine name specified";
 
-/// Prints why the arguments are invalid, or the requested help. `command` is what read them.
+/// Prints why the arguments are invalid, or the requested help. `command` is the definition that parsed them.
 pub(crate) fn report(mut error: clap::Error, command: &mut clap::Command) -> ExitCode {
     command_guide::explain(&mut error, crate::command(), SYNONYMS);
     let error = &error;
@@ -55,13 +54,13 @@ pub(crate) fn report(mut error: clap::Error, command: &mut clap::Command) -> Exi
     }
 }
 
-/// Whether the usage on top names the program and no command of it. The program may have any name.
+/// Returns whether a help text is for the program itself rather than for a subcommand. The program may have any name.
 fn is_of_the_program(help: &str) -> bool {
     let usage = help.lines().next().unwrap_or_default().trim_start_matches("Usage:").trim();
     usage.split(' ').nth(1).is_some_and(|word| word.starts_with(['[', '<']))
 }
 
-/// What docker-machine says to too few or too many names.
+/// Returns docker-machine's message for too few or too many names.
 fn sentence(error: &clap::Error) -> Option<&'static str> {
     let usage = usage(error);
     let lacks_flag = matches!(error.get(ContextKind::InvalidArg), Some(ContextValue::Strings(missing)) if missing.iter().all(|name| name.starts_with('-')));

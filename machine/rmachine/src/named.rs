@@ -1,5 +1,5 @@
-//! Looks up the machines that a command names before it runs: one may have joined a cluster, or moved, since the last
-//! command. Commands on machines that rmachine created query no cluster's store.
+//! Looks up the machines that a command names before it runs: a machine may have joined a cluster, or moved, since the
+//! last command. Commands on machines that rmachine created query no cluster's store.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -36,7 +36,7 @@ const COMMANDS: [&str; 21] = [
 ];
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The machines on a command line.
+/// Returns the machines on a command line.
 pub(crate) fn machines(matches: &ArgMatches) -> Vec<MachineName> {
     let Some((_, args)) = matches.subcommand().filter(|(command, _)| COMMANDS.contains(command)) else {
         return Vec::new();

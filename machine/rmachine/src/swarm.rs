@@ -16,14 +16,14 @@ use machine_workstation::ports;
 
 use crate::commands::config::{self, Reach};
 
-/// Where managers read the endpoint's settings.
+/// The key prefix from which managers read the endpoint's settings.
 const SETTINGS: &str = "/_rmachine/cluster/endpoint/";
 const STRATEGIES: [&str; 4] = ["spread", "binpack", "binpacking", "random"];
 const DEFAULT_HOST: &str = "tcp://0.0.0.0:3376";
 const PING_TIMEOUT: Duration = Duration::from_secs(30);
 const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The endpoint that a machine serves: its cluster's, or the one of a master that is managed elsewhere.
+/// Returns the endpoint that a machine serves: its cluster's, or the one of a master that is managed elsewhere.
 pub(crate) fn url(context: &Context, machine: &Machine) -> Option<String> {
     if cluster_of(context, machine).is_some() {
         return Some(format!("tcp://{}", cluster::endpoint(machine, FLEET_PORT)?));
@@ -36,13 +36,13 @@ pub(crate) fn url(context: &Context, machine: &Machine) -> Option<String> {
     Some(format!("{}:{}", engine.rsplit_once(':')?.0, options.host.rsplit(':').next()?))
 }
 
-/// A record may name a cluster that the machine could not join.
+/// Returns the cluster that a machine really belongs to. Its record may name a cluster that it could not join.
 fn cluster_of(context: &Context, machine: &Machine) -> Option<machine_core::cluster::Cluster> {
     let cluster = cluster::find(context, machine.record.host_options.cluster.as_ref()?).ok()??;
     cluster.members.contains_key(&machine.record.name).then_some(cluster)
 }
 
-/// What a client needs for the endpoint of this machine or cluster, after a check that it answers.
+/// Returns what a client needs for the endpoint of this machine or cluster, after a check that it answers.
 pub(crate) fn reach(context: &Context, name: &MachineName) -> Result<Reach, Failure> {
     let machine = match Machine::load(context, name) {
         Err(_) if cluster::find(context, name)?.is_some() => any_manager(context, name)?,
@@ -113,13 +113,13 @@ pub(crate) fn check(options: &SwarmOptions) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The name and value of the setting that a `--swarm-opt` stands for.
+/// Returns the name and value of the setting that a `--swarm-opt` stands for.
 fn setting(flag: &str) -> Option<(&str, &str)> {
     let pair = flag.strip_prefix("cluster-opt=swarm.").unwrap_or(flag).split_once('=');
     pair.filter(|(name, _)| ["strategy", "overcommit", "timeout"].contains(name))
 }
 
-/// The settings that a master's flags change.
+/// Returns the settings that a master's flags change.
 fn settings(options: &SwarmOptions) -> Result<Vec<(&str, &str)>, Failure> {
     let strategy =
         Some(("strategy", options.strategy.as_str())).filter(|(_, it)| !["", "spread"].contains(it));

@@ -4,7 +4,7 @@
 const MINIMUM: usize = 5;
 const PADDING: usize = 3;
 
-/// Lines of cells into lines of text. The last cell of a line is not padded.
+/// Formats rows of cells as aligned lines. The last cell of a line is not padded.
 pub(crate) fn align(lines: &[Vec<String>]) -> String {
     let columns = lines.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {

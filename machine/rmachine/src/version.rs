@@ -10,17 +10,17 @@ pub fn built_from(commit: Option<&'static str>) {
     COMMIT.get_or_init(|| commit);
 }
 
-/// The commit, if the build knew it.
+/// Returns the commit, if the build knew it.
 pub(crate) fn commit() -> Option<&'static str> {
     COMMIT.get().copied().flatten()
 }
 
-/// What `--version` and `version` print.
+/// Returns what `--version` and `version` print.
 pub(crate) fn line() -> String {
     describe(env!("CARGO_PKG_VERSION"), commit(), std::io::stdout().is_terminal())
 }
 
-/// Scripts take the last word for the version, so only a terminal shows the commit.
+/// Formats the version line. Scripts take the last word for the version, so only a terminal shows the commit.
 fn describe(version: &str, commit: Option<&str>, is_terminal: bool) -> String {
     match commit {
         Some(commit) if is_terminal => format!("rmachine version {version} (commit {commit})"),

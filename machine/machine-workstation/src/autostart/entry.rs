@@ -54,7 +54,7 @@ impl Entry {
         self.paths().iter().try_for_each(|path| remove_file(path))
     }
 
-    /// The unit's link, the unit, and the desktop entry. Each store has its own.
+    /// Returns the paths of the unit's link, the unit, and the desktop entry. Each store has its own.
     fn paths(&self) -> [PathBuf; 3] {
         let store = self.store.canonicalize().unwrap_or_else(|_| self.store.clone());
         let digest = Sha256::digest(store.as_os_str().as_bytes());
@@ -99,7 +99,7 @@ pub(super) fn printable(path: &Path) -> Result<&str, Failure> {
     })
 }
 
-/// `PROGRAM -s STORE` for a unit.
+/// Formats `PROGRAM -s STORE` for a unit.
 pub(super) fn unit_command(program: &str, store: &str) -> String {
     let quote = |word: &str| {
         format!(

@@ -22,9 +22,9 @@ use machine_types::{MachineName, State};
 
 /// How long a machine may take to start at login. The workstation is busy then, and the user cannot pass `--timeout`.
 pub(crate) const LOGIN_LIMIT: Duration = Duration::from_secs(600);
-/// Holds the [`VARIABLES`] as JSON.
+/// The file that marks a machine for autostart. It holds the [`VARIABLES`] as JSON.
 const MARK: &str = "autostart.json";
-/// What a start reads from the environment. A login does not have the variables of the user's shell.
+/// The variables that a start reads from the environment. A login does not have the variables of the user's shell.
 const VARIABLES: [&str; 13] = [
     "PATH",
     "DOCKER_CONFIG",
@@ -42,12 +42,12 @@ const VARIABLES: [&str; 13] = [
 ];
 const STATE_LIMIT: Duration = Duration::from_secs(10);
 
-/// Whether the machine starts at login, by its own mark or with its cluster.
+/// Returns whether the machine starts at login, by its own mark or with its cluster.
 pub fn is_enabled(context: &Context, name: &MachineName) -> bool {
     wanted(context).iter().any(|machine| machine.record.name == *name)
 }
 
-/// Fails if [`set`] would.
+/// Checks in advance that [`set`] can succeed.
 pub fn check(context: &Context, machine: &Machine, enabled: bool) -> Result<(), Failure> {
     if !enabled {
         return Ok(());
@@ -63,7 +63,7 @@ pub fn check(context: &Context, machine: &Machine, enabled: bool) -> Result<(), 
     Entry::of(context.store.root())?.text().map(drop)
 }
 
-/// Turns it on or off for a machine, and for the other members of its cluster: one alone would have no quorum.
+/// Turns autostart on or off for a machine, and for the other members of its cluster: one alone would have no quorum.
 pub fn set(context: &Context, machine: &Machine, enabled: bool) -> Result<(), Failure> {
     check(context, machine, enabled)?;
     let (name, cluster) = (&machine.record.name, &machine.record.host_options.cluster);
@@ -85,7 +85,7 @@ pub fn set(context: &Context, machine: &Machine, enabled: bool) -> Result<(), Fa
     Ok(())
 }
 
-/// The values that the [`VARIABLES`] have now.
+/// Returns the values that the [`VARIABLES`] have now.
 pub(crate) fn variables() -> BTreeMap<String, String> {
     VARIABLES.into_iter().filter_map(|it| Some((it.to_owned(), std::env::var(it).ok()?))).collect()
 }
@@ -100,7 +100,7 @@ pub fn remove_unused_entry(context: &Context) -> Result<(), Failure> {
     Entry::of(context.store.root()).map_or(Ok(()), |entry| entry.remove())
 }
 
-/// The machines to shut down at logout.
+/// Returns the machines to shut down at logout.
 pub fn running(context: &Context) -> Vec<MachineName> {
     wanted(context)
         .into_iter()
@@ -129,7 +129,7 @@ pub fn start(context: &Context) -> Result<ExitCode, Failure> {
     Err(Failure::because("could not run `rmachine start`", &error))
 }
 
-/// `rmachine start`, as a login runs it.
+/// Builds the command `rmachine start`, as a login runs it.
 pub(crate) fn start_command<'a>(
     context: &Context,
     names: impl IntoIterator<Item = &'a MachineName>,
@@ -141,7 +141,7 @@ pub(crate) fn start_command<'a>(
     Ok(command)
 }
 
-/// The marked machines, and the other members of their clusters.
+/// Returns the marked machines, and the other members of their clusters.
 fn wanted(context: &Context) -> Vec<Machine> {
     let is_marked = |machine: &Machine| machine.place.dir.join(MARK).exists();
     let mut all = local_machines(context);
@@ -156,7 +156,7 @@ fn wanted(context: &Context) -> Vec<Machine> {
     all
 }
 
-/// One that cannot be loaded must not keep the others from starting; `ls` reports it.
+/// Loads the local machines. A machine that cannot be loaded must not keep the others from starting; `ls` reports it.
 pub(crate) fn local_machines(context: &Context) -> Vec<Machine> {
     let names = context.store.names().unwrap_or_default();
     let all = names.iter().filter_map(|name| Machine::load(context, name).ok());

@@ -27,7 +27,7 @@ pub fn enter() {
     });
 }
 
-/// For a background process, which is in its scope or service already.
+/// Keeps a background process in the scope or service that it is already in.
 pub(crate) fn stay() {
     ENTERED.call_once(|| {});
 }

@@ -12,7 +12,7 @@ use super::{remove_file, session};
 
 const NAME: &str = "rmachine-docker";
 
-/// Writes them for the next login, and returns the configuration directory that has them.
+/// Writes the login files for the next login, and returns the configuration directory that has them.
 pub(crate) fn install(store: &Path, name: &MachineName, socket: &Path) -> Result<PathBuf, Failure> {
     let entry = Entry::of(store)?;
     install_for(&entry, name, socket)?;
@@ -58,13 +58,14 @@ WantedBy=sockets.target
     enable(&socket_unit, &link)
 }
 
-/// Removes this user's, whichever machine they are for.
+/// Removes this user's login files, whichever machine they are for.
 pub fn remove(store: &Path) -> Result<(), Failure> {
     // Without a home directory there are none.
     Entry::of(store).map_or(Ok(()), |entry| remove_from(&entry.config))
 }
 
-/// Removes those in `config` if they are for this socket, which is going away. Returns whether they were.
+/// Removes the login files in `config` if they are for this socket, which is going away. Returns whether it removed
+/// them.
 pub(crate) fn withdraw(config: &Path, socket: &Path) -> Result<bool, Failure> {
     if !serves(config, socket) {
         return Ok(false);

@@ -13,7 +13,7 @@ use hostos_api::shares::{Bind, Order, Report, line, messages};
 
 use super::State;
 
-/// Characters of a machine's reason that are shown.
+/// The maximum number of characters shown of a machine's error.
 const MAX_REASON: usize = 1000;
 
 #[derive(Default)]
@@ -26,11 +26,11 @@ pub(super) struct Channel {
 struct Dialogue {
     binds: Vec<Bind>,
     session: Option<u64>,
-    /// Of the latest order to mount.
+    /// The serial number of the latest mount order.
     serial: u64,
-    /// The answer to that order.
+    /// The failures that the machine reported for the latest order, once it has answered.
     failures: Option<BTreeMap<u32, String>>,
-    /// At most one order of each kind.
+    /// The orders that wait to be sent: at most one order of each kind.
     outbox: VecDeque<Order>,
 }
 
@@ -87,7 +87,7 @@ impl Channel {
         self.change(|dialogue| dialogue.send(order));
     }
 
-    /// Orders these binds, unless the machine has them. If `entry` failed, the machine tries again.
+    /// Requests these binds, unless the machine has them. If `entry` failed, the machine tries again.
     pub(super) fn order(&self, binds: Vec<Bind>, entry: Option<u32>) {
         self.change(|dialogue| {
             let has_failed = entry.is_some_and(|entry| matches!(dialogue.state(entry), State::Refused(_)));
@@ -98,7 +98,7 @@ impl Channel {
         });
     }
 
-    /// The state of an entry once the machine has answered the latest order, or after `limit`.
+    /// Returns the state of an entry once the machine has answered the latest order, or after `limit`.
     pub(super) fn wait(&self, entry: u32, limit: Duration) -> State {
         let waited =
             self.changed.wait_timeout_while(self.lock(), limit, |dialogue| dialogue.failures.is_none());

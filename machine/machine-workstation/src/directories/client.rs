@@ -14,12 +14,12 @@ use super::{MOUNT_LIMIT, State};
 
 pub(super) const REPLY_LIMIT: Duration = MOUNT_LIMIT.saturating_add(Duration::from_secs(10));
 
-/// What a command asks of the server. The reply is a [`State`].
+/// A command's request to the file server. The reply is a [`State`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Request {
-    /// How is the share with this number?
+    /// Report the state of the share with this number.
     State { number: u32 },
-    /// Serve what the record lists now, and reply when the machine has followed. The store may have moved.
+    /// Serve what the record lists now, and reply when the machine has applied the change. The store may have moved.
     Sync { store: PathBuf, number: u32 },
     /// Have the machine mount the device.
     Prepare,

@@ -27,17 +27,17 @@ use crate::autostart;
 /// Time for a restarting machine to come back before a server ends.
 const IDLE: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// For a server to connect to its machine.
+/// How long to wait for a server to connect to its machine.
 const START_LIMIT: Duration = Duration::from_secs(10);
-/// The unit does not start on a machine that was started without directories, unless this is there.
+/// The marker without which the mounting unit does not start on a machine that booted without shared directories.
 const WANTED: &str = "/run/directories";
 
-/// Where a server writes its [`State`]. It keeps the file locked.
+/// Returns where a server writes its [`State`]. It keeps the file locked.
 fn state_file(dir: &Path, number: u32) -> PathBuf {
     dir.join(format!("directory-{number}.json"))
 }
 
-/// How the server of a directory is.
+/// Returns the state of a directory's file server.
 pub(super) fn state(machine: &Machine, number: u32) -> State {
     let Ok(mut file) = File::open(state_file(&machine.place.dir, number)) else { return State::Off };
     // What is in the file is true only while its server lives.
@@ -50,7 +50,7 @@ pub(super) fn state(machine: &Machine, number: u32) -> State {
     read.unwrap_or(State::Off)
 }
 
-/// Has a running machine mount what was plugged in, and waits for the outcome.
+/// Has a running machine mount a directory that was plugged in, and waits for the outcome.
 pub(super) fn mount(context: &Context, machine: &Machine, directory: &Directory) -> Result<State, Failure> {
     let name = &machine.record.name;
     ensure(context, machine, directory)?;

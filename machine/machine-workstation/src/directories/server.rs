@@ -1,8 +1,8 @@
 //! The process behind a machine's virtiofs device. The driver starts it with QEMU, in
 //! the machine's directory, and it ends with QEMU.
 //!
-//! It serves what the machine's record lists and nothing else: a command changes the record, then asks it to read that
-//! again. Only the workstation's user can reach its socket.
+//! The server serves what the machine's record lists and nothing else: a command changes the record, then asks it to
+//! read that again. Only the workstation's user can reach its socket.
 
 use std::io::{self, BufReader, Write as _};
 use std::os::fd::AsFd as _;
@@ -27,14 +27,14 @@ use super::channel::Channel;
 use super::client::{REPLY_LIMIT, Request};
 use super::{MOUNT_LIMIT, State, closed};
 
-/// For QEMU, which starts at the same time, to listen.
+/// How long to wait for QEMU, which starts at the same time, to listen.
 const CONNECT_LIMIT: Duration = Duration::from_secs(30);
 const CONNECT_INTERVAL: Duration = Duration::from_millis(2);
-/// For the machine to unmount a share, which is not served any more in any case.
+/// How long to wait for the machine to unmount a share, which is not served any more in any case.
 const UNMOUNT_LIMIT: Duration = Duration::from_secs(3);
-/// For the machine to notice earlier changes of files.
+/// How long to wait for the machine to notice earlier changes of files.
 const SETTLE_LIMIT: Duration = Duration::from_secs(2);
-/// Requests that are answered at the same time; further ones wait.
+/// The maximum number of concurrent requests. Further requests wait.
 const MAX_CLIENTS: usize = 32;
 
 /// Runs the server, until QEMU ends.
@@ -85,7 +85,7 @@ struct Shares {
 #[derive(Default)]
 struct Table {
     entries: Vec<Entry>,
-    /// What the record lists, each with the entry through which the machine sees it, or why there is none.
+    /// The shares that the record lists, each with the entry through which the machine sees it, or why there is none.
     listed: Vec<(Directory, Result<u32, String>)>,
     next_id: u32,
 }
@@ -98,7 +98,8 @@ struct Entry {
 }
 
 impl Entry {
-    /// An entry follows its path, but a mount cannot turn from a file into a directory.
+    /// Returns whether the entry's source has changed between file and directory. An entry follows its path, but a
+    /// mount cannot turn from a file into a directory.
     fn has_changed_kind(&self) -> bool {
         self.share.source.symlink_metadata().is_ok_and(|found| found.is_dir() != self.is_directory)
     }
@@ -213,7 +214,7 @@ impl Shares {
         Ok(())
     }
 
-    /// The entry of a share, which is added if there is none.
+    /// Returns the entry of a share, which is added if there is none.
     fn serve(&self, table: &mut Table, share: &Directory, closed: &[PathBuf]) -> Result<u32, String> {
         if let Some(entry) = table.entries.iter().find(|entry| entry.serves(share)) {
             return Ok(entry.id);

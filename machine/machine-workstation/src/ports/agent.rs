@@ -22,14 +22,14 @@ use tokio::time::{sleep, timeout};
 
 use super::{Request, call_companion};
 
-/// In a machine's directory: the path of the agent's socket. Its presence is the user's consent, so it is in no clone
-/// or export.
+/// The file in a machine's directory that holds the path of the agent's socket. Its presence is the user's consent, so
+/// it is in no clone or export.
 const FILE: &str = "ssh-agent";
 const LIMIT: Duration = Duration::from_secs(30);
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
-/// The agent of this process's environment.
+/// Returns the ssh agent's socket from this process's environment.
 pub fn of_environment() -> Result<PathBuf, Failure> {
     let hint = "start one with `eval $(ssh-agent)`, and add a key with `ssh-add`";
     let path = std::env::var_os("SSH_AUTH_SOCK").filter(|path| !path.is_empty());
@@ -58,7 +58,8 @@ pub fn allow(dir: &Path) -> Result<(), Failure> {
     Ok(machine_store::write_atomic(&dir.join(FILE), of_environment()?.as_os_str().as_bytes(), 0o600)?)
 }
 
-/// Whether a machine that is about to start gets the agent. A new login may have brought another one.
+/// Returns whether a machine that is about to start gets the agent, and records the current socket, which a new login
+/// may have changed.
 pub(crate) fn renew(dir: &Path) -> bool {
     let is_allowed = recorded(dir).is_some();
     if is_allowed {
@@ -69,12 +70,12 @@ pub(crate) fn renew(dir: &Path) -> bool {
     is_allowed
 }
 
-/// The agent that a machine's containers may use.
+/// Returns the agent that a machine's containers may use.
 pub fn recorded(dir: &Path) -> Option<PathBuf> {
     std::fs::read(dir.join(FILE)).ok().map(|path| OsString::from_vec(path).into())
 }
 
-/// `set --ssh-agent[=false]`, which takes effect at once. [`check`] comes first.
+/// Applies `set --ssh-agent[=false]`, which takes effect at once. Call [`check`] first.
 pub fn set(context: &Context, machine: &Machine, is_wanted: bool) -> Result<(), Failure> {
     let (name, dir) = (&machine.record.name, &machine.place.dir);
     let runs = machine.state(LIMIT)? == State::Running;
@@ -106,7 +107,8 @@ pub fn set(context: &Context, machine: &Machine, is_wanted: bool) -> Result<(), 
     Ok(())
 }
 
-/// An earlier `-v` of the missing socket has left a directory in its place.
+/// Returns the command that starts the machine's agent socket. An earlier `-v` of the missing socket may have left a
+/// directory in its place.
 fn start_command() -> String {
     format!(
         "if [ -d {SOCKET} ]; then rmdir {SOCKET} $(dirname {SOCKET}); fi; \
@@ -130,7 +132,7 @@ pub(super) async fn serve(target: Target, mut boots: watch::Receiver<usize>, mut
     }
 }
 
-/// Never returns.
+/// Forwards the agent to the machine. Never returns.
 async fn forward(target: &Target, agent: Option<&Path>) {
     let Some(agent) = agent else { return std::future::pending().await };
     let mut pause = FIRST_PAUSE;

@@ -1,7 +1,7 @@
-//! The companion of a running machine: keeps the ports of this workstation in step with what its containers publish
-//! and with `rmachine port add`. It ends with the machine's QEMU. If it ends before, QEMU keeps the ports that it
-//! listens on itself, and the next companion takes them over.
-//! It follows the engine's events, and relays connections itself only where QEMU cannot serve them.
+//! The companion of a running machine: keeps the ports of this workstation in step with what its containers publish and
+//! with `rmachine port add`. It ends with the machine's QEMU. If the companion ends first, QEMU keeps the ports that it
+//! listens on itself, and the next companion takes them over. It follows the engine's events, and relays connections
+//! itself only where QEMU cannot serve them.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -33,9 +33,9 @@ use super::tunnel::Login;
 use super::watch::engine_starts;
 use super::{OWN, Request, SOCKET, agent, lan, taken};
 
-/// For a command to say what it wants, and to take the answer.
+/// The time that a command has to send its request and read the response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// For an engine to report for the first time what is published.
+/// How long to wait for the engine's first report of published ports.
 const SETTLE: Duration = Duration::from_secs(3);
 
 /// Runs the companion of a machine, unless it has one.
@@ -85,26 +85,26 @@ struct State {
     /// The forwards in the machine's record.
     recorded: Vec<Forward>,
     engine: Option<Engine>,
-    /// What running containers publish, once the engine has reported it.
+    /// The ports that running containers publish, once the engine has reported them.
     running: Option<Bindings>,
-    /// What containers that are just starting will publish, by their ids.
+    /// The ports that starting containers will publish, by container id.
     starting: BTreeMap<String, Bindings>,
-    /// What containers in the host's network listen on.
+    /// The ports that containers in the host's network listen on.
     listening: Bindings,
     /// The containers whose start waits for an answer.
     claims: BTreeMap<u64, Value>,
-    /// The members of a cluster run the same units, so their ports move when they are taken.
+    /// Whether the machine is in a cluster. Members run the same units, so a taken port is moved to another number.
     is_member: bool,
     table: Table,
     store: Store,
-    /// Of a machine that runs Kubernetes.
+    /// The machine's API server, if it runs Kubernetes.
     api_server: watch::Sender<Option<ApiServer>>,
-    /// What Kubernetes' Services publish, if this is the machine that serves them here.
+    /// The ports that Kubernetes' Services publish, if this is the machine that serves them here.
     services: Bindings,
 }
 
 impl State {
-    /// Without `url` the engine is not followed.
+    /// Runs the companion's main loop. Without `url` the engine is not followed.
     async fn serve(&mut self, url: Option<String>, target: machine_ssh::Target) -> Result<ExitCode, Failure> {
         let failed = |error: io::Error| Failure::because("could not watch over ports", &error);
         let process = self.vm.as_fd().try_clone_to_owned().map_err(failed)?;
@@ -225,7 +225,8 @@ impl State {
         }
     }
 
-    /// Asks the engine what is published. While it does not answer, its containers run on.
+    /// Queries the engine for the published ports. An engine that does not answer is assumed to keep its containers
+    /// running.
     async fn refresh(&mut self) {
         let Some(engine) = &self.engine else { return };
         match engine.published().await {
@@ -257,7 +258,7 @@ impl State {
         }
     }
 
-    /// The machine's forwards and its cluster.
+    /// Reads the machine's forwards and its cluster.
     fn read_record(&self) -> Option<(Vec<Forward>, Option<MachineName>)> {
         let record: Record = serde_json::from_slice(&std::fs::read("config.json").ok()?).ok()?;
         Some((self.kind.load(&self.place, record.driver).ok()?.forwards(), record.host_options.cluster))

@@ -1,4 +1,4 @@
-//! What the engine of a machine says of its containers, as it happens.
+//! Follows the container events of a machine's engine.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,33 +17,34 @@ use tokio::sync::mpsc::Sender;
 use tokio::sync::watch::Receiver;
 use tokio::time::timeout;
 
-/// For one answer of the engine.
+/// The timeout for one answer of the engine.
 const LIMIT: Duration = Duration::from_secs(10);
-/// Between tries to reach an engine that is gone.
+/// The initial pause between attempts to reconnect to an engine.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
-/// A container that starts has its network before its program runs: time to open its ports.
+/// The events to follow. A starting container gets its network before its program runs, which leaves time to open its
+/// ports.
 const EVENTS: &[(&str, &[&str])] = &[
     ("type", &["container", "network"]),
     ("event", &["start", "die", "rename", "connect", "disconnect", "update"]),
 ];
-/// An event is some hundred bytes.
+/// The maximum size of an event, which is usually a few hundred bytes.
 const MAX_EVENT: usize = 1 << 20;
-/// A container may claim every port.
+/// The maximum size of a status message. A container may claim every port.
 const MAX_STATUS: usize = 16 << 20;
-/// An emulated machine takes long for a new connection.
+/// The number of connections that are kept open, because an emulated machine is slow to accept new ones.
 const KEPT_CONNECTIONS: usize = 4;
 
 /// Something that may have changed which ports are published.
 #[derive(Debug)]
 pub(super) enum Change {
-    /// The engine answers: nothing from before counts.
+    /// The engine is connected, and all earlier state is stale.
     Connected(Engine),
-    /// A container gets a network; perhaps it starts.
+    /// A container has got a network, and may be starting.
     Starting(String),
-    /// A container started, ended or is called otherwise.
+    /// A container started, ended or was renamed.
     Other(String),
-    /// Starts wait for an answer, or containers in the host's network listen on other ports.
+    /// Starting containers wait for an answer, or containers in the host's network listen on other ports.
     Status(Status),
 }
 
@@ -81,7 +82,7 @@ impl Engine {
         Ok(Self { client: Client::new(remote, LIMIT, usize::MAX) })
     }
 
-    /// What running containers and swarm services publish.
+    /// Returns the ports that running containers and swarm services publish.
     pub(super) async fn published(&self) -> Result<Bindings, Error> {
         let mut ports = bindings_of_list(&self.json(Request::get("/containers/json")).await?);
         match self.json(Request::get("/_node/ports")).await {
@@ -92,7 +93,7 @@ impl Engine {
         Ok(ports)
     }
 
-    /// What a container will publish that does not run yet.
+    /// Returns the ports that a container will publish once it runs.
     pub(super) async fn requested(&self, id: &str) -> Result<Bindings, Error> {
         let container = self.json(Request::inspect(id)).await?;
         let runs = container["State"]["Running"] == true;
@@ -127,7 +128,7 @@ pub(super) async fn follow(url: String, keys: &Path, mut starts: Receiver<usize>
     }
 }
 
-/// Passes on what the engine says until it stops; says whether it was there at all.
+/// Forwards the engine's events until the stream ends. Returns whether the engine was reachable.
 async fn listen(url: &str, keys: &Path, changes: &Sender<Change>) -> bool {
     // Created again each time, since keys are renewed.
     let engine = match Engine::new(url, keys) {

@@ -1,4 +1,4 @@
-//! What the companion adds to a forward, since QEMU listens on IPv4 only and with a backlog of 1.
+//! The listeners that the companion adds to a forward, since QEMU listens on IPv4 only and with a backlog of 1.
 //!
 //! | forward | QEMU listens on | the companion listens on |
 //! | --- | --- | --- |
@@ -14,23 +14,24 @@ use machine_driver::PortTable;
 
 use super::listener::{Backend, Listener};
 
-/// Where QEMU listens behind the companion. No user's forward has this address, so a new companion knows its own.
+/// Where QEMU listens behind the companion. No user's forward has this address, so a new companion recognises these
+/// forwards.
 pub(super) const BACKEND: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 82, 77, 1));
-/// For a free port that another program takes first.
+/// The number of attempts to get a free port, which another program may take first.
 const ATTEMPTS: usize = 8;
 
 /// The companion's listeners for one forward.
 #[derive(Default)]
 pub(super) struct Front {
     listeners: Vec<Listener>,
-    /// QEMU's port behind them, if QEMU does not have the forward itself.
+    /// QEMU's port behind the listeners, if QEMU does not have the forward itself.
     pub(super) backend: Option<Forward>,
-    /// What the user should know, or empty.
+    /// A note for the user, or empty.
     pub(super) note: String,
 }
 
 impl Front {
-    /// Leaves the forward to QEMU, which has it.
+    /// Creates the listeners that complement a forward which QEMU keeps serving itself.
     pub(super) fn beside(forward: &Forward) -> Self {
         let address = if forward.host_address.is_unspecified() { LOCALHOST } else { forward.host_address };
         let mut front = Self::default();
@@ -65,7 +66,7 @@ impl Front {
         Self { listeners: vec![listener], ..Self::default() }
     }
 
-    /// Clients may take `localhost` for `::1`.
+    /// Listens on IPv6 too, since clients may resolve `localhost` to `::1`.
     pub(super) fn listen_on_ipv6(
         &mut self,
         forward: &Forward,
@@ -85,7 +86,7 @@ impl Front {
         }
     }
 
-    /// Frees the companion's ports, and returns the one that QEMU must close.
+    /// Frees the companion's ports, and returns the forward that QEMU must close.
     pub(super) async fn close(self) -> Option<Forward> {
         for listener in self.listeners {
             listener.close().await;
@@ -96,7 +97,7 @@ impl Front {
 
 pub(super) const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// A function that opens listeners which lead to `to`.
+/// Returns a function that opens listeners which lead to `to`.
 fn listen(protocol: Protocol, to: SocketAddr) -> impl Fn(SocketAddr) -> io::Result<Listener> {
     let backend = Backend::new(to);
     move |address| match protocol {
@@ -105,7 +106,7 @@ fn listen(protocol: Protocol, to: SocketAddr) -> impl Fn(SocketAddr) -> io::Resu
     }
 }
 
-/// Binds and releases a port, which yields its number or the reason why it cannot be had.
+/// Binds and releases a port, which yields its number or the reason why it is unavailable.
 pub(crate) fn probe(protocol: Protocol, address: SocketAddr) -> io::Result<u16> {
     let bound = match protocol {
         Protocol::Tcp => std::net::TcpListener::bind(address)?.local_addr(),

@@ -8,10 +8,11 @@ use machine_control::machine::Machine;
 
 use super::{Request, call_companion};
 
-/// In a machine's directory. Its presence is the user's consent, so it is in no clone or export.
+/// The setting's marker file in a machine's directory. Its presence is the user's consent, so it is in no clone or
+/// export.
 const FILE: &str = "lan-ports";
 
-/// Whether the machine in this directory has the setting.
+/// Returns whether the machine in this directory has the setting.
 pub fn is_on(dir: &Path) -> bool {
     dir.join(FILE).exists()
 }
@@ -25,7 +26,7 @@ pub fn check(machine: &Machine) -> Result<(), Failure> {
         .hint("with `--no-auto-ports`, open each port: `rmachine port add NAME 0.0.0.0:8080`"))
 }
 
-/// `set --lan-ports[=false]`, which takes effect at once. [`check`] comes first.
+/// Applies `set --lan-ports[=false]`, which takes effect at once. Call [`check`] first.
 pub fn set(context: &Context, machine: &Machine, is_wanted: bool) -> Result<(), Failure> {
     let path = machine.place.dir.join(FILE);
     if is_wanted {

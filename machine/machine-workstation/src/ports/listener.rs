@@ -13,17 +13,17 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// The kernel caps it at `net.core.somaxconn`.
+/// The listen backlog. The kernel caps it at `net.core.somaxconn`.
 const BACKLOG: u32 = 65_535;
-/// Of all ports together.
+/// The limit on the connections of all ports together.
 static CONNECTIONS: LazyLock<Limit> = LazyLock::new(|| Limit::new("forwarded ports", 8192));
 const BUFFER: usize = 64 << 10;
-/// A listener that cannot accept, for want of files, may again soon.
+/// The pause before retrying an `accept` that failed for lack of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
-/// On loopback a connection is made at once, or its SYN was dropped.
+/// The timeout of one connection attempt. On loopback a connection is made at once, or its SYN was dropped.
 const ATTEMPT: Duration = Duration::from_millis(2);
 const CONNECT_LIMIT: Duration = Duration::from_secs(60);
-/// Of one port; datagrams of further clients are dropped.
+/// The maximum number of UDP clients of one port; datagrams of further clients are dropped.
 const UDP_CLIENTS: usize = 1024;
 /// A client is forgotten after this long without a reply.
 const UDP_IDLE: Duration = Duration::from_secs(90);
@@ -67,7 +67,7 @@ impl Listener {
         Self { address, task }
     }
 
-    /// Returns once the port is free.
+    /// Closes the listener, and waits until the port is free.
     pub(super) async fn close(mut self) {
         self.task.shutdown().await;
     }
@@ -97,7 +97,8 @@ async fn accept<F: Future<Output = ()> + Send + 'static>(
 /// A loopback port whose backlog may be 1.
 pub(super) struct Backend {
     address: SocketAddr,
-    /// Handshakes that overlap could be half completed, and then wait a second for the kernel's retransmission.
+    /// The lock that serialises connecting. Handshakes that overlap could be half completed, and then wait a second for
+    /// the kernel's retransmission.
     turn: Mutex<()>,
 }
 
@@ -154,7 +155,7 @@ async fn relay_datagrams(socket: Arc<UdpSocket>, to: SocketAddr) {
     }
 }
 
-/// Returns the client once it is idle.
+/// Relays replies to a UDP client, and returns the client's address once it is idle.
 async fn relay_replies(upstream: Arc<UdpSocket>, socket: Weak<UdpSocket>, client: SocketAddr) -> SocketAddr {
     let mut buffer = vec![0; BUFFER];
     while let Ok(Ok(length)) = timeout(UDP_IDLE, upstream.recv(&mut buffer)).await {
@@ -172,10 +173,10 @@ mod tests {
     use super::*;
 
     const ANY: &str = "127.0.0.1:0";
-    /// The kernel repeats a dropped SYN after a second.
+    /// A connect time that proves that no SYN was dropped. The kernel repeats a dropped SYN after a second.
     const NOT_DROPPED: Duration = Duration::from_millis(950);
 
-    /// Like QEMU it has a backlog of 1. It answers once the client has stopped sending.
+    /// Starts an echo server that has a backlog of 1, like QEMU. It answers once the client has stopped sending.
     fn narrow_echo() -> SocketAddr {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(ANY.parse().unwrap()).unwrap();

@@ -1,7 +1,7 @@
 //! Ports that containers publish are open on this workstation too, for as long as the containers run. A companion
 //! process of each machine does it: it listens to the machine's engine and ends with the machine.
 //!
-//! Here is what commands need of it; the companion itself is in `companion`.
+//! This module is the interface for commands. The companion itself is in `companion`.
 
 pub mod agent;
 mod companion;
@@ -42,30 +42,30 @@ use workstation_os::connect_in;
 
 use crate::autostart;
 
-/// Ports of a machine that rmachine itself goes through.
+/// The ports of a machine that rmachine itself uses.
 pub const OWN: [u16; 4] = [SSH_PORT, ENGINE_PORT, KV_PORT, FLEET_PORT];
 
 /// The start of the note on a port that needs root. Companions of earlier releases report that cause only by this text.
 pub const NEEDS_ROOT: &str = "only root may open port";
 
 const SOCKET: &str = "ports.sock";
-/// From the start of a companion until it answers.
+/// The time allowed from the start of a companion until it answers.
 const START_LIMIT: Duration = Duration::from_secs(5);
-/// For an answer, which may need one of the engine.
+/// The timeout for a companion's response, which may have to wait for the engine.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
-/// For one that only adds to what a command says anyway.
+/// The timeout for a response that only adds detail to a command's output.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// For the engine to stop the containers whose ports are taken.
+/// How long to wait for the engine to stop the containers whose ports are taken.
 const REVIEW_LIMIT: Duration = Duration::from_secs(90);
 
-/// What a companion can be asked. Each answer lists all ports.
+/// A request to a companion. Each answer lists all ports.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Request {
-    /// Say what is known.
+    /// Report the ports as they are currently known.
     Known,
-    /// Look at the engine and at QEMU first.
+    /// Query the engine and QEMU before reporting.
     Look,
     /// Open a port that was closed.
     Open(MachinePort),
@@ -78,19 +78,19 @@ pub enum Request {
 #[serde(rename_all = "PascalCase")]
 #[non_exhaustive]
 pub struct ContainerPort {
-    /// Where it is; its port here is 0 while it is closed.
+    /// The port's forward. Its workstation port is 0 while the port is closed.
     #[serde(flatten)]
     pub forward: Forward,
     /// Name of the container.
     pub container: String,
-    /// Why it is closed or has another number, or empty.
+    /// Why the port is closed or has another number, or empty.
     pub note: String,
-    /// Published on one address of the machine only, so that nothing but the companion reaches it.
+    /// Whether the port is published on one address of the machine only, so that nothing but the companion reaches it.
     pub inner: bool,
 }
 
 impl ContainerPort {
-    /// One that is published on all addresses of the machine.
+    /// Creates a port that is published on all addresses of the machine.
     pub fn new(forward: Forward, container: String, note: String) -> Self {
         Self { forward, container, note, inner: false }
     }
@@ -107,12 +107,12 @@ pub fn adopt_hypervisors() {
     let _ = workstation_os::adopt_descendants();
 }
 
-/// The address of a forward on this workstation.
+/// Returns the address of a forward on this workstation.
 pub fn here(forward: &Forward) -> SocketAddr {
     SocketAddr::new(forward.host_address, forward.host_port)
 }
 
-/// Whether a forward has another number here than on the machine.
+/// Returns whether a forward has another number here than on the machine.
 pub(crate) fn is_moved(forward: &Forward) -> bool {
     forward.host_port != forward.guest_port
 }
@@ -160,7 +160,7 @@ pub fn ensure(context: &Context, machine: &Machine) -> Result<(), Failure> {
     }
 }
 
-/// Queries the companion. No machine without one has such ports.
+/// Queries the companion. A machine without a companion has no published ports here.
 pub fn call_companion(
     context: &Context,
     machine: &Machine,
@@ -187,7 +187,8 @@ pub fn call_companion(
     }
 }
 
-/// What a user should know of a machine's ports, without a wait: those that are closed or have another number.
+/// Returns a warning for each of a machine's ports that is closed or has another number, without waiting for the
+/// engine.
 pub fn warnings(machine: &Machine) -> Vec<String> {
     let ports = known(machine);
     // A user who closed a port knows it.
@@ -195,7 +196,7 @@ pub fn warnings(machine: &Machine) -> Vec<String> {
     unexpected.map(|port| warning(&machine.record.name, port)).collect()
 }
 
-/// The published ports as the companion knows them, without a wait.
+/// Returns the published ports as the companion knows them, without a wait.
 pub fn known(machine: &Machine) -> Vec<ContainerPort> {
     if !is_wanted(machine) {
         return Vec::new();

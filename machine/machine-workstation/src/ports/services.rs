@@ -1,4 +1,4 @@
-//! The companion's share in opening the ports of Kubernetes' Services. Without Kubernetes it only waits.
+//! The companion's part in opening the ports of Kubernetes' Services. Without Kubernetes it only waits.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,8 @@ pub(super) struct ApiServer {
 }
 
 impl ApiServer {
-    /// `None` unless the machine runs Kubernetes. `cluster` is the directory of its cluster.
+    /// Returns the machine's API server, or `None` unless the machine runs Kubernetes. `cluster` is the directory of
+    /// its cluster.
     pub(super) fn of(cluster: PathBuf, forwards: &[Forward]) -> Option<Self> {
         let forward = forwards.iter().find(|it| it.guest_port == API_PORT && it.host_port != 0)?;
         Path::new(files::KUBERNETES).exists().then(|| Self { cluster, address: super::here(forward) })

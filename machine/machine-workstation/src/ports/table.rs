@@ -21,9 +21,9 @@ pub(super) struct Table {
     published: BTreeMap<Binding, Opened>,
     /// The forwards of `rmachine port add`.
     added: Vec<(Forward, Front)>,
-    /// Closed by the user, for as long as they are published.
+    /// The ports that the user closed. They stay closed for as long as they are published.
     pub(super) closed: BTreeSet<MachinePort>,
-    /// Opened by a former companion, until it is known what is still published.
+    /// The forwards that a former companion opened, which are kept until the published ports are known.
     left: Vec<Forward>,
     /// Whether what is published on all addresses of the machine is open on all addresses here.
     pub(super) is_on_lan: bool,
@@ -34,20 +34,20 @@ struct Opened {
     container: String,
     way: Way,
     front: Front,
-    /// The setting that it was opened with.
+    /// The value of `--lan-ports` when the port was opened.
     is_on_lan: bool,
-    /// Why it is not under its own number, or empty.
+    /// Why the port has another number than on the machine, or empty.
     note: String,
 }
 
 enum Way {
-    /// Through QEMU's forwarding.
+    /// The port is reached through QEMU's forwarding.
     Hypervisor(Forward),
-    /// Through ssh.
+    /// The port is reached through ssh.
     Ssh(Forward),
-    /// The user opened one that does as well.
+    /// A forward that the user opened already serves the port.
     Users(Forward),
-    /// There is none.
+    /// The port is not open on this workstation.
     Closed,
 }
 
@@ -67,7 +67,8 @@ impl Table {
         self.published.iter().map(|(binding, opened)| opened.shown(*binding)).collect()
     }
 
-    /// Whether the machine alone has this number here. A port that was moved there gives way when it is published.
+    /// Returns whether only this machine uses the port's number on the workstation. A port that was moved to that
+    /// number gives way when the number is published.
     pub(super) fn holds(&self, port: MachinePort, recorded: &[Forward]) -> bool {
         // A front has a note if another program listens on IPv6.
         let whole = self.published.values().filter(|opened| opened.front.note.is_empty());
@@ -79,7 +80,8 @@ impl Table {
         own.any(|forward| (forward.protocol, forward.host_port) == (port.protocol, port.port))
     }
 
-    /// Closes what is not wanted any more, and opens what is new. Unless `is_complete`, more may be published.
+    /// Closes the ports that are no longer wanted, and opens new ones. Unless `is_complete` is set, further ports may
+    /// be published.
     pub(super) async fn reconcile(
         &mut self,
         vm: &dyn RunningMachine,
@@ -149,7 +151,7 @@ impl Table {
         self.published.is_empty() && self.added.is_empty() && self.left.is_empty()
     }
 
-    /// `notes` are those of ports that were closed before.
+    /// Opens the wanted ports that are not open yet. `notes` holds the notes of ports that were closed before.
     fn open_new(
         &mut self,
         ports: &mut dyn PortTable,
@@ -201,7 +203,7 @@ impl Table {
         }
     }
 
-    /// Has QEMU listen: under the same number, or one that is close, or any.
+    /// Has QEMU listen on the same port number, or else on a nearby number, or else on any.
     fn open_direct(
         &mut self,
         ports: &mut dyn PortTable,
@@ -238,7 +240,8 @@ impl Table {
         Ok((Way::Hypervisor(ports.open_anywhere(protocol, guest_port)?), note))
     }
 
-    /// A loopback address of the machine is the same address here; its other addresses are `localhost`.
+    /// Opens a port through ssh. A loopback address of the machine is the same address here; its other addresses are
+    /// `localhost`.
     fn open_tunnel(&self, port: MachinePort, address: IpAddr) -> (Way, Front, String) {
         if port.protocol == Protocol::Udp {
             let note =
@@ -274,7 +277,7 @@ impl Table {
 }
 
 impl Opened {
-    /// The forward that QEMU has for it alone.
+    /// Returns the forward that QEMU has for this port alone.
     fn in_qemu(&self) -> Option<&Forward> {
         let Way::Hypervisor(forward) = &self.way else { return None };
         Some(self.front.backend.as_ref().unwrap_or(forward))
@@ -299,7 +302,7 @@ impl Opened {
     }
 }
 
-/// Whether a port was moved to the number of one that is published.
+/// Returns whether a port was moved to the number of one that is published.
 fn is_in_the_way(forward: &Forward, published: &Bindings) -> bool {
     let occupied = MachinePort { protocol: forward.protocol, port: forward.host_port };
     let owners = published.keys().filter(|(port, _)| *port == occupied);
@@ -316,7 +319,8 @@ fn front(
     if is_served_by_qemu { Ok(Front::beside(forward)) } else { Front::instead(ports, forward) }
 }
 
-/// All but rmachine's own, which come first. Those stay QEMU's, so that a machine is reachable without its companion.
+/// Returns the recorded forwards except rmachine's own, which come first. Those stay QEMU's, so that a machine is
+/// reachable without its companion.
 fn added_by_user(recorded: &[Forward]) -> Vec<Forward> {
     let mut own = BTreeSet::from(OWN);
     let is_own = |it: &Forward| it.protocol == Protocol::Tcp && it.host_address.is_ipv4();
@@ -324,7 +328,7 @@ fn added_by_user(recorded: &[Forward]) -> Vec<Forward> {
     added.filter(|it| it.host_port != 0).cloned().collect()
 }
 
-/// Why a port does not have its own number here, from the error of binding it now.
+/// Explains why a port does not have its own number here, from the error of binding it now.
 fn why_not(port: u16, error: Option<io::Error>) -> String {
     match error.map(|error| error.kind()) {
         Some(ErrorKind::PermissionDenied) => format!("{NEEDS_ROOT} {port} here"),

@@ -1,5 +1,5 @@
-//! Which ports other programs have on this workstation. A container must not publish one: `localhost` would lead its
-//! clients to that program.
+//! Finds the ports that other programs use on this workstation. A container must not publish such a port, because
+//! `localhost` would lead its clients to the other program.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -11,12 +11,12 @@ use machine_core::published::{Binding, Bindings, MachinePort};
 
 use super::front::{LOCALHOST, probe};
 
-/// They must fit into a command line.
+/// The maximum number of listed ports, which must fit into a command line.
 const MAX_LISTED: usize = 4096;
-/// On the loopback, only a server with a full backlog takes any time.
+/// The timeout for probing a port. On the loopback, only a server with a full backlog takes any time.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The error for the first port that something other than the machine has.
+/// Returns the error for the first port that something other than the machine has.
 pub(crate) fn conflict(
     bindings: &Bindings,
     is_on_lan: bool,
@@ -32,13 +32,14 @@ pub(crate) fn conflict(
     ))
 }
 
-/// The TCP ports that the engine should not choose. A second machine or a local Docker begins with the same ones.
+/// Returns the TCP ports that the engine should not choose. A second machine or a local Docker begins with the same
+/// ones.
 pub(crate) fn list(is_own: impl Fn(MachinePort) -> bool) -> Vec<u16> {
     let all = BTreeSet::from_iter(workstation_os::listening_ports()).into_iter();
     all.filter(|&port| !is_own(MachinePort { protocol: Protocol::Tcp, port })).take(MAX_LISTED).collect()
 }
 
-/// Where the companion would listen.
+/// Returns the addresses at which the companion would listen.
 pub(crate) fn addresses((port, only_at): Binding, is_on_lan: bool) -> impl Iterator<Item = SocketAddr> {
     let addresses: Vec<IpAddr> = match only_at {
         Some(address) if address.is_loopback() => vec![address],
@@ -59,7 +60,8 @@ fn taken_address(binding @ (port, _): Binding, is_on_lan: bool) -> Option<Socket
     })
 }
 
-/// Whether a client of this address reaches a server. One on another address, like systemd's resolver, does not count.
+/// Returns whether a client of this address reaches a server. A server on another address, like systemd's resolver,
+/// does not count.
 fn is_served(address: SocketAddr) -> bool {
     if !workstation_os::listening_ports().contains(&address.port()) {
         return false;

@@ -14,12 +14,14 @@ use tokio::time::sleep;
 
 use super::listener::Listener;
 
-/// A browser comes back soon, and logging in takes an emulated machine a while.
+/// How long an idle ssh session stays open. A browser comes back soon, and logging in takes an emulated machine a
+/// while.
 const LINGER: Duration = Duration::from_secs(10);
-/// The machine's ssh server allows a session 256, and sees the end of one later than we do.
+/// The maximum number of connections in one session. The machine's ssh server allows 256, and notices closed
+/// connections later than we do.
 const CONNECTIONS_PER_SESSION: usize = 128;
 
-/// The way into a machine by ssh, with as many sessions as its connections need.
+/// The ssh access to a machine, with as many sessions as its connections need.
 pub(super) struct Login {
     target: Target,
     sessions: Mutex<Vec<(Weak<Session>, Arc<Semaphore>)>>,

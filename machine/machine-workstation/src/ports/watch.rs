@@ -1,4 +1,4 @@
-//! What the kernel knows of a machine: that its QEMU ended, and that it reported something. A thread waits for both.
+//! A thread that waits for two kernel events of a machine: the exit of its QEMU, and a write to its report file.
 
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::Path;
@@ -10,7 +10,8 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use tokio::sync::watch::{Receiver, Sender, channel};
 use workstation_os::WriteWatch;
 
-/// Follows a machine: how often its engine has come up since the machine was started. The sender is gone once QEMU is.
+/// Returns a channel with the number of times that the engine has started since the machine was started. The channel
+/// closes when QEMU exits.
 ///
 /// After a restart of the machine, connections to its former engine are dead without a sign, because QEMU keeps its
 /// side of them.

@@ -22,16 +22,16 @@ const DISTRIBUTED: [&str; 4] = [
     "usr/share/pki/trust/ca-certificates-mozilla.trust.p11-kit",
 ];
 
-/// Each names a bundle; the last one is a list of directories.
+/// The environment variables that name CA bundles. The last variable holds a list of directories.
 const VARIABLES: [&str; 5] =
     ["SSL_CERT_FILE", "CURL_CA_BUNDLE", "REQUESTS_CA_BUNDLE", "NODE_EXTRA_CA_CERTS", "SSL_CERT_DIR"];
 
-/// Bytes for the CAs, and again for `certs.d`.
+/// The maximum total size of the CAs, and separately of `certs.d`, in bytes.
 const LIMIT: usize = 64 * 1024;
-/// Levels of directories below a directory of CAs.
+/// The maximum depth that is searched below a directory of CAs.
 const DEPTH: u32 = 3;
 
-/// The CAs that are neither public nor part of the distribution in `root`, in PEM format.
+/// Returns the CAs that are neither public nor part of the distribution in `root`, in PEM format.
 pub(super) fn authorities(root: &Path, variable: Variables<'_>, warnings: &mut Vec<String>) -> String {
     let named: Vec<String> = VARIABLES.into_iter().filter_map(variable).collect();
     let places = ANCHORS.iter().map(|it| root.join(it)).chain(named.iter().flat_map(std::env::split_paths));
@@ -66,7 +66,7 @@ pub(super) fn authorities(root: &Path, variable: Variables<'_>, warnings: &mut V
     bundle
 }
 
-/// The real paths of the files at or below `path`.
+/// Returns the real paths of the files at or below `path`.
 fn files_below(path: &Path, depth: u32) -> Vec<PathBuf> {
     if !path.is_dir() {
         return fs::canonicalize(path).into_iter().collect();
@@ -75,7 +75,7 @@ fn files_below(path: &Path, depth: u32) -> Vec<PathBuf> {
     entries.iter().flat_map(|entry| files_below(entry, depth - 1)).collect()
 }
 
-/// The files of a `certs.d` that an engine reads, by registry and name.
+/// Returns the files of a `certs.d` that an engine reads, by registry and name.
 pub(super) fn of_registries(
     directory: &Path,
     warnings: &mut Vec<String>,

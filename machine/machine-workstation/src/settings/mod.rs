@@ -1,5 +1,5 @@
 //! Settings of this workstation that local machines receive at every start: its proxy, its CAs, its registry
-//! certificates and its time zone. Machines elsewhere never get them.
+//! certificates and its time zone. Remote machines never get them.
 //!
 //! A setting that cannot be passed on is a warning; it never keeps a machine from starting.
 
@@ -22,10 +22,10 @@ pub use proxy::without_password;
 
 use crate::ports;
 
-/// In the directory of a machine that is not to get the proxy and the certificates.
+/// The marker file in the directory of a machine that is not to get the proxy and the certificates.
 const OPT_OUT: &str = "no-workstation-settings";
 
-/// Reads a variable of the environment; an empty one is not set.
+/// A function that reads an environment variable. An empty variable counts as unset.
 type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The value of `--workstation-settings`.
@@ -37,7 +37,7 @@ pub enum Sharing {
 }
 
 impl Sharing {
-    /// That of the machine in this directory.
+    /// Returns the setting of the machine in this directory.
     pub fn of(dir: &Path) -> Self {
         if dir.join(OPT_OUT).exists() { Self::Off } else { Self::On }
     }
@@ -51,7 +51,7 @@ impl Sharing {
             .hint("give the engine a proxy with `--engine-env HTTPS_PROXY=URL`"))
     }
 
-    /// Stores it for the machine in this directory.
+    /// Stores the setting for the machine in this directory.
     pub fn save(self, dir: &Path) -> Result<(), Failure> {
         let path = dir.join(OPT_OUT);
         match (Self::of(dir), self) {
@@ -100,7 +100,7 @@ fn collect(machine: &Machine, cluster_network: Option<Ipv4Addr>, warnings: &mut 
     settings
 }
 
-/// The machine's own name, and the network of its cluster.
+/// Returns the machine's own name, and the network of its cluster.
 fn neighbours(machine: &Machine, cluster_network: Option<Ipv4Addr>) -> Vec<String> {
     let mut all = vec![machine.record.name.host_name()];
     if let Some(network) = cluster_network {

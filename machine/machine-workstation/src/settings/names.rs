@@ -7,12 +7,13 @@ use hostos_api::names::Names;
 use hostos_api::workstation::ADDRESS;
 
 const HOSTS: &str = "/etc/hosts";
-/// Bytes of JSON, roughly 400 names. The machine's kernel reads them slowly at every boot.
+/// The maximum size of the names in bytes of JSON, which is roughly 400 names. The machine's kernel reads them slowly
+/// at every boot.
 const BUDGET: usize = 16 << 10;
-/// What an entry adds to its name, at most, with one IPv4 address.
+/// The maximum bytes that an entry with one IPv4 address needs besides its name.
 const OVERHEAD: usize = 24;
 
-/// The names for the machine called `own`. A file that cannot be read counts as empty, as for the C library.
+/// Returns the names for the machine called `own`. A file that cannot be read counts as empty, as for the C library.
 pub(super) fn collect(own: &str, warnings: &mut Vec<String>) -> Names {
     let bytes = std::fs::read(HOSTS).unwrap_or_default();
     let text = text_input::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
@@ -26,12 +27,12 @@ pub(super) fn collect(own: &str, warnings: &mut Vec<String>) -> Names {
     names
 }
 
-/// They have only the characters of host names, so they need no quoting.
+/// Returns the workstation's search domains. They have only the characters of host names, so they need no quoting.
 pub(super) fn search_domains() -> Vec<String> {
     hostos_names::search_domains().into_iter().filter(|domain| is_name(domain)).collect()
 }
 
-/// The entries as the machine must see them, and the first name that does not fit.
+/// Returns the entries as the machine must see them, and the first name that does not fit.
 fn translate(text: &str, own: &str) -> (BTreeMap<String, Vec<IpAddr>>, Option<String>) {
     let is_blocked = |(_, address): &(String, IpAddr)| address.is_unspecified();
     let cost = |(name, _): &(String, IpAddr)| name.len() + OVERHEAD;
@@ -68,7 +69,7 @@ fn entries_of(line: &str) -> Vec<(String, IpAddr)> {
     names.filter(|name| is_name(name)).map(|name| (name, address)).collect()
 }
 
-/// Names that mean the asking host, wherever they are used.
+/// Returns whether a name always refers to the host that resolves it.
 fn is_local(name: &str, own: &str) -> bool {
     let is_localhost = |label: &str| matches!(label, "localhost" | "localhost4" | "localhost6");
     let mut labels = name.split('.');

@@ -14,10 +14,10 @@ use machine_types::State;
 
 /// QEMU's user network.
 pub const USER_NETWORK: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 2, 0), 24);
-/// The machine's kernel reads them slowly at every boot.
+/// The maximum number of routes. The machine's kernel reads them slowly at every boot.
 const MAX_ROUTES: usize = 512;
 const MAX_NAME_SERVERS: usize = 8;
-/// A VPN replaces the default route by a few that are wider than this.
+/// The shortest prefix that is passed on. A VPN replaces the default route with a few routes that are wider than this.
 const MIN_PREFIX: u8 = 8;
 const LIMIT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
@@ -31,7 +31,7 @@ pub(super) fn collect() -> Network {
     network
 }
 
-/// The destinations that containers should be able to reach.
+/// Returns the destinations that containers should be able to reach.
 pub fn routes() -> Vec<Ipv4Net> {
     relevant(workstation_os::routes())
 }
@@ -50,13 +50,13 @@ fn relevant(mut table: Vec<(String, Ipv4Addr, u8)>) -> Vec<Ipv4Net> {
     routes
 }
 
-/// The bridges of a Docker on the workstation itself.
+/// Returns whether an interface is a bridge of a Docker on the workstation itself.
 fn is_dockers(interface: &str) -> bool {
     let is_id = |text: &str| text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     interface.starts_with("docker") || interface.strip_prefix("br-").is_some_and(is_id)
 }
 
-/// The servers of a `resolv.conf` that a machine can reach, without the first of IPv4, which QEMU queries.
+/// Returns the servers of a `resolv.conf` that a machine can reach, except the first IPv4 server, which QEMU queries.
 fn further_servers(text: &str) -> Vec<IpAddr> {
     let server = |line: &str| line.strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok();
     let mut servers: Vec<IpAddr> = text.lines().filter_map(server).collect();
@@ -68,11 +68,11 @@ fn further_servers(text: &str) -> Vec<IpAddr> {
     translated.filter(|server| !server.is_loopback()).take(MAX_NAME_SERVERS).collect()
 }
 
-/// Keeps a running machine up to date.
+/// Keeps a running machine's network settings up to date.
 pub(crate) struct Follower {
-    /// What the machine reads whenever it boots.
+    /// The settings that the machine reads whenever it boots.
     at_boot: Network,
-    /// What it was last sent, and how often it had booted then.
+    /// The settings that were last sent, and the machine's boot count at that time.
     sent: Option<(Network, usize)>,
     failed: Option<Instant>,
 }
@@ -108,7 +108,8 @@ fn boots(machine: &Machine) -> usize {
     String::from_utf8_lossy(&reports).lines().filter(is_ready).count()
 }
 
-/// The machine takes all of [`USER_NETWORK`] for its neighbours. Through the gateway it reaches the real hosts there.
+/// Returns whether real hosts in [`USER_NETWORK`] need a route through the gateway. The machine otherwise treats that
+/// whole network as on-link.
 fn needs_detour(network: &Network) -> bool {
     let mut routes =
         network.routes.iter().filter_map(|(address, prefix)| Ipv4Net::new(*address, *prefix).ok());

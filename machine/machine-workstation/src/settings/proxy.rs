@@ -7,11 +7,11 @@ use reqwest::Url;
 
 use super::Variables;
 
-/// What no proxy can reach: the workstation, the machine's network, and its default bridge.
+/// The destinations that no proxy can reach: the workstation, the machine's network, and its default bridge.
 const LOCAL: [&str; 3] = ["host.docker.internal", "10.0.2.0/24", "172.17.0.0/16"];
 const MAX_VALUE: usize = 8 * 1024;
 
-/// Upper case takes precedence, as in Docker. `neighbours` bypass the proxy too.
+/// Reads the proxy variables. Upper case takes precedence, as in Docker. `neighbours` bypass the proxy too.
 pub(super) fn read(variable: Variables<'_>, neighbours: &[String], warnings: &mut Vec<String>) -> Proxy {
     let mut read = |name: &str, translate: fn(&str) -> Result<String, &'static str>| {
         let Some(value) = variable(name).or_else(|| variable(&name.to_lowercase())) else {
@@ -35,7 +35,7 @@ pub(super) fn read(variable: Variables<'_>, neighbours: &[String], warnings: &mu
     proxy
 }
 
-/// The URL of a proxy as the machine reaches it. An error does not repeat it: it may hold a password.
+/// Returns the URL of a proxy as the machine reaches it. Errors omit the URL, which may hold a password.
 fn address(text: &str) -> Result<String, &'static str> {
     let text = text.trim();
     let text = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
@@ -57,7 +57,7 @@ fn address(text: &str) -> Result<String, &'static str> {
     Ok(url.as_str().trim_end_matches('/').to_owned())
 }
 
-/// A setting that may hold a URL, for messages: `NAME=http://user:xxxxx@host`.
+/// Masks the password in a setting that may hold a URL, for messages: `NAME=http://user:xxxxx@host`.
 pub fn without_password(text: &str) -> String {
     let Some((before, host)) = text.rsplit_once('@') else { return text.to_owned() };
     let user = before.find("://").map_or(0, |at| at + 3);

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The zone that `localtime` in `etc` leads to; if that is a copy, the one that `timezone` names.
+/// Returns the zone that `localtime` in `etc` links to. If that file is a copy, returns the zone that `timezone` names.
 pub(super) fn name(etc: &Path) -> Option<String> {
     let link = etc.join("localtime");
     let of_path = |path: PathBuf| Some(path.to_str()?.rsplit_once("zoneinfo/")?.1.to_owned());

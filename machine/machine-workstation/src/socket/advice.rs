@@ -11,14 +11,14 @@ const TOO_MANY_CPUS: &str = "CPUs available";
 
 #[derive(Default)]
 pub(super) struct Advice {
-    /// For a container that was created. Clients print them.
+    /// The warnings for a container that was created. Clients print them.
     pub(super) warnings: Vec<String>,
     /// A part of an error's message, and the hint that such an error gets.
     pub(super) hint: Option<(&'static str, String)>,
 }
 
 impl Advice {
-    /// For `POST /containers/create`.
+    /// Returns the advice for `POST /containers/create`.
     pub(super) fn for_create(server: &Server, prepared: Prepared) -> Self {
         let request: Value = serde_json::from_slice(&prepared.body).unwrap_or_default();
         let cpus = request["HostConfig"]["NanoCpus"].as_u64().unwrap_or_default().div_ceil(1_000_000_000);

@@ -12,7 +12,7 @@ use super::message::Response;
 use super::pool::{Connection, MAX_AGE};
 use super::server::Server;
 
-/// Most requests have returned their connection by then.
+/// The delay before spare connections are opened. Most requests have returned their connection by then.
 const REFILL_DELAY: Duration = Duration::from_secs(1);
 const COLLECT_DELAY: Duration = Duration::from_secs(30);
 const SUBSCRIBE_LIMIT: Duration = Duration::from_secs(20);
@@ -58,7 +58,7 @@ pub(super) async fn collect_shares(server: Arc<Server>) {
     }
 }
 
-/// Returns whether all remaining shares are in use.
+/// Removes unused shares. Returns whether all remaining shares are in use.
 async fn collect(server: Arc<Server>) -> bool {
     let collected = spawn_blocking(move || server.shares.collect()).await;
     if let Ok(Err(failure)) = &collected {
@@ -76,7 +76,7 @@ async fn subscribe(server: &Server) -> Option<Connection> {
     Some(engine)
 }
 
-/// The end of the stream counts as an event.
+/// Waits for the engine's next event. The end of the stream counts as an event.
 async fn next_event(events: Option<Connection>) {
     let Some(mut events) = events else { return pending().await };
     if events.reader.buffer.is_empty() {

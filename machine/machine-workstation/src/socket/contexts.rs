@@ -25,7 +25,7 @@ pub(crate) struct Contexts {
 }
 
 impl Contexts {
-    /// Where the Docker CLI of this shell looks.
+    /// Returns the configuration directory that this shell's Docker CLI uses.
     pub(crate) fn of_user() -> Result<Self, Failure> {
         let dir = context::variable("DOCKER_CONFIG").map(PathBuf::from);
         let dir = dir.or_else(|| super::home().map(|home| home.join(".docker")));
@@ -35,19 +35,19 @@ impl Contexts {
         Ok(Self { dir: dir.ok_or_else(missing)? })
     }
 
-    /// The context that `config.json` selects.
+    /// Returns the context that `config.json` selects.
     pub(crate) fn current(&self) -> Result<String, Failure> {
         let config = self.config()?;
         let name = config.get(CURRENT).and_then(Value::as_str).filter(|name| !name.is_empty());
         Ok(name.unwrap_or(DEFAULT).to_owned())
     }
 
-    /// The engine of a context.
+    /// Returns the engine URL of a context.
     pub(crate) fn host(&self, name: &str) -> Option<String> {
         Some(self.meta(name)?["Endpoints"]["docker"]["Host"].as_str()?.to_owned())
     }
 
-    /// The context to return to, if `name` is one of ours.
+    /// Returns the context to return to, if `name` is one of ours.
     pub(crate) fn previous(&self, name: &str) -> Option<String> {
         let previous = self.meta(name)?["Metadata"][PREVIOUS].as_str()?.to_owned();
         Some(if self.meta(&previous).is_some() { previous } else { DEFAULT.to_owned() })

@@ -18,7 +18,7 @@ pub fn add(context: &Context, dir: &Path) -> Result<(), Failure> {
     record(context, &[dir], SystemTime::now()).map(drop)
 }
 
-/// The record, after adding those of a machine's shares that it lacks. Their age is not known.
+/// Returns the record, after adding any of these shares that it lacks. The age of those shares is unknown.
 pub fn with_shares(context: &Context, shares: &[Directory]) -> Result<Exposed, Failure> {
     let writable = shares.iter().filter(|share| !share.read_only && share.source.is_dir());
     record(context, &writable.map(|share| share.source.as_path()).collect::<Vec<_>>(), SystemTime::UNIX_EPOCH)

@@ -12,7 +12,7 @@ use machine_types::{MachineName, State};
 use super::Usage;
 use crate::autostart::{LOGIN_LIMIT, local_machines, start_command};
 
-/// Keeps `rmachine start` from replacing the server, whose clients are waiting for it.
+/// The environment variable that keeps `rmachine start` from replacing the server, whose clients are waiting for it.
 pub(super) const VARIABLE: &str = "RMACHINE_STARTED_BY_SOCKET";
 const STATE_LIMIT: Duration = Duration::from_secs(10);
 

@@ -8,10 +8,11 @@ use serde_json::Value;
 
 /// The engine's socket on a machine, and that of a local Docker.
 pub(super) const ENGINE_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
-/// `docker` in the image's `/etc/group`.
+/// The id of the group `docker` in the image's `/etc/group`.
 const MACHINE_GROUP: &str = "233";
 
-/// The groups of the machine's `socket` and of a local Docker's, and root's, which recipes for Docker Desktop name.
+/// Returns the group ids of the machine's `socket`, of a local Docker's socket, and of root, which recipes for Docker
+/// Desktop use.
 pub(super) fn of_sockets(socket: &Path) -> Vec<u32> {
     let files = [socket, Path::new(ENGINE_SOCKETS[0])].into_iter().flat_map(Path::metadata);
     files.map(|file| file.gid()).chain([0]).collect()

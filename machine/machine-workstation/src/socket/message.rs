@@ -1,13 +1,13 @@
-//! Where HTTP/1.1 messages begin and end. Nothing here reads or writes.
+//! Finds where HTTP/1.1 messages begin and end, without doing I/O.
 
 use std::io::{self, ErrorKind};
 
 use httparse::{Header, Status};
 
-/// For a body that is examined.
+/// The maximum size of a body that is examined.
 pub(super) const MAX_BODY: usize = 16 << 20;
 const MAX_FIELDS: usize = 128;
-/// For a chunk's size with its extensions, and for a trailer.
+/// The maximum length of a chunk's size line with its extensions, and of a trailer.
 const MAX_LINE: usize = 4096;
 
 /// The head of a request.
@@ -18,7 +18,7 @@ pub(super) struct Request {
     pub(super) body: Body,
     pub(super) expects_continue: bool,
     pub(super) keeps_alive: bool,
-    /// The bytes of the head.
+    /// The length of the head, in bytes.
     pub(super) length: usize,
 }
 
@@ -26,7 +26,7 @@ pub(super) struct Request {
 #[derive(Debug)]
 pub(super) struct Response {
     pub(super) status: u16,
-    /// `None` if the rest of the connection is a raw stream.
+    /// The body's framing, or `None` if the rest of the connection is a raw stream.
     pub(super) body: Option<Body>,
     pub(super) keeps_alive: bool,
     pub(super) length: usize,
@@ -43,7 +43,7 @@ pub(super) enum Body {
 }
 
 impl Request {
-    /// `None` until the head is complete.
+    /// Parses a request's head. Returns `None` until the head is complete.
     pub(super) fn parse(bytes: &[u8]) -> io::Result<Option<Self>> {
         let mut fields = [httparse::EMPTY_HEADER; MAX_FIELDS];
         let mut head = httparse::Request::new(&mut fields);
@@ -60,7 +60,7 @@ impl Request {
 }
 
 impl Response {
-    /// `None` until the head is complete.
+    /// Parses a response's head. Returns `None` until the head is complete.
     pub(super) fn parse(bytes: &[u8], method: &str) -> io::Result<Option<Self>> {
         let mut fields = [httparse::EMPTY_HEADER; MAX_FIELDS];
         let mut head = httparse::Response::new(&mut fields);
@@ -120,7 +120,7 @@ impl Body {
     }
 }
 
-/// A message with this head and another body.
+/// Builds a message with this head and another body.
 pub(super) fn with_body(head: &[u8], body: &[u8]) -> Vec<u8> {
     let is_kept = |line: &&[u8]| {
         let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
@@ -134,7 +134,7 @@ pub(super) fn with_body(head: &[u8], body: &[u8]) -> Vec<u8> {
     request
 }
 
-/// An error as the Docker API reports it. The connection ends after it.
+/// Builds an error as the Docker API reports it. The connection ends after it.
 pub(super) fn error(status: http::StatusCode, method: &str, message: &str) -> Vec<u8> {
     let body = format!("{}\n", serde_json::json!({ "message": message }));
     let fields =
@@ -142,7 +142,8 @@ pub(super) fn error(status: http::StatusCode, method: &str, message: &str) -> Ve
     format!("HTTP/1.1 {status}\r\n{fields}\r\n\r\n{}", if method == "HEAD" { "" } else { &body }).into_bytes()
 }
 
-/// A message that could be split in two ways is refused, so that the engine sees the same requests as we do.
+/// Determines a body's framing from the headers. A message that could be split in two ways is refused, so that the
+/// engine sees the same requests as we do.
 fn framing(fields: &[Header<'_>]) -> io::Result<Option<Body>> {
     let lengths: Vec<&[u8]> = values(fields, "content-length").collect();
     let codings: Vec<&[u8]> = values(fields, "transfer-encoding").collect();

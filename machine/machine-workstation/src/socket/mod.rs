@@ -1,7 +1,7 @@
 //! A machine's engine on a unix socket of this workstation, and the Docker context that points to it.
 //!
-//! Here is what commands need: selecting a machine, and following its start, rename and removal. The socket's `server`
-//! passes requests on to the engine and first shares what they bind.
+//! This module is the interface for commands: selecting a machine, and following its start, rename and removal. The
+//! socket's `server` passes requests on to the engine and first shares what they bind.
 
 mod advice;
 mod chores;
@@ -43,29 +43,29 @@ use crate::autostart::{self, socket_entry};
 
 const FILE: &str = "docker.sock";
 const LOG: &str = "docker-socket.log";
-/// Exists once the machine was selected.
+/// The file that exists once the machine was selected.
 const USAGE: &str = "docker-context.json";
 /// The longest path that a client can connect to.
 const MAX_PATH: usize = 107;
 const START_LIMIT: Duration = Duration::from_secs(10);
 
-/// Where the socket's path was written, so that a shell with other variables finds it all again.
+/// The places where the socket's path was written, so that a shell with other variables can find them again.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Usage {
     docker_configs: BTreeSet<PathBuf>,
     homes: BTreeSet<PathBuf>,
     login_configs: BTreeSet<PathBuf>,
-    /// Of the shell that selected it, for a start that no shell runs.
+    /// The variables of the shell that selected the machine, for a start that no shell runs.
     variables: BTreeMap<String, String>,
 }
 
-/// The socket of the machine with this directory.
+/// Returns the socket of the machine with this directory.
 pub fn path(dir: &Path) -> PathBuf {
     dir.join(FILE)
 }
 
-/// The same as Docker's clients write it.
+/// Formats a socket's path as a URL for Docker's clients.
 pub fn url(socket: &Path) -> String {
     format!("unix://{}", socket.display())
 }
@@ -74,7 +74,7 @@ pub fn context_name(machine: &MachineName) -> String {
     format!("rmachine-{machine}")
 }
 
-/// Whether the machine's driver can share files of this workstation.
+/// Returns whether the machine's driver can share files of this workstation.
 pub fn can_share(machine: &Machine) -> bool {
     machine.kind.hypervisor().is_some()
 }
@@ -103,7 +103,7 @@ pub fn select(context: &Context, machine: &Machine) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns to the context from before rmachine's, and returns the name of the one that is selected now.
+/// Selects the context that was in use before rmachine's, and returns the name of the selected context.
 pub fn unselect() -> Result<String, Failure> {
     let contexts = Contexts::of_user()?;
     let current = contexts.current()?;
@@ -113,7 +113,7 @@ pub fn unselect() -> Result<String, Failure> {
     Ok(previous)
 }
 
-/// Whether `docker` in this shell talks to the socket of the machine with this directory.
+/// Returns whether `docker` in this shell talks to the socket of the machine with this directory.
 pub fn is_selected(dir: &Path) -> bool {
     let of_context = || {
         let contexts = Contexts::of_user().ok()?;
@@ -151,7 +151,8 @@ pub fn ensure(context: &Context, machine: &Machine) -> Result<(), Failure> {
     Ok(())
 }
 
-/// For a machine that has just started. A server from before may be an older program, and its connections are dead.
+/// Restarts the socket's server for a machine that has just started. A server from before may be an older program, and
+/// its connections are dead.
 pub fn restart(context: &Context, machine: &Machine) -> Result<(), Failure> {
     if variable(first_start::VARIABLE).is_none() {
         retire(&machine.place.dir);
@@ -218,7 +219,7 @@ impl Usage {
         Some(serde_json::from_slice(&fs::read(dir.join(USAGE)).ok()?).unwrap_or_default())
     }
 
-    /// The configurations that still have the machine's context: another store may have taken its name.
+    /// Returns the configurations that still have the machine's context: another store may have taken its name.
     fn contexts_of(&self, machine: &MachineName, socket: &Path) -> Vec<Contexts> {
         let all = self.docker_configs.iter().map(|dir| Contexts { dir: dir.clone() });
         all.filter(|contexts| contexts.host(&context_name(machine)) == Some(url(socket))).collect()
@@ -229,7 +230,7 @@ fn write_context(contexts: &Contexts, name: &MachineName, dir: &Path, previous: 
     contexts.write(&context_name(name), &format!("rmachine {name}"), &url(&path(dir)), previous)
 }
 
-/// The server checks its socket file whenever a connection ends.
+/// Ends a machine's socket server. The server checks its socket file whenever a connection ends.
 fn retire(dir: &Path) {
     let _connection = UnixStream::connect(path(dir));
     match fs::remove_file(path(dir)) {

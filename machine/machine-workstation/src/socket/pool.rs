@@ -22,10 +22,10 @@ use tokio::time::timeout;
 use super::message::{MAX_BODY, Response, malformed};
 use super::reader::Reader;
 
-/// `docker run` has three requests open at once.
+/// The number of spare connections. `docker run` has three requests open at once.
 const SPARE: usize = 3;
 const MAX_IDLE: usize = 16;
-/// Less than the engine, and address translation at providers, keep a silent connection.
+/// The maximum idle time of a connection. It is below the idle timeouts of the engine and of providers' NAT.
 pub(super) const MAX_AGE: Duration = Duration::from_secs(240);
 const CONNECT_LIMIT: Duration = Duration::from_secs(20);
 
@@ -65,9 +65,10 @@ pub(super) struct Pool {
 
 #[derive(Default)]
 struct State {
-    /// Forgotten at the first sign that the engine ended: it may come back elsewhere, or with other keys.
+    /// The engine's endpoint. It is dropped at the first sign that the engine ended, since the engine may return at
+    /// another address or with other keys.
     endpoint: Option<Endpoint>,
-    /// With the time of their last use, on a clock that also runs while the workstation sleeps.
+    /// The idle connections, with the time of their last use, on a clock that also runs while the workstation sleeps.
     idle: Vec<(Connection, SystemTime)>,
 }
 
@@ -83,14 +84,14 @@ impl Pool {
         Self { context, name, state: Mutex::default() }
     }
 
-    /// A connection that is open already.
+    /// Takes a connection that is open already.
     pub(super) fn take(&self) -> Option<Connection> {
         let mut state = self.state();
         state.prune();
         state.idle.pop().map(|(connection, _)| connection)
     }
 
-    /// Keeps a connection that is between two requests.
+    /// Returns an idle connection to the pool.
     pub(super) fn put(&self, connection: Connection) {
         let mut state = self.state();
         if state.idle.len() < MAX_IDLE && connection.reader.buffer.is_empty() {
@@ -103,7 +104,7 @@ impl Pool {
         *self.state() = State::default();
     }
 
-    /// Whether the engine was reachable at the last attempt.
+    /// Returns whether the engine was reachable at the last attempt.
     pub(super) fn is_connected(&self) -> bool {
         self.state().endpoint.is_some()
     }
@@ -126,7 +127,7 @@ impl Pool {
         }
     }
 
-    /// A new connection.
+    /// Opens a new connection.
     pub(super) async fn connect(&self) -> Result<Connection, Failure> {
         let known = self.state().endpoint.clone();
         if let Some(endpoint) = known {

@@ -25,7 +25,7 @@ use crate::ports::{self, Request, is_moved, lan, probe, taken};
 
 const ENGINE_LIMIT: Duration = Duration::from_secs(120);
 
-/// Before a container starts. The inner error is the message for the client.
+/// Checks the published ports before a container starts. The inner error is the message for the client.
 pub(super) async fn check(
     server: &Arc<Server>,
     engine: &mut Connection,
@@ -57,7 +57,7 @@ pub(super) async fn check(
     Ok(Err(conflict))
 }
 
-/// Whether the engine chooses the number of a port.
+/// Returns whether the engine chooses the number of a port.
 fn leaves_a_choice(host_config: &Value) -> bool {
     let is_fixed = |number: &str| number.parse::<NonZeroU16>().is_ok();
     host_config["PublishAllPorts"] == true
@@ -66,7 +66,7 @@ fn leaves_a_choice(host_config: &Value) -> bool {
 
 /// Tells the engine which numbers not to choose.
 fn send_taken_ports(server: &Server) -> Result<(), Failure> {
-    /// The commands share a temporary file.
+    /// The lock that serialises these commands, which share a temporary file.
     static SENDING: Mutex<()> = Mutex::new(());
     let Some(machine) = forwarding(server) else { return Ok(()) };
     let _alone = SENDING.lock();
@@ -77,7 +77,7 @@ fn send_taken_ports(server: &Server) -> Result<(), Failure> {
     run_as_root(&machine, &format!("echo '{json}' > {path}.new && mv {path}.new {path}"))
 }
 
-/// Where the ports of a new container differ from those that it would have with a local Docker.
+/// Returns warnings where the ports of a new container differ from those that it would have with a local Docker.
 pub(super) fn warnings(server: &Server, request: &Value) -> Vec<String> {
     let name = &server.name;
     let is_local_only = |machine: &Machine| !lan::is_on(&machine.place.dir);
@@ -110,7 +110,7 @@ fn port_bindings(host_config: &Value) -> impl Iterator<Item = &Value> {
     by_port.filter_map(|(_, bindings)| bindings.as_array()).flatten()
 }
 
-/// Warnings for the ports that this user may not open.
+/// Returns warnings for the ports that this user may not open.
 fn moves(server: &Server, request: &Value) -> Vec<String> {
     let bindings = bindings_of_request(request);
     let warning = |binding @ (port, _): Binding| {
@@ -135,7 +135,7 @@ fn moves(server: &Server, request: &Value) -> Vec<String> {
     bindings.keys().copied().filter_map(warning).collect()
 }
 
-/// The error for the first port that something other than this machine has.
+/// Returns the error for the first port that something other than this machine has.
 fn conflict(server: &Server, bindings: &Bindings) -> Option<String> {
     let machine = forwarding(server)?;
     let is_on_lan = lan::is_on(&machine.place.dir);
@@ -152,7 +152,8 @@ fn conflict(server: &Server, bindings: &Bindings) -> Option<String> {
     taken::conflict(bindings, is_on_lan, is_own)
 }
 
-/// Only the user opens a port to other computers, never what an engine reports.
+/// Returns the hint for a port that is published on one address. Only the user opens a port to other computers, never
+/// what an engine reports.
 fn address_hint(server: &Server, (port, only_at): Binding) -> Option<(&'static str, String)> {
     let address = only_at.filter(|address| !address.is_loopback())?;
     probe(port.protocol, SocketAddr::new(address, 0)).ok()?;
@@ -165,7 +166,7 @@ fn address_hint(server: &Server, (port, only_at): Binding) -> Option<(&'static s
     Some(("assign requested address", hint))
 }
 
-/// The machine, if its published ports are opened here.
+/// Returns the machine, if its published ports are opened here.
 fn forwarding(server: &Server) -> Option<Machine> {
     Machine::load(&server.context, &server.name).ok().filter(Machine::forwards_published_ports)
 }

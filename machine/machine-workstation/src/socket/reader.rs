@@ -7,7 +7,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use super::message::{Body, malformed};
 
 const READ_SIZE: usize = 32 * 1024;
-/// The engine's limit. Registry credentials and build arguments travel in the head.
+/// The maximum size of a head, which equals the engine's limit. Registry credentials and build arguments travel in the
+/// head.
 const MAX_HEAD: usize = 1 << 20;
 
 pub(super) struct Reader<R> {
@@ -20,7 +21,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         Self { io, buffer: Vec::new() }
     }
 
-    /// Reads more; the end of the stream is an error. Cancel safe.
+    /// Reads more bytes; the end of the stream is an error. Cancel safe.
     pub(super) async fn fill(&mut self) -> io::Result<()> {
         self.buffer.reserve(READ_SIZE);
         match self.io.read_buf(&mut self.buffer).await? {
@@ -60,7 +61,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         }
     }
 
-    /// Passes on everything up to the end of the stream, and then the end. Fails only if `to` does.
+    /// Forwards the rest of the stream, and then its EOF. Fails only if writing to `to` fails.
     pub(super) async fn forward_stream(&mut self, to: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
         loop {
             self.pass(self.buffer.len(), to).await?;
@@ -70,7 +71,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         }
     }
 
-    /// The content of the body at the start of the buffer.
+    /// Reads the content of the body at the start of the buffer.
     pub(super) async fn content(&mut self, mut body: Body, limit: usize) -> io::Result<Vec<u8>> {
         let mut content = Vec::new();
         loop {
@@ -86,7 +87,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         }
     }
 
-    /// Passes on the first `count` bytes of the buffer. They leave it even if that fails.
+    /// Passes on the first `count` bytes of the buffer. They are consumed even if that fails.
     pub(super) async fn pass(&mut self, count: usize, to: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
         let written = to.write_all(&self.buffer[..count]).await;
         self.buffer.drain(..count);

@@ -27,11 +27,11 @@ use super::reader::Reader;
 use super::server::Server;
 use super::shares::Prepared;
 
-/// Between two requests, and for a body that is searched.
+/// The timeout between two requests, and for reading a body that is searched for binds.
 const IDLE_LIMIT: Duration = Duration::from_secs(600);
-/// For a client that is still sending to notice its response, and for one to read the head of a stream.
+/// The time for a client that is still sending to notice its response, and for a client to read the head of a stream.
 const LINGER: Duration = Duration::from_millis(500);
-/// For a ping on an open connection. A machine that is paused keeps its connections, and never answers.
+/// The timeout for a ping on an open connection. A machine that is paused keeps its connections, and never answers.
 const PING_LIMIT: Duration = Duration::from_secs(3);
 
 struct Client {
@@ -41,11 +41,11 @@ struct Client {
 
 /// How a request ended.
 enum Outcome {
-    /// Both connections can carry another one.
+    /// Both connections can carry another request.
     Reusable,
-    /// Both are at their end.
+    /// Both connections are closed.
     Closed,
-    /// The head of a raw stream, this long, is waiting in the engine's buffer.
+    /// The head of a raw stream is waiting in the engine's buffer, and has this length.
     Stream(usize),
     /// The client has received nothing.
     Unanswered(io::Error),
@@ -145,7 +145,7 @@ async fn handle(server: &Arc<Server>, client: &mut Client, mut request: Request)
     }
 }
 
-/// Shares what the request binds, and leaves it in the client's buffer as the engine is to get it.
+/// Shares the sources of a request's binds, and rewrites the request in the client's buffer for the engine.
 async fn share_binds(
     server: &Arc<Server>,
     client: &mut Client,
@@ -199,7 +199,8 @@ fn bad_request(error: &dyn std::error::Error) -> Rejection {
     (StatusCode::BAD_REQUEST, error.to_string())
 }
 
-/// Sends the request in the client's buffer, and passes the response on. `limit` is for its head.
+/// Sends the request in the client's buffer, and passes the response on. `limit` is the timeout for the response's
+/// head.
 async fn exchange(
     client: &mut Client,
     engine: &mut Connection,

@@ -1,5 +1,5 @@
 //! The process behind a machine's socket. It serves for as long as the socket file is its own, also while the machine
-//! is stopped, so that clients learn why they get no further.
+//! is stopped, so that clients learn why their requests fail.
 
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -30,17 +30,17 @@ use crate::autostart;
 const MAX_CLIENTS: usize = 4096;
 const TICK: Duration = Duration::from_secs(1);
 
-/// What all connections share.
+/// The state that all connections share.
 pub(super) struct Server {
     pub(super) context: Arc<Context>,
     pub(super) name: MachineName,
     /// Whether the next request starts the machine. It is locked during that start.
     starts_machine: Mutex<bool>,
-    /// Why that start failed. Clients begin with a ping, whose error they do not show.
+    /// Why the machine's automatic start failed. Clients begin with a ping, whose error they do not show.
     start_failure: OnceLock<String>,
     pub(super) pool: Pool,
     pub(super) shares: Shares,
-    /// Changes with each request.
+    /// A channel that is notified of each request.
     pub(super) requests: watch::Sender<()>,
     is_retired: watch::Sender<bool>,
 }
@@ -138,20 +138,21 @@ fn watch_file(path: &Path) -> io::Result<Arc<Notify>> {
     Ok(displaced)
 }
 
-/// The socket that systemd passes as standard input.
+/// Returns the socket that systemd passes as standard input.
 fn inherited(path: &Path) -> Option<std::os::unix::net::UnixListener> {
     let listener = std::os::unix::net::UnixListener::from(io::stdin().as_fd().try_clone_to_owned().ok()?);
     (listener.local_addr().ok()?.as_pathname() == Some(path)).then_some(listener)
 }
 
-/// `None` if `rmachine start` has replaced systemd's socket: ours keep the address under which they were bound.
+/// Returns the inode of systemd's socket, or `None` if `rmachine start` has replaced that socket. Our own sockets are
+/// recognised by the address under which they were bound.
 fn inherited_inode(path: &Path) -> Option<u64> {
     let inode = fs::symlink_metadata(path).ok()?.ino();
     let address = std::os::unix::net::UnixStream::connect(path).ok()?.peer_addr().ok()?;
     (address.as_pathname() == Some(path)).then_some(inode)
 }
 
-/// The socket gets its name only once it is private and accepts connections.
+/// Binds the socket, which gets its name only once it is private and accepts connections.
 fn bind(path: &Path) -> io::Result<(UnixListener, u64)> {
     // No longer than the final name, which is known to fit.
     let draft = path.with_file_name(format!(".{}.s", std::process::id()));
@@ -190,12 +191,12 @@ impl Server {
         }
     }
 
-    /// Resolves once new requests are not this server's business.
+    /// Resolves once this server should stop accepting requests.
     pub(super) async fn retired(&self) {
         let _ = self.is_retired.subscribe().wait_for(|is_retired| *is_retired).await;
     }
 
-    /// A failure as a message for a client.
+    /// Formats a failure as a message for a client.
     pub(super) fn explain(&self, failure: &Failure) -> String {
         let cause = self.start_failure.get().map_or("", String::as_str);
         format!("machine `{}`: {}{cause}", self.name, failure::one_line(failure))

@@ -38,15 +38,15 @@ pub(super) struct Shares {
     name: MachineName,
     are_possible: bool,
     started: Instant,
-    /// Paths of the machine that requests were given lately. It is locked while shares change.
+    /// The machine paths that were recently given to requests. The mutex is held while shares change.
     recent: Mutex<BTreeMap<PathBuf, Instant>>,
 }
 
 /// A request whose binds are shared.
 pub(super) struct Prepared {
-    /// For the engine.
+    /// The rewritten body for the engine.
     pub(super) body: Vec<u8>,
-    /// For the client.
+    /// The warnings for the client.
     pub(super) warnings: Vec<String>,
 }
 
@@ -65,7 +65,7 @@ impl Shares {
         self.are_possible
     }
 
-    /// Whether the machine has any share on demand.
+    /// Returns whether the machine has any share on demand.
     pub(super) fn exist(&self) -> bool {
         Machine::load(&self.context, &self.name)
             .is_ok_and(|machine| !directories::on_demand(&machine).is_empty())
@@ -212,8 +212,8 @@ impl Shares {
         Ok(())
     }
 
-    /// Removes the shares on demand that no container, running or not, no volume and no service has.
-    /// Returns `false` if some were too new to judge.
+    /// Removes the on-demand shares that no container (running or not), volume or service uses. Returns `false` if some
+    /// were too new to judge.
     pub(super) fn collect(&self) -> Result<bool, Failure> {
         let now = Instant::now();
         self.recent().retain(|_, requested| now.saturating_duration_since(*requested) < GRACE);
@@ -247,7 +247,7 @@ impl Shares {
     }
 }
 
-/// What the engine of a running machine answers to a GET.
+/// Sends a GET to the engine of a running machine, and returns the response.
 pub fn query(machine: &Machine, path: &str) -> Result<Value, Failure> {
     let body = engine::get(&machine.url()?, &machine.place.dir, path, ENGINE_LIMIT)?;
     serde_json::from_slice(&body)

@@ -12,7 +12,8 @@ use super::{FILE, url, user_file};
 
 const LINK: &str = ".docker/run/docker.sock";
 const PROPERTIES: &str = ".testcontainers.properties";
-/// Python's library knows only the first, and Node's takes a unix socket only in the second.
+/// The testcontainers properties that name the engine. Python's library knows only the first, and Node's takes a unix
+/// socket only in the second.
 const KEYS: [&str; 2] = ["tc.host", "docker.host"];
 
 /// Points the programs to `socket`, or with `None` away from rmachine. Returns warnings.
@@ -21,7 +22,7 @@ pub(super) fn point(home: &Path, socket: Option<&Path>) -> Vec<String> {
     results.into_iter().filter_map(|result| Some(result.err()?.message)).collect()
 }
 
-/// Whether they are pointed to this socket.
+/// Returns whether the programs are pointed to this socket.
 pub(super) fn points_to(home: &Path, socket: &Path) -> bool {
     let text = user_file::read(&home.join(PROPERTIES)).unwrap_or_default();
     fs::read_link(home.join(LINK)).is_ok_and(|to| to == socket)
@@ -70,14 +71,14 @@ fn properties(path: &Path, socket: Option<&Path>) -> Result<(), Failure> {
     }
 }
 
-/// The engine that a line of the properties names. Java's library rewrites the file, with `\:` for a colon.
+/// Returns the engine that a line of the properties names. Java's library rewrites the file, with `\:` for a colon.
 fn host_in(line: &str) -> Option<String> {
     let rest = KEYS.iter().find_map(|key| line.trim_start().strip_prefix(key))?;
     let value = rest.strip_prefix(['=', ':', ' ', '\t'])?.trim_start_matches(['=', ':', ' ', '\t']);
     Some(value.trim_end().replace('\\', ""))
 }
 
-/// The socket of any machine, in any store: `…/machines/NAME/docker.sock`.
+/// Returns whether a path is the socket of any machine, in any store: `…/machines/NAME/docker.sock`.
 fn is_ours(socket: &Path) -> bool {
     socket.ends_with(FILE) && socket.ancestors().nth(2).is_some_and(|dir| dir.ends_with("machines"))
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use machine_control::failure::Failure;
 
-/// A file that does not exist is empty.
+/// Reads a file. A missing file counts as empty.
 pub(super) fn read(path: &Path) -> Result<String, Failure> {
     match text_input::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
@@ -15,7 +15,7 @@ pub(super) fn read(path: &Path) -> Result<String, Failure> {
     }
 }
 
-/// Replaces the content at once. The file keeps its mode and owner, and a link to it stays a link.
+/// Replaces a file's content atomically. The file keeps its mode and owner, and a link to it stays a link.
 pub(super) fn write(path: &Path, content: &[u8]) -> Result<(), Failure> {
     let failed =
         |error: std::io::Error| Failure::because(format!("could not write {}", path.display()), &error);

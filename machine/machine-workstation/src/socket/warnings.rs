@@ -9,7 +9,7 @@ use nix::errno::Errno;
 use nix::unistd::{AccessFlags, access, getegid, geteuid};
 use serde_json::Value;
 
-/// A container that binds one of these wants it from the system that runs it.
+/// The paths that a container expects to get from the system that runs it.
 const MEANT_FOR_THE_MACHINE: &[&str] = &[
     "/boot",
     "/dev/full",
@@ -48,14 +48,14 @@ const MEANT_FOR_THE_MACHINE: &[&str] = &[
     "/var/log/containers",
     "/var/log/pods",
 ];
-/// Beside the user's own directories, projects keep their data below these.
+/// The directories, besides the user's own, below which projects keep their data.
 const DATA_TREES: &[&str] = &["/data", "/media", "/mnt", "/opt", "/srv"];
 /// How many entries of a shared directory and its subdirectories are examined.
 const MAX_ENTRIES: usize = 500;
 const NO_SOCKETS: &str = "containers cannot connect to the workstation's sockets (D-Bus, X11, udev); \
                           use TCP to host.docker.internal instead";
 
-/// For `--device` and `--gpus`.
+/// Returns the warnings for `--device` and `--gpus`.
 pub(super) fn of_devices(host_config: &Value) -> Vec<String> {
     let paths =
         host_config["Devices"].as_array().into_iter().flatten().filter_map(|it| it["PathOnHost"].as_str());
@@ -64,7 +64,8 @@ pub(super) fn of_devices(host_config: &Value) -> Vec<String> {
     foreign.chain(gpu).map(no_device).collect()
 }
 
-/// For a bind that gets the machine's `path`, which is in no share. `exists` says whether the workstation has it.
+/// Returns the warning for a bind that gets the machine's `path`, which is in no share. `exists` says whether the
+/// workstation has it.
 pub(super) fn of_machine_path(path: &Path, exists: bool, machine: &MachineName) -> Option<String> {
     let real =
         path.strip_prefix("/var/run").map_or_else(|_| path.to_owned(), |rest| Path::new("/run").join(rest));
@@ -93,7 +94,8 @@ pub(super) fn of_machine_path(path: &Path, exists: bool, machine: &MachineName) 
     Some(format!("{shown} is the machine's, not the workstation's: {advice}"))
 }
 
-/// For a bind of this path of the workstation. A share has the user's rights, whoever the container's user is.
+/// Returns the warnings for a bind of this path of the workstation. A share has the user's rights, whoever the
+/// container's user is.
 pub(super) fn of_share(path: &Path, read_only: bool) -> Vec<String> {
     let mut entries: Vec<_> = children(path).take(MAX_ENTRIES).collect();
     let socket = entries.iter().find(|(_, kind)| kind.is_socket());
@@ -133,7 +135,7 @@ pub(super) fn of_share(path: &Path, read_only: bool) -> Vec<String> {
     warnings
 }
 
-/// What the user may not do with a file, as a verb.
+/// Returns what the user may not do with a file, as a verb.
 fn denial(path: &Path, is_written: bool) -> Option<&'static str> {
     let is_denied = |right| access(path, right) == Err(Errno::EACCES);
     if is_denied(AccessFlags::R_OK) {
@@ -157,7 +159,7 @@ fn is_below(path: &Path, trees: &[&str]) -> bool {
     trees.iter().any(|tree| path.starts_with(tree))
 }
 
-/// As one word of a shell. A container may have chosen the name.
+/// Quotes a path as one word of a shell. A container may have chosen the name.
 fn quote(path: &Path) -> String {
     let text = path.to_string_lossy().replace(char::is_control, "?");
     if text.chars().all(|it| it.is_alphanumeric() || "/._-".contains(it)) {

@@ -31,10 +31,11 @@ use machine_control::context::{Context, variable};
 use machine_control::failure::Failure;
 use machine_types::MachineName;
 
-/// Repairs take up to four plans, and a new machine may differ from the file in what only then can be observed.
+/// The maximum number of planning rounds. Repairs take up to four, and a new machine may reveal further differences
+/// from the file.
 const MAX_PLANS: usize = 8;
 const DEFAULT_TIMEOUT: u32 = 600;
-/// For replicas to return to a machine that has just restarted.
+/// How long to wait for replicas to return to a machine that has just restarted.
 const SETTLE_SECONDS: u32 = 20;
 
 /// Flags of `apply`.
@@ -68,7 +69,7 @@ pub(crate) struct Apply {
     schema: bool,
 }
 
-/// What all parts of one run need.
+/// The state that all parts of one run need.
 struct Run<'a> {
     context: &'a Context,
     args: &'a Apply,
@@ -117,7 +118,8 @@ pub(crate) fn run(context: &Context, args: &Apply) -> Result<ExitCode, Failure> 
         .hint("is another workstation working on it?"))
 }
 
-/// The longest one that the user has asked for. The default of `--timeout` allows for pulls, not for a slow computer.
+/// Returns the longest timeout that the user has asked for. The default of `--timeout` allows for pulls, not for a slow
+/// computer.
 fn requested_timeout(run: &Run<'_>) -> Duration {
     let of_entries = run
         .input
@@ -203,7 +205,8 @@ fn exit_code(run: &Run<'_>, has_problem: bool) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Above all, no machine is replaced twice. Only an unfinished machine may be created and labelled again.
+/// Fails if a plan repeats an earlier step, so that no machine is replaced twice. Only an unfinished machine may be
+/// created and labelled again.
 fn refuse_repetition(plan: &Plan, done: &[Step]) -> Result<(), Failure> {
     let mut once = plan.steps.iter().filter(|step| !matches!(step, Step::Create { .. } | Step::Label { .. }));
     match once.find(|step| done.contains(step)) {
@@ -213,7 +216,7 @@ fn refuse_repetition(plan: &Plan, done: &[Step]) -> Result<(), Failure> {
     }
 }
 
-/// Keeps a second run from acting on what this one is changing. The steps take their own locks.
+/// Locks the cluster against a second run of `apply`. The steps take their own locks.
 fn lock(context: &Context, cluster: &MachineName) -> Result<File, Failure> {
     let dir = context.store.root().join("locks");
     context.store.make_dir(&dir)?;
@@ -230,7 +233,7 @@ fn lock(context: &Context, cluster: &MachineName) -> Result<File, Failure> {
     }
 }
 
-/// The arguments of another command, from the words after its name.
+/// Parses the arguments of another command, from the words after its name.
 fn arguments<T: Args>(words: impl IntoIterator<Item = impl Into<String>>) -> Result<T, Failure> {
     let command = T::augment_args(clap::Command::new("rmachine").no_binary_name(true));
     let words: Vec<String> = words.into_iter().map(Into::into).collect();

@@ -1,5 +1,5 @@
-//! `rmachine regenerate-certs` and `provision`: new keys and settings into a machine that runs, over
-//! ssh, so that it works even when its certificate has run out.
+//! `rmachine regenerate-certs` and `provision`: copy new keys and settings to a running machine. They use ssh, so they
+//! work even when the machine's certificate has expired.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -70,7 +70,8 @@ fn copy(context: &Context, name: &MachineName, new: &MachineName) -> Result<(), 
     Ok(())
 }
 
-/// Finishes a machine whose disk was another's: gives it keys and a record, and then its place in the store.
+/// Finishes a machine that has a copy of another machine's disk: creates its keys and record, and moves it into the
+/// store.
 pub(crate) fn settle(
     context: &Context,
     record: Record,

@@ -1,4 +1,4 @@
-//! `rmachine cluster`: clusters as wholes.
+//! `rmachine cluster`: the commands that act on a whole cluster.
 
 mod address;
 mod audit;
@@ -187,7 +187,7 @@ struct Remove {
 }
 
 impl Action {
-    /// The cluster whose lock the command holds throughout, and the command's name.
+    /// Returns the cluster whose lock the command holds throughout, and the command's name.
     fn exclusive(&self) -> Option<(&MachineName, &'static str)> {
         match self {
             Self::Join(args) => Some((&args.name, "cluster join")),
@@ -354,7 +354,7 @@ fn remove_directory(context: &Context, name: &MachineName) -> Result<ExitCode, F
     Ok(ExitCode::SUCCESS)
 }
 
-/// The fleet keeps the tokens; a client with the cluster's keys may see them.
+/// Prints a join token. The fleet keeps the tokens; a client with the cluster's keys may see them.
 fn token(context: &Context, args: &Token) -> Result<ExitCode, Failure> {
     require_majority(context, &cluster::load(context, &args.name)?)?;
     let kv = Kv::of(context, &args.name)?;

@@ -25,7 +25,7 @@ pub(crate) struct Words {
     words: Vec<String>,
 }
 
-/// For all that is looked at while a person waits.
+/// The time limit for all lookups of one completion, while the user waits.
 const LIMIT: Duration = Duration::from_secs(1);
 
 pub(crate) fn run(args: &Completion) -> Result<ExitCode, Failure> {

@@ -15,7 +15,7 @@ use machine_workstation::ports;
 
 use crate::commands::image::push::output;
 
-/// For the engine to answer.
+/// How long to wait for the engine to answer.
 const LIMIT: Duration = Duration::from_secs(20);
 const FILES: [(&str, &str); 3] = [("tlscacert", "ca.pem"), ("tlscert", "cert.pem"), ("tlskey", "key.pem")];
 
@@ -47,27 +47,28 @@ pub(crate) fn run(context: &Context, args: &Config) -> Result<ExitCode, Failure>
     Ok(ExitCode::SUCCESS)
 }
 
-/// A shell leaves the quotes in `$(rmachine config)`. Until release 28, Docker's client removed them itself.
+/// Returns whether Docker's client would keep quotes in its arguments. A shell leaves the quotes in `$(rmachine
+/// config)`. Until release 28, Docker's client removed them itself.
 fn client_keeps_quotes() -> bool {
     let text = output(Command::new("docker").arg("--version")).unwrap_or_default();
     let major = text.strip_prefix("Docker version ").and_then(|it| it.split('.').next()?.parse::<u32>().ok());
     major.is_some_and(|major| major >= 29)
 }
 
-/// What a client needs.
+/// The URL, keys and address with which a client reaches an engine.
 pub(crate) struct Reach {
     pub(crate) url: String,
     pub(crate) keys: String,
     pub(crate) address: String,
 }
 
-/// What a client of this machine needs, after a look whether it works.
+/// Returns the connection details for a machine's engine, after checking that they work.
 pub(crate) fn reach(context: &Context, name: &MachineName) -> Result<Reach, Failure> {
     let machine = Machine::load(context, name)?;
     reach_at(context, &machine, machine.url()?)
 }
 
-/// The same for any URL that takes the machine's client certificate.
+/// Checks and returns the connection details for any URL that takes the machine's client certificate.
 pub(crate) fn reach_at(context: &Context, machine: &Machine, url: String) -> Result<Reach, Failure> {
     moved::follow(context, machine)?;
     renew_client_copy(context, &machine.place.dir);
@@ -84,7 +85,7 @@ pub(crate) fn reach_at(context: &Context, machine: &Machine, url: String) -> Res
     })
 }
 
-/// In docker-machine's words, which scripts look for.
+/// Returns the error for an unusable engine in docker-machine's words, which scripts look for.
 fn unusable(machine: &Machine, url: &str, why: &Failure) -> Failure {
     let host = url.split_once("://").map_or(url, |(_, host)| host);
     let name = &machine.record.name;

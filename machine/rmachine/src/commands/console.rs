@@ -23,7 +23,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use crate::commands::ssh::RawTerminal;
 
-/// Ctrl-], as in telnet and `virsh console`.
+/// The key that detaches from the console: Ctrl-], as in telnet and `virsh console`.
 const ESCAPE: u8 = 0x1d;
 /// After the end of piped input, output is shown until it pauses for this many milliseconds.
 const QUIET: u16 = 2000;
@@ -71,7 +71,7 @@ pub(crate) fn run(context: &Context, args: &Console) -> Result<ExitCode, Failure
     Ok(ExitCode::SUCCESS)
 }
 
-/// `None` if nothing listens within `limit`.
+/// Connects to a console's socket. Returns `None` if nothing listens within `limit`.
 fn connect(dir: &Path, socket: &str, limit: Duration) -> io::Result<Option<UnixStream>> {
     let dir = workstation_os::SocketDir::open(dir)?;
     let start = Instant::now();

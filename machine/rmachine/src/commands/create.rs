@@ -1,5 +1,5 @@
-//! `rmachine create`: from nothing, or from where an interrupted create stopped, to a machine whose
-//! engine answers over TLS. Everything is checked before anything is written; what fails later is undone.
+//! `rmachine create`: creates a machine, or resumes an interrupted creation, until its engine answers over TLS. All
+//! checks run before anything is written, and a later failure is rolled back.
 
 mod demotion;
 pub(crate) mod engine;
@@ -112,7 +112,7 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
     kubernetes::finish(context, args, request.as_ref(), &all)
 }
 
-/// In one order, so that two creates never wait for each other.
+/// Locks the machines in a fixed order, so that two commands cannot deadlock.
 fn lock_all(context: &Context, names: &[MachineName]) -> Result<Vec<Lock>, Failure> {
     let mut sorted = names.to_vec();
     sorted.sort();
@@ -154,7 +154,7 @@ fn create_all(
     result.map(drop)
 }
 
-/// Creates a machine, or removes what there is of it.
+/// Creates a machine, and removes its remains after a failure.
 fn create_one(
     context: &Context,
     args: &Create,
@@ -186,7 +186,7 @@ fn create_one(
     }
 }
 
-/// How to reach a container of a local machine.
+/// Returns a hint on how to reach a container of a local machine.
 fn port_hint(machine: &Machine) -> String {
     if machine.forwards_published_ports() {
         "what a container publishes is open here too: after `docker run -d -p 8080:80 …`, look at \
@@ -200,7 +200,7 @@ fn port_hint(machine: &Machine) -> String {
     }
 }
 
-/// Every step from the record to a running engine; each is idempotent.
+/// Runs every step from the record to a running engine; each is idempotent.
 fn finish(
     context: &Context,
     args: &Create,

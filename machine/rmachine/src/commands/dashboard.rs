@@ -86,7 +86,8 @@ async fn serve(server: Loopback) {
     }
 }
 
-/// Without a display, `xdg-open` would start a text browser in this terminal.
+/// Opens a link in the browser, if there is a display. Without a display, `xdg-open` would start a text browser in this
+/// terminal.
 fn open_browser(link: &str) {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     let desktop = variable("DISPLAY").or_else(|| variable("WAYLAND_DISPLAY")).map(|_| "xdg-open".into());

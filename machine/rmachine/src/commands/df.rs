@@ -20,7 +20,7 @@ use serde_json::Value;
 use crate::table::align;
 
 const STATE_LIMIT: Duration = Duration::from_secs(5);
-/// The engine walks through all volumes.
+/// The timeout for an engine's disk usage, for which it walks through all volumes.
 const ENGINE_LIMIT: Duration = Duration::from_secs(60);
 
 /// Flags of `df`.
@@ -42,7 +42,7 @@ enum Format {
 struct Usage {
     host_images: Vec<HostImage>,
     machines: Vec<MachineUsage>,
-    /// Keys, logs, caches.
+    /// The bytes used by keys, logs and caches.
     other: u64,
     total: u64,
 }
@@ -61,7 +61,7 @@ struct MachineUsage {
     name: String,
     disk: u64,
     snapshots: Vec<Part>,
-    /// Parts of the disk; unknown while the machine is not running.
+    /// The engine's share of the disk, which is unknown while the machine is not running.
     engine: Option<EngineUsage>,
 }
 
@@ -85,7 +85,7 @@ struct EngineUsage {
 #[serde(rename_all = "PascalCase")]
 struct Objects {
     count: usize,
-    /// How many of them are in use.
+    /// The number of these objects that are in use.
     active: usize,
     size: u64,
 }
@@ -120,7 +120,7 @@ fn measure(context: &Context) -> Result<Usage, Failure> {
     Ok(Usage { host_images, machines, other, total: listed + other })
 }
 
-/// The machines whose disk is a file in the store.
+/// Returns the machines whose disk is a file in the store.
 pub(super) fn with_disks(context: &Context) -> Result<Vec<MachineName>, Failure> {
     let mut names = context.store.names()?;
     names.retain(|name| context.store.machine(name).join(files::DISK).exists());
@@ -152,7 +152,7 @@ fn of_engine(context: &Context, name: &MachineName) -> Result<Option<EngineUsage
     Ok(Some(summarize(&used)))
 }
 
-/// From the response to `GET /system/df`, where -1 is an unknown size.
+/// Summarises the response to `GET /system/df`, where -1 is an unknown size.
 fn summarize(used: &Value) -> EngineUsage {
     let number = |value: &Value| value.as_u64().unwrap_or(0);
     let objects = |key: &str, is_active: &dyn Fn(&Value) -> bool, size: &dyn Fn(&Value) -> u64| {
@@ -223,7 +223,7 @@ fn table(usage: &Usage) -> String {
     align(&lines).lines().map(|line| format!("{}\n", line.trim_end())).collect()
 }
 
-/// The bytes that a file or a tree takes on the disk. Holes and the targets of links do not count.
+/// Returns the bytes that a file or a tree takes on the disk. Holes and the targets of links do not count.
 pub(super) fn allocated(path: &Path) -> u64 {
     let Ok(metadata) = fs::symlink_metadata(path) else { return 0 };
     if !metadata.is_dir() {

@@ -138,7 +138,7 @@ fn config(context: &Context, args: &Config) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// A shared config replaces only an earlier one.
+/// Refuses to overwrite any file other than an earlier shared config.
 fn refuse_other_file(path: &std::path::Path) -> Result<(), Failure> {
     let has_contents = path.metadata().is_ok_and(|file| file.len() > 0);
     if has_contents

@@ -1,6 +1,6 @@
 //! `rmachine doctor`: checks this workstation and its machines, and says how to fix what is wrong. It changes nothing.
 //!
-//! `facts` looks, with a deadline; `verdicts` judges, without I/O.
+//! `facts` gathers the data within a deadline, and `verdicts` evaluates it without I/O.
 
 mod distribution;
 mod facts;

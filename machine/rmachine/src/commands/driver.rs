@@ -62,7 +62,7 @@ fn create_args(driver: &str, flags: &[OsString]) -> Result<Create, Failure> {
     Create::from_words(driver, &name, flags)
 }
 
-/// The machine is in the store meanwhile, so that `rm` finds it if this command is killed.
+/// Runs the conformance suite. The machine is in the store meanwhile, so that `rm` finds it if this command is killed.
 fn check(context: &Context, args: &Create) -> Result<(), Failure> {
     let kind = drivers::find(&args.driver)?;
     let name = args.check(kind)?.remove(0);

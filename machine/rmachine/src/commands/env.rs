@@ -41,7 +41,7 @@ pub(crate) struct Env {
 
 const VARIABLES: [&str; 4] = ["DOCKER_TLS_VERIFY", "DOCKER_HOST", "DOCKER_CERT_PATH", "DOCKER_MACHINE_NAME"];
 
-/// What fleetctl and etcdctl read; the first four are fleetctl's.
+/// The variables that fleetctl and etcdctl read; the first four are fleetctl's.
 const CLUSTER_VARIABLES: [&str; 9] = [
     "FLEETCTL_ENDPOINT",
     "FLEETCTL_CA_FILE",
@@ -54,7 +54,7 @@ const CLUSTER_VARIABLES: [&str; 9] = [
     "ETCDCTL_KEY",
 ];
 
-/// What points the clients of a cluster to it; `first` is the machine that fleetctl talks to.
+/// Returns the variables that point the clients of a cluster to it; `first` is the machine that fleetctl talks to.
 pub(crate) fn cluster_variables(
     context: &Context,
     cluster: &MachineName,
@@ -114,7 +114,7 @@ pub(crate) fn cluster_variables(
     Ok(CLUSTER_VARIABLES.into_iter().zip(values).collect())
 }
 
-/// For `--fleet` and `--kv`.
+/// Prints the variables for `--fleet` and `--kv`.
 fn print_cluster(context: &Context, args: &Env, shell: Shell) -> Result<(), Failure> {
     let wanted = |variable: &str| if variable.starts_with("FLEETCTL") { args.fleet } else { args.kv };
     if args.unset {
@@ -170,7 +170,7 @@ pub(crate) fn run(context: &Context, args: &Env) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The variable that is in use, the lower-case one first, and its value.
+/// Returns the name and value of `no_proxy`, or else of `NO_PROXY`.
 fn no_proxy() -> (String, String) {
     for name in ["no_proxy", "NO_PROXY"] {
         match std::env::var(name) {
@@ -191,13 +191,13 @@ fn with_address(list: &str, address: &str) -> String {
     }
 }
 
-/// The words of this call, for the comment that reports how to use its output.
+/// Returns this invocation's command line, for the comment that reports how to use its output.
 fn command_line() -> String {
     let quoted = |word: String| if word.contains([' ', '\\']) { format!("\"{word}\"") } else { word };
     std::env::args().map(quoted).collect::<Vec<_>>().join(" ")
 }
 
-/// Ways to set a variable.
+/// The shell syntaxes for setting a variable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shell {
     Sh,
@@ -209,7 +209,8 @@ enum Shell {
 }
 
 impl Shell {
-    /// The one asked for, or the one in use, or a POSIX one: output that `eval` can always run.
+    /// Returns the requested shell, or else the shell in use. It falls back to a POSIX shell, whose output `eval` can
+    /// always run.
     fn of(asked: Option<&str>, in_use: Option<&str>) -> Self {
         let path = asked.or(in_use).unwrap_or("sh");
         match path.rsplit('/').next().unwrap_or(path) {

@@ -26,7 +26,7 @@ use crate::commands::snapshot::{copy_disk, now, refuse_member};
 pub(crate) const FORMAT: u32 = 2;
 /// The first file of an export.
 pub(crate) const DESCRIPTION: &str = "machine.json";
-/// Where the files of the image are in it.
+/// The directory of the image's files in an export.
 pub(crate) const IMAGE: &str = "image/";
 
 /// Words of `export`.
@@ -41,7 +41,7 @@ pub(crate) struct Export {
     force: bool,
 }
 
-/// What an export says of its machine. No key is in it, and nothing that only makes sense here.
+/// The description of the machine in an export. It contains no keys, and nothing specific to this workstation.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Description {
@@ -49,17 +49,17 @@ pub(crate) struct Description {
     pub(crate) format: u32,
     /// Name of the machine.
     pub(crate) name: MachineName,
-    /// RFC 3339.
+    /// The time of the export, in RFC 3339 format.
     pub(crate) exported: String,
     /// The driver's part of the record.
     pub(crate) driver: serde_json::Value,
-    /// How the engine runs.
+    /// The engine's options.
     pub(crate) engine_options: EngineOptions,
     /// Id of the image, which is in the file too.
     pub(crate) image: String,
-    /// Bytes of each file that follows.
+    /// The size in bytes of each following file.
     pub(crate) files: BTreeMap<String, u64>,
-    /// Bytes of the disk that are no holes.
+    /// The size of the disk in bytes, not counting holes.
     pub(crate) disk_use: u64,
 }
 
@@ -137,7 +137,7 @@ fn write(context: &Context, machine: &Machine, disk: &Path, out: &mut dyn Write)
     archive.finish().map(drop).map_err(failed)
 }
 
-/// Where an export goes: a file that has its name once it is whole, or the standard output.
+/// The destination of an export: standard output, or a file that gets its final name once it is complete.
 struct Target {
     out: Box<dyn Write>,
     rename: Option<(PathBuf, PathBuf)>,

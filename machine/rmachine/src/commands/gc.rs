@@ -1,4 +1,4 @@
-//! `rmachine gc`: removes what machines that are no longer in the store left at their providers.
+//! `rmachine gc`: removes the resources that deleted machines left at their providers.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -97,8 +97,8 @@ fn search(context: &Context, args: &Gc, inventory: &dyn Inventory) -> Result<Vec
     Ok(results.filter_map(Result::err).collect())
 }
 
-/// Those of machines, and of what they share. Fails if a record is unreadable: that machine's resources would look
-/// unused.
+/// Returns the ids of the store's machines and of their shared resources. Fails if a record is unreadable: that
+/// machine's resources would look unused.
 fn ids_in_use(context: &Context) -> Result<BTreeSet<Uuid>, Failure> {
     let mut ids = BTreeSet::new();
     for name in context.store.names()? {

@@ -174,7 +174,7 @@ fn ls(context: &Context, format: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The image of this id or version, if no machine boots it or with `force`.
+/// Returns the image of this id or version. Fails if a machine boots it, unless `force` is set.
 fn removable(context: &Context, wanted: &str, force: bool) -> Result<Image, Failure> {
     if let Err(newer @ machine_store::ImageError::Format { .. }) = Image::find(&context.store, wanted) {
         return Err(newer.into());
@@ -211,7 +211,7 @@ fn verify(context: &Context, wanted: &[String]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Machines and the images they boot.
+/// Returns the machines and the images they boot.
 pub(super) fn users(context: &Context) -> Result<Vec<(String, String)>, Failure> {
     let names = context.store.names()?;
     let image = |name| {

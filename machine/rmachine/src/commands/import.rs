@@ -37,7 +37,7 @@ pub(crate) struct Import {
     start: bool,
 }
 
-/// A description has some lines; an Ignition config may carry files.
+/// The maximum size of a text file in an export. A description is short, but an Ignition config may embed files.
 const MAX_TEXT: u64 = 64 << 20;
 
 pub(crate) fn run(context: &Context, args: &Import) -> Result<ExitCode, Failure> {
@@ -68,8 +68,8 @@ pub(crate) fn run(context: &Context, args: &Import) -> Result<ExitCode, Failure>
     Ok(ExitCode::SUCCESS)
 }
 
-/// A machine that is on its way in. The first file says what it is; then it has a directory of its own, which is gone
-/// unless all goes well.
+/// An import in progress. After the first file has described the machine, the import gets a directory, which is removed
+/// unless the import succeeds.
 struct PendingImport<'a> {
     context: &'a Context,
     wanted: Option<MachineName>,
@@ -138,7 +138,7 @@ impl PendingImport<'_> {
 }
 
 impl StartedImport {
-    /// All of it is there and as it was exported: it becomes a machine of this store.
+    /// Adds the completely unpacked and verified machine to this store.
     fn finish(self, context: &Context) -> Result<(), Failure> {
         let Self { name, description, draft, printer, _lock } = self;
         let disk = draft.path().join(files::DISK);
@@ -188,7 +188,7 @@ fn text(contents: &mut dyn Read) -> Result<Vec<u8>, Failure> {
     Ok(text)
 }
 
-/// Either this workstation has no room, or what comes out of the file is no more what went in.
+/// Explains an error while unpacking: either this workstation's disk is full, or the file is corrupt.
 fn unpacking(error: &io::Error) -> Failure {
     if error.raw_os_error().is_some() {
         return Failure::because("it could not be unpacked", error);

@@ -1,4 +1,4 @@
-//! `rmachine inspect`: the record, and what is known now beyond it.
+//! `rmachine inspect`: the record, and the machine's current details.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -44,7 +44,8 @@ fn everything(machine: &Machine) -> Value {
     value
 }
 
-/// Scripts hand these paths to other programs. In the store they are relative, so that it can be moved.
+/// Makes a record's paths absolute, since scripts pass them to other programs. The store keeps them relative so that it
+/// can be moved.
 fn make_absolute(value: &mut Value, store: &Path) {
     const PATHS: [&str; 8] = [
         "CertDir",
@@ -70,7 +71,7 @@ fn make_absolute(value: &mut Value, store: &Path) {
     }
 }
 
-/// What every driver of docker-machine's has, and scripts read, whether a driver of ours keeps it or not.
+/// Adds the fields that every docker-machine driver has and that scripts read, even if our driver does not store them.
 fn add_common_fields(driver: &mut Value, machine: &Machine) {
     let Some(fields) = driver.as_object_mut() else { return };
     let ssh = machine.driver.ssh();

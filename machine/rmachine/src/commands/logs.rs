@@ -1,4 +1,4 @@
-//! `rmachine logs`: what a machine's console, its reports and its QEMU said since the last start.
+//! `rmachine logs`: prints a machine's console output, boot reports or QEMU log since its last start.
 
 use std::fs::File;
 use std::io::{self, Read, Write};

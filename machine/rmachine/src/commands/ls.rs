@@ -42,11 +42,12 @@ pub(crate) struct Ls {
 
 const DEFAULT_FORMAT: &str = "table {{.Name}}\t{{.Active}}\t{{.DriverName}}\t{{.State}}\t{{.URL}}\t{{.Swarm}}\t{{.DockerVersion}}\t{{.Error}}";
 
-/// Days before the end of a certificate from which on the list warns. A start renews it long before.
+/// The number of days before a certificate's expiry at which `ls` begins to warn. A start renews the certificate long
+/// before that.
 const SOON: i64 = 30;
-/// All that a cluster without a quorum can delay the list.
+/// The longest time by which a cluster without a quorum can delay the list.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
-/// What others print, and what would be a template without a field here: the word, once for each machine.
+/// The format names of other tools. Read as a template, such a name would only be printed once for each machine.
 const OTHER_FORMATS: [&str; 7] = ["yaml", "yml", "csv", "tsv", "xml", "text", "wide"];
 
 /// What a list needs to know beyond the records.
@@ -60,9 +61,9 @@ pub(crate) enum Detail {
 /// One line of the list.
 pub(crate) struct Item {
     pub(crate) name: MachineName,
-    /// DOCKER_HOST or the Docker context points to its engine.
+    /// Whether DOCKER_HOST or the Docker context points to the machine's engine.
     pub(crate) active_host: bool,
-    /// DOCKER_HOST points to the swarm it leads.
+    /// Whether DOCKER_HOST points to the swarm that the machine leads.
     pub(crate) active_swarm: bool,
     pub(crate) driver: String,
     pub(crate) state: State,
@@ -131,7 +132,7 @@ pub(crate) fn run(context: &Context, args: &Ls) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// As [`list`], while the clusters are queried for machines that have joined or moved.
+/// Runs [`list`], while the clusters are queried for machines that have joined or moved.
 fn list_with_members(
     context: &Context,
     names: &[MachineName],
@@ -164,7 +165,7 @@ fn list_with_members(
     Ok(items)
 }
 
-/// Looks at all these machines at once.
+/// Queries all these machines in parallel.
 pub(crate) fn list(context: &Context, names: &[MachineName], limit: Duration, detail: Detail) -> Vec<Item> {
     let docker_host = std::env::var("DOCKER_HOST").unwrap_or_default();
     let query_machine = |name: &MachineName| query_machine(context, name, limit, detail, &docker_host);
@@ -335,13 +336,13 @@ fn fields(item: &Item, all: &[Item]) -> Value {
     })
 }
 
-/// What stands in the column SWARM.
+/// Returns the text of the column SWARM.
 fn swarm(item: &Item, all: &[Item]) -> String {
     let master = master(item, all).unwrap_or_default();
     if item.options.swarm_options.master { format!("{master} (master)") } else { master.to_owned() }
 }
 
-/// Who leads the item's swarm: the master under the same discovery URL.
+/// Returns the master of the item's swarm, which has the same discovery URL.
 fn master<'a>(item: &Item, all: &'a [Item]) -> Option<&'a str> {
     let discovery = &item.options.swarm_options.discovery;
     let leads = |other: &&Item| {

@@ -93,7 +93,7 @@ pub(crate) fn run(context: &Context, args: &Migrate) -> Result<ExitCode, Failure
 }
 
 impl Migration<'_> {
-    /// What is to be copied. What is left out is reported.
+    /// Returns the items to copy, and reports the items that are skipped.
     fn plan(&self, args: &Migrate) -> Result<Vec<Item>, Failure> {
         let unusable = |failure: Failure| {
             failure.within(&format!("`{}`", args.from)).hint("`docker context ls` lists the engines")
@@ -138,7 +138,7 @@ impl Migration<'_> {
         Ok(images.chain(volumes.into_iter().map(Item::Volume)).collect())
     }
 
-    /// Pipes a command of the source into one of the target.
+    /// Pipes a command on the source engine into a command on the target engine.
     fn transfer(&self, label: &str, read: &[&str], write: &[&str]) -> Result<(), Failure> {
         let report = |bytes: u64, state: &str| {
             self.printer.step(&format!("{label}: {:.1} MB {state}", bytes as f64 / 1e6));
@@ -150,7 +150,7 @@ impl Migration<'_> {
     }
 }
 
-/// A name without a tag stands for all its tags, as in `docker save`.
+/// Returns whether `name` selects this tag. A name without a tag stands for all its tags, as in `docker save`.
 fn is_named(tag: &str, name: &str) -> bool {
     tag == name || tag.rsplit_once(':').is_some_and(|(repository, _)| repository == name)
 }

@@ -62,7 +62,7 @@ use machine_workstation::{autostart, directories, ports, socket, watcher};
 
 use crate::cli::Cli;
 
-/// From rows of `Name(Arguments) => function`, the enum that clap parses and its dispatch.
+/// Generates the enum that clap parses, and its dispatch, from rows of `Name(Arguments) => function`.
 macro_rules! commands {
     ($($(#[$attribute:meta])* $name:ident($args:ty) => $run:expr,)*) => {
         #[derive(Debug, clap::Subcommand)]

@@ -57,7 +57,7 @@ pub(crate) fn run(context: &Context, args: &Monitoring) -> Result<ExitCode, Fail
     Ok(ExitCode::SUCCESS)
 }
 
-/// For files that users edit.
+/// Writes a file unless it exists, since the user may have edited it.
 fn write_once(path: &Path, text: &str) -> Result<(), Failure> {
     if is_there(path)? { Ok(()) } else { Ok(write_atomic(path, text.as_bytes(), 0o644)?) }
 }
@@ -76,7 +76,7 @@ fn reject_foreign(configuration: &Path, name: &MachineName) -> Result<(), Failur
     Ok(())
 }
 
-/// Stopped machines are targets too: that they are down is what Prometheus is to report.
+/// Returns the scrape targets. Stopped machines are included, so that Prometheus reports them as down.
 fn targets(context: &Context, name: &MachineName) -> Result<Vec<Target>, Failure> {
     let machines = cluster::managed_machines(context, name)?;
     let kept = cluster::load(context, name)?;
@@ -103,7 +103,7 @@ fn targets(context: &Context, name: &MachineName) -> Result<Vec<Target>, Failure
     Ok(targets)
 }
 
-/// The authority's certificate, and a new read-only pair.
+/// Returns the CA's certificate, and a new read-only certificate with its key.
 fn credentials(context: &Context, name: &MachineName) -> Result<(String, Pair), Failure> {
     let _lock = cluster::lock(context, name)?;
     let (ca, _) = keys::cluster_keys(context, name)?;

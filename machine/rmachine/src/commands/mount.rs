@@ -69,7 +69,8 @@ fn in_order(words: &[String], is_machine: impl Fn(&str) -> bool) -> Vec<String> 
     }
 }
 
-/// docker-machine mounts a directory of a machine on the workstation: `mount MACHINE:PATH [HERE]`.
+/// Returns whether an argument has docker-machine's form `MACHINE:PATH`, which mounts a machine's directory on the
+/// workstation.
 fn is_of_a_machine(context: &Context, word: &str) -> bool {
     let Some((machine, _)) = word.split_once(':') else { return false };
     let name = machine.rsplit('@').next().unwrap_or_default();
@@ -166,7 +167,7 @@ fn list(context: &Context, name: &str, format: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A directory as a user wrote it, checked. The number is the driver's.
+/// Parses and validates a directory argument. The driver assigns the share's number later.
 pub(crate) fn resolve(context: &Context, text: &str, user: &str) -> Result<Directory, Failure> {
     let wanted = Wanted::parse(text).map_err(Failure::new)?;
     let path = absolute(&wanted.source)?;
@@ -191,7 +192,7 @@ pub(crate) fn resolve(context: &Context, text: &str, user: &str) -> Result<Direc
     Ok(Directory { number: 0, target: target.to_owned(), source, read_only: wanted.read_only })
 }
 
-/// The path that a user means. Shells leave `~` as it is after an equals sign.
+/// Makes a path absolute, and expands `~`. Shells leave `~` as it is after an equals sign.
 fn absolute(text: &str) -> Result<PathBuf, Failure> {
     let home = || std::env::var_os("HOME").map(PathBuf::from);
     let path = match text.strip_prefix('~') {
@@ -204,7 +205,7 @@ fn absolute(text: &str) -> Result<PathBuf, Failure> {
     Ok(normalize(&path))
 }
 
-/// The working directory under the name that the user's shell has for it.
+/// Returns the working directory under the name that the user's shell has for it.
 fn here() -> Result<PathBuf, Failure> {
     let real =
         std::env::current_dir().map_err(|error| Failure::because("there is no working directory", &error))?;

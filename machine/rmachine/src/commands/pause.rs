@@ -1,4 +1,4 @@
-//! `rmachine pause` and `resume`: a machine stands still and keeps its memory, and goes on where it was.
+//! `rmachine pause` and `resume`: halt a machine while keeping its memory, and let it continue.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! `rmachine port`: ways into a machine, opened and closed while it runs. On loopback unless specified
-//! otherwise. What containers publish is opened by the machine's companion, see `ports`.
+//! `rmachine port`: adds and removes port forwards into a running machine. They listen on loopback by default. The
+//! machine's companion opens the ports that containers publish; see `ports`.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::process::ExitCode;
@@ -97,7 +97,7 @@ fn add(context: &Context, change: &Change) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Opens a port that stays when its container ends. One that the container opened makes room for it.
+/// Opens a forward that outlives containers. A conflicting forward that was opened for a container gives way.
 fn open_beside_containers(
     context: &Context,
     machine: &mut Machine,
@@ -160,7 +160,8 @@ fn open_inner(
     Ok(opened.forward)
 }
 
-/// Opens a port. Without a request for the port here it is the machine's own number, and another if that is taken.
+/// Opens a forward. Unless a local port is requested, it uses the machine's port number, or another number if that is
+/// taken.
 fn open(
     context: &Context,
     machine: &mut Machine,
@@ -185,7 +186,7 @@ fn open(
     Ok(opened.expect("the driver reported that it is open"))
 }
 
-/// The port that a request asks for again.
+/// Returns the open forward that already satisfies a request.
 fn existing(open: &[Forward], wanted: &Forward) -> Option<Forward> {
     let same = |it: &&Forward| {
         (it.protocol, it.host_address, it.guest_port)
@@ -223,7 +224,7 @@ fn rm(context: &Context, change: &Change) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The open port that a word means: what stands under HERE or THERE in the list, or what opened it.
+/// Finds the open forward that an argument names: by its HERE or THERE column, or by the argument that opened it.
 fn chosen(open: &[Forward], text: &str) -> Result<Forward, Failure> {
     let here = |it: &Forward| here(it).to_string();
     let (place, protocol) = text.split_once('/').map_or((text, None), |(place, it)| (place, Some(it)));
@@ -281,7 +282,7 @@ struct Line<'a> {
     container: Option<&'a ContainerPort>,
 }
 
-/// The ports that are kept, then those that end with their container.
+/// Returns the permanent ports, then those that end with their container.
 fn lines<'a>(kept: &'a [Forward], published: &'a [ContainerPort]) -> Vec<Line<'a>> {
     let of_kept = |forward| {
         let leads_to = |it: &&ContainerPort| it.port().is_behind(forward);
@@ -321,7 +322,8 @@ impl Line<'_> {
     }
 }
 
-/// `[[ADDRESS:]HOST:]GUEST[/PROTOCOL]`, or `ADDRESS:PORT` for the same port on both sides; a host port of 0 is chosen.
+/// Parses `[[ADDRESS:]HOST:]GUEST[/PROTOCOL]`, or `ADDRESS:PORT` for the same port on both sides. A host port of 0
+/// means that a port is chosen later.
 fn parse(text: &str) -> Result<Forward, Failure> {
     let wrong = || {
         Failure::new(format!("`{text}` is not a valid port"))

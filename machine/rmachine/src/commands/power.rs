@@ -20,7 +20,7 @@ use crate::commands::force::Force;
 use crate::start::{bring_up, tie_to_login};
 
 const STATE_LIMIT: Duration = Duration::from_secs(10);
-/// A machine that does not answer is what kill is for.
+/// How long `kill` waits for a machine to answer. It is short, since `kill` is meant for machines that hang.
 const KILL_LIMIT: Duration = Duration::from_secs(1);
 
 /// Flags of `start`.
@@ -108,7 +108,7 @@ pub(crate) fn is_cut_off(context: &Context, name: &MachineName) -> bool {
     Machine::load(context, name).is_ok_and(|machine| lost_its_switch(context, &machine))
 }
 
-/// Whether a machine is to be on a cluster's switch that is not there.
+/// Returns whether a machine belongs on a cluster's switch that is not running.
 pub(crate) fn lost_its_switch(context: &Context, machine: &Machine) -> bool {
     switch::is_missing_for(context, machine)
 }

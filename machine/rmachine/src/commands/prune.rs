@@ -20,7 +20,7 @@ use crate::image;
 
 const STATE_LIMIT: Duration = Duration::from_secs(5);
 const TRIM_LIMIT: Duration = Duration::from_secs(300);
-/// Freed blocks can be trimmed only once the journal has committed that.
+/// The command that trims a disk. It syncs first, since freed blocks can be trimmed only after the journal's commit.
 const TRIM: &str = "if command -v fstrim >/dev/null; then sync -f /var && fstrim /var; else echo missing; fi";
 
 /// Flags of `prune`.
@@ -46,12 +46,12 @@ pub(crate) fn run(context: &Context, args: &Prune) -> Result<ExitCode, Failure> 
     Failure::join(results.into_iter().filter_map(Result::err).collect()).map_or(Ok(ExitCode::SUCCESS), Err)
 }
 
-/// The boot disk that was made of an image for a hypervisor elsewhere.
+/// Returns the path of the boot disk that was built from an image for a remote hypervisor.
 pub(super) fn cached_disk(context: &Context, image: &Image) -> PathBuf {
     context.store.cache().join(format!("{}.qcow2", image.id))
 }
 
-/// Returns the bytes that it freed.
+/// Removes unused images, and returns the number of bytes freed.
 fn remove_images(context: &Context, args: &Prune) -> Result<u64, Failure> {
     let size = |image: &Image| allocated(&image.dir) + allocated(&cached_disk(context, image));
     let mut images = unused_images(context)?;
@@ -80,7 +80,7 @@ fn remove_images(context: &Context, args: &Prune) -> Result<u64, Failure> {
     Ok(freed)
 }
 
-/// Fails if a record is unreadable: that machine's image would look unused.
+/// Returns the images that no machine needs. Fails if a record is unreadable: that machine's image would look unused.
 fn unused_images(context: &Context) -> Result<Vec<Image>, Failure> {
     let mut images = Image::list(&context.store)?;
     let needed = image::only_copies_for_new_machines(&images);
@@ -100,7 +100,7 @@ fn unused_images(context: &Context) -> Result<Vec<Image>, Failure> {
     Ok(images)
 }
 
-/// Returns the bytes that it freed.
+/// Trims a machine's disk, and returns the number of bytes freed.
 fn trim(context: &Context, name: &MachineName, dry_run: bool) -> Result<u64, Failure> {
     let machine = Machine::load(context, name)?;
     if machine.state(STATE_LIMIT)? != State::Running {

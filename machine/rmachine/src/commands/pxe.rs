@@ -152,7 +152,7 @@ pub(crate) fn revoke_approval(context: &Context, name: &MachineName) -> Result<(
     })
 }
 
-/// Machines that asked to boot into a cluster.
+/// Returns the machines that asked to boot into a cluster.
 pub(crate) fn known(context: &Context, name: &MachineName) -> Vec<Known> {
     let read = Inventory::read(&inventory_file(context, name)).unwrap_or_default();
     read.machines.into_values().collect()

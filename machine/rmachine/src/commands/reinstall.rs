@@ -24,7 +24,7 @@ use uuid::Uuid;
 
 use super::create::{self, Create, prepare};
 
-/// In the machine's directory, from the confirmation until the machine is back.
+/// The file that holds the plan. It exists in the machine's directory, from the confirmation until the machine is back.
 const PLAN: &str = "reinstall.json";
 
 /// Flags of `reinstall`.
@@ -58,7 +58,7 @@ pub(crate) struct Reinstall {
     metal_address: Option<String>,
 }
 
-/// What a repeated command can no longer find out.
+/// The facts that a repeated command could no longer discover.
 #[derive(Serialize, Deserialize)]
 struct Plan {
     former_id: Uuid,
@@ -69,7 +69,7 @@ struct Plan {
 struct Membership {
     cluster: MachineName,
     is_manager: bool,
-    /// Its cluster address, if that is not the one at which the workstation reaches it.
+    /// The machine's cluster address, if that is not the one at which the workstation reaches it.
     address: Option<Ipv4Addr>,
 }
 
@@ -117,7 +117,7 @@ fn begin(
     create::run(context, &create)
 }
 
-/// Whether an interrupted reinstallation has taken this machine off that cluster.
+/// Returns whether an interrupted reinstallation has taken this machine off that cluster.
 pub(super) fn has_left(machine: &Machine, cluster: &MachineName) -> bool {
     let Ok(Some(plan)) = stored_plan(&machine.place.dir.join(PLAN)) else { return false };
     plan.former_id == machine.record.id && plan.membership.is_some_and(|it| it.cluster == *cluster)
@@ -142,7 +142,8 @@ fn unfinished_record(machine: &Machine) -> Result<Record, Failure> {
     Ok(Record { id: Uuid::new_v4(), progress: Progress::Driver, driver, ..machine.record.clone() })
 }
 
-/// The machine's place in its cluster. It fails unless the others can keep the store, and take the machine back.
+/// Returns the machine's cluster membership. Fails unless the other members can keep the store running and readmit the
+/// machine.
 fn membership(context: &Context, machine: &Machine) -> Result<Option<Membership>, Failure> {
     let name = &machine.record.name;
     let Some(cluster) = machine.record.host_options.cluster.clone() else { return Ok(None) };
@@ -199,7 +200,7 @@ fn remove_file(path: &Path) -> Result<(), Failure> {
 }
 
 impl Reinstall {
-    /// The `create` that finishes the machine. The engine's settings are in its record.
+    /// Returns the `create` that finishes the machine. The engine's settings are in its record.
     fn for_create(&self, machine: &Machine, plan: &Plan) -> Result<Create, Failure> {
         let membership = plan.membership.as_ref();
         let values = [

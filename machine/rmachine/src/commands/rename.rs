@@ -55,12 +55,12 @@ pub(crate) fn run(context: &Context, args: &Rename) -> Result<ExitCode, Failure>
     Ok(ExitCode::SUCCESS)
 }
 
-/// Whether an earlier rename was ended between the directory and what is in it.
+/// Returns whether an earlier rename was interrupted after moving the directory but before updating its contents.
 fn is_half_renamed(context: &Context, old: &MachineName, new: &MachineName) -> bool {
     context.store.load(new).is_ok_and(|record| record.driver["MachineName"] == old.as_str())
 }
 
-/// Nothing is written unless all of it can be done.
+/// Checks that the whole rename is possible, before anything is written.
 fn check(context: &Context, machine: &Machine, new: &MachineName) -> Result<(), Failure> {
     let name = &machine.record.name;
     machine.driver.renamed(new)?;
@@ -77,7 +77,7 @@ fn check(context: &Context, machine: &Machine, new: &MachineName) -> Result<(), 
     identity::require(context, machine)
 }
 
-/// Whether another machine may get this name.
+/// Fails if this name is already taken.
 pub(crate) fn refuse_taken(context: &Context, name: &MachineName) -> Result<(), Failure> {
     if context.store.has(name)? {
         return Err(
@@ -98,7 +98,7 @@ fn take_name(context: &Context, name: &MachineName) -> Result<Machine, Failure> 
     Ok(machine)
 }
 
-/// The record with its paths leading into the directory of a machine of this name.
+/// Returns the record with its paths leading into the directory of a machine of this name.
 pub(crate) fn in_directory_of(mut record: Record, name: &MachineName) -> Record {
     let options = &mut record.host_options;
     let auth = &mut options.auth_options;

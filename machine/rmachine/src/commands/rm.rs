@@ -77,7 +77,7 @@ pub(super) fn remove_confirmed(context: &Context, name: &MachineName) -> Result<
 struct Removal {
     machines: Vec<MachineName>,
     departures: Vec<Departure>,
-    /// Words that name nothing that can be removed.
+    /// The errors for arguments that name nothing removable.
     errors: Vec<Failure>,
     force: bool,
     erase: bool,
@@ -137,7 +137,7 @@ impl Removal {
     }
 }
 
-/// The machine that a word names, if there is one that can be removed. With `force` nothing at all is fine too.
+/// Returns the removable machine that an argument names. With `force`, a missing machine is not an error.
 fn removable(
     context: &Context,
     word: &str,
@@ -182,7 +182,7 @@ fn removable(
     if ends_orphan() || force { Ok(None) } else { Err(missing()) }
 }
 
-/// All clusters; with `force` one that cannot be read is no reason to stop.
+/// Loads all clusters. With `force`, an unreadable cluster is not an error.
 fn clusters(context: &Context, force: bool) -> Result<Vec<Cluster>, Failure> {
     cluster::all(context).or_else(|failure| {
         if !force {
@@ -199,7 +199,8 @@ fn with_force_hint(failure: Failure, name: &MachineName) -> Failure {
     failure.hint(hint)
 }
 
-/// Fails before any machine has left its cluster. With `force`, a computer need not answer.
+/// Checks that a computer can be erased, before any machine has left its cluster. With `force`, a computer need not
+/// answer.
 fn check_erase(context: &Context, name: &MachineName, force: bool) -> Result<(), Failure> {
     let machine = Machine::load(context, name)?;
     let Some(metal) = machine.kind.bare_metal() else {
@@ -217,7 +218,7 @@ fn check_erase(context: &Context, name: &MachineName, force: bool) -> Result<(),
         .map_err(|error| with_force_hint(error.into(), name))
 }
 
-/// Returns the machine's name if a server that its driver created may still exist.
+/// Removes one machine. Returns the machine's name if a server that its driver created may still exist.
 fn remove(
     context: &Context,
     name: &MachineName,
@@ -255,7 +256,8 @@ fn remove(
     Ok(left_over)
 }
 
-/// An adopted host outlives its record. If a rotation has replaced its owner's ssh key, no other key may open it.
+/// Saves the login key of an adopted host, which outlives its record. If a rotation has replaced the owner's ssh key,
+/// this may be the only key that still works.
 fn keep_rotated_key(context: &Context, name: &MachineName) -> Result<(), Failure> {
     let Ok(machine) = Machine::load(context, name) else { return Ok(()) };
     let public = std::fs::read_to_string(machine.place.dir.join(LOGIN_PUBLIC_KEY)).unwrap_or_default();

@@ -48,7 +48,7 @@ pub(crate) fn run(context: &Context, args: &Scp) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// What a word of the command line means; `localhost:` is this workstation.
+/// Parses a source or destination argument. `localhost:` means this workstation.
 fn end(context: &Context, word: &str) -> Result<End, Failure> {
     let Some((user, name, path)) = split(word) else { return Ok(End::Here(word.into())) };
     if name == "localhost" {
@@ -63,7 +63,8 @@ fn end(context: &Context, word: &str) -> Result<End, Failure> {
     Ok(End::Machine { target: Box::new(target), path: path.to_owned() })
 }
 
-/// User, machine and path; nothing for a plain path, which may hold a colon after a slash.
+/// Splits an argument into user, machine and path. Returns `None` for a plain path, which may contain a colon after a
+/// slash.
 fn split(word: &str) -> Option<(Option<&str>, &str, &str)> {
     let (host, path) = word.split_once(':')?;
     if host.is_empty() || host.contains('/') {
@@ -97,7 +98,7 @@ async fn copy(from: End, to: End, recursive: bool) -> Result<(), Failure> {
     }
 }
 
-/// Between machines, by way of a directory here: they need not know each other.
+/// Copies between two machines through a local directory, so that they need not reach each other.
 async fn relay(
     from: &Target,
     source: &str,
@@ -133,7 +134,7 @@ async fn relay(
     downloaded
 }
 
-/// A directory that only we can read, gone with this value.
+/// A private temporary directory, which is removed when dropped.
 struct TempDir {
     path: PathBuf,
 }

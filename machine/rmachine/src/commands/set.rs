@@ -60,7 +60,7 @@ pub(crate) struct Set {
 }
 
 impl Set {
-    /// Whether no change is requested.
+    /// Returns whether no change is requested.
     fn is_query(&self) -> bool {
         let changes = [
             !self.resources.is_empty(),

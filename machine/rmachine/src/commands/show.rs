@@ -77,7 +77,7 @@ pub(crate) fn version(context: &Context, args: &Optional) -> Result<ExitCode, Fa
     Ok(ExitCode::SUCCESS)
 }
 
-/// Version of the engine at this URL.
+/// Returns the version of the engine at this URL.
 pub(crate) fn engine_version(url: &str, keys: &std::path::Path, limit: Duration) -> Result<String, Failure> {
     let body = engine::get(url, keys, "/version", limit)?;
     let answer: serde_json::Value = serde_json::from_slice(&body)

@@ -1,4 +1,4 @@
-//! `rmachine snapshot` and `restore`: what is on a machine's disk, kept and brought back.
+//! `rmachine snapshot` and `restore`: save and restore the contents of a machine's disk.
 
 pub(crate) mod shares;
 
@@ -22,10 +22,10 @@ use time::format_description::well_known::Rfc3339;
 use crate::start::bring_up;
 use crate::table::align;
 
-/// The snapshot that a restore makes of what it replaces.
+/// The name of the snapshot in which a restore saves the replaced disk.
 const BEFORE_RESTORE: &str = "before-restore";
 const STATE_LIMIT: Duration = Duration::from_secs(10);
-/// For a machine to write what its programs have written.
+/// How long to wait for a machine to flush its pending writes.
 const SYNC_LIMIT: Duration = Duration::from_secs(20);
 
 /// Words of `snapshot`.
@@ -244,7 +244,7 @@ pub(crate) fn restore(context: &Context, args: &Restore) -> Result<ExitCode, Fai
     Ok(ExitCode::SUCCESS)
 }
 
-/// Copies a machine's disk into a new file. A machine that runs is asked to write what it has in memory, and runs on.
+/// Copies a machine's disk into a new file. A running machine flushes its pending writes first, and keeps running.
 pub(crate) fn copy_disk(
     context: &Context,
     machine: &mut Machine,
@@ -260,7 +260,7 @@ pub(crate) fn copy_disk(
     machine.drive(context, printer, READY_LIMIT, |driver, session| driver.copy_disk(session, to))
 }
 
-/// The store of a cluster counts on it that no member forgets, and that each is there once.
+/// Fails for a cluster member, because the store relies on members never losing data and never being duplicated.
 pub(crate) fn refuse_member(machine: &Machine, what: &str) -> Result<(), Failure> {
     let Some(cluster) = &machine.record.host_options.cluster else { return Ok(()) };
     let name = &machine.record.name;
@@ -285,7 +285,7 @@ fn find(all: &Snapshots, machine: &MachineName, snapshot: &str) -> Result<Snapsh
     })
 }
 
-/// The first of snapshot1, snapshot2 and so on that is free.
+/// Returns the first of snapshot1, snapshot2 and so on that is free.
 fn free_name(taken: &[Snapshot]) -> String {
     let names = (1..).map(|number| format!("snapshot{number}"));
     let mut free = names.filter(|name| !taken.iter().any(|snapshot| snapshot.name == *name));

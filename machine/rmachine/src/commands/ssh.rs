@@ -45,7 +45,7 @@ pub(crate) fn run(context: &Context, args: &Ssh) -> Result<ExitCode, Failure> {
     connect(context, &name, &options, command)
 }
 
-/// Runs a command on a machine, or a shell; its exit code is ours.
+/// Runs a command on a machine, or a shell; rmachine exits with the remote exit code.
 pub(crate) fn log_in(
     context: &Context,
     name: &MachineName,
@@ -122,7 +122,7 @@ async fn run_session(target: &Target, options: &Options, command: Option<&str>) 
     }
 }
 
-/// The command or the shell itself.
+/// Runs the remote command or shell, and returns its exit code.
 async fn run_remote(session: &Session, options: &Options, command: Option<&str>) -> Result<u8, Failure> {
     let stdin = std::io::stdin();
     let wants_terminal = options.terminal.unwrap_or(command.is_none() && stdin.is_terminal());
@@ -153,13 +153,13 @@ fn pty() -> Pty {
     Pty { term, size: terminal_size(), resized }
 }
 
-/// Columns and rows of our terminal.
+/// Returns the columns and rows of our terminal.
 fn terminal_size() -> (u32, u32) {
     let size = terminal_size::terminal_size();
     size.map_or((80, 24), |(columns, rows)| (u32::from(columns.0), u32::from(rows.0)))
 }
 
-/// The terminal passes every key on while this lives.
+/// A guard that keeps the terminal in raw mode.
 pub(crate) struct RawTerminal {
     saved: Termios,
 }

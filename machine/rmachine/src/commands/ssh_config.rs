@@ -61,7 +61,8 @@ fn entry_of(machine: &Machine, program: &Path) -> Result<String, Failure> {
     Ok(format!("{}{}", entry.text()?, alias.unwrap_or_default()))
 }
 
-/// The host key of another Linux is pinned under its first address, and not for every name.
+/// Returns the address under which a host key is pinned. A host with another Linux is pinned under its first address
+/// only.
 fn pinned_address(known_hosts: &str) -> Option<&str> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".:[]".contains(&byte);
     known_hosts.split_whitespace().next().filter(|names| names.bytes().all(is_allowed))
@@ -70,7 +71,7 @@ fn pinned_address(known_hosts: &str) -> Option<&str> {
 struct Entry<'a> {
     name: &'a str,
     user: &'a str,
-    /// Without one, the keys of the user's agent are tried.
+    /// The login key's file. Without one, the keys of the user's agent are tried.
     key: Option<&'a Path>,
     known_hosts: &'a Path,
     program: &'a Path,

@@ -45,7 +45,7 @@ pub(crate) struct Status {
     timeout: u32,
 }
 
-/// What reads of kv, fleet and the engine have before they are scaled.
+/// The timeout for reads from kv, fleet and the engine, in seconds before scaling.
 const ANSWER_SECONDS: u32 = 4;
 const LIMIT: Duration = Duration::from_secs(10);
 
@@ -102,7 +102,8 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
     Ok(if seen["Healthy"] == true { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// A machine with a boot disk may have updated itself, so its engine knows better than its record.
+/// Returns a machine's kernel. A machine with a boot disk may have updated itself, so its engine knows better than its
+/// record.
 fn kernel_of(machine: &Machine, state: State) -> Option<Kernel> {
     if state == State::Running {
         Kernel::of(health::engine_info(machine)["OSVersion"].as_str()?)
@@ -113,7 +114,7 @@ fn kernel_of(machine: &Machine, state: State) -> Option<Kernel> {
     }
 }
 
-/// Everything that is worth knowing of a cluster, as it is now.
+/// Collects the current status of a cluster.
 pub(super) fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
     let kept = cluster::load(context, name)?;
     let probed = liveness::probe(context, &kept);
@@ -301,7 +302,7 @@ pub(super) fn look(context: &Context, name: &MachineName) -> Result<Value, Failu
     Ok(seen)
 }
 
-/// One part of the status. The others are worth showing without it.
+/// Returns one part of the status, or warns and returns a default, since the other parts are still worth showing.
 fn or_warn<T: Default>(part: &str, result: Result<T, Failure>) -> T {
     result.unwrap_or_else(|failure| {
         eprintln!("warning: {part} are not shown: {}", failure.message);
@@ -309,7 +310,7 @@ fn or_warn<T: Default>(part: &str, result: Result<T, Failure>) -> T {
     })
 }
 
-/// What the store says of a member whose machine is not in the cluster.
+/// Describes a store member whose machine is not in the cluster.
 fn unknown_member(cluster: &MachineName, member: &KvMember) -> String {
     let remove = format!("rmachine kvctl --cluster {cluster} member remove {:x}", member.id);
     let who = if member.name.is_empty() { member.peer_urls.join(",") } else { member.name.clone() };
@@ -329,7 +330,7 @@ fn role(member: Option<&KvMember>, leader: Option<u64>) -> &'static str {
     }
 }
 
-/// A machine renews its certificate by itself, so it is queried.
+/// Queries a machine for the days left on its certificate, since the machine renews the certificate itself.
 fn days_left_in_use(context: &Context, cluster: &MachineName, machine: &Machine) -> Option<i64> {
     let at = cluster::endpoint(machine, machine_core::ports::FLEET_PORT)?;
     let cert = engine::server_certificate(&at, &context.store.cluster(cluster), Duration::from_secs(4))?;
@@ -337,7 +338,8 @@ fn days_left_in_use(context: &Context, cluster: &MachineName, machine: &Machine)
     Some((end - OffsetDateTime::now_utc()).whole_days())
 }
 
-/// By the workstation's copy, unless the machine must have replaced that certificate by now.
+/// Returns the days left on the workstation's copy of a machine's certificate, unless the machine must have replaced it
+/// by now.
 fn days_left_as_issued(context: &Context, cluster: &MachineName, machine: &Machine) -> Option<i64> {
     let text = |path: std::path::PathBuf| std::fs::read_to_string(path).ok();
     let ca = text(context.store.cluster(cluster).join("ca.pem"))?;

@@ -31,7 +31,7 @@ pub(crate) fn run(context: &Context, args: &Swarm) -> Result<ExitCode, Failure> 
     Err(Failure::because("could not start swarm", &command.args(words).exec()))
 }
 
-/// A token without a service stands for the machines that were created with it.
+/// Resolves a token that has no service to the machines that were created with it.
 fn machines_of_token(context: &Context, url: &str) -> Option<String> {
     if url.is_empty() || discovery::is_served(context, url) {
         return None;

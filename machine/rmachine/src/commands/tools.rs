@@ -52,7 +52,7 @@ pub(crate) fn run(context: &Context, program: &str, args: &Tool) -> Result<ExitC
     Err(Failure::because(format!("could not start {program}"), &error))
 }
 
-/// The program with the variables that point it to a cluster.
+/// Returns the program with the variables that point it to a cluster.
 pub(super) fn for_cluster(context: &Context, program: &str, name: &MachineName) -> Result<Command, Failure> {
     let mut command = find(program)?;
     command.envs(cluster_variables(context, name, None)?);
@@ -63,7 +63,8 @@ pub(super) fn for_cluster(context: &Context, program: &str, name: &MachineName) 
     Ok(command)
 }
 
-/// Whether no cluster is needed: what stands behind a command's own words may be for a machine.
+/// Returns whether the arguments only ask for help, which needs no cluster. A help flag after a command's own arguments
+/// may be meant for a remote command.
 fn requests_help(words: &[String]) -> bool {
     let is_help = |word: &String| ["--help", "-h"].contains(&word.as_str());
     match words {
@@ -74,7 +75,7 @@ fn requests_help(words: &[String]) -> bool {
     }
 }
 
-/// The program's own help, and the one flag that rmachine adds.
+/// Prints the program's own help, and the one flag that rmachine adds.
 fn help(program: &str, words: &[String]) -> Result<ExitCode, Failure> {
     let default = ["--help".to_owned()];
     let words = if words.is_empty() { &default } else { words };
@@ -88,7 +89,8 @@ fn help(program: &str, words: &[String]) -> Result<ExitCode, Failure> {
     Ok(ExitCode::from(u8::try_from(status.code().unwrap_or(1)).unwrap_or(1)))
 }
 
-/// Has the program itself complete its words, in place of this process. Comes back only if it cannot be started.
+/// Replaces this process with the program, so that it completes its own arguments. Returns only if the program cannot
+/// be started.
 pub(crate) fn complete(
     context: &Context,
     program: &str,
@@ -108,15 +110,15 @@ pub(crate) fn complete(
     tracing::debug!(%error, program, "cannot complete its words");
 }
 
-/// `endpoint … --cluster` and `defrag --cluster` ask the members where the others are. The endpoints given are all that
-/// run, so it is not needed.
+/// Removes `--cluster` from `endpoint …` and `defrag`, where it would ask the members for each other's addresses. The
+/// given endpoints already include all running members.
 fn without_cluster_flag(words: &[String]) -> Vec<String> {
     let goes_round = words.iter().any(|word| ["endpoint", "defrag"].contains(&word.as_str()));
     let drops = |word: &&String| goes_round && (*word == "--cluster" || word.starts_with("--cluster="));
     words.iter().filter(|word| !drops(word)).cloned().collect()
 }
 
-/// The cluster that is meant when none is named.
+/// Returns the cluster that is meant when none is named.
 pub(crate) fn only_cluster(context: &Context, name: Option<&MachineName>) -> Result<MachineName, Failure> {
     if let Some(name) = name {
         return Ok(cluster::load(context, name)?.name);

@@ -1,4 +1,4 @@
-//! `rmachine upgrade`: the next image, and back to the old one if the machine does not work with it.
+//! `rmachine upgrade`: installs a new image, and rolls back if the machine does not work with it.
 //!
 //! Machines of one cluster take turns, and the first failure ends the upgrade of that cluster.
 
@@ -62,7 +62,7 @@ struct Job<'a> {
     release: &'a ReleaseId,
     machine: Machine,
     printer: Printer,
-    /// Its cluster's store works without it. Otherwise the restart lock would never be granted.
+    /// Whether to take the restart lock, which is granted only if the cluster's store works without this machine.
     takes_lock: bool,
 }
 
@@ -143,7 +143,7 @@ pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure
     Failure::join(results.into_iter().filter_map(Result::err).collect()).map_or(Ok(ExitCode::SUCCESS), Err)
 }
 
-/// The new image of each machine. No machine is touched unless there is one for all.
+/// Returns the new image of each machine. No machine is touched unless there is one for all.
 fn images_for(
     context: &Context,
     args: &Upgrade,
@@ -202,7 +202,7 @@ impl Job<'_> {
     }
 }
 
-/// Whether the machine's own updater changes its release, and not its driver.
+/// Returns whether the machine's own updater changes its release, and not its driver.
 fn boots_from_disk(machine: &Machine) -> bool {
     machine.driver.image().is_none() || machine.record.driver["Boot"].is_string()
 }
@@ -222,7 +222,7 @@ fn check_upgradable(machine: &Machine) -> Result<(), Failure> {
     }
 }
 
-/// The machines of these clusters without which the store keeps its majority.
+/// Returns the machines of these clusters without which the store keeps its majority.
 fn spare_machines<'a>(
     context: &Context,
     clusters: impl Iterator<Item = &'a MachineName>,

@@ -1,6 +1,6 @@
 //! Builds the host image from rmachine's source, for a program that came without one, as after `cargo install`.
 //!
-//! The work is `cargo xtask image`'s. This module finds the source, and keeps the build out of Cargo's cache.
+//! `cargo xtask image` does the build. This module finds the source, and keeps the build out of Cargo's cache.
 
 use std::fs;
 use std::io::IsTerminal as _;
@@ -20,7 +20,7 @@ use crate::version;
 
 /// Where cargo compiled this program from; see `build.rs`.
 const OWN_SOURCE: Option<&str> = option_env!("RMACHINE_SOURCE");
-/// For another rmachine's build to end.
+/// How long to wait for another rmachine's build to end.
 const LOCK_LIMIT: Duration = Duration::from_hours(4);
 const COST: &str = "about half an hour on two cores, and 5 GB of disk";
 
@@ -83,7 +83,8 @@ pub(super) fn offer(context: &Context, arch: Arch) -> Result<Image, Failure> {
     Err(failure.code(Failure::CHECK_FAILED))
 }
 
-/// All commits between two releases have one version, so the version does not show that this program was replaced.
+/// Warns if the image was built from another commit than this program. All commits between two releases have one
+/// version, so the version does not show that this program was replaced.
 pub(super) fn warn_if_of_other_commit(context: &Context, image: &Image) {
     let built_from = fs::read_to_string(commit_file(context, image)).unwrap_or_default();
     if !built_from.is_empty() && is_other_commit(&built_from) {

@@ -1,5 +1,5 @@
-//! Clusters whose machines are records, and whose kv members answer from this process: what commands refuse, and that
-//! a refused one changes nothing. Real machines are in the system tests.
+//! Tests which commands a cluster refuses, and that a refused command changes nothing. The machines are only records,
+//! and this process plays their kv members. The system tests use real machines.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use uuid::Uuid;
 use crate::server::{Request, serve};
 use crate::{Workstation, read};
 
-/// What the members of one store agree on: their names by id.
+/// The shared member list of one store, by id.
 type Members = Arc<Mutex<BTreeMap<u64, Member>>>;
 
 #[derive(Clone)]
@@ -22,13 +22,13 @@ struct Member {
     name: String,
     url: String,
     serves: bool,
-    /// The leader that it names, if not the real one.
+    /// The leader that this member names, if not the real one.
     stale_leader: Option<u64>,
     /// Requests that a real member would have held until it had a leader.
     held_requests: u32,
-    /// Its fleet responds only after another member got a request.
+    /// Whether this member's fleet responds only after another member got a request.
     is_slow: bool,
-    /// What its fleetd and its kv report as wrong.
+    /// The problems that this member's fleetd and kv report.
     problems: Vec<Value>,
     errors: Vec<&'static str>,
     is_learner: bool,
@@ -42,7 +42,7 @@ struct Demo {
 }
 
 impl Demo {
-    /// A cluster `demo`; `b!` is a member that does not serve.
+    /// Creates a cluster `demo`; `b!` is a member that does not serve.
     fn new(machines: &[&str]) -> Self {
         Self::with_certificates_of(machines, time::OffsetDateTime::now_utc())
     }
@@ -111,7 +111,7 @@ impl Demo {
         machine_store::Store::at(self.here.store()).and_then(|store| store.save(&record)).expect("saved");
     }
 
-    /// One member's gateway, and its machine's fleet.
+    /// Serves one member's kv gateway and fleet API, and returns the port.
     fn serve(&self, own: u64) -> u16 {
         let ca = machine_pki::Pair {
             cert: read(&self.dir().join("ca.pem")),
@@ -129,7 +129,7 @@ impl Demo {
         members.values().map(|member| member.name.clone()).collect()
     }
 
-    /// A command that must be refused, and must change neither the store nor the members.
+    /// Runs a command that must be refused, and must change neither the store nor the members.
     fn refused(&self, words: &[&str], parts: &[&str]) {
         let before = (self.record(), self.voters(), self.here.ok(&["ls", "-q"]));
         let result = self.here.run(words);

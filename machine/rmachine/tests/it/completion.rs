@@ -5,7 +5,7 @@ use std::process::Command;
 
 use crate::{Workstation, decode_output};
 
-/// What bash would offer for this unfinished line.
+/// Returns what bash would offer for this unfinished line.
 fn offered(here: &Workstation, line: &str) -> String {
     let program = Path::new(env!("CARGO_BIN_EXE_rmachine"));
     let path = format!("{}:/usr/bin:/bin", program.parent().expect("its directory").display());

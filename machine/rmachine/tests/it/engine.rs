@@ -1,17 +1,17 @@
-//! An engine that proves itself by the certificate of a machine in a store, and knows two questions.
+//! A mock engine that uses a stored machine's certificate and answers two requests.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use crate::server::serve;
 
-/// Serves until the test ends.
+/// A mock engine that serves until the test ends.
 pub(crate) struct Engine {
     pub(crate) address: SocketAddr,
 }
 
 impl Engine {
-    /// Shows the certificate of the first machine in `store` that has one. Machines may come later.
+    /// Starts an engine that presents the first machine certificate in `store`. The machine may be created later.
     pub(crate) fn start(store: &Path) -> Self {
         let address = serve(identity(store), |request| match request.path.as_str() {
             "/_ping" => (200, "OK".into()),
@@ -26,7 +26,7 @@ impl Engine {
     }
 }
 
-/// The certificate and key of the first machine in `store` that has them.
+/// Returns the certificate and key of the first machine in `store` that has them.
 pub(crate) fn identity(store: &Path) -> impl Fn() -> Option<(String, String)> + use<> {
     let store = store.to_owned();
     move || {

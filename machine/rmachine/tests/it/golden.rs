@@ -1,4 +1,4 @@
-//! Every command as a script types it: the words, what comes out on both streams, the exit code.
+//! Golden tests of every command: its arguments, its output on both streams, and its exit code.
 //!
 //! A script in `golden/` is a line `$ VARIABLE=… rmachine …` (a whole shell line, so pipes work) and
 //! below it what that prints. Lines from stderr begin with `! `, an exit code other than 0 stands last
@@ -56,7 +56,7 @@ fn the_cluster_files_of_the_reference_have_a_plan() {
     }
 }
 
-/// The script with what its commands really print.
+/// Runs a script, and returns it with the actual output of its commands.
 fn play(script: &str) -> String {
     let store = tempfile::tempdir().expect("a directory");
     let engine = Engine::start(store.path()).address.to_string();
@@ -114,7 +114,7 @@ fn run(store: &Path, engine: &str, line: &str, out: &mut String) {
     }
 }
 
-/// `(m1)   0.02 s  ready` without how long it took.
+/// Masks the elapsed time in a progress line such as `(m1)   0.02 s  ready`.
 fn without_time(line: &str) -> String {
     let parts = line.strip_prefix('(').and_then(|rest| rest.split_once(") "));
     let parts = parts.and_then(|(name, rest)| Some((name, rest.split_once(" s  ")?)));
@@ -124,7 +124,7 @@ fn without_time(line: &str) -> String {
     }
 }
 
-/// The first lines that are not as they should be.
+/// Returns the first lines that differ.
 fn difference(wanted: &str, found: &str) -> String {
     let (wanted, found): (Vec<_>, Vec<_>) = (wanted.lines().collect(), found.lines().collect());
     let at = wanted.iter().zip(&found).position(|(a, b)| a != b).unwrap_or(wanted.len().min(found.len()));

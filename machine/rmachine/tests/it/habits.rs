@@ -41,7 +41,7 @@ impl User {
         fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("executable");
     }
 
-    /// A stopped QEMU machine that cannot start: it has no image.
+    /// Adds a stopped QEMU machine that cannot start: it has no image.
     fn add_machine(&self, name: &str, cluster: Option<&str>) {
         let id = Uuid::new_v4();
         let mut config = QemuConfig::new(name, id, "none");
@@ -62,14 +62,14 @@ impl User {
         machine_store::Store::at(self.here.store()).and_then(|store| store.save(&record)).expect("saved");
     }
 
-    /// Units and desktop entries; which of them is written depends on this host.
+    /// Returns the units and desktop entries; which of them is written depends on this host.
     fn login_entries(&self) -> Vec<PathBuf> {
         let dirs = [".config/autostart", ".config/systemd/user/default.target.wants"];
         let entries = dirs.into_iter().flat_map(|dir| fs::read_dir(self.home.path().join(dir))).flatten();
         entries.map(|entry| entry.expect("an entry").path()).collect()
     }
 
-    /// The machines that a login tries to start.
+    /// Returns the machines that a login tries to start.
     fn started_at_login(&self) -> Vec<String> {
         let log = self.run("autostart").err;
         let names =

@@ -1,5 +1,5 @@
-//! The program as a user types it, without any virtual machine: what it prints, its exit codes, and
-//! what many of it at once leave in a store.
+//! Tests the program from the command line, without any virtual machine: its output, its exit codes, and the effect of
+//! concurrent runs on a store.
 
 mod clusters;
 mod completion;
@@ -34,8 +34,8 @@ impl Workstation {
         Self { dir: tempfile::tempdir().expect("a directory") }
     }
 
-    /// One whose programs start without root's capabilities, which would hide permission errors. They keep the uid, so
-    /// that they can read a checkout below `/root`.
+    /// Creates a workstation whose programs start without root's capabilities, which would hide permission errors. They
+    /// keep the uid, so that they can read a checkout below `/root`.
     fn unprivileged() -> Self {
         use rustix::thread::{CapabilitiesSecureBits, set_capabilities_secure_bits};
         if rustix::process::geteuid().is_root() {
@@ -67,12 +67,12 @@ impl Workstation {
         result.out
     }
 
-    /// A machine whose engine does not answer: nothing listens there.
+    /// Creates a machine whose engine does not answer: nothing listens there.
     fn create_none(&self, name: &str) {
         self.ok(&["create", "-d", "none", "--url", SILENT, name]);
     }
 
-    /// A machine whose engine answers.
+    /// Creates a machine whose engine answers.
     fn create_with_engine(&self, name: &str) -> Engine {
         let engine = Engine::start(self.store());
         self.ok(&["create", "-d", "none", "--url", &engine.url(), name]);

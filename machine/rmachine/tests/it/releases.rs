@@ -9,7 +9,7 @@ use machine_release::PublicKey;
 
 use crate::Workstation;
 
-/// A workstation with the image 1.0.0, and the path of a file in its store.
+/// Returns a workstation with the image 1.0.0, and the path of a file in its store.
 fn with_image(file: &str) -> (Workstation, String) {
     let here = Workstation::new();
     let release = boot_disk::testing::release(&here.store().join("build"), "1.0.0").unwrap();

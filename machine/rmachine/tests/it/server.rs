@@ -1,4 +1,4 @@
-//! A small HTTPS server on loopback, for what machines would answer.
+//! A small HTTPS server on loopback that stands in for machines.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -8,14 +8,14 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-/// One question.
+/// One HTTP request.
 pub(crate) struct Request {
     pub(crate) path: String,
     pub(crate) body: String,
 }
 
-/// Serves until the test ends. `identity` is asked for certificate and key (PEM) at each connection, so that they may
-/// be made later; `answer` gives status and body.
+/// Serves until the test ends. `identity` is called for the certificate and key (PEM) at each connection, so they may
+/// be created later. `answer` returns the status and body.
 pub(crate) fn serve(
     identity: impl Fn() -> Option<(String, String)> + Send + Sync + 'static,
     answer: impl Fn(&Request) -> (u16, String) + Send + Sync + 'static,
@@ -26,7 +26,7 @@ pub(crate) fn serve(
 /// A connection over TLS.
 pub(crate) type Stream = BufReader<StreamOwned<ServerConnection, TcpStream>>;
 
-/// Like [`serve`], and `talk` does what it likes with each connection.
+/// Listens as [`serve`] does, but hands each connection to `talk`.
 pub(crate) fn accept(
     identity: impl Fn() -> Option<(String, String)> + Send + Sync + 'static,
     talk: impl Fn(Stream) -> Option<()> + Send + Sync + 'static,

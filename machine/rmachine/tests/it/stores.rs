@@ -1,4 +1,4 @@
-//! Stores as they are found: docker-machine's own, other users', busy ones.
+//! Tests with existing stores: docker-machine's, another user's, and a store that is in use.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::engine::Engine;
 use crate::{SILENT, Workstation, decode_output, read};
 
-/// A machine as docker-machine 0.16 keeps it, with its keys.
+/// Writes a machine and its keys as docker-machine 0.16 stores them.
 fn docker_machines(here: &Workstation, name: &str, driver_name: &str, driver: &str) {
     let root = here.store().display().to_string();
     let dir = here.store().join("machines").join(name);

@@ -1,4 +1,4 @@
-//! The table against a hypervisor that listens as QEMU does.
+//! Tests the table against a hypervisor that listens as QEMU does.
 
 use std::fs::File;
 use std::net::{Ipv6Addr, TcpListener};
@@ -69,7 +69,7 @@ impl Hypervisor {
         Table::new(&mut self.clone(), recorded, login).unwrap()
     }
 
-    /// The port of the machine where a connection to `address` arrives.
+    /// Returns the port of the machine where a connection to `address` arrives.
     async fn arrival(&self, address: impl Into<SocketAddr>) -> Option<u16> {
         let mut client = TcpStream::connect(address.into()).await.ok()?;
         for _ in 0..5000 {

@@ -1,4 +1,4 @@
-//! Finds what would make a later step fail, before the first one changes anything. Drivers query their providers here.
+//! Finds what would make a later step fail, before the first step changes anything. Drivers query their providers here.
 
 use apply_core::file::Group;
 use apply_core::{Kind, Plan, Step};
@@ -45,7 +45,8 @@ pub(super) fn before_plan(run: &Run<'_>, plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `are_on_switch` says where the new machines before these will be.
+/// Checks a step that creates machines. `are_on_switch` says whether the machines of earlier steps will be on the
+/// switch.
 fn creation(
     run: &Run<'_>,
     group: &Group,

@@ -1,4 +1,4 @@
-//! Options are compared by digest, so that those which no record has can be compared too, and on any workstation.
+//! Compares options by digest. That works on any workstation, and also for options that no record stores.
 //!
 //! A machine that `apply` creates keeps the digests of its entry in its directory. Its workstation publishes them in the
 //! cluster's store, together with those of its record. An option that has no digest gets a note in the plan.
@@ -23,14 +23,14 @@ use crate::commands::create::from_file::OPTIONS_FILE;
 
 /// Flags of `set` whose values are not in the record.
 const SETTABLE: [&str; 4] = ["emulate", "sleep-after", "ssh-agent", "workstation-settings"];
-/// Flags that may have a value for each name of their entry.
+/// Flags that may have a separate value for each machine of an entry.
 const FOR_EACH: [&str; 4] = ["metal-mac", "metal-controller", "metal-controller-fingerprint", "metal-disk"];
 
-/// By the option's key.
+/// The digests of options, by key.
 type Digests = BTreeMap<String, String>;
 type Observed = BTreeMap<String, (String, Change)>;
 
-/// A machine's options, by what it takes to change them.
+/// A machine's options, grouped by the kind of change that each requires.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Published {
@@ -41,7 +41,7 @@ struct Published {
     is_complete: bool,
 }
 
-/// Of a machine that the file lists.
+/// Returns the option digests of a machine that the file lists.
 pub(super) fn desired(run: &Run<'_>, name: &MachineName) -> Digests {
     let mut digests = Digests::new();
     for (group, options) in run.input.file.groups.iter().zip(&run.input.options) {
@@ -55,7 +55,7 @@ pub(super) fn desired(run: &Run<'_>, name: &MachineName) -> Digests {
     digests
 }
 
-/// `published` has the values below [`MACHINES`].
+/// Returns the digests of a machine's current options. `published` has the values below [`MACHINES`].
 pub(super) fn observed(
     run: &Run<'_>,
     group: &Group,
@@ -132,7 +132,7 @@ fn for_others(machine: &Machine) -> Result<Published, Failure> {
     Ok(published)
 }
 
-/// Also returns whether these are all of its options.
+/// Returns the options of a machine that was created here, and whether they are complete.
 fn of_own(machine: &Machine, lacks_image: bool) -> Result<(Observed, bool), Failure> {
     let mut found = options::observed(machine, lacks_image)?;
     for (value, _) in found.values_mut() {
@@ -149,7 +149,7 @@ fn of_own(machine: &Machine, lacks_image: bool) -> Result<(Observed, bool), Fail
     Ok((found, true))
 }
 
-/// The same for a machine that was not created here.
+/// Returns the options of a machine that was not created here, and whether they are complete.
 fn of_other(member: &Membership, text: Option<&String>) -> (Observed, bool) {
     let Some(origin) = &member.origin else { return (Observed::new(), false) };
     let mut published: Published = text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
@@ -174,7 +174,7 @@ fn change_of(key: &str) -> Change {
     if SETTABLE.contains(&key) { Change::Live } else { Change::Never }
 }
 
-/// Each administrator has their own.
+/// Returns whether a setting is a credential, which differs for each administrator.
 fn is_credential(setting: &Setting) -> bool {
     setting.is_secret || setting.may_be_path && setting.flag.contains("-key")
 }

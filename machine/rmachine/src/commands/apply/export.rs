@@ -39,7 +39,7 @@ pub(crate) struct Export {
     dir: PathBuf,
 }
 
-/// Contents by their paths in the directory.
+/// The contents of the exported files, by their paths in the directory.
 type Files = BTreeMap<String, String>;
 
 pub(crate) fn run(context: &Context, Export { name, dir }: &Export) -> Result<ExitCode, Failure> {
@@ -90,7 +90,7 @@ pub(crate) fn run(context: &Context, Export { name, dir }: &Export) -> Result<Ex
     Ok(ExitCode::SUCCESS)
 }
 
-/// Machines that differ only in their names share an entry.
+/// Renders the entries of `machines`. Machines that differ only in their names share an entry.
 fn machine_lines(
     context: &Context,
     mut machines: Vec<ObservedMachine>,
@@ -243,7 +243,7 @@ fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
     format!("[{}]", items.into_iter().map(scalar).collect::<Vec<_>>().join(", "))
 }
 
-/// Quoted, unless every reader of YAML takes it for this very string.
+/// Formats a YAML scalar, with quotes unless every YAML parser would read it as the same string.
 fn scalar(value: impl ToString) -> String {
     let text = value.to_string();
     let is_word = text.starts_with(|c: char| c.is_ascii_alphabetic())

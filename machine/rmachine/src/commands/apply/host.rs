@@ -22,7 +22,7 @@ const EXCLUDED: [&str; 5] = ["driver", "cluster", "managers", "discovery", "yes"
 const MAX_FILE: u64 = 4 << 20;
 
 pub(super) struct Workstation {
-    /// That of the cluster's file, where its relative paths start.
+    /// The directory of the cluster's file, where its relative paths start.
     pub(super) directory: PathBuf,
 }
 
@@ -71,7 +71,7 @@ impl Host for Workstation {
     }
 }
 
-/// With the options of the built-in drivers.
+/// Returns the file's JSON Schema, with the options of the built-in drivers.
 pub(super) fn schema() -> Result<Value, Failure> {
     let usable = drivers::BUILT_IN.iter().map(|kind| kind.info()).filter(|info| info.scope != Scope::Record);
     let names: Vec<&str> = usable.map(|info| info.name).chain([JOINED]).collect();

@@ -1,4 +1,4 @@
-//! A cluster's file with all files that it names, checked as far as that needs neither a cluster nor a provider.
+//! A cluster's file with all files that it names, checked as far as possible without a cluster or a provider.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,14 +16,14 @@ use crate::commands::upgrade::comparison::has_no_image;
 use crate::image;
 
 pub(super) struct Input {
-    /// As the user typed it.
+    /// The file's path, as the user typed it.
     path: String,
     pub(super) file: File,
     /// The options of each entry of `machines`, as they are compared.
     pub(super) options: Vec<BTreeMap<String, String>>,
     pub(super) backups: Option<backup_core::Settings>,
     pub(super) stacks: Vec<stacks::Stack>,
-    /// In the order in which they are stored.
+    /// The file's units, in the order in which they are stored.
     pub(super) units: Vec<units::Unit>,
 }
 
@@ -53,12 +53,12 @@ impl Input {
         Ok(input)
     }
 
-    /// Blames a place in the file.
+    /// Adds a position in the file to a failure.
     pub(super) fn at(&self, place: &Place, failure: Failure) -> Failure {
         in_file(&self.path, Diagnostic { hint: failure.hint, ..place.error(failure.message) })
     }
 
-    /// Blames a setting, or its entry if that has no such setting.
+    /// Adds a setting's position to a failure, or the entry's position if the entry lacks that setting.
     pub(super) fn at_setting(&self, group: &Group, flag: &str, failure: Failure) -> Failure {
         self.at(group.setting(flag).map_or(&group.at, |setting| &setting.at), failure)
     }
@@ -96,7 +96,7 @@ fn in_file(path: &str, error: Diagnostic) -> Failure {
     Failure::new(error.to_string()).hint(error.hint).code(Failure::CHECK_FAILED)
 }
 
-/// The first paragraph of an error about flags that do not go together.
+/// Returns the first paragraph of an error about flags that do not go together.
 pub(super) fn without_usage(failure: &Failure) -> Failure {
     let lines = failure.message.trim_start_matches("error: ").lines().map(str::trim);
     Failure::new(lines.take_while(|line| !line.is_empty()).collect::<Vec<_>>().join(" "))

@@ -9,7 +9,7 @@ use machine_driver::Scope;
 
 use crate::manager::Manager;
 
-/// `None` for a step that takes no volume from the cluster.
+/// Describes the data that a step destroys, or returns `None` if the step removes no volume.
 pub(super) fn of(context: &Context, step: &Step) -> Option<String> {
     let (Step::Remove { name, .. } | Step::Reinstall { name, .. }) = step else { return None };
     let machine = Machine::load(context, name).ok()?;

@@ -1,5 +1,5 @@
-//! What a cluster has besides machines: how each kind is compared, stored and removed. A kind whose key the file
-//! leaves out is not even read.
+//! Compares, stores and removes a cluster's objects other than machines. A kind whose key the file leaves out is not
+//! even read.
 
 use apply_core::file::flags::Setting;
 use apply_core::{Desired, Kind, Object};
@@ -65,7 +65,7 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
     Ok(objects)
 }
 
-/// What is stored as the file has it, but does not run. No step would help.
+/// Lists the objects that match the file but do not run, which no step can fix.
 pub(super) fn problems(run: &Run<'_>) -> Result<Vec<String>, Failure> {
     let kv = Kv::of(run.context, run.cluster)?;
     let mut problems = units::failures(run, &kv)?;
@@ -120,7 +120,7 @@ pub(super) fn cluster_command(
     cluster::run(run.context, &arguments(words)?).map(drop)
 }
 
-/// The settings that `cluster kubernetes` would leave with these flags.
+/// Returns the settings that `cluster kubernetes` would leave with these flags.
 fn desired_kubernetes(run: &Run<'_>, flags: &[Setting]) -> Result<Settings, Failure> {
     let request = arguments::<kubernetes_flags::Flags>(flags.iter().flat_map(Setting::words))?.request()?;
     let present = kubernetes::installed(run.context, run.cluster)?.map(|record| record.settings);

@@ -1,4 +1,4 @@
-//! Finds out what a cluster is like, and what the file means for it. Nothing changes in the cluster.
+//! Determines a cluster's observed and desired state, without changing the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -23,11 +23,11 @@ use crate::commands::{power, reinstall};
 use crate::manager::Manager;
 
 const STATE_TIMEOUT: Duration = Duration::from_secs(15);
-/// For the daemons of a manager that has just started.
+/// How long to wait for the daemons of a manager that has just started.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 const MACHINES_AT_ONCE: usize = 16;
 
-/// `done` has the earlier steps of this run.
+/// Returns the desired and the observed state. `done` has the earlier steps of this run.
 pub(super) fn both_sides(run: &Run<'_>, done: &[Step]) -> Result<(Desired, Observed), Failure> {
     let mut desired = Desired::default();
     for (index, group) in run.input.file.groups.iter().enumerate() {
@@ -68,7 +68,7 @@ pub(super) fn both_sides(run: &Run<'_>, done: &[Step]) -> Result<(Desired, Obser
     Ok((desired, observed))
 }
 
-/// The state, role and labels of each machine of a cluster, and of the machines `also`.
+/// Returns the state, role and labels of each machine of a cluster, and of the machines `also`.
 pub(super) fn membership(
     context: &Context,
     name: &MachineName,
@@ -103,7 +103,7 @@ pub(super) fn membership(
     Ok(observed)
 }
 
-/// The id by which the fleet knows a member.
+/// Returns the id by which the fleet knows a member.
 pub(super) fn fleet_id(context: &Context, record: &Cluster, name: &MachineName) -> Option<String> {
     joined::fleet_id(context, name, record.members.get(name)?)
 }
@@ -112,13 +112,13 @@ pub(super) fn has_record(context: &Context, name: &MachineName) -> Result<bool, 
     Ok(context.store.has(name)? && !context.store.is_unrecorded(name))
 }
 
-/// Whether the cluster can report what it has. Until one of its managers is finished, it has nothing.
+/// Returns whether the cluster can report its objects. It has none until one of its managers is finished.
 fn is_serving(observed: &Observed) -> bool {
     cluster_core::quorum::is_majority(observed.serving, observed.voters)
         && observed.machines.iter().any(|found| found.serves && found.state != State::Unfinished)
 }
 
-/// The file's machines that exist. One that does not belong to the cluster is an error.
+/// Returns the file's machines that exist. A machine that does not belong to the cluster is an error.
 fn listed_members(run: &Run<'_>) -> Result<Vec<MachineName>, Failure> {
     let mut names = Vec::new();
     for group in &run.input.file.groups {
@@ -145,13 +145,14 @@ fn listed_members(run: &Run<'_>) -> Result<Vec<MachineName>, Failure> {
     Ok(names)
 }
 
-/// The file's name for a machine that has another one in this storage path. It must not count as surplus.
+/// Returns the name that the file uses for a machine which has another name in this storage path. Such a machine must
+/// not count as surplus.
 fn name_in_file(run: &Run<'_>, name: &MachineName) -> Option<MachineName> {
     let original = roster::original_name(run.context, name)?;
     (run.input.group_of(name).is_none() && run.input.group_of(&original).is_some()).then_some(original)
 }
 
-/// The cluster's machines, under the names that the file has for them.
+/// Returns the cluster's machines, under the names that the file has for them.
 fn named_members(run: &Run<'_>) -> Result<Observed, Failure> {
     let listed = listed_members(run)?;
     for machine in cluster::all_machines(run.context, run.cluster)? {

@@ -1,4 +1,4 @@
-//! The options of a machine as the file and as its record have them, in one spelling, and what changing each takes.
+//! Normalises a machine's options from the file and from its record, and classifies how each can be changed.
 //!
 //! Built-in drivers store their flags under similar names, but may complete or convert the values. A false difference
 //! must not cost a machine, so only the options in [`DEFINING`] lead to a replacement.
@@ -24,9 +24,9 @@ use super::host::{self, flags_of};
 use crate::commands::create::Create;
 use crate::commands::set::{Set, engine};
 
-/// In MiB, CPUs and MB.
+/// The size options, in MiB, CPUs and MB.
 pub(super) const SIZES: [&str; 3] = ["memory", "cpus", "disk"];
-/// Flags without their driver's name that choose a server's size or place, and that are stored as they were given.
+/// The flags, without the driver's prefix, that choose a server's size or location and are stored unchanged.
 const DEFINING: [&str; 8] =
     ["server-type", "server-location", "instance-type", "root-size", "volume-type", "size", "region", "zone"];
 /// Flags that steer the command `create`, and describe nothing of its machine.
@@ -40,7 +40,7 @@ const TRANSIENT: [&str; 7] = [
     "metal-controller-password-file",
 ];
 
-/// `directory` is that of the cluster's file.
+/// Returns the options that the file requests. `directory` is the directory of the cluster file.
 pub(super) fn desired(
     group: &Group,
     create: &Create,
@@ -70,7 +70,7 @@ pub(super) fn desired(
     options
 }
 
-/// A file's content, or else a path that is the same in each checkout.
+/// Returns a file's content, or else a path that is the same in each checkout.
 fn portable(path: &str, directory: &Path) -> String {
     let path = Path::new(path);
     if path.is_file()
@@ -81,14 +81,14 @@ fn portable(path: &str, directory: &Path) -> String {
     path.strip_prefix(directory).unwrap_or(path).display().to_string()
 }
 
-/// The flag of `set` that a driver's flag stands for, or else the same flag.
+/// Returns the flag of `set` that a driver's flag stands for, or else the same flag.
 pub(super) fn canonical(flag: &str) -> String {
     let flags = flags_of::<Set>();
     let found = flags.iter().find(|it| it.get_all_aliases().is_some_and(|aliases| aliases.contains(&flag)));
     found.and_then(Arg::get_long).unwrap_or(flag).to_owned()
 }
 
-/// Of a machine that this workstation has created.
+/// Returns the options of a machine that this workstation has created.
 pub(super) fn observed(
     machine: &Machine,
     has_own_linux: bool,
@@ -133,13 +133,13 @@ pub(super) fn observed(
     Ok(options)
 }
 
-/// Whether our daemons are installed on another system. False if the machine does not answer.
+/// Returns whether our daemons are installed on another system. False if the machine does not answer.
 pub(super) fn has_own_linux(machine: &Machine) -> bool {
     let may_have = machine.driver.has_own_ssh() && !machine_provision::runs_our_image(&machine.place);
     may_have && shell(machine).is_ok_and(|login| machine_provision::has_daemons(&login))
 }
 
-/// The user's config with which the machine was created, as Ignition.
+/// Returns the user's config with which the machine was created, as Ignition.
 pub(super) fn config(machine: &Machine) -> Result<Option<String>, Failure> {
     let path = &machine.record.host_options.ignition;
     if path.is_empty() {
@@ -151,7 +151,7 @@ pub(super) fn config(machine: &Machine) -> Result<Option<String>, Failure> {
     Ok(Some(config.to_json()))
 }
 
-/// The [`SIZES`] of the next start, if the driver has them.
+/// Returns the [`SIZES`] of the next start, if the driver has them.
 pub(super) fn sizes(machine: &Machine) -> Vec<(&'static str, u64)> {
     match machine.driver.resources() {
         Ok((_, next)) => SIZES.into_iter().zip(numbers(next)).collect(),
@@ -162,7 +162,8 @@ pub(super) fn sizes(machine: &Machine) -> Vec<(&'static str, u64)> {
     }
 }
 
-/// The driver's flags that the record has, with their values. A plugin's data is not read: it may hold any secret.
+/// Returns the driver's flags that the record has, with their values. A plugin's data is not read: it may hold any
+/// secret.
 pub(super) fn stored_flags(machine: &Machine) -> Vec<(Arg, Vec<String>)> {
     let kind = drivers::BUILT_IN.iter().find(|kind| kind.info().name == machine.record.driver_name);
     let Some(Ok(command)) = kind.map(|kind| kind.add_flags(Command::new("driver"))) else {
@@ -184,7 +185,7 @@ pub(super) fn stored_flags(machine: &Machine) -> Vec<(Arg, Vec<String>)> {
         .collect()
 }
 
-/// The values of a flag that is not given.
+/// Returns a flag's default values.
 pub(super) fn defaults(flag: &Arg) -> Vec<String> {
     if flags::is_switch(flag) {
         return vec![false.to_string()];
@@ -192,13 +193,13 @@ pub(super) fn defaults(flag: &Arg) -> Vec<String> {
     flag.get_default_values().iter().map(|value| value.to_string_lossy().into_owned()).collect()
 }
 
-/// A flag's name without that of its driver.
+/// Returns a flag's name without the driver's prefix.
 pub(super) fn own_name<'a>(machine: &Machine, flag: &'a Arg) -> &'a str {
     let key = flags::key(flag);
     key.strip_prefix(&format!("{}-", machine.record.driver_name)).unwrap_or(key)
 }
 
-/// For `ssh-user`, the field `SSHUser` or `SshUser` of the driver's settings.
+/// Looks up a flag in the driver's settings. For example, `ssh-user` matches the field `SSHUser` or `SshUser`.
 fn stored<'a>(machine: &'a Machine, name: &str) -> Option<&'a Value> {
     let data = &machine.record.driver;
     let field = name.replace('-', "");
@@ -211,7 +212,7 @@ fn numbers(resources: Resources) -> [u64; 3] {
     [resources.memory.into(), resources.cpus.into(), resources.disk]
 }
 
-/// `+016` is 16 to a flag.
+/// Normalises a number as a flag would parse it, so that `+016` becomes `16`.
 fn plain_number(text: String) -> String {
     text.parse::<u64>().map_or(text, |number| number.to_string())
 }

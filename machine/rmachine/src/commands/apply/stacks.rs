@@ -55,7 +55,7 @@ impl Stack {
         self.specs.iter().any(|(kind, spec)| *kind == "service" && spec["Name"] == service["Spec"]["Name"])
     }
 
-    /// What `image push` has sent of its images.
+    /// Returns the builds that `image push` has recorded for the stack's images.
     fn builds(&self, store: &Applied) -> Result<Vec<String>, Failure> {
         let mut ids = Vec::new();
         for (_, spec) in &self.specs {
@@ -66,7 +66,7 @@ impl Stack {
         Ok(ids)
     }
 
-    /// `services` are all those of the swarm.
+    /// Computes the stack's digest. `services` holds all services of the swarm.
     fn digest(&self, services: &[Value], builds: &[String]) -> String {
         let mut all = json!({ "files": self.specs, "flags": self.flags, "builds": builds });
         for service in services.iter().filter(|service| self.has(service)) {
@@ -91,7 +91,7 @@ pub(super) fn read(input: &Input) -> Result<Vec<Stack>, Failure> {
         .collect()
 }
 
-/// All stacks, and the surplus services of the file's stacks.
+/// Returns all stacks, and the surplus services of the file's stacks.
 pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
     let manager = Manager::of(run.context, run.cluster, &[])?;
     let services = manager.list("/services")?;
@@ -115,7 +115,7 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
     Ok(objects)
 }
 
-/// The file's services that are bound to their data, and of which nothing runs.
+/// Returns the file's services that are bound to their data, and have no running task.
 pub(super) fn stranded(run: &Run<'_>) -> Result<Vec<String>, Failure> {
     let is_bound = |spec: &Value| {
         let restarts =
@@ -134,7 +134,8 @@ pub(super) fn stranded(run: &Run<'_>) -> Result<Vec<String>, Failure> {
     Ok(services.iter().map(|service| name_of(service).to_owned()).collect())
 }
 
-/// Without `--prune`, a renamed service would start beside its predecessor, on an empty volume or as a second writer.
+/// Fails if a service seems to have been renamed. Without `--prune`, a renamed service would start beside its
+/// predecessor, on an empty volume or as a second writer.
 pub(super) fn refuse_renaming(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     let stack = find(run, name).expect("only the file's stacks are deployed");
     let services = manager(run)?.list("/services")?;
@@ -155,7 +156,7 @@ pub(super) fn refuse_renaming(run: &Run<'_>, name: &str) -> Result<(), Failure> 
     Ok(())
 }
 
-/// The named volumes that a service's spec mounts.
+/// Returns the named volumes that a service's spec mounts.
 fn volumes_of(spec: &Value) -> BTreeSet<&str> {
     let mounts = spec["TaskTemplate"]["ContainerSpec"]["Mounts"].as_array().into_iter().flatten();
     let sources =

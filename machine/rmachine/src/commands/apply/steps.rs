@@ -23,7 +23,7 @@ use crate::commands::{self, power, reinstall, rm, upgrade};
 use crate::image;
 use crate::manager::Manager;
 
-/// `silent` is the number of voters that did not answer when the plan was made.
+/// Performs the steps of a plan. `silent` is the number of voters that did not answer when the plan was made.
 pub(super) fn perform(run: &Run<'_>, plan: &Plan, mut silent: usize) -> Result<(), Failure> {
     for (index, step) in plan.steps.iter().enumerate() {
         run.context.cancel().check()?;
@@ -95,7 +95,7 @@ pub(super) fn group<'a>(run: &Run<'a>, name: &MachineName) -> &'a Group {
     run.input.group_of(name).expect("only the file's machines are created or changed")
 }
 
-/// The arguments of the `set` that gives these options the file's values.
+/// Returns the arguments of the `set` that gives these options the file's values.
 pub(super) fn set_arguments(run: &Run<'_>, name: &MachineName, keys: &[String]) -> Result<Set, Failure> {
     let present = run.context.store.load(name)?.host_options.engine_options;
     let mut words = vec![name.to_string()];
@@ -110,7 +110,7 @@ pub(super) fn set_arguments(run: &Run<'_>, name: &MachineName, keys: &[String]) 
     arguments(words)
 }
 
-/// The plan counts on the voters that answered. Returns how many are silent now.
+/// Waits for the voters that the plan relies on, and returns how many voters still do not answer.
 fn wait_for_voters(run: &Run<'_>, allowed: usize) -> Result<usize, Failure> {
     if cluster::find(run.context, run.cluster)?.is_none() {
         return Ok(0);
@@ -130,7 +130,7 @@ fn voters(run: &Run<'_>) -> Result<Quorum, Failure> {
     Ok(quorum::observe(run.context, &cluster::load(run.context, run.cluster)?)?.quorum)
 }
 
-/// A machine that does not start is down in the next plan, which may do without it.
+/// Starts machines. A machine that does not start is down in the next plan, which may do without it.
 fn start(run: &Run<'_>, names: &[MachineName]) -> Result<(), Failure> {
     failure::warn(power::start_all(run.context, names, run.timeout).map(drop));
     failure::warn(eventually(run.context, ANSWER_TIMEOUT, || {
@@ -142,8 +142,8 @@ fn start(run: &Run<'_>, names: &[MachineName]) -> Result<(), Failure> {
     Ok(run.context.cancel().check()?)
 }
 
-/// A local machine boots on after its command was killed, and its kv starts as the member that a repeated `create` would
-/// replace. So it is removed first, as after Ctrl-C.
+/// Removes a local machine whose join was interrupted, as Ctrl-C would have. The machine kept booting after its command
+/// was killed, so its kv runs as the member that a repeated `create` would replace.
 fn undo_interrupted_entry(run: &Run<'_>, name: &MachineName) -> Result<(), Failure> {
     let Some(record) = cluster::find(run.context, run.cluster)? else { return Ok(()) };
     let was_joining =
@@ -184,7 +184,8 @@ fn set_role(run: &Run<'_>, name: &MachineName, role: Role) -> Result<(), Failure
     })
 }
 
-/// The swarm lists a new machine a moment after the fleet does, so the request is repeated.
+/// Sets a field of a machine's swarm node. The swarm lists a new machine a moment after the fleet does, so the request
+/// is repeated.
 fn set_on_node(run: &Run<'_>, name: &MachineName, field: &str, value: &Value) -> Result<(), Failure> {
     let id = fleet_id(run.context, &cluster::load(run.context, run.cluster)?, name);
     let id = swarm_api::node_id(&id.ok_or_else(|| Failure::new(format!("`{name}` is not a member")))?);

@@ -53,7 +53,7 @@ impl Unit {
     }
 }
 
-/// Templates come first, and launched units last.
+/// Reads the file's units. Templates come first, and launched units last.
 pub(super) fn read(input: &Input) -> Result<Vec<Unit>, Failure> {
     let mut units: Vec<Unit> = Vec::new();
     for entry in input.file.units.iter().flatten() {
@@ -68,7 +68,7 @@ pub(super) fn read(input: &Input) -> Result<Vec<Unit>, Failure> {
     Ok(units)
 }
 
-/// The content and the target state of each unit of the cluster.
+/// Returns the content and the target state of each unit of the cluster.
 pub(super) fn stored(kv: &Kv) -> Result<BTreeMap<UnitName, (UnitOptions, TargetState)>, Failure> {
     let read = |unit: &serde_json::Value| {
         let options = serde_json::from_value(unit["options"].clone()).ok()?;
@@ -78,7 +78,8 @@ pub(super) fn stored(kv: &Kv) -> Result<BTreeMap<UnitName, (UnitOptions, TargetS
     units.ok_or_else(|| Failure::new("the fleet lists a unit that cannot be read"))
 }
 
-/// Leaves out the unlisted instances of a listed template, which belong to `fleetctl scale` or to an autoscaler.
+/// Returns the cluster's units. Leaves out the unlisted instances of a listed template, which belong to `fleetctl
+/// scale` or to an autoscaler.
 pub(super) fn observe(run: &Run<'_>, kv: &Kv) -> Result<Vec<Object>, Failure> {
     let mut objects = Vec::new();
     for (name, (options, state)) in stored(kv)? {
@@ -93,7 +94,7 @@ pub(super) fn observe(run: &Run<'_>, kv: &Kv) -> Result<Vec<Object>, Failure> {
     Ok(objects)
 }
 
-/// A sentence for each launched unit of the file that has failed.
+/// Returns a message for each launched unit of the file that has failed.
 pub(super) fn failures(run: &Run<'_>, kv: &Kv) -> Result<Vec<String>, Failure> {
     let answer = kv.fleet("/state")?;
     let has_failed = |unit: &&Unit| {
@@ -148,7 +149,8 @@ pub(super) fn fleetctl(run: &Run<'_>, words: &[&str]) -> Result<(), Failure> {
     })
 }
 
-/// A rollout stores the new content first, so one that still runs or has failed counts too.
+/// Returns whether a unit needs an update. A rollout stores the new content first, so an unfinished or failed rollout
+/// counts too.
 fn needs_update(kv: &Kv, unit: &Unit, stored: &UnitOptions) -> bool {
     if !unit.options.same_as(stored) {
         return true;

@@ -32,7 +32,7 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
         .collect())
 }
 
-/// One record for each name. A restore may add that of a former CA.
+/// Returns one user record for each name. A restore may have added a second record, under a former CA.
 pub(super) fn current(context: &Context, cluster: &MachineName) -> Result<Vec<Listed>, Failure> {
     let mut listed = users::list(context, cluster)?;
     listed.sort_by_key(|user| (user.name.clone(), has_ended(user)));
@@ -40,7 +40,7 @@ pub(super) fn current(context: &Context, cluster: &MachineName) -> Result<Vec<Li
     Ok(listed)
 }
 
-/// A note for each user of the file who cannot log in.
+/// Returns a note for each user of the file who cannot log in.
 pub(super) fn notes(run: &Run<'_>) -> Result<Vec<String>, Failure> {
     let Some(wanted) = &run.input.file.users else { return Ok(Vec::new()) };
     let mut listed = current(run.context, run.cluster)?;
@@ -56,7 +56,7 @@ fn has_ended(user: &Listed) -> bool {
     matches!(user.state, State::Expired | State::FormerCa)
 }
 
-/// Prints the user's token.
+/// Adds a user of the file, and prints the login token.
 pub(super) fn store(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     if observe(run)?.iter().any(|user| user.name == name) {
         remove(run, name)?;
@@ -74,7 +74,8 @@ pub(super) fn remove(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     cluster_command(run, ["user", "rm", run.cluster.as_str(), name])
 }
 
-/// `are_on_switch` says where the plan's new machines will be, if it has any.
+/// Checks that the cluster's network allows users. `are_on_switch` says whether the plan's new machines, if any, will
+/// be on the switch.
 pub(super) fn check_network(run: &Run<'_>, name: &str, are_on_switch: Option<bool>) -> Result<(), Failure> {
     let has_switch = cluster::find(run.context, run.cluster)?.is_some_and(|record| !record.is_routed());
     if are_on_switch.unwrap_or(has_switch) {

@@ -58,7 +58,7 @@ pub(super) fn backup(context: &Context, Backup { name, file }: &Backup) -> Resul
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints nothing unless the snapshot is complete.
+/// Writes a backup to standard output. Prints nothing unless the snapshot is complete.
 fn print(context: &Context, name: &MachineName, machine: &Machine) -> Result<(), Failure> {
     if kubernetes::installed(context, name)?.is_some() {
         return Err(

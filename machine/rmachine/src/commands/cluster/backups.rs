@@ -107,7 +107,7 @@ pub(super) fn run(context: &Context, Backups { action }: &Backups) -> Result<Exi
     Ok(ExitCode::SUCCESS)
 }
 
-/// It never replaces a file, which could be the only key of existing backups.
+/// Generates the key for uploaded backups. It never replaces a file, which could be the only key of existing backups.
 fn keygen(path: &Path) -> Result<(), Failure> {
     let (text, recipient) = backup_store::encryption::generate();
     let created = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path);
@@ -135,7 +135,7 @@ fn set(context: &Context, args: &Set) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What the flags leave out stays as it is.
+/// Applies the flags to the upload settings. Settings without a flag stay unchanged.
 fn upload(args: &Set, present: Option<&Upload>) -> Result<Option<Upload>, Failure> {
     let bucket = match (&args.to, present.map(|upload| &upload.bucket)) {
         (Some(location), present) => bucket::from_environment(location, present)?,
@@ -164,7 +164,8 @@ fn print_settings(settings: &Settings) {
     say!("region: {}\nrecipient: {recipient}", bucket.region);
 }
 
-/// The managers' backups are printed even if the bucket cannot be listed, as without a quorum.
+/// Lists a cluster's backups. The managers' backups are printed even if the bucket cannot be listed, as without a
+/// quorum.
 fn list(context: &Context, args: &List) -> Result<(), Failure> {
     let reports = backups::reports(&Kv::of(context, &args.cluster)?, |_| true);
     let uploaded = uploaded(context, args);
@@ -194,7 +195,7 @@ fn list(context: &Context, args: &List) -> Result<(), Failure> {
     uploaded.map(drop).map_err(|failure| failure.within("uploaded backups are not listed"))
 }
 
-/// They are named by their URLs.
+/// Returns the backups in the bucket, named by their URLs.
 fn uploaded(context: &Context, args: &List) -> Result<Vec<Backup>, Failure> {
     let Some(upload) = backups::settings(context, &args.cluster)?.upload else {
         return args.provider.require_unused().map(|()| Vec::new());

@@ -31,7 +31,7 @@ impl Provider {
     }
 }
 
-/// With the credentials in the environment, and the provider of the cluster's `present` bucket.
+/// Returns a bucket with the credentials in the environment, and the provider of the cluster's `present` bucket.
 pub(super) fn from_environment(location: &Location, present: Option<&Bucket>) -> Result<Bucket, Failure> {
     let variable = |name| {
         std::env::var(name).map_err(|_| {
@@ -48,7 +48,8 @@ pub(super) fn from_environment(location: &Location, present: Option<&Bucket>) ->
     Ok(bucket)
 }
 
-/// For reading. The cluster's own bucket needs no variables, which may be those of another account.
+/// Returns a bucket for reading. The cluster's own bucket needs no environment variables, which might belong to another
+/// account.
 pub(super) fn for_reading(location: &Location, present: Option<Bucket>) -> Result<Bucket, Failure> {
     match present {
         Some(mut own) if own.location.bucket() == location.bucket() => {

@@ -1,8 +1,8 @@
 //! `rmachine cluster support-bundle`: versions, status and logs in one archive, for a bug report.
 //!
-//! It collects a fixed list, from which everything is absent that holds users' secrets: files, the store, environments, command
-//! lines, the console, and the output of containers and of users' units. [`redact`] is a second line of defence.
-//! It is for a cluster in trouble, so a part that fails only leaves its error in the archive.
+//! The bundle has a fixed list of parts, and omits everything that holds users' secrets: files, the store,
+//! environments, command lines, the console, and the output of containers and of users' units. [`redact`] is a second
+//! line of defence. It is for a cluster in trouble, so a part that fails only leaves its error in the archive.
 
 mod redact;
 

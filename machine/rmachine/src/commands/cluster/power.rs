@@ -47,7 +47,7 @@ pub(super) fn stop(context: &Context, name: &MachineName) -> Result<ExitCode, Fa
     stop_all(context, &names)
 }
 
-/// The machines of a cluster for which this holds.
+/// Returns the machines of a cluster that match a predicate.
 fn select_machines(
     context: &Context,
     cluster: &MachineName,

@@ -64,7 +64,7 @@ struct Add {
     namespace: Option<String>,
 }
 
-/// Go's durations, or whole days.
+/// Parses a duration in Go's syntax, or in whole days.
 pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
     let days = text.strip_suffix('d').and_then(|days| days.parse::<u16>().ok());
     let days = days.map(|days| Duration::from_secs(u64::from(days) * 86_400));
@@ -130,7 +130,7 @@ fn remove(context: &Context, cluster: &MachineName, name: &str) -> Result<(), Fa
     Ok(())
 }
 
-/// From seconds since 1970.
+/// Formats a date from seconds since 1970.
 pub(super) fn date(seconds: i64) -> String {
     OffsetDateTime::from_unix_timestamp(seconds)
         .ok()
@@ -138,7 +138,7 @@ pub(super) fn date(seconds: i64) -> String {
         .unwrap_or_default()
 }
 
-/// As JSON, each row is an object with the columns as its keys.
+/// Prints rows as a table or as JSON. As JSON, each row is an object with the columns as its keys.
 pub(super) fn print_table<const N: usize>(
     columns: [&str; N],
     rows: impl Iterator<Item = [String; N]>,

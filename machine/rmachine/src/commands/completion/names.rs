@@ -12,10 +12,10 @@ use machine_types::{MachineName, State};
 use crate::commands::ls::{self, Detail};
 use crate::commands::tools;
 
-/// A machine that has not reported its state by then is offered for whatever it may be.
+/// How long to wait for a machine's state. A machine that takes longer is offered regardless of its state.
 const STATE_LIMIT: Duration = Duration::from_millis(50);
 
-/// What may stand at this place; nothing if it is no name of ours.
+/// Returns the names that fit this position, or `None` if the position takes none of our names.
 pub(super) fn at(position: &Position<'_>) -> Option<Vec<Candidate>> {
     let context = context(position)?;
     match (position.commands, position.argument) {
@@ -48,7 +48,7 @@ pub(super) fn at(position: &Position<'_>) -> Option<Vec<Candidate>> {
     }
 }
 
-/// The store that the command line is about.
+/// Returns the store that the command line is about.
 fn context(position: &Position<'_>) -> Option<Context> {
     let storage_path = flag(position, "storage_path").map(Into::into);
     Context::new(storage_path).ok()
@@ -58,7 +58,7 @@ fn flag<'a>(position: &Position<'a>, id: &str) -> Option<&'a str> {
     position.flags.iter().find(|(flag, _)| flag == id).map(|(_, value)| value.as_str())
 }
 
-/// Machines that are not on the command line yet, with driver and state.
+/// Returns the machines that are not on the command line yet, with driver and state.
 fn machines(context: &Context, position: &Position<'_>, fits: impl Fn(State) -> bool) -> Vec<Candidate> {
     let mut names: Vec<MachineName> = context.store.names().unwrap_or_default();
     names.retain(|name| {

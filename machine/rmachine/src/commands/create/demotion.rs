@@ -13,10 +13,10 @@ use machine_types::MachineName;
 use super::Create;
 use crate::manager::Manager;
 
-/// For the cluster to accept a demotion, and again for the machine to follow it.
+/// How long to wait for the cluster to accept a demotion, and again for the machine to follow it.
 const DEMOTION_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Makes workers of the machines after the managers, one at a time. It can be repeated.
+/// Demotes the machines that are named after the managers, one at a time. It can be repeated.
 pub(super) fn demote(context: &Context, args: &Create, names: &[MachineName]) -> Result<(), Failure> {
     let Some(cluster) = args.cluster_name() else { return Ok(()) };
     let workers = &names[args.manager_count()..];

@@ -1,5 +1,5 @@
-//! What flags and the Ignition config say to the engine, checked by its own table of settings: an engine that does not
-//! start would be found out only once the machine has booted.
+//! Validates the engine settings in the flags and the Ignition config against the engine's own table. Otherwise an
+//! invalid setting would show only after the machine has booted.
 
 use std::convert::Infallible;
 
@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::Create;
 
-/// Refuses what the engine would.
+/// Rejects the settings that the engine would reject.
 pub(crate) fn check(kind: &dyn DriverKind, args: &Create, extra: Option<&Config>) -> Result<(), Failure> {
     if let Some(sharing) = args.workstation_settings {
         sharing.check(kind)?;
@@ -27,8 +27,8 @@ pub(crate) fn check(kind: &dyn DriverKind, args: &Create, extra: Option<&Config>
     check_options(&args.driver, &args.engine_options(), extra)
 }
 
-/// The value of `--engine-env`. As with `docker run -e`, a name alone takes the value from the environment, which keeps
-/// a password off the command line.
+/// Parses the value of `--engine-env`. As with `docker run -e`, a name alone takes the value from the environment,
+/// which keeps a password off the command line.
 pub(crate) fn variable(text: &str) -> Result<String, Infallible> {
     let value = if text.contains('=') { None } else { std::env::var(text).ok() };
     Ok(value.map_or_else(|| text.to_owned(), |value| format!("{text}={value}")))
@@ -90,7 +90,7 @@ pub(crate) fn check_options(
     config.map(drop).map_err(|problem| Failure::new(format!("the engine would not start: {problem}")))
 }
 
-/// `log-level=debug`, with or without dashes.
+/// Validates one engine flag, such as `log-level=debug`, with or without dashes.
 fn check_flag(text: &str) -> Result<(), Failure> {
     let flag = text.trim_start_matches("--");
     let (name, value) = flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));

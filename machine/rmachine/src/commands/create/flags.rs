@@ -175,7 +175,7 @@ struct Swarm {
 }
 
 impl Create {
-    /// For a command that creates a machine as `rmachine create -d DRIVER NAME FLAGS` does.
+    /// Parses the arguments of `rmachine create -d DRIVER NAME FLAGS`, for another command that creates a machine.
     pub(crate) fn from_words(driver: &str, name: &str, flags: &[OsString]) -> Result<Self, Failure> {
         let mut args = [&["rmachine", "create", "-d", driver, name].map(OsString::from), flags].concat();
         let matches = driver_flags::adapt(crate::command(), &mut args)?.try_get_matches_from(args);
@@ -186,8 +186,8 @@ impl Create {
             .map_err(|error| Failure::compat(error.to_string().trim_end()))
     }
 
-    /// The cluster to be in; docker-machine's swarm flags name it by their discovery URL, and `--kubernetes` after the
-    /// first machine.
+    /// Returns the cluster to join. docker-machine's swarm flags name the cluster after their discovery URL, and
+    /// `--kubernetes` names it after the first machine.
     pub(crate) fn cluster_name(&self) -> Option<MachineName> {
         let swarm = || {
             let url = self.swarm_discovery()?;
@@ -199,17 +199,17 @@ impl Create {
         self.cluster.clone().or_else(swarm).or_else(first)
     }
 
-    /// How many of the first names are to be managers.
+    /// Returns how many of the first names are to be managers.
     pub(super) fn manager_count(&self) -> usize {
         self.managers.unwrap_or(self.names.len())
     }
 
-    /// How initial members find each other, if not through rmachine.
+    /// Returns how initial members find each other, if not through rmachine.
     pub(crate) fn discovery(&self) -> Option<&str> {
         self.discovery.as_deref()
     }
 
-    /// Classic Swarm's discovery URL, where machines of a swarm are listed.
+    /// Returns classic Swarm's discovery URL, where machines of a swarm are listed.
     pub(crate) fn swarm_discovery(&self) -> Option<&str> {
         if self.is_swarm() { self.swarm.swarm_discovery.as_deref() } else { None }
     }
@@ -223,7 +223,7 @@ impl Create {
         scaled_timeout::scaled(Duration::from_secs(self.timeout))
     }
 
-    /// The names, or what is wrong with the flags alone.
+    /// Validates the flags on their own, and returns the machines' names.
     pub(crate) fn check(&self, kind: &dyn DriverKind) -> Result<Vec<MachineName>, Failure> {
         if self.engine.engine_install_url.is_some() {
             return Err(Failure::new(

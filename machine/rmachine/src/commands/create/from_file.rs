@@ -1,4 +1,5 @@
-//! `create` for an entry of a cluster's file: what no flag says, and its checks ahead of the first step of a plan.
+//! Runs `create` for an entry of a cluster file. It adds the settings that no flag expresses, and the checks that run
+//! before a plan's first step.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -19,12 +20,12 @@ use super::workstation::ThisWorkstation;
 use super::{Create, kubernetes, prepare};
 use crate::image;
 
-/// In the directory of a machine that `apply` has created: the digests of its options.
+/// The file that holds the option digests of a machine that `apply` created, in that machine's directory.
 pub(crate) const OPTIONS_FILE: &str = "applied.json";
 
 #[derive(Debug, Default)]
 pub(crate) struct FromFile {
-    /// All names of the entry, also those that exist already.
+    /// All machine names of the entry, including machines that already exist.
     group: Vec<String>,
     release: Option<String>,
     /// Whether a later step installs Kubernetes.
@@ -34,7 +35,7 @@ pub(crate) struct FromFile {
 }
 
 impl FromFile {
-    /// An unfinished machine keeps the options with which it began.
+    /// Saves a machine's option digests. An unfinished machine keeps the options with which it began.
     pub(super) fn save_options(&self, machine: &machine::Machine) -> Result<(), Failure> {
         let path = machine.place.dir.join(OPTIONS_FILE);
         if let Some(text) = self.options.get(&machine.record.name)
@@ -47,7 +48,7 @@ impl FromFile {
 }
 
 impl Create {
-    /// The command that creates these machines of an entry.
+    /// Returns the command that creates these machines of an entry.
     pub(crate) fn of_group(file: &File, group: &Group, names: &[MachineName]) -> Result<Self, Failure> {
         let mut words = vec![format!("--cluster={}", file.name)];
         words.extend(group.settings.iter().flat_map(|setting| setting.words()));
@@ -69,19 +70,19 @@ impl Create {
         Ok(create)
     }
 
-    /// Whether it may erase a server that it has not created.
+    /// Returns whether the command may erase a server that it has not created.
     pub(crate) fn may_erase_server(&self, kind: &dyn DriverKind) -> bool {
         let is_external = drivers::BUILT_IN.iter().all(|kind| kind.info().name != self.driver);
         self.hostos && (is_external || kind.info().scope == Scope::Daemons)
     }
 
-    /// As with `--yes`, if `is_permitted`.
+    /// Permits erasing servers, as `--yes` does, if `is_permitted` is set.
     pub(crate) fn erasing(mut self, is_permitted: bool) -> Self {
         self.yes = is_permitted;
         self
     }
 
-    /// The names to which a flag with a value for each machine refers.
+    /// Returns the machine names that per-machine flag values refer to.
     pub(super) fn group(&self) -> &[String] {
         if self.from_file.group.is_empty() { &self.names } else { &self.from_file.group }
     }
@@ -90,7 +91,7 @@ impl Create {
         self.kubernetes || self.from_file.has_kubernetes
     }
 
-    /// The image that a flag has `requested`, or else that of the file's release, or else the default.
+    /// Returns the image that a flag has `requested`, or else that of the file's release, or else the default.
     pub(super) fn image(
         &self,
         context: &Context,
@@ -105,7 +106,7 @@ impl Create {
     }
 }
 
-/// Whether a file implies `--hostos`: the driver creates servers at a provider.
+/// Returns whether a file implies `--hostos`: the driver creates servers at a provider.
 pub(crate) fn gets_our_image_by_default(kind: &dyn DriverKind) -> bool {
     kind.info().scope == Scope::Machine && kind.hypervisor().is_none() && kind.bare_metal().is_none()
 }

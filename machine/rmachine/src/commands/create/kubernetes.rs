@@ -1,5 +1,5 @@
 //! `create --kubernetes`, and new machines of a cluster that has Kubernetes: their size, the checks before anything is
-//! made, and the installation after the cluster stands.
+//! created, and the installation once the cluster is up.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -21,7 +21,7 @@ use super::Create;
 use super::prepare::Prepared;
 use crate::commands::use_machine;
 
-/// What the flags ask for, if that is Kubernetes.
+/// Returns the Kubernetes request of the flags, if they ask for Kubernetes.
 pub(super) fn request(
     context: &Context,
     kind: &dyn DriverKind,
@@ -54,7 +54,7 @@ pub(super) fn request(
     args.kubernetes_flags.request().map(Some)
 }
 
-/// Whether all are finished machines of the cluster, so that only Kubernetes is left to add.
+/// Returns whether all `names` are finished machines of the cluster, so that only Kubernetes is left to add.
 pub(super) fn are_members(context: &Context, args: &Create, names: &[MachineName]) -> Result<bool, Failure> {
     let Some(name) = args.cluster_name() else { return Ok(false) };
     let machines = cluster::machines(context, &name)?;
@@ -66,7 +66,7 @@ pub(super) fn is_wanted(context: &Context, args: &Create) -> Result<bool, Failur
     Ok(args.adds_kubernetes() || installed(context, &name)?.is_some())
 }
 
-/// The size that the user chose, with Kubernetes' defaults for the rest.
+/// Returns the size that the user chose, with Kubernetes' defaults for the rest.
 pub(super) fn size(
     context: &Context,
     kind: &dyn DriverKind,
@@ -91,7 +91,7 @@ pub(super) fn size(
     Ok(size)
 }
 
-/// Refuses what could not become a node, and then fetches the programs.
+/// Refuses machines that could not become a node, and then fetches the programs.
 pub(super) fn check(
     context: &Context,
     args: &Create,
@@ -139,7 +139,7 @@ pub(super) fn check(
     setup::fetch(context, request, plan.settings.version, arches).map(drop)
 }
 
-/// For a cluster whose new machines are in its fleet.
+/// Sets up Kubernetes once the new machines are in the cluster's fleet.
 pub(super) fn finish(
     context: &Context,
     args: &Create,

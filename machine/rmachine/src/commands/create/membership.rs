@@ -9,7 +9,7 @@ use machine_types::MachineName;
 
 use super::flags::Create;
 
-/// Refuses machines for a cluster that cannot take any now. Quick, and before an image is looked for.
+/// Fails if the cluster cannot accept machines now. The check is quick, and runs before the search for an image.
 pub(super) fn check(context: &Context, args: &Create, names: &[MachineName]) -> Result<(), Failure> {
     if let Some(name) = args.cluster_name() {
         // These machines must not bootstrap a second cluster beside the one that a shared config forms.
@@ -22,18 +22,18 @@ pub(super) fn check(context: &Context, args: &Create, names: &[MachineName]) -> 
     }
 }
 
-/// Whether the cluster's store has yet to serve for the first time.
+/// Returns whether the cluster's store has yet to serve for the first time.
 pub(super) fn is_new(context: &Context, args: &Create) -> Result<bool, Failure> {
     let known = args.cluster_name().map(|name| cluster::find(context, &name)).transpose()?.flatten();
     Ok(known.is_none_or(|cluster| !cluster.is_bootstrapped()))
 }
 
-/// The cluster that a machine joins once it runs, because only then its address is known.
+/// Returns the cluster that a machine joins once it runs, because only then its address is known.
 pub(super) fn to_join_after_boot(args: &Create, machine: &Machine) -> Option<MachineName> {
     if machine.switch().is_none() { to_join(args, machine) } else { None }
 }
 
-/// The address with which such a machine joins, if `--discovery` admits it.
+/// Returns the address with which a machine joins after its boot, if `--discovery` admits it.
 pub(super) fn address(
     context: &Context,
     args: &Create,
@@ -55,7 +55,8 @@ pub(super) fn announce(context: &Context, args: &Create, cluster: &MachineName) 
     }
 }
 
-/// For an engine that is not ours, docker-machine's swarm flags are only recorded.
+/// Returns the cluster that a machine is to join. For an engine that is not ours, docker-machine's swarm flags are only
+/// recorded.
 fn to_join(args: &Create, machine: &Machine) -> Option<MachineName> {
     let name = args.cluster_name()?;
     if args.cluster.is_none() && machine.driver.has_own_engine() {
@@ -80,7 +81,7 @@ pub(super) fn check_network(context: &Context, args: &Create, machine: &Machine)
         .map_err(|failure| failure.code(Failure::CHECK_FAILED))
 }
 
-/// For machines on a cluster's switch, which are members from their first boot.
+/// Plans the membership for machines on a cluster's switch, which are members from their first boot.
 pub(super) fn plan(context: &Context, args: &Create, names: &[MachineName]) -> Result<Option<Plan>, Failure> {
     let Some(name) = args.cluster_name() else { return Ok(None) };
     let control_planes = if args.adds_kubernetes() { args.manager_count() } else { 0 };

@@ -1,4 +1,5 @@
-//! `create --mount`: directories of this workstation that a new machine sees, or the one that its user chose for all.
+//! `create --mount`: the directories of this workstation that are shared with a new machine, named by flags or by the
+//! user's default.
 
 use machine_control::context::Context;
 use machine_control::failure::Failure;
@@ -7,10 +8,11 @@ use machine_core::directory::Directory;
 use super::Create;
 use crate::commands::mount::resolve;
 
-/// The directory that every new machine sees for which none is named: a user's consent, given once.
+/// The variable that names the directory to share with each new machine that has no `--mount`. Setting it is the user's
+/// standing consent.
 const DEFAULT: &str = "RMACHINE_MOUNT";
 
-/// The directories of a new machine, checked.
+/// Validates and returns the shared directories of a new machine.
 pub(super) fn directories(context: &Context, args: &Create, user: &str) -> Result<Vec<Directory>, Failure> {
     if args.mount.is_empty() {
         let Some(word) = std::env::var(DEFAULT).ok().filter(|text| !text.is_empty()) else {

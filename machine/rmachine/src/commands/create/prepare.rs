@@ -1,4 +1,4 @@
-//! Everything about a create that can be found out without writing: what exists, what the driver says.
+//! The read-only phase of `create`: finds existing machines and runs the driver's checks.
 
 use machine_cluster::{cluster, switch};
 use machine_control::context::Context;
@@ -19,17 +19,17 @@ use uuid::Uuid;
 use super::workstation::ThisWorkstation;
 use super::{Create, membership, undo};
 
-/// A machine that can be made, and of which nothing is there yet, or an unfinished one.
+/// A new or unfinished machine that has passed its checks.
 pub(crate) struct Prepared {
     pub(super) machine: Machine,
     printer: Printer,
-    /// The private key to log in with, where that is the user's.
+    /// The private key to log in with, if the user supplied it.
     login_key: Option<Vec<u8>>,
     resumed: bool,
 }
 
-/// The machines that are still to be made. Finished ones are refused, unless this is an interrupted create that comes
-/// again: then they are left as they are.
+/// Returns the machines that are still to be created. Finished machines are an error, except that a repeated create
+/// skips them after an interruption.
 pub(super) fn left_to_create(
     context: &Context,
     args: &Create,
@@ -85,7 +85,7 @@ pub(super) fn left_to_create(
     Ok(left)
 }
 
-/// Checks all that can be checked before a machine is made.
+/// Checks all that can be checked before a machine is created.
 pub(crate) fn prepare(
     context: &Context,
     kind: &'static dyn DriverKind,
@@ -95,7 +95,7 @@ pub(crate) fn prepare(
     prepare_from(context, kind, args, name, interrupted_create(context, args, name)?)
 }
 
-/// As [`prepare`], with the record of an unfinished machine that need not be stored yet.
+/// Runs the checks of [`prepare`] with the record of an unfinished machine that need not be stored yet.
 pub(crate) fn prepare_from(
     context: &Context,
     kind: &'static dyn DriverKind,
@@ -142,7 +142,7 @@ pub(crate) fn prepare_from(
     Ok(Prepared { machine, printer, login_key, resumed })
 }
 
-/// What the driver is told of a new machine.
+/// Builds the driver's request for a new machine.
 pub(super) fn request<'a>(
     workstation: &'a ThisWorkstation<'a>,
     kind: &dyn DriverKind,

@@ -25,19 +25,20 @@ use super::Create;
 use super::workstation::for_driver;
 use crate::image;
 
-/// Machines are created at the same time, but add images and ask questions one after another.
+/// The lock that lets machines, which are created in parallel, add images and ask questions one at a time.
 static TURN: Mutex<()> = Mutex::new(());
-/// An existing host is up, but its sshd may be restarting. Hosts ban clients that try a wrong key for long.
+/// The login timeout for an existing host, whose sshd may be restarting. It is short, because hosts ban clients that
+/// keep trying a wrong key.
 const EXISTING_HOST_TIMEOUT: Duration = Duration::from_secs(2);
-/// An empty file in the directory of a machine whose driver has handed over a server that existed.
+/// The empty file in a machine's directory that marks its server as having existed before the machine.
 const OLDER_SERVER: &str = "older-server";
 
-/// Whether the driver provides a system that is not ours.
+/// Returns whether the driver provides a system that is not ours.
 pub(super) fn has_other_system(machine: &Machine) -> bool {
     machine.driver.has_own_ssh() && machine.kind.bare_metal().is_none()
 }
 
-/// Fails before a server is paid for.
+/// Checks `--hostos`, so that it fails before a server is paid for.
 pub(super) fn check(context: &Context, args: &Create, machine: &Machine) -> Result<(), Failure> {
     let name = &machine.record.name;
     let scope = machine.kind.info().scope;
@@ -105,12 +106,14 @@ pub(super) fn run(
     Ok(())
 }
 
-/// Whether a failure must leave the machine unfinished: its host stays, and only its directory can continue.
+/// Returns whether a failed machine must be kept, unfinished, because its host remains and only the machine's directory
+/// allows continuing.
 pub(super) fn must_stay(machine: &Machine) -> bool {
     is_older_server(machine) || is_existing_host(machine) && has_begun(&machine.place)
 }
 
-/// Says what a failed create leaves an existing host with. A server that a driver has created is removed.
+/// Adds a note on the state in which a failed create leaves an existing host. A server that a driver has created is
+/// removed.
 pub(super) fn add_closing_note(args: &Create, machine: &Machine, failure: &mut Failure) {
     if args.hostos && (is_existing_host(machine) || is_older_server(machine)) {
         let note = machine_takeover::closing_note(&machine.place).unwrap_or_else(|error| error.message);

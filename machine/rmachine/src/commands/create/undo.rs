@@ -1,5 +1,5 @@
-//! Removes what a failed create made. What explains the failure is kept, and shown below the error.
-//! The installation of a real computer or an existing host cannot be undone, so its machine stays, unfinished.
+//! Rolls back a failed create. The logs that explain the failure are kept, and shown below the error. The installation
+//! of a real computer or an existing host cannot be undone, so its machine stays, unfinished.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use machine_control::ssh;
 use machine_core::driver::Cancel;
 use machine_core::files;
 
-/// Lines of a unit's log that are shown.
+/// The number of lines of a unit's log that are shown.
 const LINES: usize = 8;
-/// Lines that are read for that: a unit is started some times before it counts as failed.
+/// The number of log lines to read. It allows for a unit being restarted several times before it counts as failed.
 const READ: usize = 60;
-/// For a machine that just failed to say why.
+/// The timeout for reading the journal of a machine that just failed.
 const JOURNAL_LIMIT: Duration = Duration::from_secs(20);
 
-/// Removes the machine, and returns its error with what explains it.
+/// Removes the machine, and returns its error with the logs that explain it.
 pub(super) fn undo(context: &Context, mut machine: Machine, mut failure: Failure) -> Failure {
     let name = machine.record.name.clone();
     if machine.kind.bare_metal().is_some() || super::takeover::must_stay(&machine) {
@@ -47,7 +47,7 @@ pub(super) fn undo(context: &Context, mut machine: Machine, mut failure: Failure
     failure
 }
 
-/// The machine points to the log of a unit, and will be gone: the end of that log stands in for the hint.
+/// Replaces a hint that points to a unit's log with the end of that log, since the machine is about to be removed.
 fn explain(machine: &Machine, failure: &mut Failure) {
     let Some(unit) = unit_to_look_at(&failure.hint) else { return };
     let command = format!("journalctl -u {unit} -n {READ} -o cat --no-pager");
@@ -63,8 +63,8 @@ fn explain(machine: &Machine, failure: &mut Failure) {
     }
 }
 
-/// The last lines that the unit's programs wrote, each once: after some restarts the supervisor's own lines are the
-/// most. Those stand in if the programs wrote nothing.
+/// Returns the last distinct lines that the unit's programs wrote. The supervisor's own lines, which dominate after a
+/// few restarts, are used only if the programs wrote nothing.
 fn relevant_lines(log: &str, unit: &str) -> Vec<String> {
     let prefix = format!("{unit}: ");
     let last = |own: bool| {
@@ -81,7 +81,7 @@ fn relevant_lines(log: &str, unit: &str) -> Vec<String> {
     if lines.is_empty() { last(true) } else { lines }
 }
 
-/// The unit in a hint such as "look at `journalctl -u docker.service` on the machine".
+/// Extracts the failed unit's name from the hint of a boot report; see [`hostos_api::UNIT_LOG_COMMAND`].
 fn unit_to_look_at(hint: &str) -> Option<&str> {
     let unit = hint.split_once(hostos_api::UNIT_LOG_COMMAND)?.1.split(['`', ' ']).next()?;
     let allowed = |c: char| c.is_ascii_alphanumeric() || "@._-".contains(c);

@@ -10,7 +10,7 @@ use machine_types::MachineName;
 
 use super::Create;
 
-/// Refuses a number that cannot be met.
+/// Rejects an impossible value of `--managers`.
 pub(super) fn check(context: &Context, args: &Create, names: &[MachineName]) -> Result<(), Failure> {
     let Some(managers) = args.managers else { return Ok(()) };
     let refuse = |problem: &str, hint: &str| {
@@ -32,7 +32,7 @@ pub(super) fn check(context: &Context, args: &Create, names: &[MachineName]) -> 
     Ok(())
 }
 
-/// The role that the command line gives a machine.
+/// Returns the role that the command line gives a machine.
 pub(super) fn role(args: &Create, name: &MachineName) -> MemberRole {
     let mut managers = args.names.iter().take(args.manager_count());
     if managers.any(|manager| manager == name.as_str()) { MemberRole::Manager } else { MemberRole::Worker }
@@ -45,7 +45,7 @@ pub(super) struct PendingManagers {
     changed: Condvar,
 }
 
-/// Counts one manager until it is dropped, whether its machine was created or not.
+/// A guard that counts one manager as pending until it is dropped, whether or not the creation succeeded.
 pub(super) struct PendingManager<'a> {
     all: &'a PendingManagers,
 }
@@ -56,7 +56,7 @@ impl PendingManagers {
         PendingManager { all: self }
     }
 
-    /// The managers' own timeouts and Ctrl-C end this wait.
+    /// Waits until no manager is pending. The managers' own timeouts and Ctrl-C end this wait.
     pub(super) fn wait(&self) {
         let count = self.count.lock().unwrap_or_else(PoisonError::into_inner);
         drop(self.changed.wait_while(count, |count| *count > 0));

@@ -100,7 +100,7 @@ impl Workstation for ThisWorkstation<'_> {
     }
 }
 
-/// The error keeps its exit code on the way through the driver.
+/// Converts a failure into a driver error that preserves the exit code.
 pub(super) fn for_driver(failure: Failure) -> DriverError {
     let kind = match failure.code {
         Failure::CHECK_FAILED => ErrorKind::Check,

@@ -1,4 +1,4 @@
-//! Keeps the dashboard's topology equal to the machine store, while other commands change that.
+//! Keeps the dashboard's topology in sync with the machine store while other commands change the store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl<'a> Inventory<'a> {
         Self { context, only, runtime, shown_cluster: None, entries: BTreeMap::new() }
     }
 
-    /// Returns when the dashboard has ended. Failures are shown on the page.
+    /// Publishes changes of the topology until the dashboard has ended. Failures are shown on the page.
     pub(super) fn follow(&mut self, topology: &watch::Sender<Topology>) {
         let mut failed = false;
         while !topology.is_closed() {
@@ -107,7 +107,7 @@ impl<'a> Inventory<'a> {
         Ok(())
     }
 
-    /// A machine that cannot be loaded is listed too: its probe has the reason.
+    /// Builds a machine's entry. A machine that cannot be loaded is listed too: its probe has the reason.
     fn entry(&self, name: &MachineName) -> Entry {
         let modified = self.modified(name);
         let loaded = Machine::load(self.context, name).ok();
@@ -134,7 +134,7 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    /// `None` while no manager has an address.
+    /// Connects to a cluster. Returns `None` while no manager has an address.
     fn connect(&self, record: &machine_core::cluster::Cluster) -> Result<Option<Arc<Cluster>>, Failure> {
         let managers =
             self.entries.iter().filter(|(name, _)| record.members.get(*name).is_none_or(|it| !it.worker));

@@ -51,7 +51,7 @@ impl Workstation for Machines {
         }
     }
 
-    /// In a process and a group of its own, so that the end of the dashboard does not interrupt it.
+    /// Runs a power command in its own process group, so that quitting the dashboard does not interrupt the command.
     fn power(&self, machine: &str, action: PowerAction) -> Result<(), String> {
         let output = std::env::current_exe().and_then(|program| {
             let mut command = Command::new(program);

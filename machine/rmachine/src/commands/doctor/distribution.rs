@@ -6,12 +6,12 @@ pub(super) enum Distribution {
     Ubuntu,
     Fedora,
     Arch,
-    /// Also Debian 12 and Red Hat's, which have no current packages of their own.
+    /// Any other distribution, including Debian 12 and the Red Hat family, which have no current packages of their own.
     Other,
 }
 
 impl Distribution {
-    /// From the text of `/etc/os-release`.
+    /// Detects the distribution from the text of `/etc/os-release`.
     pub(super) fn parse(os_release: &str) -> Self {
         let value = |key: &str| {
             let found = os_release.lines().find_map(|line| line.strip_prefix(key));
@@ -39,7 +39,7 @@ impl Distribution {
         self.install(package)
     }
 
-    /// `name` is `buildx` or `compose`.
+    /// Returns how to install the plugin `name`, which is `buildx` or `compose`.
     pub(super) fn install_plugin(self, name: &str) -> String {
         let dockers = format!("docker-{name}-plugin");
         let package = match (self, name) {

@@ -1,5 +1,5 @@
-//! What `doctor` finds out. Everything is looked at in parallel, and what has not answered by the deadline is reported
-//! as such. Of engines, only those of the store's machines are contacted.
+//! Gathers the facts for `doctor`. All probes run in parallel, and a probe that misses the deadline is reported as
+//! timed out. Only the engines of this store's machines are contacted.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -25,9 +25,9 @@ use super::distribution::Distribution;
 
 pub(super) const QEMU: &str = Arch::NATIVE.qemu_program();
 const KVM: &str = "/dev/kvm";
-/// For one program or request.
+/// The timeout for one program or request.
 const STEP_LIMIT: Duration = Duration::from_secs(5);
-/// For everything, including a file system that hangs.
+/// The deadline for all probes together, even if a file system hangs.
 const LIMIT: Duration = Duration::from_secs(8);
 
 pub(super) struct Facts {
@@ -54,7 +54,7 @@ pub(super) struct Facts {
 
 /// The outcome of running a program.
 pub(super) enum Answer {
-    /// The first line that it printed.
+    /// The first line that the program printed.
     Printed(String),
     NotInstalled,
     Failed(String),
@@ -98,17 +98,18 @@ pub(super) struct MachineFacts {
     pub(super) state: State,
     pub(super) is_local: bool,
     pub(super) arch: Arch,
-    /// Why it is emulated, if it runs so.
+    /// Why the running machine is emulated, if it is.
     pub(super) emulation_reason: Option<String>,
-    /// The `DOCKER_HOST` values that mean it.
+    /// The `DOCKER_HOST` values that point to the machine.
     pub(super) urls: Vec<String>,
-    /// With its remedy.
+    /// The cause of the machine's problem, and its remedy.
     pub(super) problem: Option<(String, String)>,
-    /// Seconds that its clock is ahead of ours, or why its engine does not answer. `None` unless it runs.
+    /// The seconds by which the machine's clock is ahead of ours, or why its engine does not answer. `None` unless the
+    /// machine runs.
     pub(super) engine: Option<Result<i64, ProbeError>>,
     pub(super) serves_socket: bool,
     pub(super) port_warnings: Vec<String>,
-    /// Cause and remedy.
+    /// The cause and the remedy, if the machine has run out of memory.
     pub(super) out_of_memory: Option<(String, String)>,
     /// The container networks of a local machine.
     pub(super) subnets: Vec<(String, Ipv4Net)>,
@@ -204,7 +205,7 @@ fn kvm() -> Kvm {
     }
 }
 
-/// The commands of a snap are links to `snap` itself.
+/// Returns whether `docker` is a snap. The commands of a snap are links to `snap` itself.
 fn is_docker_a_snap() -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let docker = std::env::split_paths(&path).find_map(|dir| dir.join("docker").canonicalize().ok());
@@ -268,7 +269,8 @@ fn subnets(machine: &Machine) -> Option<Vec<(String, Ipv4Net)>> {
     Some(subnets)
 }
 
-/// The engine read its clock at some time during the request, so only a reading outside that span counts.
+/// Returns the seconds by which an engine's clock is ahead. The engine read its clock at some time during the request,
+/// so only a reading outside that span counts.
 fn clock_offset(url: &str, keys: &Path) -> Result<i64, ProbeError> {
     let before = OffsetDateTime::now_utc();
     let start = Instant::now();

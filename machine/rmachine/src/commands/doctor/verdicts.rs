@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::facts::{Answer, Facts, Kvm, MachineFacts, ProbeError, QEMU};
 
 const QEMU_FOR_CLUSTERS: (u32, u32) = (7, 2);
-/// Seconds; more than the error of a clock that nothing synchronizes for a day.
+/// The tolerated clock offset in seconds, which exceeds a day's drift of an unsynchronized clock.
 const MAX_CLOCK_OFFSET: i64 = 5;
 const GB: u64 = 1_000_000_000;
 const SYNCHRONIZE: &str = "synchronize this workstation's clock: `sudo timedatectl set-ntp true`";
@@ -48,7 +48,7 @@ fn verdict(
     Verdict { check, status, detail: detail.into(), remedy: remedy.into() }
 }
 
-/// A missed deadline says nothing about what was asked.
+/// Returns the verdict for a check that timed out, which says nothing about its subject.
 fn too_busy(check: &'static str, subject: &str) -> Verdict {
     let remedy = "this workstation may be too busy: run `rmachine doctor` again when it is idle";
     verdict(Level::Warning, check, format!("{subject} does not answer in time"), remedy)
@@ -275,7 +275,7 @@ fn machine(name: &MachineName, found: &Result<MachineFacts, ProbeError>) -> Verd
     }
 }
 
-/// An error, since a machine that hangs looks the same.
+/// Returns the verdict for a machine that did not answer in time. It is an error, since the machine may hang.
 fn silent(name: &MachineName) -> Verdict {
     let busy = too_busy("machine", &format!("`{name}`"));
     let remedy = format!("{}; if it stays, see `rmachine status {name}`", busy.remedy);

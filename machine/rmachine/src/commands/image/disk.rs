@@ -49,7 +49,7 @@ pub(super) struct Disk {
     force: bool,
 }
 
-/// MB at which the state filesystem ends.
+/// The largest disk size that the state filesystem supports, in MB.
 const LARGEST: u64 = 17_000_000;
 
 /// Ignition's platforms on which a user can pass a config by the kernel command line, the firmware or a drive.
@@ -113,7 +113,7 @@ fn check_platform(args: &Disk) -> Result<(), Failure> {
     ))
 }
 
-/// A file that exists may be in use by a machine by now.
+/// Refuses to replace an existing file without `force`, since a machine may be using it.
 pub(super) fn check_replaceable(path: &Path, force: bool) -> Result<(), Failure> {
     if path.exists() && !force {
         return Err(Failure::new(format!("{} exists", path.display()))

@@ -29,7 +29,7 @@ pub(super) struct Saved {
     members: BTreeMap<PathBuf, (u64, u64)>,
 }
 
-/// What one receiver gets.
+/// The parts of an archive that one receiver gets.
 pub(super) struct Selection<'a> {
     manifest: Vec<Value>,
     members: BTreeMap<String, Extent<'a>>,
@@ -66,7 +66,8 @@ impl Saved {
         Extent { file: &self.file, start: 0, size: self.size }
     }
 
-    /// `present` has the digests of the receiver's layers. `None` if nothing can be left out, or the layout is unknown.
+    /// Selects the parts that a receiver lacks. `present` has the digests of the receiver's layers. Returns `None` if
+    /// nothing can be omitted, or the layout is unknown.
     pub(super) fn select(&self, present: &BTreeSet<String>) -> Option<Selection<'_>> {
         let mut manifest = Vec::new();
         let mut members = BTreeMap::new();
@@ -105,7 +106,7 @@ impl Saved {
 }
 
 impl Selection<'_> {
-    /// The bytes of its layers and configurations.
+    /// Returns the size of the selected layers and configurations, in bytes.
     pub(super) fn size(&self) -> u64 {
         self.members.values().map(|member| member.size).sum()
     }

@@ -16,7 +16,7 @@ use update_core::Version;
 use super::disk::{self, release_of};
 use crate::image;
 
-/// In the store: `NAME.pem` and `NAME.pub` for the key that signs and for its spare.
+/// The directory in the store that holds `NAME.pem` and `NAME.pub` for the key that signs and for its spare.
 const KEYS: &str = "release-keys";
 const KEY_NAMES: [&str; 2] = ["signing", "spare"];
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -133,7 +133,8 @@ fn release(context: &Context, args: &Addition) -> Result<(Release, Arch), Failur
     ))
 }
 
-/// The directory of the store's keys, made on first use. A private half that was moved away is not made again.
+/// Returns the directory of the store's signing keys, and creates the keys on first use. A private key that was moved
+/// away is not recreated.
 fn own_keys(context: &Context) -> Result<PathBuf, Failure> {
     let dir = context.store.root().join(KEYS);
     let _lock = context.store.lock_certs(LOCK_TIMEOUT)?;

@@ -23,7 +23,7 @@ use super::layers::Saved;
 use crate::commands::config::{Reach, reach};
 
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Only the layers of so many of a machine's images, the newest, are looked for.
+/// The number of a machine's newest images that are searched for existing layers.
 const MAX_INSPECTED: usize = 200;
 
 /// The archives by their images. Machines of another architecture may get fewer images.
@@ -162,7 +162,7 @@ fn send(reach: &Reach, saved: &Saved, timeout: Duration, printer: &Printer) -> R
     Err(Failure::new("`docker load` failed").hint("its reason is above"))
 }
 
-/// Returns whether the engine has accepted what `write` produces.
+/// Loads the archive that `write` produces into an engine, and returns whether the engine accepted it.
 fn load(
     reach: &Reach,
     timeout: Duration,
@@ -180,7 +180,7 @@ fn load(
     })
 }
 
-/// The digests of the layers that an engine need not be sent.
+/// Returns the digests of the layers that an engine need not be sent.
 fn layers_at(reach: &Reach) -> Result<BTreeSet<String>, Failure> {
     // Docker's containerd store keeps an archive's files as they are, so it needs all of them.
     if output(client(reach).args(["info", "--format", "{{.DriverStatus}}"]))?
@@ -198,7 +198,8 @@ fn layers_at(reach: &Reach) -> Result<BTreeSet<String>, Failure> {
     Ok(layers.split_whitespace().map(str::to_owned).collect())
 }
 
-/// An image of another architecture is sent, since the machine may emulate it, but never replaces one of its own.
+/// Returns the images to send. An image of another architecture is sent, since the machine may emulate it, but never
+/// replaces a native image.
 fn to_send(reach: &Reach, args: &Push, ids: &str, printer: &Printer) -> Vec<String> {
     let architecture = |line: &str| line.split_whitespace().nth(1).map(str::to_owned);
     // The transfer reports an engine that does not answer.
@@ -223,7 +224,7 @@ fn to_send(reach: &Reach, args: &Push, ids: &str, printer: &Printer) -> Vec<Stri
     images
 }
 
-/// The stock client, pointed to a machine whatever the environment says.
+/// Returns the stock client, pointed to a machine whatever the environment says.
 pub(crate) fn client(reach: &Reach) -> Command {
     let mut docker = neutral_client();
     docker.args(["-H", &reach.url, "--tlsverify"]);
@@ -233,7 +234,7 @@ pub(crate) fn client(reach: &Reach) -> Command {
     docker
 }
 
-/// The stock client without the variables that choose an engine.
+/// Returns the stock client without the variables that choose an engine.
 pub(crate) fn neutral_client() -> Command {
     let mut docker = Command::new("docker");
     for variable in ["DOCKER_HOST", "DOCKER_CONTEXT", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH"] {
@@ -242,7 +243,7 @@ pub(crate) fn neutral_client() -> Command {
     docker
 }
 
-/// The id and the architecture of each image at an engine, one image a line.
+/// Returns the id and the architecture of each image at an engine, one image a line.
 fn ids(docker: &mut Command, images: &[String]) -> Result<String, Failure> {
     output(docker.args(["image", "inspect", "--format", "{{.Id}} {{.Architecture}}"]).args(images))
 }
@@ -268,7 +269,7 @@ pub(crate) fn output(docker: &mut Command) -> Result<String, Failure> {
         .hint("images are taken from the engine that `docker` talks to: see `docker images`"))
 }
 
-/// Kills a child that takes longer.
+/// Waits for a child process, and kills it after `timeout`.
 pub(crate) fn wait(child: &mut Child, timeout: Duration) -> io::Result<ExitStatus> {
     let start = Instant::now();
     while start.elapsed() < timeout {

@@ -56,8 +56,8 @@ fn append(archive: &mut tar::Builder<&mut File>, name: &str, bytes: &[u8]) -> io
     archive.append_data(&mut header, name, bytes)
 }
 
-/// The keys go into `authorized_keys` itself, the only file from which Vagrant removes them. Vagrant writes `.network`
-/// files only if `systemd-networkd.service` is active.
+/// Builds the box's Ignition config. The keys go into `authorized_keys` itself, the only file from which Vagrant
+/// removes them. Vagrant writes `.network` files only if `systemd-networkd.service` is active.
 fn config(users: Option<&[u8]>) -> String {
     let core = json!({ "name": "core" });
     let merged = Vec::from_iter(users.map(|bytes| json!({ "source": Resource::inline(bytes).source })));

@@ -39,7 +39,7 @@ impl Filters {
         Ok(parsed)
     }
 
-    /// Whether a filter asks what machines are doing, so that they have to be asked.
+    /// Returns whether a filter tests the state, so that the machines must be queried.
     pub(crate) fn needs_state(&self) -> bool {
         !self.state.is_empty()
     }
@@ -52,7 +52,7 @@ impl Filters {
             && self.label.is_empty()
     }
 
-    /// Whether an item passes; who leads its swarm is among `all`.
+    /// Returns whether an item passes the filters. Its swarm's master is looked up in `all`.
     pub(crate) fn accept(&self, item: &Item, all: &[Item]) -> bool {
         let any = |wanted: &[String], found: &str| {
             wanted.is_empty() || wanted.iter().any(|value| value.eq_ignore_ascii_case(found))
@@ -67,7 +67,7 @@ impl Filters {
     }
 }
 
-/// The last line of what the regex crate says; the others draw the pattern.
+/// Returns the last line of a regex error. The other lines only display the pattern.
 fn why(error: &regex::Error) -> String {
     let text = error.to_string();
     text.lines().next_back().unwrap_or_default().trim_start_matches("error: ").to_owned()

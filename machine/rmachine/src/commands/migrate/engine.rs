@@ -1,4 +1,5 @@
-//! Commands of Docker's client at one engine, and a pipe between two that ends only for lack of progress.
+//! Runs Docker's client against one engine, and pipes data between two engines. A pipe times out only if it makes no
+//! progress.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -31,7 +32,7 @@ struct Process {
 }
 
 impl Engine {
-    /// That of a context or a URL.
+    /// Returns the engine of a context or a URL.
     pub(super) fn named(name: &str, timeout: Duration) -> Self {
         let flag = format!("--{}={name}", if name.contains("://") { "host" } else { "context" });
         let client = move || {
@@ -46,14 +47,14 @@ impl Engine {
         Self { client: Box::new(move || client(&reach)), timeout }
     }
 
-    /// The id of the image behind each tag.
+    /// Returns the id of the image behind each tag.
     pub(super) fn tags(&self) -> Result<BTreeMap<String, String>, Failure> {
         let lines = self.lines(&["images", "--no-trunc", "--format", "{{.Repository}}:{{.Tag}} {{.ID}}"])?;
         let tagged = lines.iter().filter(|line| !line.contains("<none>")).filter_map(|it| it.split_once(' '));
         Ok(tagged.map(|(tag, id)| (tag.to_owned(), id.to_owned())).collect())
     }
 
-    /// What a command prints.
+    /// Runs a command and returns its output lines.
     pub(super) fn lines(&self, words: &[&str]) -> Result<Vec<String>, Failure> {
         self.lines_with(words, Stdio::null())
     }

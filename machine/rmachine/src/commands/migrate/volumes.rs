@@ -1,5 +1,5 @@
 //! Copies a volume. Docker's API reaches its files only through a container, so each engine gets one that never starts
-//! and is removed afterwards. On the machine, one that is left behind marks a copy that was cut short.
+//! and is removed afterwards. On the machine, a leftover container marks a copy that was cut short.
 
 use machine_control::failure::{Failure, warn};
 use serde_json::Value;
@@ -8,14 +8,14 @@ use uuid::Uuid;
 use super::Migration;
 use super::engine::Engine;
 
-/// The names of those containers begin with it.
+/// The name prefix of the temporary containers.
 const PREFIX: &str = "rmachine-migrate-";
 
 pub(super) fn is_anonymous(name: &str) -> bool {
     name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// An engine's volumes, without those whose copy was cut short.
+/// Returns an engine's volumes, without those whose copy was cut short.
 pub(super) fn complete(engine: &Engine) -> Result<Vec<String>, Failure> {
     let containers = engine.lines(&["ps", "--all", "--format", "{{.Names}}"])?;
     let mut names = engine.lines(&["volume", "ls", "--quiet"])?;
@@ -64,7 +64,7 @@ pub(super) fn copy(migration: &Migration<'_>, label: &str, name: &str) -> Result
     copied
 }
 
-/// The files of a database that runs would not match each other.
+/// Refuses to copy a volume that is in use, since a running database's files would be inconsistent.
 fn refuse_used(engine: &Engine, name: &str) -> Result<(), Failure> {
     let users = engine.lines(&["ps", "--filter", &format!("volume={name}"), "--format", "{{.Names}}"])?;
     if users.is_empty() {
@@ -73,7 +73,7 @@ fn refuse_used(engine: &Engine, name: &str) -> Result<(), Failure> {
     Err(Failure::new("it is in use").hint(format!("stop {} on the other engine", users.join(", "))))
 }
 
-/// A further field for `--mount`.
+/// Formats a further field for `--mount`.
 fn csv_field(text: &str) -> String {
     format!(",\"{}\"", text.replace('"', "\"\""))
 }
@@ -81,9 +81,9 @@ fn csv_field(text: &str) -> String {
 /// A container that mounts a volume, until it is dropped.
 struct Holder<'a> {
     engine: &'a Engine,
-    /// Its id; empty until it exists.
+    /// The container's id, which is empty until the container exists.
     container: String,
-    /// An image that was created for it, on an engine that had none.
+    /// An image that was created for the container, on an engine that had none.
     own_image: Option<String>,
 }
 

@@ -12,7 +12,7 @@ use super::progress::silent_for;
 use super::{Approve, inventory_file, now, update};
 use crate::commands::tools::only_cluster;
 
-/// Seconds in which a machine that waits asks again, with some to spare.
+/// The seconds within which a waiting machine repeats its boot request, plus a margin.
 const TURN: u64 = 30;
 
 pub(super) fn approve(context: &Context, args: &Approve) -> Result<ExitCode, Failure> {
@@ -36,7 +36,7 @@ pub(super) fn approve(context: &Context, args: &Approve) -> Result<ExitCode, Fai
     Ok(ExitCode::SUCCESS)
 }
 
-/// A name belongs to one machine.
+/// Checks that no other machine has this name.
 pub(super) fn is_free(
     context: &Context,
     cluster: &MachineName,
@@ -64,7 +64,7 @@ pub(super) fn is_free(
     Ok(())
 }
 
-/// Machines that wait for an approval now.
+/// Returns the machines that wait for an approval now.
 fn waiting(inventory: &Inventory, now: u64) -> Vec<Mac> {
     let waits = |known: &&Known| {
         known.approval == Approval::No

@@ -1,6 +1,5 @@
-//! What a bare machine becomes: its name, its address, and the config that makes it a worker. It goes
-//! there in the clear, so it holds no key: the machine makes its own, and an invitation that is good once
-//! lets a member sign for it.
+//! Assigns a bare machine its name, its address, and the config that makes it a worker. The config travels unencrypted,
+//! so it holds no key. The machine generates its own key, and a single-use invitation lets a member certify it.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -17,7 +16,7 @@ use machine_pxe::{Host, Known, Mac};
 use machine_types::{EngineOptions, MachineName};
 use serde_json::Value;
 
-/// From its config to its joining, on the slowest of machines.
+/// The lifetime of an invitation, which lets the slowest machine get from fetching its config to joining.
 const INVITED: Duration = Duration::from_secs(15 * 60);
 
 /// Makes bare machines workers of one cluster.
@@ -128,7 +127,7 @@ impl Host for ClusterHost {
     }
 }
 
-/// The machine that the driver `metal` has installed on the computer with this network card.
+/// Returns the machine that the driver `metal` has installed on the computer with this network card.
 pub(super) fn installed_as(context: &Context, mac: Mac) -> Option<MachineName> {
     let card = Value::from(mac.to_string());
     let has_card = |data: &Value| data["MACAddresses"].as_array().is_some_and(|cards| cards.contains(&card));
@@ -137,7 +136,7 @@ pub(super) fn installed_as(context: &Context, mac: Mac) -> Option<MachineName> {
     records.find(|record| record.driver_name == "metal" && has_card(&record.driver)).map(|record| record.name)
 }
 
-/// The name that the machine has in the cluster, or else the one that it is to get.
+/// Returns the name that the machine has in the cluster, or else the one that it is to get.
 fn name_in(cluster: &Cluster, known: &Known) -> Result<MachineName, Failure> {
     let mac = Some(known.mac.to_string());
     if let Some((name, member)) = cluster.members.iter().find(|(_, member)| member.mac == mac) {

@@ -25,7 +25,7 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    /// What is leased on the network in which the workstation has this address.
+    /// Returns what is leased on the network in which the workstation has this address.
     pub(super) fn subnet(&self, address: Ipv4Addr) -> Result<Subnet, Failure> {
         let refused = |reason: String| Failure::new(reason).code(Failure::CHECK_FAILED);
         let mut subnet = Subnet::of_workstation(address).map_err(refused)?;

@@ -1,4 +1,4 @@
-//! How far machines came, as `rmachine pxe ls` prints it.
+//! The boot progress of machines, as `rmachine pxe ls` prints it.
 
 use std::process::ExitCode;
 
@@ -10,7 +10,8 @@ use machine_types::MachineName;
 use super::{known, now};
 use crate::table::align;
 
-/// Seconds. Firmware that wants to boot asks every few seconds.
+/// The seconds without a request after which a machine counts as silent. Firmware that wants to boot asks every few
+/// seconds.
 const SILENCE: u64 = 60;
 
 pub(super) fn list(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
@@ -29,12 +30,12 @@ pub(super) fn list(context: &Context, name: &MachineName) -> Result<ExitCode, Fa
     Ok(ExitCode::SUCCESS)
 }
 
-/// What a person wants to know of it.
+/// Describes a machine's boot progress for the user.
 pub(crate) fn sentence(known: &Known) -> String {
     describe(known, now())
 }
 
-/// Seconds since it was last heard of. One that never was is silent for ever.
+/// Returns the seconds since a machine was last seen. A machine that was never seen counts as silent forever.
 pub(super) fn silent_for(known: &Known, now: u64) -> u64 {
     if known.seen == 0 { u64::MAX } else { now.saturating_sub(known.seen) }
 }

@@ -1,4 +1,4 @@
-//! `rmachine pxe serve`: answers machines, and prints how far each comes.
+//! `rmachine pxe serve`: serves network boots, and prints each machine's progress.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -26,9 +26,9 @@ use super::{Serve, inventory_file, lan, now, sentence};
 use crate::commands::tools::only_cluster;
 use crate::image;
 
-/// Ours on the switch; the switch itself is 1.
+/// The last byte of the boot server's address on the switch. The switch itself has 1.
 const HOST: u8 = 2;
-/// For machines that wait for their approval: members have the addresses in between.
+/// The last address bytes for machines that await approval. Members use the range in between.
 const WAITING: [RangeInclusive<u8>; 2] = [3..=9, 251..=254];
 
 /// Serves until Ctrl-C or until `stop` is set.
@@ -115,7 +115,8 @@ fn groups(args: &Serve) -> Result<Groups, Failure> {
     Ok(groups)
 }
 
-/// The images that `--image` names; or else the default one, and those of other architectures that the workstation uses.
+/// Returns the images that `--image` names; or else the default one, and those of other architectures that the
+/// workstation uses.
 fn releases(
     context: &Context,
     args: &Serve,
@@ -175,7 +176,7 @@ fn serve_switch(
     if stop.load(Ordering::SeqCst) { Ok(()) } else { served }
 }
 
-/// The right to serve a cluster's switch; `None` while another process has it.
+/// Takes the lock for serving a cluster's switch. Returns `None` while another process holds it.
 pub(super) fn lock_switch(context: &Context, name: &MachineName) -> Result<Option<File>, Failure> {
     let path = context.store.cluster(name).join("pxe-server.lock");
     let file = File::create(&path)
@@ -183,7 +184,7 @@ pub(super) fn lock_switch(context: &Context, name: &MachineName) -> Result<Optio
     Ok(file.try_lock().is_ok().then_some(file))
 }
 
-/// Reports how far machines come, and notes which the cluster sees; sets `stop` at Ctrl-C.
+/// Reports the machines' boot progress, and records which of them the cluster sees. Sets `stop` on Ctrl-C.
 pub(super) fn report_progress(context: &Context, name: &MachineName, stop: &AtomicBool) {
     let path = inventory_file(context, name);
     let mut reported = std::collections::BTreeMap::new();

@@ -93,7 +93,7 @@ pub(super) fn run(context: &Context, args: &Try) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs the machine until `stop` is set. It is an error if it ends by itself.
+/// Runs the machine until `stop` is set. Fails if the machine ends by itself.
 fn boot(
     context: &Context,
     cluster: &MachineName,
@@ -145,7 +145,7 @@ fn boot(
         .hint(format!("see {}; `rmachine pxe forget {mac}` takes it off the list", console.display())))
 }
 
-/// The line of a console that best explains why its machine stopped.
+/// Returns the line of a console that best explains why its machine stopped.
 fn reason(console: &str) -> String {
     let lines = || console.lines().map(str::trim).filter(|line| !line.is_empty());
     let signs = ["No space left", "Kernel panic", "Could not", "failed:"];
@@ -156,7 +156,7 @@ fn reason(console: &str) -> String {
     line.unwrap_or("its console is empty; it may have too little --memory").replace(char::is_control, "")
 }
 
-/// Killed when dropped: it has no disk to harm.
+/// A QEMU process that is killed when dropped, which is safe because it has no disk.
 struct Qemu {
     process: Child,
 }

@@ -58,7 +58,7 @@ impl EngineFlags {
         *self == Self::default()
     }
 
-    /// What is to be written to the machine, if anything was requested.
+    /// Validates the engine flags, and returns the changes to write to the machine, if any were requested.
     pub(super) fn check(&self, machine: &Machine, answer: Answer) -> Result<Option<Plan>, Failure> {
         if self.is_empty() {
             return Ok(None);
@@ -83,7 +83,7 @@ impl EngineFlags {
         }
     }
 
-    /// Removals come first, so that one command can replace a list.
+    /// Applies the flags to a machine's options. Removals come first, so that one command can replace a list.
     fn applied_to(&self, mut options: EngineOptions) -> Result<EngineOptions, Failure> {
         let whole: fn(&str) -> &str = |text| bare(text);
         let changes: [(_, _, _, fn(&str) -> &str); 5] = [
@@ -118,18 +118,18 @@ impl EngineFlags {
 const FLAGS: [&str; 5] =
     ["engine-opt", "engine-env", "engine-label", "engine-insecure-registry", "engine-registry-mirror"];
 
-/// The values of each flag.
+/// Returns the values of each flag.
 pub(crate) fn lists(options: &EngineOptions) -> impl Iterator<Item = (&'static str, &Vec<String>)> {
     let EngineOptions { arbitrary_flags, env, labels, insecure_registry, registry_mirror, .. } = options;
     FLAGS.into_iter().zip([arbitrary_flags, env, labels, insecure_registry, registry_mirror])
 }
 
-/// The flags that remove all these values of one flag.
+/// Returns the flags that remove all these values of one flag.
 pub(crate) fn removals(flag: &str, values: &[String]) -> BTreeSet<String> {
     values.iter().map(|value| format!("--{flag}-rm={}", key(bare(value)))).collect()
 }
 
-/// One line for each setting.
+/// Returns one line for each setting.
 pub(super) fn describe(options: &EngineOptions) -> Vec<String> {
     lists(options)
         .flat_map(|(flag, list)| list.iter().map(move |it| format!("{flag}: {}", without_password(it))))
@@ -152,7 +152,7 @@ fn remove(list: &mut Vec<String>, name: &str, flag: &str) -> Result<(), Failure>
     Ok(())
 }
 
-/// Without the dashes of an option and the last slash of a URL.
+/// Strips the dashes of an option and the last slash of a URL.
 fn bare(text: &str) -> &str {
     text.trim_start_matches("--").trim_end_matches('/')
 }
@@ -161,7 +161,7 @@ fn key(pair: &str) -> &str {
     pair.split_once('=').map_or(pair, |(key, _)| key)
 }
 
-/// The part of an option that a new value must share to replace it: `mtu`, `log-opt=max-size`, `dns=10.0.0.1`.
+/// Returns the part of an option that a new value must share to replace it: `mtu`, `log-opt=max-size`, `dns=10.0.0.1`.
 fn option_key(text: &str) -> &str {
     let text = bare(text);
     let name = key(text);

@@ -16,26 +16,26 @@ use machine_provision::Shell;
 use machine_types::EngineOptions;
 use serde_json::{Map, Value};
 
-/// Prints the engine's unit and its settings file: on a host that we provisioned, or on our image.
+/// The command that prints the engine's unit and its settings file: on a host that we provisioned, or on our image.
 const LOCATE: &str = "if test -e /etc/systemd/system/rmachine-engine.service; then echo rmachine-engine.service; \
                       elif test -x /usr/bin/engined; then echo docker.service; else exit 0; fi; \
                       ls /etc/docker/rmachine.json 2>/dev/null || echo /etc/docker/daemon.json";
-/// Running containers do not survive a change of these.
+/// The settings whose change running containers do not survive.
 const DISRUPTIVE: [&str; 7] =
     ["data-root", "graph", "exec-root", "userns-remap", "bridge", "bip", "fixed-cidr"];
 const RESTART_SECONDS: u32 = 90;
 const QUERY_LIMIT: Duration = Duration::from_secs(10);
 
-/// A checked change.
+/// A validated change of the engine's settings.
 pub(super) struct Plan {
     shell: Shell,
     unit: String,
     options: EngineOptions,
-    /// Only those that change.
+    /// The files whose contents change.
     files: Vec<File>,
 }
 
-/// Empty contents mean that there is no such file.
+/// A file's old and new contents. Empty contents mean that there is no such file.
 struct File {
     path: String,
     old: String,
@@ -145,7 +145,7 @@ impl Plan {
     }
 }
 
-/// The machine's settings with our part changed from `old` to `new`. What else they hold stays.
+/// Returns the machine's settings with our part changed from `old` to `new`. All other settings stay.
 fn changed(settings: Map<String, Value>, old: &Value, new: &Value) -> Value {
     let (mut old, mut new) = (old.clone(), new.clone());
     // A machine may have its keys and its port elsewhere.
@@ -160,7 +160,7 @@ fn changed(settings: Map<String, Value>, old: &Value, new: &Value) -> Value {
     merge(Value::Object(settings), &old, &new)
 }
 
-/// Null stands for a missing value.
+/// Applies the change from `old` to `new` to a value. Null stands for a missing value.
 fn merge(present: Value, old: &Value, new: &Value) -> Value {
     let items = |value: &Value| value.as_array().cloned().unwrap_or_default();
     match (present, if new.is_null() { old } else { new }) {
@@ -183,7 +183,7 @@ fn merge(present: Value, old: &Value, new: &Value) -> Value {
     }
 }
 
-/// Why containers would not run on through a restart from one to the other.
+/// Returns why containers would not survive an engine restart from the settings `before` to `after`, if they would not.
 fn disruption(before: &Value, after: &Value) -> Option<String> {
     if [before, after].iter().any(|settings| settings["live-restore"] == false) {
         return Some("`live-restore` is off".to_owned());

@@ -61,7 +61,7 @@ impl ResourceFlags {
     }
 }
 
-/// Without what stays as it is: that needs no warning.
+/// Returns only the resources that change, since the others need no warning.
 fn only_new(now: &Resources, new: &Resources) -> Resources {
     Resources {
         memory: if new.memory == now.memory { 0 } else { new.memory },
@@ -81,7 +81,7 @@ pub(super) fn print(now: &Resources, next: &Resources) {
     }
 }
 
-/// What this workstation has. Where that cannot be found out, nothing is too much.
+/// Returns this workstation's resources. A resource that cannot be determined counts as unlimited.
 fn capacity(context: &Context) -> Capacity {
     let free = nix::sys::statvfs::statvfs(context.store.root())
         .map(|stat| stat.blocks_available().saturating_mul(stat.fragment_size()) / 1_000_000);

@@ -8,7 +8,7 @@ use machine_control::machine::Machine;
 use machine_control::progress::Printer;
 use machine_core::directory::Directory;
 
-/// Beside the snapshot's disk. Those of 0.3.0 and earlier have none.
+/// The file beside a snapshot's disk that lists the shares. Snapshots of 0.3.0 and earlier lack it.
 const FILE: &str = "shares.json";
 
 pub(super) fn record(machine: &Machine, disk: &Path) -> Result<(), Failure> {

@@ -1,31 +1,32 @@
-//! OpenSSH's options between the machine's name and the command, as docker-machine passes them on. What this client
-//! does anyway is accepted; what it cannot do is refused by name, for the command would do something else without it.
+//! Parses OpenSSH's options between the machine's name and the command, which docker-machine passes on. Options that
+//! match this client's behaviour are accepted. Unsupported options are rejected by name, because ignoring them would
+//! change what the command does.
 
 use std::net::{IpAddr, Ipv4Addr};
 
 use machine_control::failure::Failure;
 use machine_ssh::Endpoint;
 
-/// What the options ask for.
+/// The parsed ssh options.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Options {
-    /// `-t`, `-T`: a terminal for a command too, or none for a shell.
+    /// Whether to force a terminal (`-t`) or to disable it (`-T`).
     pub(crate) terminal: Option<bool>,
-    /// `-L`.
+    /// The local port forwards (`-L`).
     pub(crate) tunnels: Vec<Tunnel>,
-    /// `-R`: where the machine listens, and where that leads here.
+    /// The remote forwards (`-R`): where the machine listens, and the destination on this workstation.
     pub(crate) remote_tunnels: Vec<(Endpoint, Endpoint)>,
-    /// `-A`, `-a`.
+    /// Whether to forward the ssh agent (`-A` or `-a`).
     pub(crate) agent: bool,
-    /// `-l`.
+    /// The user to log in as (`-l`).
     pub(crate) user: Option<String>,
-    /// `-N`: tunnels only.
+    /// Whether to run no command, and only forward ports (`-N`).
     pub(crate) no_command: bool,
-    /// `-n`: nothing is read from standard input.
+    /// Whether to ignore standard input (`-n`).
     pub(crate) no_input: bool,
 }
 
-/// A port here that leads to an address as the machine sees it.
+/// A local port that leads to an address as the machine sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Tunnel {
     pub(crate) listen: (IpAddr, u16),
@@ -53,7 +54,7 @@ const SETTINGS: [&str; 14] = [
     "controlmaster",
 ];
 
-/// Takes the options off the front of these words; the others are the command.
+/// Parses the leading options, and returns them with the remaining arguments, which are the command.
 pub(crate) fn parse(words: &[String]) -> Result<(Options, &[String]), Failure> {
     let mut options = Options::default();
     let mut rest = words;
@@ -112,7 +113,7 @@ impl Options {
         Ok(())
     }
 
-    /// `-o Name=Value` or `-o "Name Value"`.
+    /// Applies `-o Name=Value` or `-o "Name Value"`.
     fn set_by_name(&mut self, setting: &str) -> Result<(), Failure> {
         let (name, value) = setting.split_once(['=', ' ']).unwrap_or((setting, ""));
         let value = value.trim();
@@ -136,7 +137,7 @@ impl Options {
     }
 }
 
-/// `[ADDRESS:]PORT:HOST:PORT`, where an IPv6 address stands in brackets.
+/// Parses `[ADDRESS:]PORT:HOST:PORT`, where an IPv6 address stands in brackets.
 fn tunnel(text: &str) -> Result<Tunnel, Failure> {
     let wrong = || {
         Failure::new(format!("`{text}` is not a valid tunnel"))
@@ -164,7 +165,7 @@ fn tunnel(text: &str) -> Result<Tunnel, Failure> {
     }
 }
 
-/// `[ADDRESS:]PORT:HOST:PORT`, where either end may be the path of a socket instead.
+/// Parses `[ADDRESS:]PORT:HOST:PORT`, where either end may be the path of a socket instead.
 fn remote_tunnel(text: &str) -> Result<(Endpoint, Endpoint), Failure> {
     let endpoint = |parts: &[String]| match parts {
         [path] if path.contains('/') => Some(Endpoint::Socket(path.into())),
@@ -186,7 +187,7 @@ fn remote_tunnel(text: &str) -> Result<(Endpoint, Endpoint), Failure> {
     })
 }
 
-/// At colons outside of brackets; the brackets go.
+/// Splits at the colons outside brackets, and removes the brackets.
 fn split(text: &str) -> Option<Vec<String>> {
     let (mut parts, mut inside) = (vec![String::new()], false);
     for c in text.chars() {

@@ -1,5 +1,5 @@
-//! `rmachine fleetctl ssh`: fleetctl itself would dial an address that only the cluster's machines reach, so it is this
-//! program's own ssh, through the port of the machine that is forwarded here.
+//! `rmachine fleetctl ssh`: uses rmachine's own ssh client through the machine's forwarded port, because fleetctl would
+//! dial an address that only the cluster's machines can reach.
 
 use std::process::ExitCode;
 
@@ -11,7 +11,7 @@ use machine_core::cluster::Member;
 use machine_types::MachineName;
 use serde_json::Value;
 
-/// fleetctl's flags before the command whose value is a word of its own.
+/// fleetctl's global flags that take their value as a separate argument.
 const WITH_VALUE: [&str; 13] = [
     "ca-file",
     "cert-file",
@@ -28,17 +28,17 @@ const WITH_VALUE: [&str; 13] = [
     "tunnel",
 ];
 
-/// Fewer letters may be a name.
+/// The minimum length of an id prefix. A shorter word may be a name.
 const SHORTEST_ID: usize = 8;
 
-/// Whom to log in to, and what to run there.
+/// The machine to log in to, and what to run there.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Words<'a> {
     target: &'a str,
     command: &'a [String],
 }
 
-/// What fleetctl's words ask for, if that is `ssh`.
+/// Parses fleetctl's arguments, if their command is `ssh`.
 pub(super) fn parse(words: &[String]) -> Option<Words<'_>> {
     let (_, rest) = flags(words, &WITH_VALUE);
     let (_, rest) = rest.split_first().filter(|(command, _)| *command == "ssh")?;
@@ -57,7 +57,7 @@ fn without_dashes(words: &[String]) -> &[String] {
     words.strip_prefix(&["--".to_owned()]).unwrap_or(words)
 }
 
-/// The flags that the words begin with, each with its value, and the other words.
+/// Splits the leading flags, each with its value, from the remaining arguments.
 fn flags<'a>(mut words: &'a [String], with_value: &[&str]) -> (Vec<(&'a str, &'a str)>, &'a [String]) {
     let mut flags = Vec::new();
     while let Some((word, rest)) = words.split_first() {
@@ -116,7 +116,7 @@ pub(super) fn run(context: &Context, cluster: &MachineName, words: &Words<'_>) -
     crate::commands::ssh::log_in(context, name, words.command.to_vec())
 }
 
-/// Id of the machine that a unit is on.
+/// Returns the id of the machine that a unit is on.
 fn machine_of(states: &Value, unit: &str) -> Option<String> {
     let is_meant = |name: &str| name == unit || name.strip_suffix(".service") == Some(unit);
     let mut states = states["states"].as_array()?.iter();

@@ -12,17 +12,18 @@ use sha2::{Digest as _, Sha256};
 use super::{boots_from_disk, daemons, diskless, own_disk};
 use crate::image;
 
-/// Machines are examined at the same time, but an image is fetched once.
+/// The lock that ensures that an image is fetched only once, although machines are examined in parallel.
 static TURN: Mutex<()> = Mutex::new(());
 
-/// Two ids of images, or two digests of the daemons.
+/// The current and the desired release, as image ids or as digests of the daemons.
 pub(crate) struct Comparison {
     pub(crate) running: String,
     pub(crate) wanted: String,
     pub(crate) is_unfinished: bool,
 }
 
-/// `None` for a computer that runs whatever its boot server offers.
+/// Compares a machine's release with the file's release. Returns `None` for a computer that runs whatever its boot
+/// server offers.
 pub(crate) fn compare(
     context: &Context,
     machine: &Machine,
@@ -61,7 +62,7 @@ pub(crate) fn has_no_image(name: &str) -> Failure {
         .hint("give its entry `release: current`, for the daemons of this rmachine")
 }
 
-/// Whether `release` is this id or its version, with or without the kernel.
+/// Returns whether `release` is this id or its version, with or without the kernel.
 fn is_of(id: &str, release: &str) -> bool {
     let version = id.rsplit_once('-').map_or(id, |(version, _)| version);
     id == release || version == release || version.split('+').next() == Some(release)

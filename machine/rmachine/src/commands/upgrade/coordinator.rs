@@ -20,9 +20,9 @@ use serde::Serialize;
 use super::Job;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longer than the server waits for units.
+/// The timeout for the restart lock, which is longer than the server waits for units.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
-/// Each request makes the server read the whole cluster, while its machine starts tasks.
+/// The interval between requests. Each request makes the server read the whole cluster, while its machine starts tasks.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Default)]
@@ -41,8 +41,8 @@ impl Coordinator {
         })
     }
 
-    /// The machines that have the job's image, if one of them answers within `limit`; otherwise all. An older release
-    /// waits for less: 0.3.0 does not wait for swarm tasks.
+    /// Narrows the coordinator to the machines that have the job's image, if one of them answers within `limit`. Older
+    /// releases check less: 0.3.0 does not wait for swarm tasks.
     pub(super) fn newest(&self, job: &Job<'_>, limit: Duration) -> Self {
         let cluster =
             if self.endpoints.is_empty() { None } else { job.machine.record.host_options.cluster.as_ref() };
@@ -56,7 +56,7 @@ impl Coordinator {
         if answers && !upgraded.endpoints.is_empty() { upgraded } else { self.clone() }
     }
 
-    /// Refuses a release that failed in this cluster, or lifts that for `--retry`.
+    /// Refuses a release that failed in this cluster, or lifts the rejection for `--retry`.
     pub(super) fn admit(&self, job: &Job<'_>) -> Result<(), Failure> {
         let answer = repeat(job, job.timeout(), || self.call(&Method::GET, "", &()))?;
         let overview: Overview = serde_json::from_str(&answer).unwrap_or_default();

@@ -10,7 +10,7 @@ use machine_control::progress::Printer;
 use machine_control::ssh::shell;
 use machine_provision::{find_hostbox, has_daemons, host_arch, hostbox_for};
 
-/// The program to install, if this is such a host.
+/// Returns the program to install, if the machine has our daemons on its own system.
 pub(super) fn program_for(machine: &Machine) -> Result<Option<PathBuf>, Failure> {
     if machine_provision::runs_our_image(&machine.place) {
         return Ok(None);

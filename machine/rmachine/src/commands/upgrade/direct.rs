@@ -1,4 +1,5 @@
-//! Upgrades a machine that gets its kernel from its driver. rmachine does what the updater of a disk does itself.
+//! Upgrades a machine that gets its kernel from its driver. rmachine performs the steps that the updater performs on a
+//! machine with a boot disk.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use machine_types::State;
 use super::coordinator::Coordinator;
 use super::{Job, STATE_TIMEOUT};
 
-/// From a machine's engine to its fleetd.
+/// The time allowed from the start of a machine's engine until its fleetd answers.
 const FLEET_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn upgrade(job: &mut Job<'_>) -> Result<(), Failure> {

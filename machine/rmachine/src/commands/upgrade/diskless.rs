@@ -10,7 +10,7 @@ use machine_control::ssh::shell;
 
 use super::Upgrade;
 
-/// Whether this is such a computer. Flags that it could not follow are refused.
+/// Returns whether the machine loads its image from the network. Flags that it could not follow are refused.
 pub(super) fn applies(machine: &Machine, args: &Upgrade) -> Result<bool, Failure> {
     if !is_diskless(machine)? {
         return Ok(false);

@@ -15,9 +15,9 @@ use super::Job;
 
 const UPLOAD: &str = "/var/lib/hostos/update/upload";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(15);
-/// Each poll is a login, which takes time from a slow machine that is still booting.
+/// The interval between status polls. Each poll is a login, which takes time from a slow machine that is still booting.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// For each step after the upload. It covers three tries that end by the watchdog.
+/// The timeout for each step after the upload. It covers three tries that end by the watchdog.
 const STEP_TIMEOUT: Duration = Duration::from_secs(40 * 60);
 
 pub(super) fn status(machine: &Machine) -> Result<Status, Failure> {
@@ -26,7 +26,7 @@ pub(super) fn status(machine: &Machine) -> Result<Status, Failure> {
         .map_err(|error| Failure::because("its updater gave an unexpected answer", &error))
 }
 
-/// Whether the machine runs the `metal` image. In every release, only the `vm` image has Debian's cloud kernel.
+/// Returns whether the machine runs the `metal` image. In every release, only the `vm` image has Debian's cloud kernel.
 pub(super) fn is_metal(machine: &Machine) -> Result<bool, Failure> {
     Ok(!output_as_root(machine, "uname -r", STATUS_TIMEOUT)?.contains("-cloud-"))
 }
@@ -75,7 +75,8 @@ fn upload(job: &Job<'_>) -> Result<(), Failure> {
     })
 }
 
-/// Root vouches for the release by its digest, so the machine need not know the key that signed it.
+/// Has the machine's updater apply the uploaded release. Root vouches for the release by its digest, so the machine
+/// need not know the key that signed it.
 fn apply(job: &Job<'_>) -> Result<(), Failure> {
     let mut command = format!("hostos update apply {UPLOAD} --digest {}", job.release.digest);
     // A machine may have updated itself past this program's image: only a named image may be older.

@@ -7,7 +7,7 @@ use machine_cluster::kv::Kv;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
 
-/// Minutes after which a restart is no longer an ordinary one.
+/// The minutes after which a restart counts as overdue.
 const OVERDUE: u64 = 15;
 
 /// The update state of a cluster.
@@ -17,7 +17,7 @@ pub(crate) struct Updates {
 }
 
 impl Updates {
-    /// Empty for a cluster whose release has no updater.
+    /// Fetches the update state, which is empty for a cluster whose release has no updater.
     pub(crate) fn fetch(kv: &Kv) -> Result<Self, Failure> {
         let Some(response) = kv.updates()? else { return Ok(Self::default()) };
         serde_json::from_value(response)
@@ -25,7 +25,7 @@ impl Updates {
             .map_err(|error| Failure::because("invalid response", &error))
     }
 
-    /// The release that the machine with this id runs.
+    /// Returns the release that the machine with this id runs.
     pub(crate) fn release(&self, id: &str, machine: Option<&Machine>) -> Option<String> {
         self.overview
             .machines
@@ -34,7 +34,7 @@ impl Updates {
             .or_else(|| machine?.driver.image())
     }
 
-    /// The line that the machine itself shows, if it says more than the release.
+    /// Returns the line that the machine itself shows, if it says more than the release.
     pub(crate) fn activity(&self, id: &str) -> Option<String> {
         let status = self.overview.machines.get(id)?;
         let has_news =
@@ -42,12 +42,12 @@ impl Updates {
         has_news.then(|| status.to_string())
     }
 
-    /// Whether the machine with this id holds the restart lock.
+    /// Returns whether the machine with this id holds the restart lock.
     pub(crate) fn is_holder(&self, id: &str) -> bool {
         self.overview.holders.iter().any(|holder| holder.client.id == id)
     }
 
-    /// Holders of the restart lock, and rejections that no machine shows.
+    /// Returns notes on the holders of the restart lock, and rejections that no machine shows.
     pub(crate) fn notes(&self) -> Vec<String> {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let holders = self.overview.holders.iter().map(|holder| match (&holder.name, now.saturating_sub(holder.since) / 60) {

@@ -1,4 +1,4 @@
-//! What a newer release stored is refused and left unchanged.
+//! Tests that files from a newer release are rejected and left unchanged.
 
 use super::Home;
 

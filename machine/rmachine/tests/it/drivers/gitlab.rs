@@ -62,7 +62,7 @@ fn run_job(home: &Home, name: &str) {
     assert_eq!(tokio::runtime::Runtime::new().unwrap().block_on(request).unwrap().0, 200);
 }
 
-/// The runner skips a machine that has no record or cannot be inspected.
+/// Removes a machine as GitLab Runner does. The runner skips a machine that has no record or cannot be inspected.
 fn remove(home: &Home, name: &str, is_draining: bool) {
     if !home.machine(name).join("config.json").exists()
         || home.run(&format!("{FIRST} inspect {name}")).code != 0

@@ -4,7 +4,7 @@ use machine_testbed::write_program;
 
 use super::Home;
 
-/// A driver whose `create` runs this shell command, and that logs its requests.
+/// Installs a driver whose `create` runs this shell command, and that logs its requests.
 fn with_driver(create: &str) -> Home {
     let home = Home::new();
     let script = r#"#!/bin/sh

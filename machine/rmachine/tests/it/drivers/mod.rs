@@ -109,7 +109,7 @@ impl Home {
         serde_json::from_str(&crate::read(&self.machine(file))).unwrap()
     }
 
-    /// Leaves of a machine what docker-machine would have stored, with these fields of the driver.
+    /// Reduces a machine's files to what docker-machine would have stored, with these driver fields.
     fn downgrade(&self, name: &str, mut driver: Value) {
         let (dir, record) = (self.machine(name), self.read_json(&format!("{name}/config.json")));
         for key in ["IPAddress", "SSHUser", "SSHPort"] {

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-/// What the first group matches stays, and the rest is replaced.
+/// The patterns of secrets. The text that the first group matches stays, and the rest of the match is replaced.
 const PATTERNS: [&str; 7] = [
     r#"()-----BEGIN [A-Z ]*PRIVATE KEY-----[^"]*?(?:-----END [A-Z ]*-----|\z)"#,
     r"(SWMTKN-|SWMKEY-|RMUSER-|AGE-SECRET-KEY-)[A-Za-z0-9+/_-]+",
@@ -15,7 +15,7 @@ const PATTERNS: [&str; 7] = [
     r#"(?im)^([^"\n]*command line(?::| parameters) ).*"#,
     r#"(?i)((?:password|passwd|secret|token|credential|[_-]key)[a-z_-]*(?:=|\\?": ?\\?"))[^\s"\\]+"#,
 ];
-/// As in `password="two words"`, in a log or inside a string of JSON.
+/// The pattern of a quoted secret, as in `password="two words"`, in a log or inside a string of JSON.
 const QUOTED: &str =
     r#"(?i)((?:password|passwd|secret|token|credential|[_-]key)[a-z_-]*=\\?")[^"\\\n,][^"\\\n]*"#;
 

@@ -89,7 +89,7 @@ pub(super) fn issue(
     Ok(())
 }
 
-/// A new certificate, its serial number, and a client that presents it.
+/// Issues a certificate, and returns it with its serial number, and a client that presents it.
 fn sign(ca: &str, ca_key: &str, args: &Issue) -> Result<(Pair, Issued, Tls), Box<dyn Error>> {
     let (now, life) = (OffsetDateTime::now_utc(), time::Duration::days(args.days.into()));
     let pair = Authority::load(ca, ca_key)?.issue_to_application(&args.name, &args.prefix, now, life)?;

@@ -1,4 +1,4 @@
-//! One fault at a time on a workstation that is well.
+//! Tests one fault at a time on an otherwise healthy workstation.
 
 use time::{Duration, OffsetDateTime};
 

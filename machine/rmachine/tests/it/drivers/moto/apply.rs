@@ -3,7 +3,7 @@
 use super::IMPORT_BUSYBOX;
 use super::rig::Cloud;
 
-/// The anchor `server` is put before it.
+/// The cluster file's machines. The YAML anchor `server` is prepended to this text.
 const MACHINES: &str = "name: prod
 release: current
 machines:
@@ -12,7 +12,7 @@ machines:
 const WORK: &str = "stacks: { shop: { files: compose.yaml, resolve-image: never } }
 units: [web@1.service, web@.service, main.service, { file: job.service, state: loaded }]
 ";
-/// Services that are deployed although nothing of them keeps running.
+/// Services that are deployed although none of their tasks keeps running.
 const WITHOUT_TASKS: &str = "once: { image: box, command: [busybox, echo], deploy: { restart_policy: { condition: on-failure } } }, \
     nowhere: { image: box, deploy: { mode: global, placement: { constraints: [node.hostname==z] } } }";
 const COMPOSE: &str = "x-service: &service
@@ -268,7 +268,7 @@ kubernetes: {{ dir: ../../kubernetes }}",
     apply(&cloud, "", "update Kubernetes");
 }
 
-/// A workstation with this file in the directory `git`.
+/// Starts a workstation with this file in the directory `git`.
 fn start(file: &str) -> Option<Cloud> {
     let cloud = Cloud::start_with("hetzner.py")?;
     let server = format!(

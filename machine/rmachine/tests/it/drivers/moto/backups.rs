@@ -5,7 +5,7 @@ use super::rig::Cloud;
 /// The workstation, as the hosts reach it.
 const ADDRESS: &str = "198.51.100.2";
 const CREDENTIALS: &str = "AWS_ACCESS_KEY_ID=operator AWS_SECRET_ACCESS_KEY=bucket-secret";
-/// SeaweedFS's own view of the place, which needs no signature.
+/// SeaweedFS's own URL of the backups, which needs no signature.
 const FILES: &str = "http://127.0.0.1:8888/buckets/backups/prod";
 const DOCKER: &str = "eval docker $(rmachine config a)";
 const IMPORT_BUSYBOX: &str = "tar -C /usr -c bin/busybox | docker import - localhost/box";

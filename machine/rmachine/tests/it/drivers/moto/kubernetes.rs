@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use super::rig::Cloud;
 
-/// What the steps need of their rig, and a root file system for their images.
+/// The script that provides the steps' tools, and a root file system for their images.
 const TOOLS: &str = r#"ln -s ../kubernetes/kubectl ../kubernetes/helm tools
 cat > tools/on <<'END'
 #!/bin/bash
@@ -108,7 +108,7 @@ fn a_rotation_ends_old_credentials_and_keeps_pods_and_backups() {
     assert_eq!(cloud.ok(&old_credentials), "401\n401");
 }
 
-/// The checkout may be closed to other users, so all is mounted or copied.
+/// Adds the tools by mounting or copying them, since other users may be unable to read the checkout.
 pub(super) fn add_tools(cloud: &Cloud) {
     let find = |name| test_kit::installed(name).unwrap().canonicalize().unwrap();
     let current = find("kube-apiserver").with_file_name("");
@@ -138,7 +138,7 @@ fn run(cloud: &Cloud, steps: &str) {
     ));
 }
 
-/// The new flag restarts the API servers even if the version stays.
+/// Checks that pods survive an upgrade. The new flag restarts the API servers even if the version stays.
 fn an_upgrade_keeps_the_pods(cloud: &Cloud) {
     let containers = "kubectl get pods -n before-loss -o jsonpath={..containerID}";
     let before = cloud.ok(containers);
@@ -158,7 +158,7 @@ fn a_backup_is_restored(cloud: &Cloud) {
     cloud.eventually("kubectl exec -n before-loss client -- wget -qO- web/cgi-bin/who");
 }
 
-/// The pod begins on `d`, which has its image only from another manager.
+/// Checks that removing a node moves its pod. The pod begins on `d`, which has its image only from another manager.
 fn a_removed_node_is_drained(cloud: &Cloud) {
     let node = "kubectl rollout status --timeout=120s deployment/mover >&2; kubectl get pods -o jsonpath={..spec.nodeName}";
     cloud.ok("kubectl cordon b c; kubectl create deployment mover --image=tools:1");

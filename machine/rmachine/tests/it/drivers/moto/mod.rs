@@ -16,7 +16,7 @@ mod workstations;
 
 use rig::Cloud;
 
-/// Runs once rmachine waits for it, and ends that session as a restart of sshd would.
+/// A user-data script that runs once rmachine waits for it, and ends that session as a restart of sshd would.
 const USER_DATA: &str = r#"until test -e /run/waited-for; do sleep 0.1; done
 kill $(ps -o pid= --ppid $(ps -o pid= --ppid $(cat /run/sshd.pid) | xargs | tr ' ' ,))
 test -e /opt/rmachine || touch /run/was-first
@@ -98,7 +98,7 @@ fn an_overlay_carries_traffic(cloud: &Cloud) {
     cloud.eventually("rmachine ssh b docker run --rm --network net box busybox ping -c 1 -w 5 one");
 }
 
-/// As after a nightly schedule.
+/// Checks that rmachine follows an instance to a new address, as after a scheduled nightly stop.
 fn a_new_address_is_followed(cloud: &Cloud, name: &str) {
     let id = cloud.ok(&format!("rmachine inspect -f {{{{.Driver.ProviderId}}}} {name}"));
     for action in ["Stop", "Start"] {

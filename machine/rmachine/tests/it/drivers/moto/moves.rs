@@ -4,7 +4,7 @@ use super::rig::Cloud;
 
 const ADDRESSES: &str = "for name in a b c d; do rmachine ip $name; done | xargs";
 const HEALTHY: &str = "rmachine status --cluster home";
-/// The user, as on our image.
+/// The user data that renames the login user to `core`, as on our image.
 const USER_DATA: &str = "sed -i s/^ubuntu/core/ /etc/passwd /etc/shadow /etc/sudoers";
 
 #[test]
@@ -69,7 +69,7 @@ fn the_workstation_follows_its_machines_to_new_addresses() {
     each_machine_answers(&cloud);
 }
 
-/// Hosts at 10.7.0.N, whose user `core` accepts the file `key`.
+/// Starts hosts at 10.7.0.N, whose user `core` accepts the file `key`.
 pub(super) fn start_hosts(cloud: &Cloud, hosts: &[(&str, u8)]) {
     cloud.ok("ssh-keygen -q -t ed25519 -N '' -f key");
     cloud.configure("ip link add lan up type bridge; ip address add 10.7.0.254/24 dev lan");
@@ -88,7 +88,7 @@ pub(super) fn start_hosts(cloud: &Cloud, hosts: &[(&str, u8)]) {
     }
 }
 
-/// Managers of the drivers `metal` and `generic`, and a worker of the driver `joined`.
+/// Creates a cluster with managers of the drivers `metal` and `generic`, and a worker of the driver `joined`.
 fn create_cluster(cloud: &Cloud) {
     let docker = test_kit::installed("docker-current").expect("the setup provides the Docker client");
     std::fs::create_dir(cloud.path("tools")).unwrap();

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 const ENDPOINT: &str = "http://127.0.0.1:5000";
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// The checkout may be closed to other users, so its programs are mounted. The program to install is a script that runs
-/// the real one, which saves copying a debug build.
+/// The script that starts the rig. The checkout may be closed to other users, so its programs are mounted. The program
+/// to install is a script that runs the real one, which saves copying a debug build.
 const START: &str = r#"chmod 755 .; mkdir -p bin home/.aws; mount --bind "$PROGRAMS" bin
 printf '#!/bin/bash\nexec -a "${0##*/}" %s/bin/hostbox "$@"\n' "$PWD" > hostbox
 printf '[default]\naws_access_key_id = a\naws_secret_access_key = s\n' > home/.aws/credentials
@@ -68,7 +68,7 @@ impl Cloud {
         self.dir.path().join(name)
     }
 
-    /// For the hosts' containers.
+    /// Returns the cgroup for the hosts' containers.
     pub(super) fn cgroup(&self) -> String {
         format!("rmtest-{}", self.dir.path().file_name().unwrap().display())
     }
@@ -128,7 +128,7 @@ impl Cloud {
         output.out.trim().to_owned()
     }
 
-    /// The script's last command must print this, on either stream.
+    /// Asserts that the script's last command prints `text`, on either stream.
     #[track_caller]
     pub(super) fn prints(&self, script: &str, text: &str) {
         let output = self.ok(&format!("{script} 2>&1"));
@@ -151,12 +151,12 @@ impl Cloud {
         texts(&self.request(action), element)
     }
 
-    /// The id of an image for amd64.
+    /// Returns the id of an image for amd64.
     pub(super) fn image(&self) -> String {
         self.ec2("DescribeImages&Filter.1.Name=architecture&Filter.1.Value.1=x86_64", "imageId").remove(0)
     }
 
-    /// The sorted sources from which the security groups that match a filter admit a port.
+    /// Returns the sorted sources from which the security groups that match a filter admit a port.
     pub(super) fn sources(&self, filter: &str, value: &str, port: u16) -> Vec<String> {
         let groups =
             self.request(&format!("DescribeSecurityGroups&Filter.1.Name={filter}&Filter.1.Value.1={value}"));

@@ -32,7 +32,7 @@ fn a_token_does_not_take_a_workers_id(cloud: &Cloud) {
     ));
 }
 
-/// `ls` gives a cluster two seconds, which a busy computer may exceed.
+/// Waits until `ls` lists these machines. `ls` gives a cluster two seconds, which a busy computer may exceed.
 fn lists(cloud: &Cloud, path: &str, names: &str) {
     cloud.eventually(&format!(
         r#"test "$(rmachine -s {path} ls --format {{{{.Name}}}} | xargs)" = '{names}'"#
@@ -46,7 +46,7 @@ fn create_at_hetzner(cloud: &Cloud) -> String {
     )
 }
 
-/// `rm` holds the lock while it waits for its answer.
+/// Checks that commands wait for the cluster's lock. `rm` holds the lock while it waits for its answer.
 fn commands_take_turns(cloud: &Cloud) {
     cloud.ok("mkfifo answer; USER=ann rmachine rm w <> answer > /dev/null 2>&1 & echo $! > pid");
     cloud.eventually("rmachine -s copy status --cluster prod 2>&1 | grep 'ann on .* has been running .rm.'");

@@ -7,10 +7,11 @@ use access_core::table::{Api, permit};
 
 use super::Cloud;
 
-/// These answers do not end by themselves.
+/// The routes whose responses stream without end.
 const STREAMS: [&str; 5] =
     ["events", "/dashboard/api/rows", "/dashboard/api/watch", "/v3/watch", "/v3/election/observe"];
-/// Complete enough for each call of the store to get as far as its check of rights. The lease does not exist.
+/// A request body that is complete enough for each call of the store to get as far as its check of rights. The lease
+/// does not exist.
 const STORE_BODY: &str = r#"{"key":"YQ==","name":"YQ==","role":"a","lease":7,"leader":{"key":"YQ==","rev":1},
     "perm":{"key":"YQ=="},"create_request":{"key":"YQ=="},"success":[{"request_put":{"key":"YQ=="}}]}"#;
 /// curl's exit codes for a handshake, a tunnel or a connection that the server has ended.
@@ -18,8 +19,8 @@ const ENDED: [&str; 4] = ["35", "52", "55", "56"];
 const KUBED_REFUSALS: [&str; 4] =
     ["only the certificate of a machine", "was removed from the cluster", "is not a manager", " alert "];
 
-/// A directory of the workstation with the best keys that somebody has for each port: `cluster.pem`, `engine.pem`,
-/// `kubernetes.pem`, `ssh-manager` and `ssh-worker`.
+/// A directory of the workstation with the best keys that one kind of client has for each port: `cluster.pem`,
+/// `engine.pem`, `kubernetes.pem`, `ssh-manager` and `ssh-worker`.
 pub(super) struct Holder<'a> {
     cloud: &'a Cloud,
     name: &'a str,
@@ -58,7 +59,7 @@ impl<'a> Holder<'a> {
         Self { cloud, name }
     }
 
-    /// A line for each answer that is not as expected. A port that does not answer neither admits nor refuses.
+    /// Returns a line for each answer that is not as expected. A port that does not answer neither admits nor refuses.
     pub(super) fn try_routes(
         &self,
         api: Api,
@@ -148,7 +149,7 @@ impl<'a> Holder<'a> {
     }
 }
 
-/// curl's arguments for a route.
+/// Returns curl's arguments for a route.
 fn request(api: Api, base: &str, method: &str, pattern: &str) -> String {
     let path = pattern.replace("**", "*").replace('*', "absent");
     let prefix = match api {

@@ -9,9 +9,9 @@ use clients::Holder;
 
 use super::rig::Cloud;
 
-/// Kubernetes' DNS, which takes no credential.
+/// The port of kubernetes' DNS, which takes no credential.
 const OTHER_PORTS: [u16; 1] = [10053];
-/// A machine that may request this is gone afterwards.
+/// The route that removes the requesting machine if the request is allowed.
 const LEAVE: (&str, &str) = ("POST", "/swarm-node/leave");
 const FROM_WORKSTATION: &str = "IpPermissions.1.IpProtocol=tcp&IpPermissions.1.FromPort=0&IpPermissions.1.ToPort=65535\
     &IpPermissions.1.IpRanges.1.CidrIp=198.51.100.0/24";
@@ -111,7 +111,7 @@ fn unlisted_ports(cloud: &Cloud) -> Vec<String> {
     listeners.lines().filter(is_unlisted).map(|listener| format!("{listener} has no row")).collect()
 }
 
-/// A line for each answer that differs from the table.
+/// Returns a line for each answer that differs from the table.
 fn compare(holder: &Holder<'_>, rights: Rights) -> Vec<String> {
     let mut wrong = Vec::new();
     for row in ROWS {

@@ -34,7 +34,7 @@ fn check_engine() {
     }
 }
 
-/// The routers that match a method and the segments of a path.
+/// Checks the routers that match a method and the segments of a path.
 fn check_arms() {
     for (api, base, file) in [
         (Api::Docker, "", "fleetd/swarm/swarm-control/src/api/mod.rs"),
@@ -91,7 +91,7 @@ fn check_store() {
     }
 }
 
-/// A file of the project, without its tests.
+/// Reads a file of the project, without its tests.
 fn source(file: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(file);
     fs::read_to_string(path).unwrap().split("mod tests {").next().unwrap().to_owned()
@@ -108,7 +108,7 @@ fn quoted(text: &str) -> Vec<&str> {
     text.split('"').skip(1).step_by(2).collect()
 }
 
-/// The two halves of each `match` arm whose pattern is a pair.
+/// Returns the two halves of each `match` arm whose pattern is a pair.
 fn arms(source: &str) -> Vec<(&str, &str)> {
     some(source.lines().filter_map(|line| {
         let arm = line.trim().strip_prefix('(')?;
@@ -116,7 +116,7 @@ fn arms(source: &str) -> Vec<(&str, &str)> {
     }))
 }
 
-/// A variable in the pattern becomes `*`.
+/// Converts a router's pattern into a path. A variable in the pattern becomes `*`.
 fn path(base: &str, pattern: &str) -> String {
     let segments = pattern.split(',').filter(|it| *it != "None").map(|it| quoted(it).pop().unwrap_or("*"));
     segments.filter(|it| !it.is_empty()).fold(base.to_owned(), |path, segment| format!("{path}/{segment}"))
@@ -131,7 +131,7 @@ fn assert_listed(api: Api, method: &str, path: &str) {
     assert!(is_listed, "{method} {path} has no row in access-core's table");
 }
 
-/// With any method, if none is given.
+/// Asserts that a listed route begins with `start`. An empty `method` matches any method.
 fn assert_begins_a_route(apis: &[Api], method: &str, start: &str) {
     let is_listed = routes(apis).any(|it| it.0.starts_with(method) && it.1.starts_with(start));
     assert!(is_listed, "{method} {start} has no row in access-core's table");
