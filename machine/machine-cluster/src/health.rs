@@ -17,6 +17,8 @@ use crate::liveness::Liveness;
 /// The timeout for an engine's `/info`. A manager without a quorum takes up to three seconds.
 const INFO_TIMEOUT: Duration = Duration::from_secs(4);
 const SSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// The start of each warning in an engine's `/info`.
+const WARNING_PREFIX: &str = "WARNING: ";
 
 /// What the fleetd of each machine reports.
 #[derive(Default)]
@@ -66,8 +68,7 @@ impl Reports {
         let query = &|name: &MachineName| {
             let mut problems = of_engine(&engine_info(&Machine::load(context, name).ok()?));
             // One slow request: the store has a leader, and this machine's fleetd reports no lag.
-            problems.retain(|it| !it.contains("does not have a leader"));
-            problems.retain(|it| !it.starts_with("This node does not reach the swarm's store (no answer"));
+            problems.retain(|it| !fleet_api::health::is_store_timeout(it));
             Some((name.clone(), problems))
         };
         let running = probed.iter().filter(|(_, it)| it.state == Some(State::Running)).map(|(name, _)| name);
@@ -136,12 +137,13 @@ pub fn engine_info(machine: &Machine) -> Value {
 
 fn warnings(info: &Value) -> impl Iterator<Item = &str> {
     let warnings = info["Warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    warnings.filter_map(|it| it.strip_prefix("WARNING: "))
+    warnings.filter_map(|it| it.strip_prefix(WARNING_PREFIX))
 }
 
 /// Returns the error of a machine's swarm node, and the warnings of full or damaged disks.
 fn of_engine(info: &Value) -> Vec<String> {
-    let disks = warnings(info).filter(|it| it.starts_with("The disk of "));
+    let disk_prefix = engine_node_api::DISK_FULL.trim_start_matches(WARNING_PREFIX);
+    let disks = warnings(info).filter(|it| it.starts_with(disk_prefix));
     info["Swarm"]["Error"]
         .as_str()
         .filter(|it| !it.is_empty())

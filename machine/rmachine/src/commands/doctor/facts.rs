@@ -70,6 +70,7 @@ pub(super) enum Kvm {
 }
 
 /// Why the store, a machine or an engine could not be examined.
+#[derive(Debug)]
 pub(super) enum ProbeError {
     TimedOut,
     /// One side of the TLS connection to an engine rejected the other's certificate.
