@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use fleet_api::health::{STORE_SILENT, is_store_timeout};
 use machine_control::context::Context;
 use machine_control::machine::Machine;
 use machine_control::{engine, ssh};
@@ -68,7 +69,7 @@ impl Reports {
         let query = &|name: &MachineName| {
             let mut problems = of_engine(&engine_info(&Machine::load(context, name).ok()?));
             // One slow request: the store has a leader, and this machine's fleetd reports no lag.
-            problems.retain(|it| !fleet_api::health::is_store_timeout(it));
+            problems.retain(|it| !is_store_timeout(it) && !it.starts_with(STORE_SILENT));
             Some((name.clone(), problems))
         };
         let running = probed.iter().filter(|(_, it)| it.state == Some(State::Running)).map(|(name, _)| name);
