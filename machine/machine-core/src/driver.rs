@@ -96,8 +96,8 @@ pub trait Driver: Send {
 
     // Optional: further steps of the life cycle, and details of the machine.
 
-    /// Creates what needs no config, so that the machine's address is known before its certificate is issued.
-    /// [`Self::create`] does the same if this was not called.
+    /// Creates the resources that need no config, so that the machine's address is known before its certificate is
+    /// issued. [`Self::create`] does the same if this was not called.
     fn allocate(&mut self, _session: &Session<'_>) -> Result<(), DriverError> {
         Ok(())
     }
@@ -193,7 +193,7 @@ pub trait Driver: Send {
 
     // Optional: virtual machines on this workstation.
 
-    /// Why the machine's CPU was emulated at its last start, if it was.
+    /// Returns why the machine's CPU was emulated at its last start, if it was.
     fn emulation_reason(&self) -> Option<String> {
         None
     }
@@ -295,16 +295,16 @@ pub trait Driver: Send {
     }
 }
 
-/// Where a machine is kept.
+/// A machine's location in the store, and its identity.
 #[derive(Clone, Debug)]
 pub struct MachineDir {
-    /// The store, absolute.
+    /// The absolute path of the store.
     pub store: PathBuf,
-    /// The machine's directory in it, absolute. It belongs to the machine alone.
+    /// The absolute path of the machine's directory, which belongs to this machine alone.
     pub dir: PathBuf,
-    /// Its name.
+    /// The machine's name.
     pub name: MachineName,
-    /// Its identity, which outlives every name and process.
+    /// The machine's id, which outlives every name and process.
     pub id: Uuid,
 }
 
@@ -314,26 +314,26 @@ pub struct MachineDir {
 pub type Place = MachineDir;
 
 impl MachineDir {
-    /// The machine's directory as the store names it.
+    /// Returns the machine's directory relative to the store.
     #[must_use]
     pub fn relative_dir(&self) -> PathBuf {
         self.dir.strip_prefix(&self.store).map_or_else(|_| self.dir.clone(), Path::to_path_buf)
     }
 }
 
-/// What every driver call needs to know of its surroundings.
+/// The context of a driver call.
 pub struct Session<'a> {
-    /// Where the machine is kept.
+    /// The machine's location in the store.
     pub place: &'a MachineDir,
-    /// Receives progress events.
+    /// The observer that receives progress events.
     pub observer: &'a dyn Observer,
-    /// Set when the user interrupts the command.
+    /// The flag that is set when the user interrupts the command.
     pub cancel: &'a Cancel,
     /// How long a machine may take from power on to ready.
     pub ready_limit: Duration,
 }
 
-/// A flag that means: stop, clean up, return [`ErrorKind::Cancelled`].
+/// A flag that tells a call to stop, clean up and return [`ErrorKind::Cancelled`].
 #[derive(Clone, Debug, Default)]
 pub struct Cancel {
     cancelled: Arc<AtomicBool>,
@@ -345,13 +345,13 @@ impl Cancel {
         self.cancelled.store(true, Ordering::SeqCst);
     }
 
-    /// Whether it is set.
+    /// Returns whether the flag is set.
     #[must_use]
     pub fn is_cancelled(&self) -> bool {
         self.cancelled.load(Ordering::SeqCst)
     }
 
-    /// An error once it is set.
+    /// Fails if the flag is set.
     pub fn check(&self) -> Result<(), DriverError> {
         if self.is_cancelled() { Err(DriverError::cancelled()) } else { Ok(()) }
     }
@@ -363,30 +363,30 @@ pub trait Observer: Sync {
     fn notice(&self, event: Event);
 }
 
-/// Something worth showing while a call runs.
+/// A progress event to show while a call runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// rmachine or a driver did something; a short sentence.
+    /// A short message about a step that rmachine or a driver has performed.
     Step(String),
-    /// The machine itself came this far.
+    /// The machine has reported a boot stage.
     Stage {
-        /// How far.
+        /// The stage that the machine has reached.
         stage: Stage,
-        /// Milliseconds since its kernel started, by its own clock.
+        /// Milliseconds since the machine's kernel started, by its own clock.
         uptime_ms: u64,
-        /// What a person may want to know of it, or empty.
+        /// Details of the stage for the user, or empty.
         detail: String,
     },
-    /// Something is wrong, yet it goes on; a sentence.
+    /// A message about a problem that does not stop the call.
     Warning(String),
 }
 
-/// Where an ssh server is.
+/// The address of an ssh server, and the user to log in as.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SshEndpoint {
-    /// Address or name.
+    /// The server's address or host name.
     pub host: String,
-    /// TCP port.
+    /// The server's TCP port.
     pub port: u16,
     /// User to log in as.
     pub user: String,
@@ -415,7 +415,7 @@ impl fmt::Display for Protocol {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Forward {
-    /// Transport.
+    /// The transport protocol.
     pub protocol: Protocol,
     /// Address on this workstation.
     pub host_address: IpAddr,
