@@ -41,7 +41,7 @@ pub struct Device {
 }
 
 impl Device {
-    /// Opens it for reading and writing.
+    /// Opens a device or file for reading and writing.
     pub fn open(path: &Path) -> io::Result<Self> {
         let mut file = File::options().read(true).write(true).open(path)?;
         let mut sector_size: libc::c_uint = 512;

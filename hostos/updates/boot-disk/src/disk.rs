@@ -17,7 +17,7 @@ pub(crate) const BOOT_VOLUME: Volume = Volume { extent: layout::BOOT, label: lay
 
 pub(crate) const SCRIPT: &[u8] = include_bytes!("grub.cfg");
 
-/// Unwritten pages cannot be reclaimed, so they are synced after this many bytes.
+/// The number of bytes written between syncs. Syncing matters because dirty pages cannot be reclaimed.
 const SYNC_INTERVAL: u64 = 8 * MIB;
 
 /// An installed disk.
@@ -27,7 +27,7 @@ pub struct BootDisk<M> {
 }
 
 impl<M: Medium> BootDisk<M> {
-    /// Fails with [`DiskError::NotInstalled`] unless an installation on `medium` has finished.
+    /// Opens a boot disk. Fails with [`DiskError::NotInstalled`] unless an installation on `medium` has finished.
     pub fn open(medium: M) -> Result<Self, DiskError> {
         if is_installed(&medium)? { Ok(Self { medium }) } else { Err(DiskError::NotInstalled) }
     }
@@ -37,13 +37,13 @@ impl<M: Medium> BootDisk<M> {
         self.medium
     }
 
-    /// What the loader will read. Like the loader, it takes a damaged block for one that boots slot A.
+    /// Reads the boot loader's state. As in the loader, a damaged block means that slot A boots.
     pub fn state(&self) -> Result<BootState, DiskError> {
         let sector = self.medium.read_at(512, self.environment()?)?;
         Ok(BootState::parse(&sector).unwrap_or_else(|| BootState::new(Slot::A)))
     }
 
-    /// Changes what the loader will read, atomically and durably.
+    /// Changes the boot loader's state, atomically and durably.
     pub fn change_state(&mut self, change: impl FnOnce(&mut BootState)) -> Result<(), DiskError> {
         let mut state = self.state()?;
         change(&mut state);
@@ -51,7 +51,7 @@ impl<M: Medium> BootDisk<M> {
         Ok(self.medium.commit(&state.to_sector()?, offset)?)
     }
 
-    /// Gives the loader this release's script, atomically and durably. Returns whether it had another one.
+    /// Installs this release's script for the boot loader, atomically and durably. Returns whether the script changed.
     pub fn renew_script(&mut self) -> Result<bool, DiskError> {
         BOOT_VOLUME.replace(&mut self.medium, &["efi", "debian", "grub.cfg"], SCRIPT)
     }
@@ -76,7 +76,7 @@ impl<M: Medium> BootDisk<M> {
         Ok(BOOT_VOLUME.read(&self.medium, REQUEST)?.map(|id| String::from_utf8_lossy(&id).into_owned()))
     }
 
-    /// Makes a copy of an image a disk of its own: gives it an id, and extends the state partition to its end.
+    /// Gives a disk that was copied from an image its own id, and extends the state partition to the disk's end.
     /// Returns whether the partition table changed.
     pub fn adopt(&mut self) -> Result<bool, DiskError> {
         if self.state()?.disk.is_empty() {
@@ -85,20 +85,20 @@ impl<M: Medium> BootDisk<M> {
         Ok(gpt::grow(&mut self.medium)?)
     }
 
-    /// The release in a slot, by its manifest alone.
+    /// Returns the release in a slot, reading only its manifest.
     pub fn release(&self, slot: Slot) -> Result<Release, DiskError> {
         let volume = slot_volume(slot);
         let manifest = if volume.exists(&self.medium)? { volume.read(&self.medium, MANIFEST)? } else { None };
         Release::new(Path::new(""), manifest.ok_or(DiskError::EmptySlot(slot))?)
     }
 
-    /// Where the root filesystem of a slot is.
+    /// Locates the root filesystem of a slot.
     pub fn root(&self, slot: Slot) -> Result<Extent, DiskError> {
         let file = self.file(slot, ROOT)?;
         Ok(Extent { start: file.start + ROOT_OFFSET, size: file.size.saturating_sub(ROOT_OFFSET) })
     }
 
-    /// The release in a slot, after comparing its files with its manifest.
+    /// Verifies a slot's files against its manifest, and returns the release.
     pub fn verify(&self, slot: Slot) -> Result<Release, DiskError> {
         let release = self.release(slot)?;
         self.compare(slot, &release).map(|()| release)

@@ -23,16 +23,16 @@ pub enum DiskError {
     /// The release of this version predates boot disks.
     #[error("release {0} has no boot loader and cannot boot from a disk; use a newer image")]
     NoLoader(String),
-    /// The disk has only so many bytes.
+    /// The disk is too small. The value is its size in bytes.
     #[error("a disk of {} MiB is too small: it needs at least {} MiB", .0 >> 20, crate::MINIMUM_SIZE >> 20)]
     TooSmall(u64),
-    /// The files do not fit into their partition of so many bytes.
+    /// The files do not fit into their partition. The value is its size in bytes.
     #[error("the files are too large for their partition of {} MiB", .0 >> 20)]
     TooLarge(u64),
-    /// It holds something else.
+    /// The medium is not a boot disk.
     #[error("it is not a boot disk of rmachine")]
     NotInstalled,
-    /// The slot was never written, or not to its end.
+    /// The slot was never written completely.
     #[error("slot {0} holds no release")]
     EmptySlot(Slot),
     /// The slot does not read back as it was written.

@@ -10,7 +10,7 @@ use crate::{DiskError, Extent, Medium};
 
 /// Every volume is divided into this many clusters, which makes it FAT16 at any size.
 const CLUSTERS: u64 = 8192;
-/// Bytes of each of: the reserved sectors, both allocation tables, the root directory.
+/// The size in bytes of each metadata region: the reserved sectors, each allocation table and the root directory.
 const REGION: u64 = 2 * CLUSTERS;
 const FIRST_CLUSTER: u64 = 2;
 const ENTRY: usize = 32;
@@ -23,7 +23,7 @@ const VOLUME_LABEL: u8 = 0x08;
 const DIRECTORY: u8 = 0x10;
 const FILE: u8 = 0x20;
 
-/// What a directory holds.
+/// An entry of a directory.
 pub(crate) enum Node<'a> {
     File(&'a str, &'a [u8]),
     /// A file of this size, which the caller fills.
@@ -31,7 +31,7 @@ pub(crate) enum Node<'a> {
     Directory(&'a str, &'a [Node<'a>]),
 }
 
-/// A partition that holds a volume, or will.
+/// The partition of an existing or planned FAT volume.
 #[derive(Clone, Copy)]
 pub(crate) struct Volume {
     pub(crate) extent: Extent,
@@ -58,7 +58,7 @@ impl Volume {
         Ok(plan)
     }
 
-    /// Writes the boot sector, with which the volume exists.
+    /// Writes the boot sector, which makes the volume valid.
     pub(crate) fn commit(self, medium: &mut impl Medium) -> io::Result<()> {
         let sector = medium.sector_size();
         let region = ((REGION / sector) as u16).to_le_bytes();
@@ -90,12 +90,12 @@ impl Volume {
         medium.commit(&[0; REGION as usize], self.extent.start)
     }
 
-    /// Where a file of the root directory is.
+    /// Locates a file in the root directory.
     pub(crate) fn find(self, medium: &impl Medium, name: &str) -> io::Result<Option<Extent>> {
         self.find_below(medium, &[name])
     }
 
-    /// Where the file with this path is.
+    /// Locates a file by its path.
     pub(crate) fn find_below(self, medium: &impl Medium, path: &[&str]) -> io::Result<Option<Extent>> {
         let mut found = Extent { start: self.region(3), size: REGION };
         for name in path {
@@ -123,7 +123,7 @@ impl Volume {
         self.find(medium, name)?.map(|file| medium.read_at(file.size as usize, file.start)).transpose()
     }
 
-    /// As [`Self::replace`], for a file of the root directory. One that is missing is first created empty.
+    /// Replaces a file in the root directory by [`Self::replace`]. A missing file is first created empty.
     pub(crate) fn write(self, medium: &mut impl Medium, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
         if self.find(medium, name)?.is_none() {
             let mut sector = medium.read_at(512, self.region(3))?;
@@ -206,7 +206,7 @@ impl Volume {
 }
 
 impl Plan {
-    /// Replaces what the partition held with everything but the boot sector and the reserved files.
+    /// Overwrites the partition with the planned volume, except for the boot sector and the reserved files.
     pub(crate) fn write(&self, medium: &mut impl Medium) -> io::Result<()> {
         self.volume.erase(medium)?;
         self.writes.iter().try_for_each(|(offset, bytes)| medium.write_at(bytes, *offset))

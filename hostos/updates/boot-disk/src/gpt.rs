@@ -1,4 +1,5 @@
-//! The GUID partition table of a boot disk. It follows from the disk's GUID and size, so growing is writing it again.
+//! The GUID partition table of a boot disk. The table depends only on the disk's GUID and size, so it is simply
+//! rewritten when the disk grows.
 
 use std::io;
 
@@ -21,13 +22,13 @@ const GUID_OFFSET: usize = 56;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct EfiPartition {
-    /// Its place in the table, counted from 1.
+    /// The partition's number, counted from 1.
     pub number: u32,
-    /// Its start, in the disk's logical sectors.
+    /// The partition's start, in logical sectors.
     pub first_sector: u64,
-    /// Its length.
+    /// The partition's length, in logical sectors.
     pub sectors: u64,
-    /// Its own GUID, in the table's byte order.
+    /// The partition's GUID, in the table's byte order.
     pub guid: [u8; 16],
 }
 

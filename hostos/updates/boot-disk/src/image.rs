@@ -22,16 +22,17 @@ pub enum Format {
     Qcow2,
 }
 
-/// What image to write.
+/// The options for writing an image.
 #[derive(Clone, Debug, Default)]
 pub struct ImageOptions {
-    /// Its format.
+    /// The image's file format.
     pub format: Format,
-    /// Compress the file with gzip.
+    /// Whether to compress the file with gzip.
     pub gzip: bool,
-    /// Bytes of the disk, if more than [`MINIMUM_SIZE`]. A machine uses all of a larger disk that the image is copied to.
+    /// The disk's size in bytes, if more than [`MINIMUM_SIZE`]. If the image is copied to a larger disk, the machine
+    /// uses that whole disk.
     pub size: Option<u64>,
-    /// Added to the kernel arguments of every release.
+    /// Extra kernel arguments, which apply to every release.
     pub kernel_arguments: Vec<String>,
     /// An Ignition config for the first boot. It may hold secrets, so only the owner may read such an image.
     pub config: Option<Vec<u8>>,

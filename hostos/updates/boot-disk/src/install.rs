@@ -14,7 +14,8 @@ use crate::layout::{BIOS, CONFIG, ENVIRONMENT, MIB, REQUEST};
 use crate::medium::put;
 use crate::{BootDisk, DiskError, Extent, MINIMUM_SIZE, Medium, Release, gpt};
 
-/// Sector 0 during an installation. No firmware boots such a disk, and the next installation may overwrite it.
+/// The contents of sector 0 during an installation. No firmware boots such a disk, and the next installation may
+/// overwrite it.
 const UNFINISHED: &[u8] = b"rmachine: installation in progress\n";
 
 /// What a medium holds before an installation.
@@ -24,7 +25,7 @@ pub enum Content {
     Blank,
     /// A boot disk.
     Installed,
-    /// Something else.
+    /// Data other than a boot disk.
     Data,
 }
 
@@ -43,14 +44,15 @@ pub fn inspect(medium: &impl Medium) -> Result<Content, DiskError> {
     })
 }
 
-/// What distinguishes one installation from another.
+/// The options of an installation.
 #[derive(Clone, Debug, Default)]
 pub struct InstallOptions {
-    /// Added to the kernel arguments of every release.
+    /// Extra kernel arguments, which apply to every release.
     pub kernel_arguments: Vec<String>,
     /// An Ignition config for the first boot.
     pub config: Option<Vec<u8>>,
-    /// Make the state filesystem now. Otherwise the first boot makes it, when the disk's real size is known.
+    /// Whether to create the state filesystem now. Otherwise the first boot creates it, when the disk's real size is
+    /// known.
     pub format_state: bool,
 }
 
@@ -77,8 +79,8 @@ impl<M: Medium> Installation<M> {
         Self::write(medium, release, options, request, SHIM_FILE)
     }
 
-    /// As [`Self::begin`], for firmware without Secure Boot: it starts GRUB itself. Shim would hash GRUB all the same,
-    /// which takes an emulated CPU a second.
+    /// Like [`Self::begin`], but firmware without Secure Boot starts GRUB directly. Shim would still hash GRUB, which
+    /// takes a second on an emulated CPU.
     pub fn begin_without_shim(
         medium: M,
         release: &Release,
@@ -87,7 +89,7 @@ impl<M: Medium> Installation<M> {
         Self::write(medium, release, options, None, EFI_LOADER_FILE)
     }
 
-    /// `first` is the file of the release that UEFI firmware starts.
+    /// Writes the installation. `first` is the release's file that UEFI firmware starts.
     fn write(
         mut medium: M,
         release: &Release,
@@ -144,7 +146,8 @@ fn marked_sector(mark: &[u8]) -> [u8; 512] {
     sector
 }
 
-/// Clears both ends but for sector 0. Writing zeros over zeros would only make images larger.
+/// Clears both ends of the medium, except for sector 0. Skips ranges that are already zero, since writing them would
+/// only enlarge images.
 fn wipe_signatures(medium: &mut impl Medium) -> io::Result<()> {
     for start in ends(medium) {
         let offset = start.max(512);
@@ -156,7 +159,7 @@ fn wipe_signatures(medium: &mut impl Medium) -> io::Result<()> {
     Ok(())
 }
 
-/// GRUB's boot code and core, patched with the core's place as `grub-bios-setup` does.
+/// Returns GRUB's boot code and core, patched with the core's position as `grub-bios-setup` does.
 fn bios_loader(release: &Release) -> Result<(Vec<u8>, Vec<u8>), DiskError> {
     let mut boot_code = release.loader(BIOS_LOADER_FILE)?;
     if !(1024..BIOS.size as usize).contains(&boot_code.len()) {
@@ -173,7 +176,7 @@ fn bios_loader(release: &Release) -> Result<(Vec<u8>, Vec<u8>), DiskError> {
     Ok((boot_code, core))
 }
 
-/// In `efi/boot`: the program that firmware starts, and the one that shim starts.
+/// Returns two file names in `efi/boot`: the program that firmware starts, and the program that shim starts.
 pub(crate) fn efi_names(arch: Arch) -> [String; 2] {
     ["boot", "grub"].map(|stem| format!("{stem}{}.efi", arch.efi_suffix()))
 }

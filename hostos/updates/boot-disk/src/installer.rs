@@ -15,7 +15,7 @@ use crate::install::{arch_of, efi_names};
 use crate::layout::MIB;
 use crate::{DiskError, Extent, Medium as _, MemoryDisk, Release};
 
-/// In a release for amd64: GRUB's boot sector for hybrid media, followed by its El Torito image.
+/// The file in an amd64 release that holds GRUB's boot sector for hybrid media, followed by its El Torito image.
 pub const CD_LOADER_FILE: &str = "grub-cd.zst";
 
 /// The directory of the release on a medium.
@@ -23,23 +23,23 @@ pub const RELEASE_DIRECTORY: &str = "release";
 
 const LABEL_ARGUMENT: &str = "rmachine.install.medium";
 const EFI_VOLUME: Volume = Volume { extent: Extent { start: 0, size: 8 * MIB }, label: "RM-INSTALL" };
-/// The kernel cuts a longer command line short.
+/// The length at which the kernel truncates its command line.
 const COMMAND_LINE_LIMIT: usize = 2048;
 
 /// The content of a medium.
 #[non_exhaustive]
 pub struct Parts {
-    /// The label by which the installer finds it. It names the release.
+    /// The volume label, which names the release. The installer finds the medium by this label.
     pub label: String,
     /// The files, by their paths.
     pub files: BTreeMap<String, Vec<u8>>,
     /// A FAT filesystem for UEFI.
     pub efi: Vec<u8>,
-    /// The content of [`CD_LOADER_FILE`], where there is a BIOS.
+    /// The contents of [`CD_LOADER_FILE`], on architectures that have a BIOS.
     pub bios: Option<Vec<u8>>,
 }
 
-/// The label of the medium that a boot with this kernel command line came from.
+/// Extracts the boot medium's label from a kernel command line.
 #[must_use]
 pub fn booted_label(command_line: &str) -> Option<&str> {
     kernel_argument(command_line, LABEL_ARGUMENT)

@@ -1,10 +1,10 @@
-//! Where things are on a boot disk. Installed disks depend on every value here, and so does `grub.cfg`.
+//! The layout of a boot disk. Installed disks and `grub.cfg` depend on every value here.
 
 use update_core::Slot;
 
 pub(crate) const MIB: u64 = 1 << 20;
 
-/// Bytes of the smallest boot disk.
+/// The minimum size of a boot disk, in bytes.
 pub const MINIMUM_SIZE: u64 = 1024 * MIB;
 
 /// The number of the partition with the machine's state.
@@ -13,9 +13,9 @@ pub const STATE_PARTITION: u8 = 5;
 /// A range of a disk, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Extent {
-    /// Its offset.
+    /// The offset of the range.
     pub start: u64,
-    /// Its length.
+    /// The length of the range.
     pub size: u64,
 }
 

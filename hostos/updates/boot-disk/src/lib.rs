@@ -40,5 +40,5 @@ pub use wipe::Wipe;
 /// What the boot loader prints on the console before it starts an update on trial.
 pub const TRIAL_MESSAGE: &str = "rmachine: trying the update";
 
-/// Among the features of a manifest: its disks answer a hypervisor as QEMU's guest agent does.
+/// The manifest feature of releases whose disks answer a hypervisor as QEMU's guest agent does.
 pub const GUEST_AGENT_FEATURE: &str = "guest-agent";

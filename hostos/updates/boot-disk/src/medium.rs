@@ -1,14 +1,14 @@
-//! What a disk is written to, and a disk in memory.
+//! The interface to a boot disk's storage, and an implementation in memory.
 
 use std::collections::BTreeMap;
 use std::io;
 
 /// A block device, a file, or memory.
 pub trait Medium: ext4_format::Device {
-    /// Its size in bytes.
+    /// Returns the medium's size in bytes.
     fn size(&self) -> u64;
 
-    /// Bytes of a logical sector: 512 or 4096.
+    /// Returns the logical sector size in bytes: 512 or 4096.
     fn sector_size(&self) -> u64 {
         512
     }
@@ -52,7 +52,7 @@ impl MemoryDisk {
         blocks
     }
 
-    /// The same content on a disk that is `bytes` larger.
+    /// Enlarges the disk by `bytes`, keeping its contents.
     #[must_use]
     pub fn enlarged(self, bytes: u64) -> Self {
         Self { written: self.written, ..Self::new(self.size + bytes) }

@@ -10,12 +10,12 @@ use crate::medium::CLUSTER;
 use crate::{Medium as _, MemoryDisk};
 
 const CLUSTER_BITS: u32 = CLUSTER.ilog2();
-/// Clusters that one second-level table knows.
+/// The number of clusters that one second-level table maps.
 const PER_TABLE: usize = CLUSTER / 8;
-/// Clusters that the refcount block counts.
+/// The number of clusters that the refcount block covers.
 const COUNTED: usize = CLUSTER / 2;
 const HEADER_LENGTH: u32 = 104;
-/// In an entry of either table: nothing else refers to that cluster.
+/// The flag in a table entry that marks the only reference to a cluster.
 const SOLE: u64 = 1 << 63;
 
 impl MemoryDisk {
@@ -87,7 +87,7 @@ mod tests {
 
     use super::*;
 
-    /// What qemu-img says; nothing if it is not installed.
+    /// Runs qemu-img and returns its output, or `None` if it is not installed.
     fn qemu_img(words: &[&str], path: &Path) -> Option<String> {
         match Command::new("qemu-img").args(words).arg(path).output() {
             Ok(output) => {

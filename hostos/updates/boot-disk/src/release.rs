@@ -23,12 +23,12 @@ pub struct Release {
     text: Vec<u8>,
     manifest: Manifest,
     version: Version,
-    /// Set if the files are on a boot disk, whose device `dir` then is.
+    /// The files' locations, if the release is on a boot disk. `dir` is then that disk's device.
     on_disk: Option<on_disk::Files>,
 }
 
 impl Release {
-    /// The release in `dir`.
+    /// Opens the release in `dir`.
     pub fn open(dir: &Path) -> Result<Self, DiskError> {
         let path = dir.join(MANIFEST_FILE);
         Self::new(dir, fs::read(&path).map_err(|error| DiskError::Read(path, error))?)
@@ -59,31 +59,31 @@ impl Release {
         Ok(Self { dir: dir.to_owned(), text, manifest, version, on_disk: None })
     }
 
-    /// The directory with its files.
+    /// Returns the directory with the release's files.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Its manifest. Kernel and initramfs are among the files that it lists.
+    /// Returns the release's manifest, which always lists the kernel and the initramfs.
     #[must_use]
     pub fn manifest(&self) -> &Manifest {
         &self.manifest
     }
 
-    /// The bytes of its manifest, which signatures and digests cover.
+    /// Returns the manifest's bytes, which signatures and digests cover.
     #[must_use]
     pub fn manifest_bytes(&self) -> &[u8] {
         &self.text
     }
 
-    /// Its version, for comparisons.
+    /// Returns the release's version in a comparable form.
     #[must_use]
     pub fn version(&self) -> &Version {
         &self.version
     }
 
-    /// Its version with the digest of its manifest.
+    /// Returns the release's id: its version and its manifest's digest.
     #[must_use]
     pub fn id(&self) -> ReleaseId {
         ReleaseId { version: self.manifest.version.clone(), digest: hex::encode(Sha256::digest(&self.text)) }
@@ -126,7 +126,7 @@ impl Release {
         Ok(())
     }
 
-    /// The open file or device that holds a file of the release, and where in it that is.
+    /// Opens the file or device that holds one of the release's files, and returns it with the byte range to read.
     fn locate(&self, name: &str) -> std::io::Result<(File, Extent)> {
         if let Some(extent) = self.on_disk.as_ref().and_then(|files| files.payload.get(name)) {
             return Ok((File::open(&self.dir)?, *extent));

@@ -1,7 +1,7 @@
 //! A local machine without a boot disk reads its root from a read-only drive, which is the release's own file. It
 //! starts with the small initramfs of boot disks, so neither QEMU nor the kernel holds a copy of the root.
 
-/// Among the features of an image whose stage 1 finds that drive.
+/// The manifest feature of images whose stage 1 can find the root drive.
 pub const FEATURE: &str = "root-drive";
 
 /// The drive's serial number.

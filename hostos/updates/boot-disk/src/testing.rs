@@ -1,4 +1,4 @@
-//! For tests of this crate and its users: a release that has the right shape and boots nothing.
+//! A well-formed release that cannot boot, for the tests of this crate and its users.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,7 +18,7 @@ pub fn release(dir: &Path, version: &str) -> Result<Release, DiskError> {
     release_for(Arch::Amd64, dir, version)
 }
 
-/// The same for any architecture. That of amd64 names none, as the earliest releases do.
+/// Writes a test release for `arch`. Like the earliest releases, an amd64 release names no architecture.
 pub fn release_for(arch: Arch, dir: &Path, version: &str) -> Result<Release, DiskError> {
     let content = |name: &str, count| format!("{name} {version}\n").repeat(count).into_bytes();
     let mut contents =

@@ -1,7 +1,7 @@
 //! Resetting and erasing the disk that a machine runs from.
 //!
-//! Neither is possible while the state is mounted. So a command records the request on the boot partition, and PID 1
-//! fulfils it. The request goes last, and after a power cut the next boot begins again.
+//! Neither operation is possible while the state is mounted. So a command records the request on the boot partition,
+//! and PID 1 fulfils it. The request is removed last, so that the next boot starts again after a power cut.
 
 use hostos_api::state_format::UNFORMATTED;
 
@@ -13,13 +13,13 @@ use crate::{BootDisk, DiskError, Extent, Medium};
 /// Bytes that are erased between two reports of progress.
 const STEP: u64 = 1024 * MIB;
 
-/// What is to become of a disk.
+/// The kind of wipe that is requested for a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Wipe {
-    /// It loses its state, and boots with a new config.
+    /// The disk loses its state, and boots with a new config.
     Reset,
-    /// All of it reads as zeros.
+    /// The whole disk is zeroed.
     Erase,
 }
 
@@ -49,7 +49,8 @@ impl<M: Medium> BootDisk<M> {
         Ok(BOOT_VOLUME.read(&self.medium, RESET_CONFIG)?.filter(|config| !config.is_empty()))
     }
 
-    /// Drops the configs, which may hold keys, and the disk's id. Each copy gets its own from [`Self::adopt`].
+    /// Removes the disk's id and the configs, which may hold keys. Each copy of the disk gets a new id from
+    /// [`Self::adopt`].
     pub fn forget_identity(&mut self) -> Result<(), DiskError> {
         BOOT_VOLUME.write(&mut self.medium, CONFIG, b"")?;
         BOOT_VOLUME.write(&mut self.medium, RESET_CONFIG, b"")?;
@@ -67,8 +68,8 @@ impl<M: Medium> BootDisk<M> {
 }
 
 impl BootDisk<Device> {
-    /// Erases the configs and everything from the state partition on, and reports the percentage that is done. The disk
-    /// still boots. A range that cannot be written is an error, but does not spare the ranges after it.
+    /// Erases the configs and everything from the state partition on, and reports progress in percent. The disk still
+    /// boots. If a range cannot be written, the later ranges are still erased before the error is returned.
     pub fn erase_data(&mut self, mut progress: impl FnMut(u64)) -> Result<(), DiskError> {
         let mut result =
             [CONFIG, RESET_CONFIG].iter().try_for_each(|name| BOOT_VOLUME.write(&mut self.medium, name, b""));
@@ -81,7 +82,7 @@ impl BootDisk<Device> {
         result
     }
 
-    /// Erases the rest: the partition table, the boot loader and both slots.
+    /// Erases the partition table, the boot loader and both slots.
     pub fn erase_system(&mut self) -> Result<(), DiskError> {
         let size = Extent::of_state(self.medium.size()).start;
         Ok(self.medium.zero(Extent { start: 0, size })?)

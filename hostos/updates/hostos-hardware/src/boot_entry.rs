@@ -16,7 +16,7 @@ pub const VARIABLES: &str = "/sys/firmware/efi/efivars";
 
 const GLOBAL: &str = "-8be4df61-93ca-11d2-aa0d-00e098032b8c";
 const TITLE: &str = "rmachine";
-/// Non-volatile, and visible both while booting and afterwards.
+/// The variable's attributes: non-volatile, and visible both during and after the boot.
 const ATTRIBUTES: [u8; 4] = [7, 0, 0, 0];
 const ACTIVE: [u8; 4] = [1, 0, 0, 0];
 const TITLE_OFFSET: usize = 6;
@@ -51,7 +51,8 @@ pub fn remove(variables: &Path, partition: &EfiPartition) -> io::Result<()> {
     Ok(())
 }
 
-/// An `EFI_LOAD_OPTION`. Its path begins at the partition, so that it stays valid when the disk moves to another port.
+/// Encodes an `EFI_LOAD_OPTION`. Its path begins at the partition, so that it stays valid when the disk moves to
+/// another port.
 fn encode(partition: &EfiPartition) -> Vec<u8> {
     const GPT_WITH_GUID: [u8; 2] = [2, 2];
     let node = |kind: [u8; 2], data: &[u8]| [&kind, &(data.len() as u16 + 4).to_le_bytes(), data].concat();

@@ -9,7 +9,7 @@ use install_api::Card;
 use crate::{entries_with, text, wake_on_lan};
 
 const CLASS: &str = "/sys/class/net";
-/// `ARPHRD_ETHER`.
+/// The hardware type `ARPHRD_ETHER`.
 const ETHERNET: &str = "1";
 
 /// All Ethernet cards, in the order of their names.

@@ -1,4 +1,4 @@
-//! The computer's disks, and what they hold. None is mounted to find that out.
+//! Lists the computer's disks and their contents, without mounting them.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -11,7 +11,7 @@ use update_core::paths;
 use crate::{entries_with, text};
 
 const CLASS: &str = "/sys/block";
-/// Bytes that include the superblock of any filesystem that begins with them.
+/// The size of a sample. It covers the superblock of any filesystem that starts at the sample's offset.
 const SAMPLE: usize = 128 << 10;
 
 pub(crate) fn all() -> Vec<Disk> {
@@ -65,7 +65,8 @@ fn describe(device: &Path) -> Disk {
     disk
 }
 
-/// Looks further than `hostos install`, whose user names the disk: one that is listed as empty is taken without a question.
+/// Classifies a disk's contents. This is more thorough than in `hostos install`, because a disk that is listed as empty
+/// is overwritten without confirmation.
 fn content(path: &Path) -> Result<(Content, String), DiskError> {
     let device = Device::open(path)?;
     Ok(match boot_disk::inspect(&device)? {

@@ -1,5 +1,4 @@
-//! The computer that a machine runs on, for `hostos` and PID 1. Describing it changes nothing; only [`boot_entry`] and
-//! [`wake_on_lan`] do.
+//! Describes the computer's hardware for `hostos` and PID 1. Only [`boot_entry`] and [`wake_on_lan`] change anything.
 
 pub mod boot_entry;
 pub mod cards;
@@ -58,7 +57,7 @@ fn values<'a>(text: &'a str, key: &'a str) -> impl Iterator<Item = &'a str> {
     pairs.filter(move |(name, _)| name.trim() == key).map(|(_, value)| value.trim())
 }
 
-/// The trimmed text of a file of the kernel; empty if it is missing.
+/// Returns the trimmed text of a kernel file, or an empty string if the file is missing.
 fn text(path: impl AsRef<Path>) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).trim().to_owned()
 }

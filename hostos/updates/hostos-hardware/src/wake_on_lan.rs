@@ -24,7 +24,7 @@ pub(crate) fn is_supported(interface: &str) -> bool {
     current(interface).is_ok_and(|settings| settings.supported & MAGIC_PACKET != 0)
 }
 
-/// Adds the magic packet to what the card wakes on.
+/// Enables waking by magic packet, in addition to the card's other wake events.
 pub fn arm(interface: &str) -> io::Result<()> {
     let current = current(interface)?;
     call(interface, Settings { command: SET, enabled: current.enabled | MAGIC_PACKET, ..current }).map(drop)

@@ -1,4 +1,4 @@
-//! The command line.
+//! The command line of `hostos` for installations and updates.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;

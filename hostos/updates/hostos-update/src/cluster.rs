@@ -14,7 +14,8 @@ use crate::record::Locks;
 use crate::updater::Updater;
 
 const FLEET_SOCKET: &str = "/run/fleet.sock";
-/// A member has this while its fleetd is down too, and must not restart as if it were alone.
+/// The cluster's CA file, which identifies a member even while fleetd is down. A member must never restart as if it
+/// were alone.
 const AUTHORITY: &str = "/var/lib/fleet/tls/ca.pem";
 
 /// The machine's fleetd, if it is in a cluster.
@@ -51,7 +52,7 @@ pub(crate) fn share_rejections(updater: &mut Updater<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether there is a cluster that now has the status.
+/// Publishes the status to the machine's cluster. Returns false if there is no cluster.
 pub(crate) fn share_status(host: &Host, status: &Status) -> Result<bool> {
     let Some(fleet) = fleet(host)? else { return Ok(false) };
     fleet.send(Method::PUT, &format!("/status/{}", host.machine_id()), status).map(|()| true)
@@ -79,7 +80,7 @@ pub(crate) fn unlock(updater: &mut Updater<'_>) -> Result<()> {
     updater.change(|record| record.locks = None)
 }
 
-/// The cluster's lock comes last: it drains the machine.
+/// Sends a request to each lock server. The cluster's lock comes last, because it drains the machine.
 fn request(host: &Host, locks: &Locks, path: &str) -> Result<()> {
     let body =
         LockRequest { client_params: LockClient { id: host.machine_id(), group: locks.group.clone() } };

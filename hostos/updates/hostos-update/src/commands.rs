@@ -11,7 +11,7 @@ use crate::record::Urgency;
 use crate::source::{self, Lookup, Offer};
 use crate::updater::Updater;
 
-/// In the updater's directory: where `rmachine upgrade` puts a release. `apply` removes it.
+/// The subdirectory of the updater's directory to which `rmachine upgrade` uploads a release. `apply` removes it.
 const UPLOAD: &str = "upload";
 
 #[derive(Args, Default)]

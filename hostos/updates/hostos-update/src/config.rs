@@ -10,14 +10,14 @@ use serde_json::{Value, json};
 use crate::host::Host;
 
 const HOST_KEY: &str = "/etc/ssh/ssh_host_ed25519_key";
-/// The directories in which `rmachine create --hostos` writes what it keeps of a server's former system.
+/// The directories in which `rmachine create --hostos` stores the settings of a server's former system.
 const KEPT_DIRECTORIES: [&str; 2] = ["/etc/systemd/network", "/etc/ssh/sshd_config.d"];
 const KEPT_PREFIX: &str = "70-kept";
-/// The boot partition has no more room.
+/// The maximum size of a config that fits on the boot partition.
 const LIMIT: u64 = 32 << 20;
 
-/// The Ignition config that a file stands for; `-` is standard input. With `key_of`, it also writes that machine's ssh
-/// host key, and the network that it kept of a former system, so that clients still reach and trust the computer.
+/// Reads a config and translates it to Ignition. The path `-` is standard input. With `key_of`, adds that machine's ssh
+/// host key and the network settings of its former system, so that clients still reach and trust the computer.
 pub(crate) fn read(path: &Path, key_of: Option<&Host>) -> Result<Vec<u8>> {
     let text = read_text(path).with_context(|| format!("cannot read {}", path.display()))?;
     let parsed = config_file::parse(text.as_bytes(), path, None)?;
@@ -56,7 +56,7 @@ fn add_host_key(config: &mut Value, host: &Host) {
     config["storage"]["files"] = files.into();
 }
 
-/// A file of the config with the same path takes precedence.
+/// Adds the former system's settings to a config. The config's own files take precedence.
 fn add_kept_files(config: &mut Value, host: &Host) -> io::Result<()> {
     let mut files = config["storage"]["files"].as_array().cloned().unwrap_or_default();
     for directory in KEPT_DIRECTORIES {

@@ -19,15 +19,15 @@ use crate::source::{self, Lookup};
 use crate::updater::{Phase, Updater};
 use crate::{cluster, containers, observe};
 
-/// Between rounds with nothing to do. A command starts one at once.
+/// The pause between idle rounds. A command starts a round immediately.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
-/// Between observations, and the first pause while something is in the way.
+/// The pause between health observations, and the initial pause while a step is blocked.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
-/// Until a failed check of the channel is repeated.
+/// The pause before a failed check of the channel is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(120);
-/// For swarm tasks to leave a drained machine.
+/// How long swarm tasks may take to leave a drained machine.
 const TASK_TIMEOUT: Duration = Duration::from_secs(60);
-/// Longer than PID 1 waits for its daemons.
+/// How long to wait for the boot. It exceeds the time that PID 1 waits for its daemons.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(150);
 const BOOT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -38,7 +38,7 @@ pub(crate) struct Daemon<'a> {
     shared: Option<Status>,
     busy_since: Option<Instant>,
     watchdog_runs: bool,
-    /// From the moment at which only logins hold an automatic restart back.
+    /// The countdown that starts once only logged-in users delay an automatic restart.
     countdown: Option<Countdown>,
     pub(crate) login_limit: Duration,
 }
@@ -47,7 +47,7 @@ struct LastCheck {
     at: Instant,
     failed: bool,
     note: Option<String>,
-    /// What the result depends on besides the channel. A change makes the next check due at once.
+    /// The check's inputs other than the channel. If they change, the next check is due immediately.
     inputs: (String, Vec<Rejection>),
 }
 
@@ -83,7 +83,8 @@ impl<'a> Daemon<'a> {
         }
     }
 
-    /// An earlier round would slow the boot down, and could take a half-started machine as the baseline of an update.
+    /// Waits until the boot has finished. An earlier round would slow the boot, and could take a half-started machine
+    /// as an update's baseline.
     fn wait_for_boot(&self) {
         let start = Instant::now();
         while !self.host.path(paths::BOOT_REPORT).exists() && start.elapsed() < BOOT_TIMEOUT {
@@ -106,7 +107,7 @@ impl<'a> Daemon<'a> {
         Ok(self.host.settings().unwrap_or_default().interval.min(IDLE_INTERVAL))
     }
 
-    /// Returns a note for the status. An error is something in the way, and is tried again soon.
+    /// Advances the update, and returns a note for the status. After an error, the step is retried soon.
     fn advance(&mut self, updater: &mut Updater<'_>) -> Result<Option<String>> {
         match updater.resume()? {
             Phase::Armed => return self.restart(updater, "restarting for the update"),
@@ -265,7 +266,7 @@ impl<'a> Daemon<'a> {
     }
 }
 
-/// Makes the pending update what the channel offers now, which may be nothing any more.
+/// Replaces the pending update with the channel's current offer, or drops the update if there is no offer.
 fn follow(updater: &mut Updater<'_>, found: Lookup) -> Result<Option<String>> {
     let note = match found {
         Lookup::Available(offer) => return offer.stage(updater, Urgency::Automatic).map(|()| None),

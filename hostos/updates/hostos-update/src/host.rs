@@ -1,4 +1,4 @@
-//! The machine's files and sockets. All lie below one root, which tests replace with a directory.
+//! The machine's files and sockets. All are below one root, which tests replace with a directory.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -18,7 +18,7 @@ use units_api::{Method, ShutdownAction};
 use update_core::{Boot, Settings, paths};
 
 pub(crate) const SETTINGS: &str = "/etc/rmachine/update.conf";
-/// The owner's keys. They replace those of the image, so that a key can be withdrawn.
+/// The file with the owner's release keys. They replace the image's keys, so that a key can be revoked.
 pub(crate) const OWN_KEYS: &str = "/etc/rmachine/update-keys.pem";
 pub(crate) const IMAGE_KEYS: [&str; 2] = ["/usr/lib/rmachine/release.pub", "/usr/lib/rmachine/spare.pub"];
 const STATUS: &str = "/run/hostos/update-status.json";
@@ -58,7 +58,7 @@ impl Host {
         self.read("/etc/machine-id")
     }
 
-    /// Read at each call, since it may change while the daemon runs.
+    /// Reads the current time zone, which may change while the daemon runs.
     pub(crate) fn time_zone(&self) -> Zone {
         Zone::from_tzif(&fs::read(self.path("/etc/localtime")).unwrap_or_default())
     }
@@ -116,7 +116,8 @@ impl Host {
         Ok(units_api::Client::connect(&self.path(units_api::SOCKET), Some(SUPERVISOR_TIMEOUT))?)
     }
 
-    /// Runs `systemctl reboot` or `poweroff` in a moment, when an ssh client has received this program's exit code.
+    /// Runs `systemctl reboot` or `poweroff` after a short delay, so that an ssh client still receives this program's
+    /// exit code.
     pub(crate) fn shut_down_soon(&self, verb: &str) -> Result<()> {
         let mut shell = Command::new("/bin/sh");
         shell
@@ -134,7 +135,7 @@ impl Host {
     }
 }
 
-/// Seconds since 1970.
+/// Returns the current time in seconds since 1970.
 pub(crate) fn now() -> u64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
 }

@@ -18,7 +18,7 @@ pub(crate) fn remote() -> Result<Client> {
     Ok(machine_release::client_builder(hostos_trust::roots()).build()?)
 }
 
-/// A server.
+/// A client for one server's JSON API.
 pub(crate) struct Service<'a> {
     host: &'a Host,
     client: Client,

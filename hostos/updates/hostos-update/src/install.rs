@@ -181,13 +181,14 @@ fn wait_for_device(name: &str) -> Option<PathBuf> {
     }
 }
 
-/// The kernel refuses exclusive access to a disk with a mounted filesystem, swap or a RAID member on it.
+/// Checks that a disk is not in use. The kernel refuses exclusive access to a disk with a mounted filesystem, swap or a
+/// RAID member.
 fn check_unused(path: &Path) -> Result<()> {
     let exclusive = File::options().read(true).custom_flags(nix::libc::O_EXCL).open(path);
     exclusive.map(drop).with_context(|| format!("{} is in use; unmount it first", path.display()))
 }
 
-/// The config that the disk starts afresh from. Without one, it takes this machine's state.
+/// Returns the config for the new disk's first boot. If there is none, the disk inherits this machine's state.
 fn fresh_config(host: &Host, args: &Install, line: &str) -> Result<Option<Vec<u8>>> {
     if let Some(path) = &args.ignition {
         // The installer generated its key during this boot, so no other computer has it.
@@ -203,7 +204,7 @@ fn fresh_config(host: &Host, args: &Install, line: &str) -> Result<Option<Vec<u8
     config.context("the medium that this machine booted from holds no config; add --ignition").map(Some)
 }
 
-/// Most firmware finds the disk without an entry too, so a failure is only a warning.
+/// Adds a UEFI boot entry. A failure is only a warning, because most firmware finds the disk anyway.
 fn add_boot_entry(host: &Host, partition: &EfiPartition) {
     let variables = host.path(boot_entry::VARIABLES);
     if variables.exists()

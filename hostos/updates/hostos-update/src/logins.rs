@@ -15,7 +15,7 @@ use crate::host::{Host, SETTINGS};
 /// How long a restart waits for users.
 pub(crate) const LIMIT: Duration = Duration::from_secs(300);
 
-/// The time before one restart.
+/// The countdown to an automatic restart.
 pub(crate) struct Countdown {
     end: Instant,
     warned: BTreeSet<String>,
@@ -26,12 +26,12 @@ impl Countdown {
         Self { end: Instant::now() + limit, warned: BTreeSet::new() }
     }
 
-    /// Something else prevented the restart for so long that users need a new warning.
+    /// Returns whether the restart was blocked for so long that users need a new warning.
     pub(crate) fn is_stale(&self) -> bool {
         Instant::now() > self.end + LIMIT
     }
 
-    /// Whether the restart still waits. Each login is warned once; a new one does not prolong the wait.
+    /// Returns whether the restart must still wait. Each login is warned once, and new logins do not extend the wait.
     pub(crate) fn waits(&mut self, host: &Host, release: &ReleaseId) -> bool {
         let (terminals, left) = (terminals(host), self.end.saturating_duration_since(Instant::now()));
         let message = format!(

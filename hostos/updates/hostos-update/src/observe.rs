@@ -13,7 +13,7 @@ use crate::{cluster, containers};
 
 const TARGET: &str = "boot-complete.target";
 
-/// Never fails: what does not answer is a part that does not work.
+/// Observes the machine's health. A part that does not respond counts as not working.
 pub(crate) fn machine(host: &Host) -> Observation {
     let (units, containers) = (units(host), containers::observe(host));
     let fixed = [
@@ -42,7 +42,7 @@ fn boot(host: &Host) -> State {
     }
 }
 
-/// Up if a physical interface has a routable address; the engine's bridges do not count.
+/// Observes the network, which is up if a physical interface has a routable address. The engine's bridges do not count.
 fn network(host: &Host) -> State {
     let has_address = nix::ifaddrs::getifaddrs().into_iter().flatten().any(|interface| {
         let is_routable = interface.address.is_some_and(|address| {
@@ -81,7 +81,8 @@ fn units(host: &Host) -> Result<Observation> {
     Ok(parts)
 }
 
-/// [`TARGET`], the units that it wants, and all that these require: a check whose requirement fails never runs.
+/// Lists [`TARGET`], the units that it wants, and their requirements. Requirements matter because a check never runs if
+/// its requirement fails.
 fn checks(supervisor: &mut Client) -> Result<BTreeSet<String>> {
     let (mut found, mut queue) = (BTreeSet::new(), vec![TARGET.to_owned()]);
     while let Some(unit) = queue.pop() {

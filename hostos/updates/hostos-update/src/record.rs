@@ -22,13 +22,15 @@ pub(crate) struct Record {
     pub(crate) pending: Option<Pending>,
     /// What ran before the restart.
     pub(crate) baseline: Baseline,
-    /// Recorded before locks are requested, and removed after they are released.
+    /// The restart locks that may be held. They are recorded before they are requested, and removed after they are
+    /// released.
     pub(crate) locks: Option<Locks>,
-    /// Rejections that no cluster knows of. A cluster keeps those of its machines, so that one command lifts them.
+    /// The rejections that have not been passed to a cluster. A cluster stores its machines' rejections, so that one
+    /// command can lift them.
     pub(crate) rejected: Vec<Rejection>,
     /// The last rollback.
     pub(crate) rollback: Option<Rejection>,
-    /// The date of the newest index seen, by its address.
+    /// The date of the newest index seen at each address.
     pub(crate) index_dates: BTreeMap<String, u64>,
     /// The highest minimum version seen.
     pub(crate) minimum_version: Option<Version>,
@@ -44,15 +46,15 @@ pub(crate) struct Pending {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Urgency {
-    /// The window and the locks.
+    /// The restart waits for the maintenance window and the locks.
     Automatic,
-    /// The locks.
+    /// The restart waits only for the locks.
     Requested,
-    /// Nothing.
+    /// The restart happens immediately.
     Forced,
 }
 
-/// The locks to release, whatever the settings say by then.
+/// The locks to release, even if the settings have changed since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Locks {
     pub(crate) group: String,

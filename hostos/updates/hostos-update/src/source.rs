@@ -17,7 +17,8 @@ use crate::http;
 use crate::record::Urgency;
 use crate::updater::Updater;
 
-/// In the updater's directory. Partial files stay there, and the next attempt continues them.
+/// The subdirectory of the updater's directory for downloads. Partial files stay there, and the next attempt resumes
+/// them.
 const DOWNLOAD: &str = "download";
 /// Bytes that a download leaves free for the machine's services.
 const RESERVE: u64 = 16 << 20;
@@ -45,7 +46,7 @@ impl Offer {
         Ok(Self { release, address: address.to_owned() })
     }
 
-    /// Puts it into the spare slot.
+    /// Writes the release to the spare slot.
     pub(crate) fn stage(&self, updater: &mut Updater<'_>, urgency: Urgency) -> Result<()> {
         let host = updater.host;
         updater.stage(&self.release, urgency, || self.fetch(host, &self.release.slot_files()))?;

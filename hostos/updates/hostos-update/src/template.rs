@@ -13,7 +13,8 @@ use update_core::paths;
 use crate::host::{Host, replace};
 use crate::wipe;
 
-/// The identity, and the traces of the first boot that would keep a copy from applying a config of its own.
+/// The files with the machine's identity, and the first boot's markers, which would keep a copy from applying its own
+/// config.
 const IDENTITY: [&str; 12] = [
     "/etc/.ignition-result.json",
     "/etc/hostname",
@@ -30,7 +31,7 @@ const IDENTITY: [&str; 12] = [
 ];
 
 const NETWORK: &str = "/etc/systemd/network";
-/// How the names of the files begin that came from a provider's data.
+/// The name prefixes of the files that were generated from a provider's data.
 const PROVIDED: [&str; 2] = ["50-cloud-init-", "zz-cloud"];
 
 /// Keys and memberships that copies must not share, and that cannot be removed without a loss.

@@ -19,17 +19,18 @@ use crate::record::{Pending, Record, Urgency};
 
 const LOCK: &str = "/run/hostos/update.lock";
 const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
-/// Exists if this very boot armed the trial. On the disk that looks like a trial that has failed.
+/// The file that exists if the current boot armed the trial. On the disk alone, an armed trial looks like a failed
+/// trial.
 const ARMED: &str = "/run/hostos/update-armed";
 
-/// Where an update stands.
+/// The phase of an update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// The spare slot is free for use.
     Steady,
     /// The next boot tries the spare slot.
     Armed,
-    /// This boot is the try.
+    /// This boot is the trial of an update.
     OnTrial,
 }
 
@@ -62,7 +63,8 @@ impl<'a> Updater<'a> {
         })
     }
 
-    /// For commands, which must not touch a slot that the machine may need.
+    /// Opens the updater only if no trial is in progress, because commands must not touch a slot that the machine may
+    /// need.
     pub(crate) fn open_steady(host: &'a Host) -> Result<Self> {
         let mut updater = Self::open(host)?;
         ensure!(updater.resume()? == Phase::Steady, "an update is in progress; see `hostos update status`");
@@ -84,7 +86,7 @@ impl<'a> Updater<'a> {
         Ok(())
     }
 
-    /// Draws the consequences of what the loader did.
+    /// Updates the record to reflect which slot the loader booted, and returns the phase.
     pub(crate) fn resume(&mut self) -> Result<Phase> {
         let state = self.disk.state()?;
         match state.outcome(&self.boot) {
@@ -113,7 +115,7 @@ impl<'a> Updater<'a> {
         update_core::kernel_argument(&self.host.read("/proc/cmdline"), "rmachine.chosen").is_some()
     }
 
-    /// If the boot menu started the previous release, makes that the good one and returns it.
+    /// If the boot menu started the previous release, marks that release as good and returns it.
     pub(crate) fn keep_chosen(&mut self) -> Result<Option<ReleaseId>> {
         if !self.is_chosen() || self.disk.state()?.outcome(&self.boot) != Outcome::GoodSlotDamaged {
             return Ok(None);
@@ -134,7 +136,7 @@ impl<'a> Updater<'a> {
         self.keep().map(|()| Some(running))
     }
 
-    /// Returns whether the disk had another script.
+    /// Updates the boot loader's script, and returns whether it changed.
     pub(crate) fn renew_loader_script(&mut self) -> Result<bool> {
         Ok(self.disk.renew_script()?)
     }
@@ -159,7 +161,7 @@ impl<'a> Updater<'a> {
         self.keep()
     }
 
-    /// A damaged slot is not the release's fault, so the release may be installed again.
+    /// Records that a slot is damaged. The release is not at fault, so it may be installed again.
     fn record_damage(&mut self) -> Result<()> {
         let slot = self.boot.slot.other();
         let release = self.disk.release(slot).map(|release| release.id());
@@ -225,7 +227,8 @@ impl<'a> Updater<'a> {
         Ok(previous)
     }
 
-    /// Makes the previous release the pending one. The running one is rejected, or the channel would bring it back.
+    /// Makes the previous release the pending update. The running release is rejected, so that the channel does not
+    /// reinstall it.
     pub(crate) fn stage_previous(&mut self, previous: &Release) -> Result<()> {
         self.admit(previous)?;
         let rejection = self.rejection(self.running.id(), BY_HAND.into());
@@ -235,7 +238,7 @@ impl<'a> Updater<'a> {
         })
     }
 
-    /// Has the next boot try the pending update, unless its slot was damaged while it waited.
+    /// Makes the next boot try the pending update, unless the update's slot has been damaged meanwhile.
     pub(crate) fn arm(&mut self, baseline: Baseline, trial: Trial) -> Result<Phase> {
         let spare = self.boot.slot.other();
         let found = if self.spare_is_verified { self.disk.release(spare) } else { self.disk.verify(spare) };
@@ -255,7 +258,7 @@ impl<'a> Updater<'a> {
         Ok(self.disk.change_state(|state| (state.good, state.trial) = (self.boot.slot, None))?)
     }
 
-    /// Has the next boot return to the good slot.
+    /// Makes the next boot return to the good slot.
     pub(crate) fn give_up(&mut self, reason: &str) -> Result<()> {
         // A full state disk must not prevent the rollback.
         if let Err(error) = replace(&self.host.state_file(paths::TRIAL_FAILURE), reason.as_bytes()) {

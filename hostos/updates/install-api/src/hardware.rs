@@ -1,31 +1,31 @@
-//! What `hostos hardware --json` prints, and the same as text.
+//! The hardware description that `hostos hardware` prints as JSON or as text.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A computer. Text that its firmware or a device does not report is empty.
+/// A computer's hardware. A text field is empty if the firmware or device does not report it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Hardware {
-    /// Whether it runs the installer, and not an installed system.
+    /// Whether the computer runs the installer rather than an installed system.
     pub installer: bool,
-    /// Its vendor and model.
+    /// The computer's vendor and model.
     pub model: String,
-    /// `amd64` or `arm64`.
+    /// The CPU architecture: `amd64` or `arm64`.
     pub arch: String,
-    /// The model of its CPUs.
+    /// The CPU model.
     pub cpu_model: String,
     /// The number of logical CPUs.
     pub cpus: usize,
     /// The bytes of memory that the kernel can use.
     pub memory: u64,
-    /// How it booted.
+    /// The firmware mode in which the computer booted.
     pub firmware: Firmware,
-    /// Its network cards.
+    /// The computer's network cards.
     pub cards: Vec<Card>,
-    /// Its disks, without CD drives and empty card readers.
+    /// The computer's disks, without CD drives and empty card readers.
     pub disks: Vec<Disk>,
 }
 
@@ -34,12 +34,12 @@ pub struct Hardware {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Firmware {
-    /// Without UEFI.
+    /// The computer booted without UEFI.
     #[default]
     Bios,
-    /// By UEFI, without Secure Boot.
+    /// The computer booted by UEFI, without Secure Boot.
     Uefi,
-    /// By UEFI, with Secure Boot.
+    /// The computer booted by UEFI, with Secure Boot.
     SecureBoot,
 }
 
@@ -48,17 +48,17 @@ pub enum Firmware {
 #[serde(default)]
 #[non_exhaustive]
 pub struct Card {
-    /// The name of its interface.
+    /// The card's interface name.
     pub name: String,
-    /// Its address, as `52:54:00:ab:cd:ef`.
+    /// The card's MAC address, such as `52:54:00:ab:cd:ef`.
     pub mac: String,
     /// The kernel's driver.
     pub driver: String,
-    /// Whether it is up and has a link.
+    /// Whether the card is up and has a link.
     pub connected: bool,
-    /// Its IPv4 addresses, as `192.168.1.20/24`.
+    /// The card's IPv4 addresses, such as `192.168.1.20/24`.
     pub addresses: Vec<String>,
-    /// Whether it can wake the computer on a magic packet.
+    /// Whether the card can wake the computer on a magic packet.
     pub wake_on_lan: bool,
 }
 
@@ -67,17 +67,17 @@ pub struct Card {
 #[serde(default)]
 #[non_exhaustive]
 pub struct Disk {
-    /// Its device in this boot, such as `/dev/sda`.
+    /// The disk's device in this boot, such as `/dev/sda`.
     pub path: String,
-    /// Its links below `/dev/disk/by-id` and `/dev/disk/by-path`, which are the same in every boot.
+    /// The disk's links below `/dev/disk/by-id` and `/dev/disk/by-path`, which are the same in every boot.
     pub ids: Vec<String>,
-    /// Its size in bytes.
+    /// The disk's size in bytes.
     pub size: u64,
-    /// Its model.
+    /// The disk's model.
     pub model: String,
-    /// Whether it is removable or attached by USB.
+    /// Whether the disk is removable or attached by USB.
     pub removable: bool,
-    /// Whether the running system booted from it.
+    /// Whether the running system booted from this disk.
     pub boot_medium: bool,
     /// Whether an installation would destroy something.
     pub content: Content,
@@ -94,29 +94,29 @@ pub enum Content {
     Empty,
     /// An installation of rmachine, which only `--wipe` overwrites.
     Installation,
-    /// Nothing can be installed on it: it is too small, read-only, unreadable, or the installer's medium.
+    /// The disk cannot take an installation: it is too small, read-only, unreadable, or the installer's medium.
     Unusable,
-    /// Anything else, which only `--wipe` overwrites.
+    /// Other data, which only `--wipe` overwrites.
     #[default]
     #[serde(other)]
     Data,
 }
 
 impl Disk {
-    /// Whether `name` is its path or one of its ids, with or without the directory.
+    /// Returns whether `name` is the disk's path or one of its ids, with or without the directory.
     #[must_use]
     pub fn is_named(&self, name: &str) -> bool {
         self.ids.iter().chain([&self.path]).any(|path| path == name || path.rsplit('/').next() == Some(name))
     }
 
-    /// Whether it can be installed on, if need be with `--wipe`.
+    /// Returns whether the disk can take an installation, if necessary with `--wipe`.
     #[must_use]
     pub fn is_candidate(&self) -> bool {
         !self.boot_medium && self.content != Content::Unusable
     }
 }
 
-/// Several lines, without a line end after the last.
+/// Formats the hardware as several lines, without a final newline.
 impl fmt::Display for Hardware {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Model:     {}", list(&[if self.model.is_empty() { "unknown" } else { &self.model }]))?;
@@ -154,7 +154,7 @@ impl fmt::Display for Card {
     }
 }
 
-/// One line, with the size in the unit that is printed on disks.
+/// Formats the disk as one line, with its size in the units that manufacturers use.
 impl fmt::Display for Disk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let size = format!("{:.1} GB", self.size as f64 / 1e9);
@@ -171,7 +171,8 @@ impl fmt::Display for Disk {
     }
 }
 
-/// Joins the parts that are not empty. Labels and models come from devices, and must not control a terminal.
+/// Joins the non-empty parts without control characters, since labels and models come from devices and are shown on
+/// terminals.
 fn list(parts: &[&str]) -> String {
     let parts: Vec<_> = parts.iter().copied().filter(|part| !part.is_empty()).collect();
     parts.join(", ").replace(char::is_control, " ")

@@ -10,7 +10,7 @@ pub mod takeover;
 
 pub use hardware::{Card, Content, Disk, Firmware, Hardware};
 
-/// Makes a boot the installer.
+/// The kernel argument that boots the image as the installer.
 pub const KERNEL_ARGUMENT: &str = "rmachine.installer=1";
 
 /// The feature in the manifest of an image that can be the installer.

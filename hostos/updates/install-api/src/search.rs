@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// The UDP port on which installers listen.
 pub const PORT: u16 = 23760;
 
-/// The bytes of a request, and the most that an answer has, so that a forged request amplifies nothing.
+/// The size of a request, and the maximum size of a response, so that forged requests cannot amplify traffic.
 pub const DATAGRAM_SIZE: usize = 1200;
 
 const REQUEST: &[u8] = b"rmachine installer?\n";
@@ -26,30 +26,30 @@ pub fn is_request(datagram: &[u8]) -> bool {
     datagram.len() >= DATAGRAM_SIZE && datagram.starts_with(REQUEST)
 }
 
-/// An installer that accepts ssh connections on port 22 of the address that this came from.
+/// An installer's response to a search. The installer accepts ssh connections on port 22 of the sender's address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Announcement {
-    /// The addresses of its cards, as `52:54:00:ab:cd:ef`. The first is that of the card which faces the workstation.
+    /// The computer's MAC addresses, such as `52:54:00:ab:cd:ef`. The card that faces the workstation comes first.
     pub macs: Vec<String>,
     /// The computer's vendor and model.
     pub model: String,
-    /// Its ssh host key, as `ssh-ed25519 AAAA…`. Each boot has a new one.
+    /// The installer's ssh host key, as `ssh-ed25519 AAAA…`. Each boot generates a new key.
     pub host_key: String,
     /// The public key with which root logs in.
     pub login_key: String,
 }
 
 impl Announcement {
-    /// The answer to a request, unless it is too long.
+    /// Encodes the announcement. Returns `None` if it is too long.
     #[must_use]
     pub fn to_datagram(&self) -> Option<Vec<u8>> {
         let datagram = [ANSWER, &serde_json::to_vec(self).ok()?].concat();
         (datagram.len() <= DATAGRAM_SIZE).then_some(datagram)
     }
 
-    /// Reads an answer. One with control characters is refused, since its text is shown on terminals.
+    /// Parses an announcement. Control characters are refused, since the text is shown on terminals.
     #[must_use]
     pub fn parse(datagram: &[u8]) -> Option<Self> {
         let found: Self = serde_json::from_slice(datagram.strip_prefix(ANSWER)?).ok()?;

@@ -1,4 +1,4 @@
-//! The installer when another Linux starts it by kexec, so that it replaces that system.
+//! Definitions for a takeover, in which another Linux starts the installer by kexec and is replaced.
 //!
 //! The release's [`KEXEC_FILE`] appends a directory to the initramfs, with the release and the installer's config. The
 //! installer therefore needs neither a medium nor a server.
@@ -7,16 +7,17 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-/// The feature in the manifest of an image that can be started in this way.
+/// The manifest feature of images that another Linux can start by kexec.
 pub const IMAGE_FEATURE: &str = "takeover";
 
-/// The file of a release with the static program that loads and starts it.
+/// The release's file with the static program that starts the release by kexec.
 pub const KEXEC_FILE: &str = "kexec.zst";
 
 /// The file of a release that holds its [`Drivers`].
 pub const DRIVERS_FILE: &str = "drivers.json";
 
-/// Where the installer has the appended directory. Of the initramfs's mounts, only `/dev` can hold files and lasts.
+/// The path of the appended directory in the installer. `/dev` is the only mount of the initramfs that can hold files
+/// and stays mounted.
 pub const DIRECTORY: &str = "/dev/.takeover";
 
 /// The installer's config in [`DIRECTORY`].
@@ -31,8 +32,8 @@ pub const OWN_CONFIG: &str = "rmachine.config=own";
 #[serde(default)]
 #[non_exhaustive]
 pub struct Drivers {
-    /// The modules with which it can find its boot disk.
+    /// The modules that are available for finding the boot disk.
     pub boot: BTreeSet<String>,
-    /// The modules that it loads for devices once it runs.
+    /// The modules that the running system loads for devices.
     pub devices: BTreeSet<String>,
 }

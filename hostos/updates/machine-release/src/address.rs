@@ -5,22 +5,22 @@
 
 use hostos_api::manifest::MANIFEST_FILE;
 
-/// In the address of a server with flat names.
+/// The placeholder for the version in the address of a server with flat names.
 const VERSION: &str = "{version}";
 
-/// The server and public key of the project's releases, as the source names them.
+/// The server and public key of the project's releases, as configured in the source tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Origin {
-    /// For [`image_url`].
+    /// The server's address, for [`image_url`].
     pub server: &'static str,
-    /// In PEM.
+    /// The public key, in PEM.
     pub key: &'static str,
 }
 
 impl Origin {
-    /// Nothing if the source names none, or if the program was built to trust another key and thus other images.
-    /// A debug build has none either, which keeps tests off the network.
+    /// Returns the origin that was compiled in, if any. Returns `None` if the program was built to trust another key. A
+    /// debug build also returns `None`, which keeps tests off the network.
     #[must_use]
     pub fn built_in(trusted_key: Option<&str>) -> Option<Self> {
         let origin = Self {
@@ -46,7 +46,7 @@ pub fn image_url(server: &str, version: &str, name: &str) -> String {
     }
 }
 
-/// The address of a file of an image. `image` is that of its directory or of its manifest.
+/// Returns the URL of an image's file. `image` is the URL of the image's directory or manifest.
 #[must_use]
 pub fn file_url(image: &str, file: &str) -> String {
     match image.strip_suffix(MANIFEST_FILE) {

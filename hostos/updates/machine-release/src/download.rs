@@ -1,4 +1,4 @@
-//! The download itself.
+//! Downloads and verifies the files of a release.
 
 use std::io;
 use std::path::Path;
@@ -14,23 +14,23 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::{PublicKey, ReleaseError, file_url};
 
-/// Called with the bytes received and the bytes expected.
+/// A callback that gets the bytes received and the bytes expected.
 pub type Progress<'a> = &'a dyn Fn(u64, u64);
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(20);
-/// A server that sends nothing for so long is gone.
+/// How long a server may send nothing before the connection counts as lost.
 const STALL_LIMIT: Duration = Duration::from_secs(30);
-/// How often one file is taken up again without getting any further.
+/// How many times a download is resumed without making progress.
 const TRIES: u32 = 5;
-/// Manifests have about a kilobyte, and an index 250 bytes for each release.
+/// The size limit of manifests and indexes. A manifest has about a kilobyte, and an index has 250 bytes per release.
 const MANIFEST_LIMIT: usize = 512 << 10;
 
-/// Fetches the release at `url` into `dir`, which keeps what it has of an earlier try, and returns its manifest.
-/// `url` is as for [`file_url`].
+/// Fetches the release at `url` into `dir`, resuming any earlier download, and returns the manifest. `url` is as for
+/// [`file_url`].
 ///
 /// # Errors
-/// It cannot be had, is signed by another key, or is damaged. `dir` then holds nothing that looks whole: the manifest is
-/// written last.
+/// Fails if the release is unavailable, signed by another key, or damaged. The manifest is written last, so `dir` never
+/// looks complete after a failure.
 pub async fn fetch(
     url: &str,
     key: &PublicKey,
@@ -40,7 +40,8 @@ pub async fn fetch(
     fetch_if(url, key, dir, progress, &|_| true).await
 }
 
-/// As [`fetch`], but writes nothing unless `is_wanted` accepts the authentic manifest, which it returns in any case.
+/// Like [`fetch`], but writes nothing unless `is_wanted` accepts the verified manifest. The manifest is returned either
+/// way.
 pub async fn fetch_if(
     url: &str,
     key: &PublicKey,
@@ -129,7 +130,7 @@ fn unreachable(url: &str, source: reqwest::Error) -> ReleaseError {
     ReleaseError::Unreachable { url: url.to_owned(), source: source.without_url() }
 }
 
-/// Fetches one file, from where an earlier try ended: or from the start, if that was of another release.
+/// Fetches one file, resuming an earlier download. Starts over if the partial file belongs to another release.
 pub async fn fetch_file(
     client: &Client,
     url: &str,
@@ -144,7 +145,7 @@ pub async fn fetch_file(
     }
 }
 
-/// Fetches what is missing of one file. What is damaged then is removed, as it is of no use to the next try.
+/// Completes and verifies one file. A damaged file is removed, since the next attempt could not resume it.
 async fn whole(
     client: &Client,
     url: &str,
@@ -179,7 +180,8 @@ fn is_transient(error: &ReleaseError) -> bool {
     matches!(error, ReleaseError::Unreachable { .. } | ReleaseError::Refused { status: 502..=504, .. })
 }
 
-/// Fetches what is missing, and says how much is there then: less than all if the server broke off politely.
+/// Appends the missing bytes, and returns the file's new size. The file is still incomplete if the server ended its
+/// response early.
 async fn append(
     client: &Client,
     url: &str,
@@ -261,8 +263,7 @@ mod tests {
 
     const KERNEL: &[u8] = &[7; 300_000];
 
-    /// A web server with these files. It breaks the first answer with a kernel off in the middle, and keeps the ranges
-    /// it was requested.
+    /// A test web server that interrupts its first response with a kernel, and records the requested ranges.
     struct Server {
         url: String,
         ranges: Arc<Mutex<Vec<String>>>,

@@ -4,16 +4,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::signature::{ED25519, UnparsedPublicKey};
 
-/// What stands before the 32 bytes of an ed25519 key in its usual DER form (RFC 8410).
+/// The DER prefix of the 32 bytes of an ed25519 public key (RFC 8410).
 pub(crate) const DER_HEAD: [u8; 12] =
     [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 
-/// The text is not a key.
+/// The error for a text that is not an ed25519 public key.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this is not an ed25519 public key in PEM")]
 pub struct KeyError;
 
-/// Who signs releases.
+/// A public key that verifies the signatures of releases.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicKey {
     bytes: [u8; 32],
@@ -23,7 +23,7 @@ impl PublicKey {
     /// Reads a public key in PEM, or its base64 part alone.
     ///
     /// # Errors
-    /// It is something else: a private key, another kind of key, a damaged one.
+    /// Fails if the text is a private key, another type of key, or damaged.
     pub fn parse(text: &str) -> Result<Self, KeyError> {
         let der = pem_content(text).ok_or(KeyError)?;
         let key = der.strip_prefix(&DER_HEAD[..]).ok_or(KeyError)?;
@@ -33,7 +33,7 @@ impl PublicKey {
     /// Reads one or more public keys in PEM.
     ///
     /// # Errors
-    /// There is none, or one of them is not valid.
+    /// Fails if the text has no key or an invalid key.
     pub fn parse_all(text: &str) -> Result<Vec<Self>, KeyError> {
         let keys: Vec<Self> = text
             .trim()
@@ -50,7 +50,7 @@ impl PublicKey {
         signatures.lines().any(|signature| keys.iter().any(|key| key.signed(message, signature)))
     }
 
-    /// Whether `signature`, in base64, was made over `message` with this key's other half.
+    /// Returns whether `signature`, in base64, is a valid signature of `message` for this key.
     #[must_use]
     pub fn signed(&self, message: &[u8], signature: &str) -> bool {
         STANDARD.decode(signature.trim()).is_ok_and(|signature| {
@@ -59,7 +59,7 @@ impl PublicKey {
     }
 }
 
-/// The bytes of one PEM block, with or without its frame.
+/// Decodes one PEM block, with or without its `BEGIN` and `END` lines.
 pub(crate) fn pem_content(text: &str) -> Option<Vec<u8>> {
     let body: String = text.lines().map(str::trim).filter(|line| !line.starts_with("-----")).collect();
     STANDARD.decode(body).ok()
@@ -71,7 +71,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// A key that signs, and its public half as PEM.
+    /// Creates a signing key, and its public key in PEM.
     pub(crate) fn pair(seed: u8) -> (Ed25519KeyPair, String) {
         let pair = Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).expect("a key");
         let der = [&DER_HEAD[..], pair.public_key().as_ref()].concat();

@@ -1,5 +1,5 @@
-//! Fetches a release of the host image from a web server into a directory, and trusts nothing of it before the
-//! signature of its manifest and the digest of each file are right.
+//! Downloads a release of the host image into a directory, verifying the manifest's signature and each file's digest
+//! before anything is trusted.
 //!
 //! A release on a server is the directory that `cargo xtask release` writes, as plain files. A download that was
 //! cut is continued where it ended. [`publish`] writes such directories, and the channels that machines follow.
@@ -18,46 +18,46 @@ pub use signing::{SigningKey, SigningKeyError};
 /// Why a release could not be fetched.
 #[derive(Debug, thiserror::Error)]
 pub enum ReleaseError {
-    /// The client itself.
+    /// The HTTP client could not be created.
     #[error("could not set up the download")]
     Setup(#[source] reqwest::Error),
-    /// No server, no answer, or one that broke off too often.
+    /// The server is unreachable or silent, or the connection broke too often.
     #[error("could not fetch {url}")]
     Unreachable {
-        /// What was requested.
+        /// The requested URL.
         url: String,
-        /// Why.
+        /// The HTTP client's error.
         #[source]
         source: reqwest::Error,
     },
-    /// The server has something else to say.
+    /// The server responded with an unexpected status.
     #[error("the server answers {status} for {url}")]
     Refused {
-        /// What was requested.
+        /// The requested URL.
         url: String,
-        /// Its status.
+        /// The HTTP status code.
         status: u16,
     },
     /// An answer that cannot be a release, such as the page of a proxy.
     #[error("{url} is not a release: {reason}")]
     NotARelease {
-        /// What was requested.
+        /// The requested URL.
         url: String,
-        /// What is wrong with it.
+        /// What is wrong with the response.
         reason: String,
     },
-    /// Signed with another key, or changed afterwards.
+    /// The manifest was signed with another key, or changed after signing.
     #[error("the release at {0} is not signed with the expected key")]
     Signature(String),
     /// A file that was changed or damaged on its way.
     #[error("{0} is not what the release's manifest says")]
     Damaged(String),
-    /// The disk.
+    /// A file could not be written.
     #[error("could not write {}", path.display())]
     Write {
-        /// Which file.
+        /// The file's path.
         path: std::path::PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },

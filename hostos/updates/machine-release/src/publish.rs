@@ -21,10 +21,10 @@ use crate::SigningKey;
 /// Why nothing was published.
 #[derive(Debug, thiserror::Error)]
 pub enum PublishError {
-    /// The channel's name.
+    /// The channel's name is invalid.
     #[error("`{0}` is not a valid channel name: use letters, digits, dots and hyphens")]
     Name(String),
-    /// A file of the source or the release.
+    /// A file of the source or the release could not be accessed.
     #[error("cannot access {}", .0.display())]
     File(PathBuf, #[source] io::Error),
     /// Another program has the source open.
@@ -36,13 +36,13 @@ pub enum PublishError {
     /// The release cannot boot from a disk.
     #[error(transparent)]
     Release(#[from] DiskError),
-    /// Machines compare versions, so they would never take the second build.
+    /// Another build already has this version. Machines compare versions, so they would never install the second build.
     #[error("{} holds another build of this version; publish it with a higher --version", .0.display())]
     VersionTaken(PathBuf),
-    /// The version to withdraw.
+    /// The version to withdraw is not in the channel.
     #[error("the channel has no release {0}")]
     Unknown(Version),
-    /// Machines remember the minimum, so a mistyped one would end all updates.
+    /// The minimum version is too high. Machines remember the minimum, so a mistyped value would end all updates.
     #[error("the minimum version {0} is higher than every release of the channel")]
     Minimum(Version),
 }
@@ -52,14 +52,15 @@ pub enum PublishError {
 #[derive(Debug)]
 pub struct Publisher {
     dir: PathBuf,
-    /// Always has amd64, and another architecture from its first release on.
+    /// The index of each architecture. amd64 always has an index, and other architectures get one with their first
+    /// release.
     indexes: BTreeMap<Arch, Channel>,
     now: u64,
     _lock: File,
 }
 
 impl Publisher {
-    /// Opens or begins the channel `name` in `dir`. `now` is in seconds since 1970.
+    /// Opens or creates the channel `name` in `dir`. `now` is in seconds since 1970.
     pub fn open(dir: &Path, name: &str, now: u64) -> Result<Self, PublishError> {
         if !is_valid_name(name) {
             return Err(PublishError::Name(name.to_owned()));
@@ -83,7 +84,8 @@ impl Publisher {
         Ok(Self { dir: dir.to_owned(), indexes, now, _lock: lock })
     }
 
-    /// Copies a release in, and returns its entry for adjustments. One that is there keeps its rollout.
+    /// Copies a release into the source, and returns its entry for adjustments. A release that is already listed keeps
+    /// its rollout.
     pub fn add(&mut self, release: &Release, key: &SigningKey) -> Result<&mut Entry, PublishError> {
         release.check_bootable()?;
         // Machines refuse the manifest of an unknown architecture, whichever index lists it.
@@ -115,8 +117,8 @@ impl Publisher {
         self.indexes.iter().flat_map(|(arch, index)| index.releases.iter().map(|entry| (*arch, entry)))
     }
 
-    /// Stops offering a version, for every architecture. Its files stay, since other channels may list them. A version
-    /// without a kernel that is not listed as such stands for all of its builds.
+    /// Stops offering a version, for every architecture. Its files stay, since other channels may list them. If the
+    /// version names no kernel and has no exact entry, all of its builds are withdrawn.
     pub fn withdraw(&mut self, version: &Version) -> Result<(), PublishError> {
         let is_listed = self.releases().any(|(_, entry)| entry.version == *version);
         let is_meant = |entry: &mut Entry| {
@@ -138,8 +140,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// Writes the indexes, signed by each key, and returns that of amd64. They expire after `lifetime` seconds, or after
-    /// as many as the last did.
+    /// Writes the indexes, signed by each key, and returns the index for amd64. They expire after `lifetime` seconds,
+    /// which defaults to the previous lifetime.
     pub fn commit(mut self, keys: &[SigningKey], lifetime: Option<u64>) -> Result<Channel, PublishError> {
         for index in self.indexes.values_mut() {
             let lifetime = lifetime.or(index.expires.map(|expires| expires.saturating_sub(index.date)));
@@ -191,8 +193,8 @@ fn without_kernel(entry: &Entry) -> String {
     entry.version.to_string().split('+').next().unwrap_or_default().to_owned()
 }
 
-/// `rmachine` looks for its image and for cloud disks under its own version, which names no kernel. That name leads to
-/// the first build for good, since caches take these files for immutable.
+/// Links a release under its version without the kernel, where `rmachine` looks for its image and cloud disks. The link
+/// permanently points to the first build, because caches treat these files as immutable.
 fn link_without_kernel(source: &Path, entry: &Entry, arch: Arch) -> Result<(), PublishError> {
     let dir = source.join(without_kernel(entry));
     let link = dir.join(arch.release_directory(entry.flavor));

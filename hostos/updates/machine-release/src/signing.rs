@@ -7,22 +7,22 @@ use ring::signature::{Ed25519KeyPair, KeyPair as _};
 
 use crate::key::{DER_HEAD, pem_content};
 
-/// What precedes the seed of an ed25519 key in the form of PKCS#8 that OpenSSL writes (RFC 8410).
+/// The prefix of an ed25519 seed in the PKCS#8 form that OpenSSL writes (RFC 8410).
 const PKCS8_HEAD: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
-/// The text is not a key.
+/// The error for a text that is not an ed25519 private key.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this is not an unencrypted ed25519 private key in PEM")]
 pub struct SigningKeyError;
 
-/// Signs releases and channels.
+/// A private key that signs releases and channels.
 #[derive(Debug)]
 pub struct SigningKey {
     pair: Ed25519KeyPair,
 }
 
 impl SigningKey {
-    /// The PEM text of a new key.
+    /// Generates a private key, in PEM.
     pub fn generate_pem() -> std::io::Result<String> {
         let mut seed = [0; 32];
         SystemRandom::new()
@@ -39,7 +39,7 @@ impl SigningKey {
             .map_err(|_| SigningKeyError)
     }
 
-    /// Its public half, in PEM.
+    /// Returns the public key, in PEM.
     #[must_use]
     pub fn public_pem(&self) -> String {
         pem("PUBLIC KEY", &[&DER_HEAD[..], self.pair.public_key().as_ref()].concat())

@@ -8,7 +8,7 @@
 //! VERSION/FLAVOR-arm64/
 //! ```
 //!
-//! Each architecture has its own index, because release 0.2.0 would take any entry of the one that it reads.
+//! Each architecture has its own index, because release 0.2.0 would install an entry of any architecture.
 
 use hostos_api::Arch;
 use hostos_api::manifest::Flavor;
@@ -21,7 +21,8 @@ use sha2::{Digest, Sha256};
 pub const FORMAT: u32 = 1;
 const DAY: u64 = 86_400;
 
-/// The name in a channel's index for this architecture, and its path below the source without `.json`.
+/// Returns the name of a channel's index for `arch`. With `.json` appended, the name is also the index's path below the
+/// source.
 #[must_use]
 pub fn index_name(channel: &str, arch: Arch) -> String {
     if arch.is_amd64() { channel.to_owned() } else { format!("{arch}/{channel}") }
@@ -30,57 +31,58 @@ pub fn index_name(channel: &str, arch: Arch) -> String {
 /// What the machines that follow a channel should run. Times are seconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Channel {
-    /// See [`FORMAT`].
+    /// The index's layout version; see [`FORMAT`].
     pub format: u32,
-    /// Signed with the rest, so that a server cannot pass one channel off as another.
+    /// The channel's name. It is signed too, so that a server cannot pass one channel off as another.
     pub name: String,
-    /// When it was published; grows with each change.
+    /// When the index was published. The date increases with each change.
     pub date: u64,
-    /// When machines stop trusting it.
+    /// When machines stop trusting the index.
     pub expires: Option<u64>,
-    /// No machine installs an older release once it has seen this.
+    /// The oldest version that a machine installs once it has seen this index.
     pub minimum_version: Option<Version>,
-    /// Its releases.
+    /// The releases that the channel offers.
     pub releases: Vec<Entry>,
 }
 
 /// A release in a channel.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Its version.
+    /// The release's version.
     pub version: Version,
-    /// The machines that it is for.
+    /// The kind of machine that the release is for.
     pub flavor: Flavor,
-    /// SHA-256 of its manifest, in hex.
+    /// The SHA-256 digest of the release's manifest, in hex.
     pub digest: String,
-    /// When the first machine takes it.
+    /// When the rollout reaches the first machine.
     pub rollout_start: u64,
-    /// Seconds from then until the last machine takes it.
+    /// The seconds from the rollout's start until it reaches the last machine.
     pub rollout_seconds: u64,
-    /// Machines must run it before any later release, for example because it brings a new key.
+    /// Whether machines must run this release before any later release, for example because it adds a new key.
     pub barrier: bool,
 }
 
 impl Entry {
-    /// Its directory below the source, if it is in the index for amd64.
+    /// Returns the release's directory below the source, for an entry in the amd64 index.
     #[must_use]
     pub fn path(&self) -> String {
         self.path_for(Arch::Amd64)
     }
 
-    /// Its directory below the source, if it is in the index for `arch`.
+    /// Returns the release's directory below the source, for an entry in the index for `arch`.
     #[must_use]
     pub fn path_for(&self, arch: Arch) -> String {
         format!("{}/{}", self.version, arch.release_directory(self.flavor))
     }
 
-    /// Its name.
+    /// Returns the release's id.
     #[must_use]
     pub fn id(&self) -> ReleaseId {
         ReleaseId { version: self.version.to_string(), digest: self.digest.clone() }
     }
 
-    /// When the rollout reaches a machine. No server counts, and each release has other machines first.
+    /// Returns when the rollout reaches a machine. This needs no server, and each release orders the machines
+    /// differently.
     fn due(&self, machine_id: &str) -> u64 {
         let hash = Sha256::digest(format!("{machine_id}{}", self.digest));
         let position = u64::from(u16::from_be_bytes([hash[0], hash[1]]));
@@ -91,53 +93,54 @@ impl Entry {
 /// Why a correctly signed index is not used.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChannelError {
-    /// A later layout.
+    /// The index has a newer format.
     #[error("it has format {0}, and this release reads format {FORMAT}; update with `rmachine upgrade`")]
     Format(u32),
-    /// Another channel's index.
+    /// The index belongs to another channel.
     #[error("it is the index of the channel `{0}`; publish it under its own name")]
     Name(String),
-    /// A stale mirror, or a replay.
+    /// The index is older than one already seen, because of a stale mirror or a replay.
     #[error("it is older than an index that this machine has seen; refresh the mirror, or publish it again")]
     Replayed,
-    /// By so many days.
+    /// The machine's clock is this many days behind the index's date.
     #[error("this machine's clock is {0} days behind the index; set the clock")]
     ClockBehind(u64),
-    /// A frozen mirror, or a clock that is ahead.
+    /// The index has expired, because the mirror is frozen or the machine's clock is ahead.
     #[error("it has expired; publish it again, or correct this machine's clock")]
     Expired,
 }
 
-/// The machine that chooses.
+/// The machine for which a release is chosen.
 #[derive(Clone, Debug)]
 pub struct Subscriber<'a> {
-    /// Decides its place in rollouts.
+    /// The machine's id, which determines its position in rollouts.
     pub machine_id: &'a str,
-    /// The version that it runs.
+    /// The version that the machine runs.
     pub version: &'a Version,
-    /// The flavour that it runs.
+    /// The flavour that the machine runs.
     pub flavor: Flavor,
-    /// Releases that failed here or in its cluster.
+    /// The releases that failed on the machine or in its cluster.
     pub rejected: &'a [Rejection],
-    /// Its clock; `None` for an update by hand, which waits for no rollout.
+    /// The machine's current time, or `None` for a manual update, which does not wait for a rollout.
     pub now: Option<u64>,
 }
 
 /// What a channel has for a machine.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Choice<'a> {
-    /// Nothing newer.
+    /// The channel has no newer release.
     UpToDate,
-    /// This release.
+    /// The machine should install this release.
     Take(&'a Entry),
-    /// This release, once its rollout reaches the machine.
+    /// The machine should install this release once the rollout reaches the machine.
     NotYet(&'a Entry),
-    /// Only a release that failed before.
+    /// The only newer release has failed before.
     Rejected(&'a Rejection),
 }
 
 impl Channel {
-    /// Checks that it is the current index of the channel `name`. `seen` is the latest date of it that the machine knows.
+    /// Checks that this is the current index of the channel `name`. `seen` is the date of the newest index that the
+    /// machine has seen.
     pub fn check(&self, name: &str, seen: u64, now: u64) -> Result<(), ChannelError> {
         if self.format != FORMAT {
             Err(ChannelError::Format(self.format))
@@ -154,7 +157,8 @@ impl Channel {
         }
     }
 
-    /// The newest release that the machine may take; if there is none, what holds back the newest.
+    /// Chooses the newest release that the machine may install. If there is none, returns why the newest release is
+    /// held back.
     #[must_use]
     pub fn choose<'a>(&'a self, machine: &Subscriber<'a>) -> Choice<'a> {
         let mut newer: Vec<&Entry> = self
@@ -226,7 +230,7 @@ mod tests {
         assert_eq!(channel.choose(&machine()), Choice::Take(&channel.releases[2]));
     }
 
-    /// The specification of semver ignores what follows the plus; machines rely on the crate not doing so.
+    /// The semver specification ignores build metadata in comparisons. Machines rely on the crate comparing it anyway.
     #[test]
     fn a_newer_kernel_makes_a_newer_release() {
         let versions = [

@@ -13,12 +13,12 @@ pub type Observation = BTreeMap<String, Part>;
 /// The parts that ran before the update, with what is expected of each afterwards.
 pub type Baseline = BTreeMap<String, Expectation>;
 
-/// One part of a machine.
+/// A component of a machine whose health is checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// What a restart should make of it.
+    /// What is expected of the part after a restart.
     pub expectation: Expectation,
-    /// How it is now.
+    /// The part's current state.
     pub state: State,
 }
 
@@ -26,29 +26,29 @@ pub struct Part {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Expectation {
-    /// It must be up, whatever it was before.
+    /// The part must be up, whatever its earlier state.
     Required,
-    /// It starts at boot, so it must be up if it was before.
+    /// The part starts at boot, so it must be up if it was up before.
     Returns,
-    /// No boot starts it by itself, but it must not fail if it was up before.
+    /// The part does not start at boot, but must not fail if it was up before.
     #[serde(other)]
     MayStop,
 }
 
-/// How a part is. Texts complete a sentence that begins with its name.
+/// The state of a part. The texts complete a sentence that begins with the part's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It works. The text identifies this run of it, and changes when it restarts.
+    /// The part works. The text identifies its current run, and changes with each restart.
     Up(String),
-    /// It is not running.
+    /// The part is not running.
     Stopped,
-    /// It does not work yet.
+    /// The part does not work yet.
     Waiting(String),
-    /// Waiting will not help.
+    /// The part has failed, and waiting will not help.
     Failed(String),
 }
 
-/// What to remember of a machine right before it restarts.
+/// Computes the baseline from an observation made right before the restart.
 #[must_use]
 pub fn baseline(observation: &Observation, ignored: &[String]) -> Baseline {
     let is_ignored = |name: &str| {
@@ -65,9 +65,9 @@ pub fn baseline(observation: &Observation, ignored: &[String]) -> Baseline {
 pub enum Verdict {
     /// Observe again.
     Wait,
-    /// It is healthy.
+    /// The release is healthy, and should be kept.
     Keep,
-    /// It is not, for this reason.
+    /// The release is unhealthy for this reason, and should be rolled back.
     RollBack(String),
 }
 
@@ -82,14 +82,14 @@ pub struct Check {
 }
 
 impl Check {
-    /// A check against `baseline`.
+    /// Starts a health check against `baseline`.
     #[must_use]
     pub fn new(baseline: Baseline, settings: &Settings) -> Self {
         let (timeout, settle) = (settings.health_timeout, settings.health_settle);
         Self { baseline, timeout, settle, healthy_since: None, runs: BTreeMap::new() }
     }
 
-    /// Takes the observation made `elapsed` after the check began.
+    /// Evaluates an observation that was made `elapsed` after the check began.
     pub fn observe(&mut self, observation: &Observation, elapsed: Duration) -> Verdict {
         let required = observation.iter().filter(|(_, part)| part.expectation == Expectation::Required);
         self.baseline.extend(required.map(|(name, part)| (name.clone(), part.expectation)));
@@ -129,7 +129,7 @@ mod tests {
         State::Up(run.to_string())
     }
 
-    /// The second and the verdict at which the check of one part ends.
+    /// Simulates the check of one part, and returns its duration in seconds and its verdict.
     fn run(expectation: Expectation, before: State, after: impl Fn(u64) -> State) -> (u64, Verdict) {
         let machine = |state| Observation::from([("web".to_owned(), Part { expectation, state })]);
         let mut check = Check::new(baseline(&machine(before), &[]), &Settings::default());

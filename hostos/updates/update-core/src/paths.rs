@@ -9,8 +9,8 @@ pub const BOOT_REPORT: &str = "/run/hostos/boot-report";
 /// The updater's directory on the state disk.
 pub const STATE_DIRECTORY: &str = "/var/lib/hostos/update";
 
-/// In [`STATE_DIRECTORY`]: why the release on trial gave up, for the old release to read.
+/// The file in [`STATE_DIRECTORY`] in which a release on trial records why it failed, for the old release to read.
 pub const TRIAL_FAILURE: &str = "trial-failure";
 
-/// From `hostos template` to PID 1: the paths to remove at this shutdown, one on each line.
+/// The file in which `hostos template` lists the paths that PID 1 must remove at this shutdown, one per line.
 pub const TEMPLATE_REQUEST: &str = "/run/hostos/template";

@@ -18,17 +18,17 @@ pub struct Settings {
     pub interval: Duration,
     /// Whether the machine restarts by itself for a pending update.
     pub restarts: bool,
-    /// When it may do so.
+    /// The maintenance window for automatic restarts.
     pub window: Option<Window>,
-    /// A FleetLock server that must agree too.
+    /// The URL of a FleetLock server that must also permit each restart.
     pub lock_url: Option<String>,
     /// The machine's lock group.
     pub lock_group: String,
-    /// Boots that a new release gets.
+    /// The number of boot attempts that a new release gets.
     pub tries: u8,
     /// Time that a new release has to become healthy.
     pub health_timeout: Duration,
-    /// Time that it must stay healthy.
+    /// How long a new release must stay healthy.
     pub health_settle: Duration,
     /// Patterns of units and containers that need not run again.
     pub health_ignore: Vec<String>,
@@ -110,7 +110,8 @@ impl Settings {
         Ok(())
     }
 
-    /// The trial of a new release. The watchdog allows for the boot, so that the health check can give its reason first.
+    /// Returns the trial settings for a new release. The watchdog's timeout includes time for the boot, so that the
+    /// health check can report its reason first.
     #[must_use]
     pub fn trial(&self) -> Trial {
         let limit = self.health_timeout.saturating_mul(2).saturating_add(self.health_settle);

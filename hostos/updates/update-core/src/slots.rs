@@ -1,6 +1,6 @@
 //! What the boot loader and the machine share: GRUB's environment block and the kernel command line.
 //!
-//! All variables lie in the block's first sector, so each change is one atomic write.
+//! All variables are in the block's first sector, so each change is one atomic write.
 //!
 //! The boot menu has no timeout; it opens while a key is held. A slot that is chosen there does not become the good
 //! one, and the updater writes no slot during that boot.
@@ -10,12 +10,12 @@ use std::fmt;
 const HEADER: &str = "# GRUB Environment Block\n";
 const SECTOR: usize = 512;
 
-/// One of the two places for a release.
+/// One of the two partitions that can hold a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Slot {
     /// Partition 3, which an installation fills.
     A,
-    /// Partition 4.
+    /// Partition 4, which the first update fills.
     B,
 }
 
@@ -40,7 +40,7 @@ impl fmt::Display for Slot {
     }
 }
 
-/// A request to the loader to try the slot that is not the good one.
+/// A request to the boot loader to try the spare slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trial {
     /// Boots left, at most [`Trial::MAX_TRIES`]. The loader counts down before it loads the kernel.
@@ -50,18 +50,18 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// GRUB has no arithmetic: its script knows the numbers up to this one.
+    /// The maximum number of tries. GRUB has no arithmetic, so its script lists each number.
     pub const MAX_TRIES: u8 = 3;
 }
 
 /// The variables of the environment block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BootState {
-    /// Distinguishes this disk from others. Empty until its first boot, since images are copied.
+    /// The disk's unique id. It is empty until the first boot, since images are copied.
     pub disk: String,
     /// The slot that passed a health check last.
     pub good: Slot,
-    /// Set from the restart for an update until the update is kept or rejected.
+    /// The current trial, which lasts from the restart for an update until the update is kept or rejected.
     pub trial: Option<Trial>,
     /// Kernel arguments added to those of the release.
     pub append: Vec<String>,
@@ -72,12 +72,12 @@ pub struct BootState {
 /// Why variables cannot be stored.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EnvironmentError {
-    /// GRUB would change these characters.
+    /// A value has characters that GRUB would alter.
     #[error(
         "the boot loader cannot pass on quotes, backslashes or control characters: remove them from `{0}`"
     )]
     Character(String),
-    /// By so many bytes.
+    /// The variables are too long by this many bytes.
     #[error("the kernel arguments are {0} bytes too long for the boot loader: shorten them")]
     TooLong(usize),
 }
@@ -102,7 +102,7 @@ impl BootState {
     /// Bytes for kernel arguments. The rest of the sector is reserved, so that a trial always fits.
     const ARGUMENT_BYTES: usize = 384;
 
-    /// A disk that boots `good`.
+    /// Creates the state of a disk that boots the slot `good`.
     #[must_use]
     pub fn new(good: Slot) -> Self {
         Self { disk: String::new(), good, trial: None, append: Vec::new(), remove: Vec::new() }
@@ -125,7 +125,7 @@ impl BootState {
         })
     }
 
-    /// The first sector of the block.
+    /// Encodes the first sector of the environment block.
     pub fn to_sector(&self) -> Result<Vec<u8>, EnvironmentError> {
         let (append, remove) = (self.append.join(" "), self.remove.join(" "));
         if let excess @ 1.. = (append.len() + remove.len()).saturating_sub(Self::ARGUMENT_BYTES) {
@@ -154,7 +154,7 @@ impl BootState {
         if self.trial.is_some_and(|trial| trial.tries > 0) { self.good.other() } else { self.good }
     }
 
-    /// What it means that the machine runs `boot` while the disk is in this state.
+    /// Determines how the running boot came about, by comparing `boot` with the disk's state.
     #[must_use]
     pub fn outcome(&self, boot: &Boot) -> Outcome {
         match (boot.slot == self.good, self.trial) {
@@ -184,14 +184,14 @@ pub enum Outcome {
 pub struct Boot {
     /// [`BootState::disk`] as the loader read it.
     pub disk: String,
-    /// The slot that it loaded.
+    /// The slot that the loader booted.
     pub slot: Slot,
-    /// It counted this boot as a try.
+    /// Whether the loader counted this boot as a try.
     pub on_trial: bool,
 }
 
 impl Boot {
-    /// `None` on a machine that got its kernel from QEMU or over the network.
+    /// Parses the loader's arguments. Returns `None` on a machine that got its kernel from QEMU or over the network.
     #[must_use]
     pub fn parse(command_line: &str) -> Option<Self> {
         let get = |name| kernel_argument(command_line, name);

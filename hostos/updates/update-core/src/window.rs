@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use unit_file::{Calendar, CalendarError, Zone, format_span};
 
-/// A recurring period.
+/// A recurring maintenance window.
 #[derive(Clone, Debug)]
 pub struct Window {
     text: String,
@@ -19,13 +19,13 @@ impl Window {
         Ok(Self { text: start.to_owned(), start: start.parse()?, length })
     }
 
-    /// Whether it is open at `now`, in seconds since 1970, on a machine that keeps UTC.
+    /// Returns whether the window is open at `now`, in seconds since 1970, on a machine that uses UTC.
     #[must_use]
     pub fn is_open(&self, now: u64) -> bool {
         self.is_open_in(now, &Zone::UTC)
     }
 
-    /// Whether it is open at `now` on a machine in the zone `local`.
+    /// Returns whether the window is open at `now` on a machine in the time zone `local`.
     #[must_use]
     pub fn is_open_in(&self, now: u64, local: &Zone) -> bool {
         let micros = |seconds: u64| i64::try_from(seconds.saturating_mul(1_000_000)).unwrap_or(i64::MAX);

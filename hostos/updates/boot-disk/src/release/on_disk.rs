@@ -1,4 +1,4 @@
-//! A boot disk as the source of another one, so that a USB stick installs itself.
+//! Reads a release from a boot disk, so that a USB stick can install itself on another disk.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,7 +15,7 @@ use crate::{BootDisk, DiskError, Extent, Medium as _, Release};
 /// The files of a release, by their names in its manifest.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Files {
-    /// Where those of the slot are.
+    /// The locations of the slot's files.
     pub(super) payload: BTreeMap<String, Extent>,
     /// The disk's boot loader. Updates do not replace it, so the slot's manifest cannot vouch for it.
     pub(super) loader: BTreeMap<&'static str, Vec<u8>>,

@@ -1,4 +1,4 @@
-//! Boot disks in memory and in files: power cuts, damage, and the opinion of other programs.
+//! Tests boot disks in memory and in files: power cuts, damage, and compatibility with other programs.
 
 mod damage;
 mod formats;
@@ -6,7 +6,7 @@ mod power_cuts;
 
 use boot_disk::{BootDisk, InstallOptions, Installation, MINIMUM_SIZE, Medium, MemoryDisk, Release};
 
-/// Two releases.
+/// Two test releases.
 struct Fixture {
     dir: tempfile::TempDir,
     old: Release,
@@ -25,7 +25,7 @@ impl Fixture {
         install(MemoryDisk::new(MINIMUM_SIZE), &self.old)
     }
 
-    /// A disk whose loader has another script than this release's, and that script.
+    /// Returns a disk whose loader script differs from this release's, and that script.
     fn with_other_script(&self) -> (MemoryDisk, Vec<u8>) {
         let mut disk = self.installed().into_medium();
         let (offset, _) = script(&disk);
@@ -35,7 +35,7 @@ impl Fixture {
     }
 }
 
-/// Where the loader's script is, and its content.
+/// Returns the offset and content of the loader's script.
 fn script(disk: &MemoryDisk) -> (u64, Vec<u8>) {
     let data = (2 << 20) + (64 << 10);
     let clusters = disk.read_at(1 << 20, data).unwrap();

@@ -12,7 +12,7 @@ use update_core::{Slot, Trial};
 
 use crate::{Fixture, install, script};
 
-/// Calls `check` with each disk that a power cut could leave.
+/// A medium that calls `check` with each state that a power cut could leave.
 struct Cutting<F> {
     current: MemoryDisk,
     durable: MemoryDisk,
@@ -62,7 +62,7 @@ impl<F: FnMut(MemoryDisk)> Medium for Cutting<F> {
     }
 }
 
-/// The version that the loader starts. Its last resort, the other slot, must be whole or absent.
+/// Returns the version that the loader starts. The fallback slot must be complete or absent.
 fn boots(disk: MemoryDisk) -> String {
     let disk = BootDisk::open(disk).unwrap();
     let slot = disk.state().unwrap().next_slot();

@@ -13,7 +13,7 @@ use crate::source::Offer;
 
 const MEDIUM: &str = "/run/hostos/medium";
 
-/// The release, with all its files at hand. `line` is the kernel command line.
+/// Finds the release and fetches all its files. `line` is the kernel command line.
 pub(super) fn fetch(host: &Host, named: Option<&str>, line: &str) -> Result<Release> {
     let address = if let Some(named) = named.or_else(|| kernel_argument(line, "rmachine.install.release")) {
         named.to_owned()
@@ -30,14 +30,14 @@ pub(super) fn fetch(host: &Host, named: Option<&str>, line: &str) -> Result<Rele
     Ok(offer.release)
 }
 
-/// `rmachine pxe serve` offers the release beside the config.
+/// Returns the URL of the release that `rmachine pxe serve` offers beside the config.
 fn of_pxe_server(line: &str) -> Option<String> {
     let (server, _) = kernel_argument(line, "ignition.config.url")?.split_once("/ignition?")?;
     let suffix = if Arch::NATIVE.is_amd64() { String::new() } else { format!("-{}", Arch::NATIVE) };
     Some(format!("{server}/assets/release{suffix}"))
 }
 
-/// Returns the directory of the release.
+/// Mounts the installation medium, and returns the release's directory.
 fn mount_medium(host: &Host, label: &str) -> Result<String> {
     let device = super::wait_for_device(&format!("LABEL={label}")).with_context(|| {
         format!(

@@ -1,11 +1,12 @@
-//! Reports an installation to the `rmachine pxe serve` that booted this machine, which then leaves it to its disk.
+//! Reports an installation to the `rmachine pxe serve` that booted this machine, so that the server lets the machine
+//! boot from its disk.
 
 use update_core::kernel_argument;
 
 use crate::host::Host;
 use crate::source;
 
-/// Does nothing on a machine that booted in another way. `line` is the kernel command line.
+/// Reports the installation, if the machine booted from our PXE server. `line` is the kernel command line.
 pub(super) fn installed(host: &Host, line: &str) {
     let config = kernel_argument(line, "ignition.config.url").unwrap_or_default();
     let Some((server, secret)) = config.split_once("/ignition?secret=") else { return };

@@ -1,7 +1,7 @@
 //! Copies the running machine's state to the disk that is being installed.
 //!
-//! A machine that came by PXE cannot fetch its config again, and made its keys itself. With `/var`, which includes the
-//! changes to `/etc`, it boots from the disk as the same machine.
+//! A machine that booted by PXE cannot fetch its config again, and generated its own keys. Copying `/var`, which
+//! includes the changes to `/etc`, preserves the machine's identity.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, lchown, symlink};
@@ -14,7 +14,7 @@ use nix::sys::stat::{Mode, SFlag, mknod};
 
 use crate::host::Host;
 
-/// Below `/var`: what cannot be copied consistently while it is in use, and what a boot makes anew.
+/// The paths below `/var` that are not copied, because a copy in use would be inconsistent or a boot recreates them.
 const LEFT_OUT: [&str; 7] = [
     ".etc/work",
     "lib/docker",

@@ -1,4 +1,4 @@
-//! The updater on a machine that is a directory, with a file as its disk and a real release source.
+//! Tests the updater with a directory as the machine, a file as its disk, and a real release source.
 
 mod installing;
 mod sources;
@@ -29,7 +29,7 @@ fn new_key() -> SigningKey {
 }
 
 impl Machine {
-    /// Runs 1.0.0 and follows a directory.
+    /// Creates a machine that runs 1.0.0 and has a directory as its release source.
     fn new() -> Self {
         let root = tempfile::tempdir().unwrap();
         let machine =
@@ -90,7 +90,7 @@ impl Machine {
         self.disk().state().unwrap().next_slot()
     }
 
-    /// Does what the loader and PID 1 do.
+    /// Simulates the boot loader and PID 1, and returns the booted slot.
     fn boot(&self) -> Slot {
         let (slot, mut disk) = (self.next_slot(), self.disk());
         let trial = if slot == disk.state().unwrap().good { "" } else { "rmachine.trial=60" };

@@ -1,4 +1,4 @@
-//! From a pending update to its end.
+//! Tests pending updates until they are kept or rolled back.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
