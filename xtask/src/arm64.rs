@@ -12,8 +12,8 @@ use crate::{cargo, cross, current_docker, setup};
 
 const ARCH: Arch = Arch::Arm64;
 
-/// The crates with code for one architecture, or with system calls by number. `tidy` keeps such code in them. None of
-/// them may depend on C code, which would need the cross compiler and minutes.
+/// The crates with architecture-specific code or numbered system calls. `tidy` confines such code to these crates. They
+/// must not depend on C code, which would need the cross compiler and take minutes.
 pub(crate) const CHECKED: &[&str] = &[
     "engine/engine-runtime",
     "engine/engine-shim",
@@ -49,9 +49,10 @@ pub(crate) fn filterset() -> String {
     }
 }
 
-/// `cargo nextest VERB` for the unit tests of engine and store.
+/// Builds the command `cargo nextest VERB` for the unit tests of the engine and the store.
 ///
-/// They are unoptimised. Their own dependencies turn on further features, so they could share little with the image.
+/// These tests are unoptimised. Their dependencies enable further features, so they could share little with the image's
+/// build.
 pub(crate) fn nextest(verb: &str) -> Result<Command> {
     cross::prepare(ARCH)?;
     let mut tests = programs::cargo(ARCH, &cargo::root(), &cargo::target_dir())?;
@@ -75,7 +76,7 @@ fn has_unit_tests(package: &Package) -> bool {
         && package.targets.iter().any(|target| target.test && target.kind == ["lib"])
 }
 
-/// Debian's static busybox for 64-bit and 32-bit Arm, as `busybox-ARCH` among the reference programs.
+/// Fetches Debian's static busybox for 64-bit and 32-bit Arm, as the reference programs `busybox-ARCH`.
 pub(crate) fn fetch_busybox() -> Result<()> {
     let cache = crate::image::package_cache();
     for arch in ["arm64", "armhf"] {

@@ -1,4 +1,4 @@
-//! A task of xtask at idle priority. Tests wait a lot: builds use what they leave of the processors.
+//! Runs an xtask task at idle priority, so that builds use the CPU time during which tests wait.
 
 use std::fs::File;
 use std::io::PipeWriter;
@@ -9,8 +9,8 @@ use anyhow::{Context, Result, ensure};
 
 use crate::cargo;
 
-/// Linux first divides the CPU between sessions, and each QEMU has its own. So the task needs a session of low priority.
-/// Ctrl-C does not reach that: it ends, with its compilers, when its standard input does.
+/// The script that runs a task in a low-priority session. Linux first divides the CPU between sessions, and each QEMU
+/// has its own. Ctrl-C does not reach the session, so the task and its compilers end when its standard input closes.
 const IN_SESSION: &str = r#"[ ! -e /proc/self/autogroup ] || echo 19 >/proc/self/autogroup
 exec 3<&0 </dev/null; { cat <&3; kill 0; } & exec chrt --idle 0 "$@" 3<&-"#;
 
@@ -23,7 +23,7 @@ pub(crate) struct Background {
 }
 
 impl Background {
-    /// Its output goes to `target/TASK.log`.
+    /// Starts a task, whose output goes to `target/TASK.log`.
     pub(crate) fn start(task: &'static str) -> Result<Self> {
         let log = cargo::target_dir().join(task).with_extension("log");
         let file = File::create(&log).with_context(|| format!("could not create {}", log.display()))?;
@@ -36,7 +36,7 @@ impl Background {
         Ok(Self { task, log, child: command.spawn().context("could not start `setsid`")?, _input: writer })
     }
 
-    /// Waits for its end and prints its output.
+    /// Waits for the task to end, and prints its output.
     pub(crate) fn finish(mut self) -> Result<()> {
         let status = self.child.wait().with_context(|| format!("could not wait for `{}`", self.task))?;
         eprint!("{}", std::fs::read_to_string(&self.log).unwrap_or_default());

@@ -1,7 +1,7 @@
 //! `cargo xtask bench NAME`: ours and the reference implementation on the same work, alternating in one run.
 //!
-//! A benchmark is a program of its own (a crate of its area) or a module here; this subcommand builds it,
-//! puts the reference programs within its reach and hands its figures through.
+//! A benchmark is either a crate of its area or a module here. This subcommand builds it, makes the reference programs
+//! available and prints its figures.
 
 mod boot;
 mod create;

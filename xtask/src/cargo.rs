@@ -16,7 +16,7 @@ pub(crate) fn target_dir() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), |dir| root().join(dir))
 }
 
-/// `cargo ARGS…` in the root of the checkout.
+/// Builds the command `cargo ARGS…`, to run in the root of the checkout.
 pub(crate) fn cargo<I: AsRef<OsStr>>(args: impl IntoIterator<Item = I>) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(args).current_dir(root());
@@ -29,15 +29,15 @@ pub(crate) fn cargo<I: AsRef<OsStr>>(args: impl IntoIterator<Item = I>) -> Comma
     command
 }
 
-/// `git ARGS…` in the root of the checkout.
+/// Builds the command `git ARGS…`, to run in the root of the checkout.
 pub(crate) fn git<const N: usize>(args: [&str; N]) -> Command {
     let mut command = Command::new("git");
     command.args(args).current_dir(root());
     command
 }
 
-/// Lets clippy compile the crates of the workspace, as `cargo clippy` does: what is
-/// built for the tests is checked in the same breath. Whoever shares its results calls cargo the same way.
+/// Makes clippy compile the workspace's crates, as `cargo clippy` does, so that one build serves tests and lints. Every
+/// command that reuses that build must be configured in the same way.
 pub(crate) fn checked(command: &mut Command) -> &mut Command {
     command
         .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
@@ -67,7 +67,7 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
     String::from_utf8(output.stdout).with_context(|| format!("`{shown}` printed no UTF-8"))
 }
 
-/// Where PATH has `program`.
+/// Finds `program` in `PATH`.
 pub(crate) fn which(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path).map(|dir| dir.join(program)).find(|file| file.is_file())

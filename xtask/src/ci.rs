@@ -4,9 +4,9 @@
 //! and run the programs that ship. `rustc-for-tests` leaves the tests themselves unoptimised, and has clippy compile them.
 //! Every target is compiled as a test too, which lints all code.
 //!
-//! The unit tests of the pure crates come first, and end the run if they fail. Tests of daemons and machines often wait, so
-//! the other unit tests are compiled behind them. That has idle priority: emulated machines
-//! that are short of CPU spend what they get on heartbeats.
+//! The pure crates' unit tests come first, and end the run if they fail. Tests of daemons and machines often wait, so
+//! the other unit tests are compiled in the background. That build has idle priority, because emulated machines that
+//! are short of CPU spend it all on heartbeats.
 
 mod catalog;
 mod doc_examples;
@@ -32,7 +32,7 @@ use crate::background::Background;
 use crate::progress::Progress;
 use crate::{arm64, cargo, docs, image, quick, setup, tidy, toolchain};
 
-/// Cargo's flags for the targets of each ring. Contract and system tests lie in `tests/` of their crates.
+/// Cargo's flags for the targets of each ring. Contract and system tests are in their crates' `tests/` directories.
 const UNIT: &[&str] = &["--workspace", "--all-targets"];
 const INTEGRATION: &[&str] = &["--workspace", "--test", "*"];
 
@@ -97,7 +97,7 @@ impl Args {
         !self.fast && self.includes_units() && self.filter.is_empty()
     }
 
-    /// Those of this computer's architecture.
+    /// Returns whether the run includes the unit tests for this computer's architecture.
     fn includes_units(&self) -> bool {
         !self.system && !self.only_long && self.arch.is_none()
     }
@@ -115,7 +115,8 @@ enum Build {
 }
 
 impl Build {
-    /// Name the whole workspace or [`pure_packages`]: for others cargo chooses other features, and compiles again.
+    /// Builds a cargo command. `words` must select the whole workspace or [`pure_packages`]: any other selection
+    /// changes the features and causes a rebuild.
     fn cargo(self, words: &[&str]) -> Result<Command> {
         let mut command;
         match self {
@@ -157,7 +158,7 @@ impl Build {
     }
 }
 
-/// Runs what the flags select; a failed build ends it, a failed test does not.
+/// Runs the selected tests. A failed build ends the run, but a failed test does not.
 pub(crate) fn run(args: &Args) -> Result<()> {
     if args.quick {
         let mut progress = Progress::new();
@@ -265,8 +266,8 @@ fn prepare_machines(args: &Args, tests: &[Test], runner: &mut Runner) -> Result<
     Ok(())
 }
 
-/// Cargo's flags for the pure crates, with the features that they have in the whole workspace; `tidy` checks that. The two
-/// programs turn those on, and have no library, so `--lib` compiles nothing of theirs.
+/// Returns cargo's flags for the pure crates. Two programs are added to enable the same features as the whole
+/// workspace, which `tidy` checks. The programs have no library, so `--lib` does not compile them.
 pub(crate) fn pure_packages() -> Vec<&'static str> {
     tidy::PURE.iter().chain(&["hostbox", docs::MANUAL_PAGES]).flat_map(|name| ["--package", *name]).collect()
 }

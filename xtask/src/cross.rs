@@ -14,9 +14,9 @@ use images::programs;
 
 use crate::{cargo, fetch, setup};
 
-/// In a complete sysroot: what `rustc -V` printed.
+/// The file that marks a complete sysroot. It holds the output of `rustc -V`.
 const VERSION_FILE: &str = "rustc-version";
-/// Below a toolchain or a conda prefix.
+/// The path of the standard library's source below a toolchain or a conda prefix.
 const SOURCE: &str = "lib/rustlib/src/rust";
 
 /// Gets what is missing to build for `arch`.
@@ -36,7 +36,8 @@ pub(crate) fn prepare_check(arch: Arch) -> Result<String> {
     Ok(if sysroot.exists() { format!("--sysroot={}", sysroot.display()) } else { String::new() })
 }
 
-/// Afterwards `sysroot` has what cargo's `verb` makes of the standard library, or is absent and the toolchain has it.
+/// Provides the standard library for `arch`. Unless the toolchain has it, builds it into `sysroot` with cargo's `verb`.
+/// Otherwise `sysroot` is absent afterwards.
 fn library(arch: Arch, verb: &str, sysroot: &Path) -> Result<()> {
     let version = rustc(&["-V"])?;
     if fs::read_to_string(sysroot.join(VERSION_FILE)).is_ok_and(|built_by| built_by == version) {
@@ -72,7 +73,7 @@ fn source(toolchain: &Path, version: &str, work: &Path) -> Result<PathBuf> {
     Ok(prefix.join(SOURCE))
 }
 
-/// Returns a new sysroot in `work`.
+/// Compiles the standard library, and returns the new sysroot in `work`.
 fn compile(arch: Arch, verb: &str, source: &Path, work: &Path) -> Result<PathBuf> {
     let remap = format!("--remap-path-prefix={}=/rustc", source.display());
     let flags = ["-Zforce-unstable-if-unmarked", "-Ctarget-feature=+crt-static", &remap].join("\x1f");
@@ -115,7 +116,7 @@ fn rustc(words: &[&str]) -> Result<String> {
     cargo::output(Command::new("rustc").args(words).current_dir(cargo::root()))
 }
 
-/// Whether it succeeded. It may be absent, or unable to reach its server.
+/// Runs rustup, and returns whether it succeeded. rustup may be missing or unable to reach its server.
 fn rustup(words: &[&str]) -> bool {
     let mut rustup = Command::new("timeout");
     rustup.args(["300", "rustup"]).args(words).current_dir(cargo::root());

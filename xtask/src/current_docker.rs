@@ -12,11 +12,11 @@ use anyhow::{Context, Result};
 
 use crate::{cargo, fetch, private_apt, setup};
 
-/// A program, by its package in conda-forge and by its makers' release.
+/// A program's conda-forge package and its upstream download.
 struct Program {
     package: &'static str,
     version: &'static str,
-    /// `{}` stands for the version.
+    /// The download URL, in which `{}` is replaced by the version.
     url: &'static str,
     sha256: &'static str,
 }
@@ -115,7 +115,8 @@ pub(crate) fn podman() -> Result<PathBuf> {
     debian13("debian13-podman", &packages.split_whitespace().collect::<Vec<_>>(), "usr/bin/podman")
 }
 
-/// Unpacks packages of Debian 13 into a directory of the references, unless they are there. Returns `program` in it.
+/// Unpacks Debian 13 packages into a directory of reference programs, unless that was done before. Returns the path of
+/// `program`.
 pub(crate) fn debian13(directory: &str, packages: &[&str], program: &str) -> Result<PathBuf> {
     let dir = setup::references_dir().join(directory);
     let (program, apt) = (dir.join(program), dir.join("apt"));

@@ -1,5 +1,5 @@
-//! `cargo xtask demo`: the product in minutes, from nothing to a cluster that survives the loss of a
-//! machine and takes in a bare one, and back to nothing.
+//! `cargo xtask demo`: creates a cluster, shows it surviving the loss of a machine and adopting a bare computer, and
+//! removes it again.
 
 mod stack;
 
@@ -30,7 +30,7 @@ const MACHINES: [&str; 3] = ["worker1", "worker2", "worker3"];
 const BARE: &str = "52:54:00:64:65:6d";
 const UNIT: &str = "[Unit]\nDescription=Says hello\n\n[Service]\nExecStart=/bin/sh -c 'while true; do echo hello; sleep 2; done'\n";
 
-/// Shows the product; everything is removed whatever happens, unless it is to be kept.
+/// Runs the demo. Unless `--keep` is given, everything is removed afterwards, even after a failure.
 pub(crate) fn run(args: &Args) -> Result<()> {
     let mut progress = Progress::new();
     progress.stage("prerequisites", || prerequisites::check(&[Need::Qemu]))?;
@@ -138,7 +138,7 @@ impl Demo {
         self.command(&["status", "--cluster", CLUSTER, "--timeout", &timeout])
     }
 
-    /// Waits until the cluster is healthy. The problems on the way there are shown only if it never is.
+    /// Waits until the cluster is healthy. Intermediate problems are shown only if it never becomes healthy.
     fn show_health(&self) -> Result<()> {
         let mut shown = Vec::new();
         let outcome = self.eventually("the cluster is healthy", || {
@@ -174,7 +174,7 @@ impl Demo {
         self.show(&["fleetctl", "--", "list-machines"])
     }
 
-    /// What the guest reported, by its own clock.
+    /// Returns the boot stages that the guest reported, timed by the guest's clock.
     fn boot_stages(&self) -> Result<Vec<(String, Duration)>> {
         let reports = self.rmachine(&["logs", "--log", "stages", MACHINES[0]])?;
         let stage = |line: &str| match Report::from_line(line)? {
@@ -201,7 +201,8 @@ impl Demo {
         Ok(named.filter_map(|machine| Some(machine["Name"].as_str()?.to_owned())).collect())
     }
 
-    /// The stock client where there is one, over mutual TLS; else the machine's own.
+    /// Runs a container with Docker's client over mutual TLS, or with the machine's own client if Docker's is not
+    /// installed.
     fn container(&self) -> Result<()> {
         let script = "docker version\ndocker import - localhost/busybox\n\
                       docker run --rm localhost/busybox /bin/busybox echo 'hello from a container'";

@@ -12,7 +12,7 @@ use hostos_api::Arch;
 use crate::cargo;
 use crate::workspace::Workspace;
 
-/// The package and the program.
+/// The name of the package and program that generate the manual's pages.
 pub(crate) const MANUAL_PAGES: &str = "manual-pages";
 const CRATES: &str = "docs/reference/crates.md";
 

@@ -1,4 +1,4 @@
-//! Programs that Debian lacks or has too old: from conda-forge, or from their makers with a checksum.
+//! Fetches programs that are missing or too old in Debian, from conda-forge or from upstream with a checksum.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -13,7 +13,7 @@ pub(crate) fn has_micromamba() -> bool {
     Command::new("micromamba").arg("--version").output().is_ok()
 }
 
-/// Takes programs out of packages (`NAME=VERSION`), each to its place below `dir`.
+/// Extracts programs from conda-forge packages (`NAME=VERSION`) to their destinations below `dir`.
 pub(crate) fn from_conda_forge(dir: &Path, packages: &[String], destinations: &[(&str, &str)]) -> Result<()> {
     let prefix = dir.join("conda");
     conda_prefix(&prefix, packages)?;
@@ -46,7 +46,7 @@ pub(crate) fn download(url: &str, sha256: &str, path: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The same with the checksum that is published beside the file, under this further extension.
+/// Downloads a file, and verifies it against the checksum published at its URL plus `extension`.
 pub(crate) fn download_with_its_checksum(url: &str, extension: &str, path: &Path) -> Result<()> {
     let published = curl(&format!("{url}.{extension}"), &[])?;
     download(url, published.split_whitespace().next().unwrap_or_default(), path)

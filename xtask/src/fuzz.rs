@@ -1,4 +1,4 @@
-//! `cargo xtask fuzz`: runs the targets of `tests/fuzz` with libFuzzer. CI does not.
+//! `cargo xtask fuzz`: runs the targets of `tests/fuzz` with libFuzzer. CI does not run this task.
 
 use std::fs;
 use std::process::Command;
@@ -7,8 +7,8 @@ use anyhow::{Context, Result, ensure};
 
 use crate::cargo;
 
-/// Targets create files: they get a small `/tmp` of their own, and no network. Rust programs ignore SIGPIPE,
-/// but libFuzzer's `main` does not.
+/// The wrapper for fuzz targets. They create files, so they get a small private `/tmp`, and no network. The wrapper
+/// also ignores SIGPIPE, which Rust programs do but libFuzzer's `main` does not.
 const SANDBOX: &str = r#"trap '' PIPE; mount -t tmpfs -o size=256m tmpfs /tmp && exec "$@""#;
 
 /// Flags of `fuzz`.

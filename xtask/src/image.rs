@@ -61,12 +61,12 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// The stages of [`run`], for subcommands that have stages of their own.
+/// Performs the stages of [`run`] as part of another subcommand.
 pub(crate) fn build(args: &Args, progress: &mut Progress) -> Result<Release> {
     build_also(args, &[], progress)
 }
 
-/// With further packages in the same call of cargo, so that what they share is built once.
+/// Builds the release and the packages in `also` with one call of cargo, so that shared dependencies are built once.
 pub(crate) fn build_also(args: &Args, also: &[&str], progress: &mut Progress) -> Result<Release> {
     let profile = if args.quick { Profile::Quick } else { Profile::Release };
     let flavor = match args.flavor {
@@ -103,7 +103,8 @@ pub(crate) fn build_also(args: &Args, also: &[&str], progress: &mut Progress) ->
     Ok(release)
 }
 
-/// Downloads Debian's packages for a release, which mostly waits for servers. The assembly repeats what fails here.
+/// Downloads a release's Debian packages in advance, since that mostly waits for servers. The assembly retries failed
+/// downloads.
 pub(crate) fn prefetch(flavor: Flavor, arch: Arch, series: Series) {
     if let Err(error) = images::fetch(&package_cache(), flavor, arch, series, &|what| eprintln!("    {what}"))
     {
@@ -126,7 +127,7 @@ pub(crate) fn package_cache() -> PathBuf {
     cargo::target_dir().join("image/cache")
 }
 
-/// The optimised `rmachine`.
+/// Returns the path of the optimised `rmachine`.
 pub(crate) fn rmachine() -> PathBuf {
     programs_dir(Arch::NATIVE, Profile::Release).join("rmachine")
 }

@@ -14,7 +14,7 @@ use crate::prerequisites::{self, Need};
 use crate::progress::Progress;
 use crate::{cargo, image, release};
 
-/// Each with its directory below the prefix.
+/// The programs to install, each with its directory below the prefix.
 const PROGRAMS: [(&str, &str); 3] =
     [("hostbox", "lib/rmachine"), ("engine-shim", "lib/rmachine"), ("rmachine", "bin")];
 const IMAGES: &str = "lib/rmachine/image";
@@ -62,8 +62,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// Copies everything first and then renames it: a full disk leaves the earlier installation whole, and its programs may be
-/// running.
+/// Installs the files by copying them all and then renaming them. So a full disk leaves the earlier installation
+/// intact, and running programs can be replaced.
 fn copy(programs: &Path, built: &[(Flavor, PathBuf)], prefix: &Path) -> Result<()> {
     let images = staging_in(&prefix.join(IMAGES))?;
     for (flavor, image) in built {

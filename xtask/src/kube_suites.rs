@@ -1,4 +1,5 @@
-//! The programs that only long tests need, in their PATH: Kubernetes' end-to-end tests, Traefik, etcd 3.5, PostgreSQL and SeaweedFS.
+//! Installs the programs that only long tests need: Kubernetes' end-to-end tests, Traefik, etcd 3.5, PostgreSQL and
+//! SeaweedFS.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -12,7 +13,8 @@ use crate::{cargo, current_docker, fetch, private_apt, setup};
 const SEAWEEDFS: &str = "4.18";
 const TRAEFIK: &str = "3.7.1";
 
-/// Compiles them from Debian's source package, unless this version of the script has done so.
+/// Compiles Kubernetes' end-to-end tests from Debian's source package, unless this version of the script has already
+/// done so.
 pub(crate) fn build_e2e() -> Result<()> {
     let script = cargo::root().join("tests/kube-tests/suites/build-e2e");
     let checksum = cargo::output(Command::new("sha256sum").arg(&script))?;
@@ -36,7 +38,7 @@ pub(crate) fn install_traefik() -> Result<()> {
     })
 }
 
-/// SeaweedFS as a server of S3, and Debian's age and restic.
+/// Installs SeaweedFS as an S3 server, and Debian's age and restic.
 pub(crate) fn install_backup_tools() -> Result<()> {
     setup::on_demand("age")?;
     setup::on_demand("restic")?;
@@ -46,7 +48,7 @@ pub(crate) fn install_backup_tools() -> Result<()> {
     })
 }
 
-/// Debian 13's, as `etcd-3.5` and `etcdctl-3.5`.
+/// Installs Debian 13's etcd as `etcd-3.5` and `etcdctl-3.5`.
 pub(crate) fn install_current_etcd() -> Result<()> {
     current_docker::debian13("debian13-etcd", &["etcd-server", "etcd-client"], "usr/bin/etcdctl")?;
     for program in ["etcd", "etcdctl"] {
@@ -55,7 +57,8 @@ pub(crate) fn install_current_etcd() -> Result<()> {
     Ok(())
 }
 
-/// Debian 13's with its libraries, as `initdb-17`. Installing the package would start a server on this computer.
+/// Unpacks Debian 13's PostgreSQL with its libraries, and provides `initdb-17`. Installing the package would start a
+/// server on this computer.
 pub(crate) fn install_postgresql() -> Result<()> {
     let initdb = Path::new("debian13-postgresql/usr/lib/postgresql/17/bin/initdb");
     let dir = setup::references_dir().join("debian13-postgresql");
@@ -66,7 +69,7 @@ pub(crate) fn install_postgresql() -> Result<()> {
     link("initdb-17", initdb)
 }
 
-/// Has `fill` put a program into a directory of the references, unless it is there, and links it into PATH.
+/// Calls `fill` to install a reference program if it is missing, and links the program into `PATH`.
 fn provide(directory: &str, program: &str, fill: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
     let dir = setup::references_dir().join(directory);
     if !dir.join(program).exists() {
@@ -78,7 +81,7 @@ fn provide(directory: &str, program: &str, fill: impl FnOnce(&Path) -> Result<()
     link(program, &Path::new(directory).join(program))
 }
 
-/// Puts a file of the references into PATH.
+/// Links a reference program into `PATH`.
 fn link(name: &str, file: &Path) -> Result<()> {
     let link = setup::references_dir().join("usr/bin").join(name);
     // It may lead to another version.

@@ -12,7 +12,7 @@ use kube_core::Version;
 use crate::{cargo, fetch, setup};
 
 const HELM: &str = "4.2.0";
-/// Helm is last.
+/// Kubernetes' programs, followed by Helm.
 const PROGRAMS: [&str; 7] = [
     "kube-apiserver",
     "kube-controller-manager",
@@ -23,7 +23,7 @@ const PROGRAMS: [&str; 7] = [
     "helm",
 ];
 
-/// Installs them, unless these versions are there.
+/// Installs Kubernetes' programs and Helm, unless these versions are already installed.
 pub(crate) fn install() -> Result<()> {
     let (references, version) = (setup::references_dir(), Version::DEFAULT.to_string());
     let name = format!("kubernetes-{version}-{HELM}");

@@ -14,10 +14,12 @@ use images::{Options, Series};
 
 use crate::{cargo, private_apt};
 
-/// lld is not among them, so that the link without it is tested too. `base-files` has the links from `/bin` and `/lib`.
+/// The packages of the chroot. lld is omitted, so that linking without it is tested too. `base-files` provides the
+/// links `/bin` and `/lib`.
 const PACKAGES: [&str; 7] = ["base-files", "cargo", "coreutils", "dash", "gcc", "libc6-dev", "rustc"];
 
-/// Runs in the new root, with mounts of its own. Its arguments are the checkout, the compiler's flags, and cargo's arguments.
+/// The script that runs cargo in the chroot, with private mounts. Its arguments are the checkout, the compiler's flags,
+/// and cargo's arguments.
 const RUN_CARGO: &str = r#"
     checkout=$1
     flags=$2

@@ -1,4 +1,5 @@
-//! What building and running rmachine needs on any Linux, checked before the long build. The tests' packages are `setup`'s.
+//! Checks the prerequisites for building and running rmachine on any Linux, before the long build. `setup` handles the
+//! tests' packages.
 //!
 //! Each need is probed, so it does not matter where a program came from. Package names serve only to install it.
 
@@ -12,7 +13,7 @@ use crate::{cargo, image, setup};
 
 #[derive(Clone, Copy)]
 pub(crate) enum Need {
-    /// With a static C library.
+    /// A C toolchain with a static C library.
     CToolchain,
     Curl,
     Gpgv,
@@ -30,7 +31,8 @@ enum Family {
     ArchLinux,
 }
 
-/// Checks what every build of the image needs, and `also`. Root on Debian and its relatives gets it installed.
+/// Checks the prerequisites of an image build, and those in `also`. As root on a Debian-based system, installs what is
+/// missing.
 pub(crate) fn check(also: &[Need]) -> Result<()> {
     let mut missing = [&[Need::CToolchain], also].concat();
     if !images::uses_apt(&image::package_cache()) {

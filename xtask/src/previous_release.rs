@@ -17,7 +17,7 @@ pub(crate) fn programs() -> PathBuf {
     cargo::target_dir().join("releases").join(COMMIT)
 }
 
-/// Builds them unless they are there. The release's own xtask does it, so they are as they were shipped.
+/// Builds the previous release unless it exists. That release's own xtask is used, so the result is as it was shipped.
 pub(crate) fn build() -> Result<()> {
     if programs().exists() {
         return Ok(());
@@ -36,7 +36,7 @@ pub(crate) fn build() -> Result<()> {
     fs::remove_dir_all(&source).with_context(|| format!("could not remove {}", source.display()))
 }
 
-/// The directory appears whole or not at all.
+/// Collects the built files in a directory that appears atomically.
 fn collect(target: &Path) -> std::io::Result<()> {
     let staged = target.join("collected");
     if staged.exists() {

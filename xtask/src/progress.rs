@@ -1,4 +1,4 @@
-//! Long tasks report their progress: a line when a stage begins, one when it ends, a table at last.
+//! Reports a long task's progress: a line at the start and end of each stage, and a final table.
 
 use std::time::{Duration, Instant};
 

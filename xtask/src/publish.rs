@@ -13,10 +13,10 @@ use crate::{cargo, release, setup};
 
 const TAG: &str = concat!("v", env!("CARGO_PKG_VERSION"));
 const PUBLISHER: &str = "hostos/updates/machine-release/publisher";
-/// What follows a repository's address in that of its releases.
+/// The path of release downloads, relative to a repository's URL.
 const DOWNLOADS: &str = "/releases/download/v{version}";
 const KEY_FILE: &str = "RMACHINE_SIGNING_KEY";
-/// The key itself, as a workflow gets its secrets.
+/// The environment variable with the signing key's text, which is how a workflow receives secrets.
 const KEY_TEXT: &str = "RMACHINE_SIGNING_KEY_PEM";
 
 /// Flags of `publisher`.
@@ -50,7 +50,7 @@ pub(crate) fn set_publisher(args: &PublisherArgs) -> Result<()> {
     Ok(())
 }
 
-/// Checks all that it can before the long build.
+/// Builds and uploads a release, checking as much as possible before the long build.
 pub(crate) fn run(args: &Args) -> Result<()> {
     ensure!(args.tag == TAG, "the tag is {}, but the version in Cargo.toml needs {TAG}", args.tag);
     ensure!(!TAG.ends_with("-dev"), "{TAG} is a development version: remove `-dev` in Cargo.toml");
@@ -77,7 +77,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     cargo::run(upload.env_remove(KEY_TEXT))
 }
 
-/// Writes the key into `dir` as a build expects it. It must be the one that programs of this source trust.
+/// Writes the signing key into `dir` for the build. It must match the public key that programs from this source trust.
 fn signing_key(dir: &Path) -> Result<PathBuf> {
     let text = match std::env::var(KEY_TEXT) {
         Ok(text) if !text.is_empty() => text,

@@ -19,7 +19,7 @@ pub(crate) const CONTROLLERS: &str = "sushy-tools==2.2.0 pyghmi==1.6.20 bcrypt==
     idna==3.22 itsdangerous==2.2.0 jinja2==3.1.6 markupsafe==3.0.4 pbr==7.1.3 python-dateutil==4.0.0 requests==2.34.2 \
     setuptools==84.2.1 tenacity==9.2.1 urllib3==2.8.1 webob==1.8.11 werkzeug==3.1.9";
 
-/// Does nothing if these versions are installed.
+/// Installs Python packages, unless these versions are already installed.
 pub(crate) fn install(name: &str, packages: &str) -> Result<()> {
     let dir = setup::references_dir().join(name);
     let mark = dir.join("packages.txt");

@@ -1,7 +1,7 @@
-//! The releases of QEMU that the tests run on, whichever this computer has installed.
+//! Installs the QEMU releases that the tests use, regardless of this computer's own QEMU.
 //!
-//! Each is a directory `qemu-N` of the references with its own libraries and firmware, and is in the tests' PATH as
-//! `qemu-N`. The current one is also their `qemu-system-x86_64`.
+//! Each release has a directory `qemu-N` among the reference programs, with its own libraries and firmware, and is in
+//! the tests' `PATH` as `qemu-N`. The current release is also the tests' `qemu-system-x86_64`.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -13,7 +13,7 @@ use hostos_api::Arch;
 
 use crate::{cargo, fetch, private_apt, setup};
 
-/// QEMU as the last of `suites` has it.
+/// The QEMU release in the last of the Debian `suites`.
 pub(crate) struct Qemu {
     name: &'static str,
     suites: &'static [&'static str],
@@ -21,12 +21,13 @@ pub(crate) struct Qemu {
 
 pub(crate) const OLDEST: Qemu = Qemu { name: "qemu-7", suites: &["bookworm"] };
 pub(crate) const CURRENT: Qemu = Qemu { name: "qemu-10", suites: &["trixie"] };
-/// Only long tests use it.
+/// The newest QEMU, which only long tests use.
 pub(crate) const NEWEST: Qemu = Qemu { name: "qemu-11", suites: &["trixie", "trixie-backports"] };
 
 const PROGRAM: &str = "bin/qemu-system-x86_64";
 
-/// Keeps what an x86 machine needs of the packages in `root`. Tests copy the result for ordinary users.
+/// The script that selects the files for an x86 machine from the packages in `root`. Tests copy the result for ordinary
+/// users.
 const SELECT: &str = r#"
     mkdir -p bin lib share
     libraries=root/usr/lib/x86_64-linux-gnu:root/lib/x86_64-linux-gnu
@@ -43,12 +44,12 @@ exec "$own/lib/ld-linux-x86-64.so.2" --library-path "$own/lib" "$own/lib/qemu-sy
 "#;
 
 impl Qemu {
-    /// The directory with its `qemu-system-x86_64`.
+    /// Returns the directory with this release's `qemu-system-x86_64`.
     pub(crate) fn bin_dir(&self) -> PathBuf {
         setup::references_dir().join(self.name).join("bin")
     }
 
-    /// Unpacks it, unless it is there. An arm64 computer tests with its own QEMU.
+    /// Unpacks this QEMU release if it is missing. An arm64 computer tests with its own QEMU.
     pub(crate) fn install(&self) -> Result<()> {
         let links = setup::references_dir().join("usr/bin");
         let link = links.join(self.name);

@@ -41,7 +41,7 @@ fn check_format() -> Result<()> {
     }
 }
 
-/// Committed or not, separated by NUL.
+/// Lists the changed files, committed or not, separated by NUL.
 fn changed_files(since: Option<&str>) -> Result<String> {
     let fork_point = |name: &str| {
         let output = cargo::git(["merge-base", "HEAD", name]).output().ok()?;
@@ -98,7 +98,7 @@ fn unit_tests(packages: &[&Package]) -> Result<()> {
     outcome
 }
 
-/// Further arguments go to the test harness.
+/// Builds the test command. Arguments that the caller adds go to the test harness.
 fn test_command(flags: &BTreeSet<String>) -> Command {
     if cargo::which("cargo-nextest").is_some() {
         let mut command =

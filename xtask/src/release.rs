@@ -1,6 +1,6 @@
-//! `cargo xtask release`: what users install. Two Debian packages, an archive for other systems, the image by itself for
-//! `rmachine image pull` and a list of all that is in them, for each architecture; then the source code, and the
-//! digests of all files with a signature.
+//! `cargo xtask release`: builds what users install. Each architecture gets two Debian packages, an archive for other
+//! systems, the image for `rmachine image pull`, and a bill of materials. The source code and a signed list of digests
+//! complete the release.
 //!
 //! Dates are the commit's and names are sorted, so that the same source under the same key gives the same bytes.
 
@@ -28,7 +28,7 @@ use crate::{cargo, docs, image};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const FLAT: &str = concat!(env!("CARGO_PKG_VERSION"), "-flat");
-/// Names the packages' maintainer, as `Name <address>`.
+/// The environment variable with the packages' maintainer, as `Name <address>`.
 const MAINTAINER: &str = "RMACHINE_MAINTAINER";
 const SUMS: &str = "SHA256SUMS";
 /// Programs of the daemons' package, and where they belong.
@@ -96,7 +96,7 @@ pub(crate) fn pack_built() -> Result<()> {
     pack(&[Arch::NATIVE], &Sources::NONE, &default_dir())
 }
 
-/// The same under flat names.
+/// Packs the existing build for tests, with flat file names.
 pub(crate) fn pack_built_flat() -> Result<()> {
     pack_flat(&[Arch::NATIVE], &[Flavor::Vm], Arch::NATIVE, &Sources::NONE, &flat_dir())
 }
@@ -118,7 +118,7 @@ struct Parts {
     docs: PathBuf,
     recipes: PathBuf,
     staging: PathBuf,
-    /// Seconds since 1970.
+    /// The release's date, in seconds since 1970.
     date: String,
 }
 
@@ -192,7 +192,7 @@ fn image_dir(arch: Arch, flavor: Flavor) -> PathBuf {
     cargo::target_dir().join("image").join(arch.release_directory(flavor))
 }
 
-/// An empty directory in place of whatever was there.
+/// Replaces `dir` with an empty directory.
 fn replace(dir: &Path) -> Result<()> {
     if dir.exists() {
         fs::remove_dir_all(dir).with_context(|| format!("could not remove {}", dir.display()))?;
@@ -226,7 +226,7 @@ fn rmachine(parts: &Parts) -> Result<PathBuf> {
     Ok(root)
 }
 
-/// Manual pages and completions of one program.
+/// Installs one program's manual pages and completions below `root`.
 fn manual(parts: &Parts, root: &Path, program: &str) -> Result<()> {
     let man = parts.docs.join("man");
     let mut pages: Vec<String> = fs::read_dir(&man)
@@ -303,7 +303,7 @@ fn normalize_modes(tree: &Path) -> Result<()> {
     cargo::run(Command::new("chmod").args(["-R", "u=rwX,go=rX,g-s"]).arg(tree))
 }
 
-/// One tree for systems without Debian's packages: unpack it anywhere and run `bin/rmachine`.
+/// Writes the archive for systems without Debian's packages. Users unpack it anywhere and run `bin/rmachine`.
 fn archive(parts: &Parts, roots: &[&PathBuf], output: &Path) -> Result<()> {
     let name = format!("rmachine-{VERSION}-linux-{}", parts.arch.uname());
     let tree = parts.staging.join(&name);
@@ -340,7 +340,7 @@ pub(crate) fn install_file(from: &Path, to: &Path, mode: u32) -> Result<()> {
     fs::set_permissions(to, fs::Permissions::from_mode(mode)).context("could not set a file's mode")
 }
 
-/// Everything in a directory, with links as links; readable for all, as packages are.
+/// Copies a directory recursively, preserving links. The copies are world-readable, as packaged files are.
 pub(crate) fn copy_all(from: &Path, to: &Path) -> Result<()> {
     fs::create_dir_all(to).with_context(|| format!("could not make {}", to.display()))?;
     for entry in fs::read_dir(from).with_context(|| format!("could not read {}", from.display()))? {
@@ -360,7 +360,7 @@ pub(crate) fn copy_all(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Digests of every file, in the form that `sha256sum --check` reads, and who says so.
+/// Writes and signs the digests of all files, in the format that `sha256sum --check` reads.
 fn sign(output: &Path, key: &Path) -> Result<()> {
     if !key.exists() || key.starts_with(cargo::target_dir()) {
         eprintln!("    signed with this checkout's own key; name a lasting one with RMACHINE_SIGNING_KEY");

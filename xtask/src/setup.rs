@@ -23,7 +23,7 @@ struct Packages {
     install: List,
     unpack: List,
     on_demand: List,
-    /// By the name of the architecture, as is the next.
+    /// The packages that run machines, by architecture name.
     machines: BTreeMap<String, List>,
     cross: BTreeMap<String, List>,
 }
@@ -37,7 +37,7 @@ impl Packages {
     }
 }
 
-/// Installs what is missing; a second run finds nothing to do and says nothing.
+/// Installs the missing packages. Prints nothing if all are installed.
 pub(crate) fn run(args: &Args) -> Result<()> {
     let mut packages = Packages::read()?;
     packages.install.extend(packages.machines.remove(Arch::NATIVE.name()).unwrap_or_default());
@@ -86,7 +86,7 @@ pub(crate) fn cross_tools(arch: Arch) -> Result<()> {
     install(&Packages::read()?.cross.remove(arch.name()).unwrap_or_default())
 }
 
-/// Where the reference programs are unpacked; below it `usr/bin` and `usr/sbin`.
+/// Returns the directory into which reference programs are unpacked. It has `usr/bin` and `usr/sbin`.
 pub(crate) fn references_dir() -> PathBuf {
     cargo::target_dir().join("references")
 }
@@ -116,7 +116,7 @@ fn install(packages: &List) -> Result<()> {
     apt_install(&missing)
 }
 
-/// Installs packages as root; other users get the command.
+/// Installs packages if run as root. Otherwise shows the command to run.
 pub(crate) fn apt_install(missing: &[&str]) -> Result<()> {
     if missing.is_empty() {
         return Ok(());

@@ -1,8 +1,8 @@
 //! `cargo xtask startup-order`: records which functions of hostbox the boot of a cluster's member runs, so that
 //! `images/hostbox/real-ld` can link them side by side.
 //!
-//! Scattered, they make a machine unpack and keep several times their size. The list names functions without their
-//! hashes, so it outlives most changes. An outdated name breaks nothing, which is why CI counts them.
+//! If these functions are scattered, a machine decompresses and caches several times their size. The list omits the
+//! functions' hashes, so it survives most changes. An outdated name causes no error, so CI counts the outdated names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -14,16 +14,16 @@ use crate::bench::guest::Guest;
 use crate::{cargo, image, toolchain};
 
 const LIST: &str = "images/hostbox/startup.txt";
-/// `17h`, 16 digits and `E` end a mangled name.
+/// The start of a mangled name's hash, which is followed by 16 digits and `E`.
 const HASH: &str = "17h";
-/// Of the list's names, so many must still exist.
+/// The minimum percentage of the listed names that must still exist.
 const LEAST_PERCENT: usize = 85;
 
 /// A piece of code in the linker's map.
 struct Section<'a> {
     address: u64,
     object: &'a str,
-    /// A function in it.
+    /// The name of a function in the section.
     symbol: &'a str,
 }
 
@@ -36,7 +36,8 @@ pub(crate) fn check() -> Result<()> {
     judge(&report.context("hostbox was linked without its order of functions, which needs GCC and lld")?)
 }
 
-/// Another compiler names and inlines functions differently.
+/// Returns whether this build uses the compiler with which the list was recorded. Other compilers name and inline
+/// functions differently.
 fn is_recorded_build() -> bool {
     toolchain::is_reference() && Arch::NATIVE == Arch::Amd64
 }
@@ -79,7 +80,7 @@ pub(crate) fn run() -> Result<()> {
     fs::write(cargo::root().join(LIST), list(&ran)).with_context(|| format!("could not write {LIST}"))
 }
 
-/// In the order of their addresses.
+/// Parses the linker's map into sections, sorted by address.
 fn sections(map: &str) -> Vec<Section<'_>> {
     fn section<'a>((line, next): (&'a str, &'a str)) -> Option<Section<'a>> {
         let (head, name) = line.strip_suffix(')')?.rsplit_once(":(.text")?;

@@ -1,4 +1,5 @@
-//! `cargo xtask tidy`: what no lint can say. Each rule returns its findings; all are printed.
+//! `cargo xtask tidy`: checks the rules that no lint covers. Each rule returns its findings, and all findings are
+//! printed.
 
 mod crates;
 mod dependencies;
@@ -41,7 +42,7 @@ pub(crate) fn run() -> Result<()> {
     Ok(())
 }
 
-/// Those that git knows or would add.
+/// Reads the Rust and Markdown files that git tracks or would add.
 pub(crate) fn files() -> Result<Files> {
     let mut list = cargo::git(["ls-files", "--cached", "--others", "--exclude-standard", "*.rs", "*.md"]);
     let read = |path: &str| Some((path.to_owned(), std::fs::read_to_string(cargo::root().join(path)).ok()?));

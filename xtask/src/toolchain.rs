@@ -8,7 +8,8 @@ use crate::cargo;
 
 pub(crate) const REFERENCE: &str = env!("CARGO_PKG_RUST_VERSION");
 
-/// Whether this is the project's Rust release. A compiler that does not run counts as that, and fails the build later.
+/// Returns whether the compiler is the project's Rust release. A compiler that cannot run counts as that release, and
+/// fails the build later.
 pub(crate) fn is_reference() -> bool {
     static IS_REFERENCE: LazyLock<bool> =
         LazyLock::new(|| match cargo::output(Command::new("rustc").arg("--version")) {
@@ -18,7 +19,7 @@ pub(crate) fn is_reference() -> bool {
     *IS_REFERENCE
 }
 
-/// The compiler's flag for our crates.
+/// Returns the compiler flag that sets the lint level of our crates.
 pub(crate) fn lint_flag() -> &'static str {
     if is_reference() { "--deny=warnings" } else { "--cap-lints=warn" }
 }

@@ -21,14 +21,14 @@ pub(crate) struct Package {
     pub(crate) manifest_path: PathBuf,
     pub(crate) dependencies: Vec<Dependency>,
     pub(crate) targets: Vec<Target>,
-    /// The registry; ours have none.
+    /// The package's registry, or `None` for a workspace member.
     source: Option<String>,
 }
 
 #[derive(Deserialize)]
 pub(crate) struct Dependency {
     pub(crate) name: String,
-    /// `dev` or `build`.
+    /// The kind of dependency: `dev`, `build`, or `None` for a normal dependency.
     pub(crate) kind: Option<String>,
 }
 
@@ -37,7 +37,7 @@ pub(crate) struct Target {
     pub(crate) name: String,
     pub(crate) kind: Vec<String>,
     pub(crate) src_path: PathBuf,
-    /// Whether its unit tests are built.
+    /// Whether the target's unit tests are built.
     pub(crate) test: bool,
 }
 
@@ -62,19 +62,19 @@ impl Workspace {
 }
 
 impl Package {
-    /// From the root of the checkout.
+    /// Returns the package's directory, relative to the root of the checkout.
     pub(crate) fn directory(&self) -> &Path {
         let directory = self.manifest_path.parent().unwrap_or(Path::new("/"));
         directory.strip_prefix(cargo::root()).unwrap_or(directory)
     }
 
-    /// The directory that holds it and its siblings: its area, or a group in that.
+    /// Returns the package's parent directory, which is its area or a group within the area.
     pub(crate) fn group(&self) -> String {
         let parent = self.directory().parent().filter(|parent| *parent != Path::new(""));
         parent.unwrap_or(self.directory()).display().to_string()
     }
 
-    /// The top-level directory that it is in.
+    /// Returns the top-level directory that contains the package.
     pub(crate) fn area(&self) -> String {
         self.directory().iter().next().unwrap_or_default().to_string_lossy().into_owned()
     }

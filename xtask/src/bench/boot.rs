@@ -16,10 +16,10 @@ use anyhow::{Result, bail};
 
 use super::guest::Guest;
 
-/// Ready may be at so many times the moment of PID 1.
+/// The maximum ratio of the time until ready to the time until PID 1 starts.
 const LIMIT: f64 = 2.0;
 
-/// QEMU with a clock of instructions, which wants one thread.
+/// A wrapper that makes QEMU count time in instructions, which requires a single thread.
 const QEMU: &str = "#!/bin/sh
 for word; do
   shift
@@ -29,7 +29,7 @@ done
 exec qemu-system-x86_64 -icount shift=0,sleep=off \"$@\"
 ";
 
-/// Boots one machine with all daemons and prints when it reached what.
+/// Boots one machine with all daemons, and prints the time of each stage.
 pub(super) fn run(json: bool) -> Result<()> {
     let qemu = Guest::script("qemu-icount", QEMU)?;
     let flags =

@@ -1,8 +1,8 @@
 //! What `rmachine create` adds to a bare boot of the same kernel to the same init, and how long the
 //! usual way to an engine takes on the same QEMU.
 //!
-//! The bare boot is QEMU with the release's kernel and initramfs and nothing else, timed from its
-//! start to the first report of PID 1. All use TCG, in turn, so that a busy host slows all.
+//! The bare boot is QEMU with only the release's kernel and initramfs, timed until PID 1's first report. All variants
+//! use TCG and alternate, so that a busy host slows them equally.
 
 mod commands;
 pub(super) mod debian;
@@ -20,12 +20,11 @@ use hostos_api::{PORT_NAME, Report, Stage};
 use crate::{cargo, image};
 
 const ROUNDS: usize = 5;
-/// That guest takes a minute or more each time.
+/// The number of rounds for the Debian guest, which takes a minute or more per round.
 const DEBIAN_ROUNDS: usize = 3;
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Alternates them and prints medians, their difference and their ratio. `--bare` leaves out the
-/// Debian guest.
+/// Alternates the variants, and prints their medians, difference and ratio. `--bare` omits the Debian guest.
 pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
     let scratch = scratch()?;
     let release = cargo::target_dir().join("image/vm");
@@ -143,7 +142,7 @@ pub(super) fn median(values: &[f64]) -> f64 {
     values[values.len() / 2]
 }
 
-/// Ends the process it holds, whatever happens.
+/// A child process that is killed when this value is dropped.
 pub(super) struct KillOnDrop {
     pub(super) child: Child,
 }
@@ -203,13 +202,13 @@ fn connect(port: &Path, began: Instant) -> Result<UnixStream> {
     }
 }
 
-/// Seconds by the clock, and of the processor for QEMU.
+/// The wall-clock time and QEMU's CPU time, in seconds.
 struct Timing {
     wall: f64,
     cpu: f64,
 }
 
-/// What a process has used so far: a steadier measure than the clock on a host with other work.
+/// Returns a process's CPU time so far. On a busy host, that is steadier than wall-clock time.
 fn cpu_seconds(pid: u32) -> Result<f64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).context("QEMU ended")?;
     let fields: Vec<&str> = stat.rsplit_once(") ").map_or("", |(_, rest)| rest).split(' ').collect();

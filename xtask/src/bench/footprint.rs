@@ -1,8 +1,8 @@
 //! How large a release is, part by part, and how much memory a machine of 512 MiB uses once it is
 //! ready: with the engine, and with key-value store and fleet agent too.
 //!
-//! Used is what the kernel says is not available. It is read by a unit some seconds after the last
-//! session ended, so that the measuring itself is not measured.
+//! Memory counts as used if the kernel does not report it as available. A unit reads the figure some seconds after the
+//! last session ends, so that the session is not counted.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,10 +12,10 @@ use images::Release;
 
 use super::guest::Guest;
 
-/// Longer than a machine needs to come to rest.
+/// How long to wait for a machine to become idle.
 const SETTLE: Duration = Duration::from_secs(12);
 
-/// Measures and prints.
+/// Measures and prints the release's size and a machine's memory use.
 pub(super) fn run(release: &Release, json: bool) -> Result<()> {
     let guest = Guest::create("footprint", &[], &["--qemu-memory", "512"])?;
     let (engine, engine_processes) = measure(&guest, "engine")?;
@@ -49,7 +49,7 @@ pub(super) fn used_by_all_daemons() -> Result<f64> {
     Ok(measure(&guest, "all")?.0)
 }
 
-/// MiB in use, and what of it belongs to which process.
+/// Returns the MiB in use, and each process's share.
 fn measure(guest: &Guest, name: &str) -> Result<(f64, Vec<(String, f64)>)> {
     let file = format!("/run/footprint-{name}");
     // Whatever this starts is over before the measure is taken.

@@ -11,16 +11,16 @@ use crate::{cargo, image};
 
 pub(super) const NAME: &str = "bench";
 
-/// Dropping it removes the machine.
+/// A machine for a benchmark, which is removed when this value is dropped.
 pub(crate) struct Guest {
     dir: PathBuf,
 }
 
-/// The same machine on every workstation.
+/// A fixed machine size, which is the same on every workstation.
 pub(super) const SIZE: [(&str, &str); 2] = [("QEMU_MEMORY", "1024"), ("QEMU_CPU_COUNT", "1")];
 
 impl Guest {
-    /// Makes one whose units are all enabled that `units` names. `flags` go to `rmachine create`.
+    /// Creates a machine with `units` enabled. `flags` are passed to `rmachine create`.
     pub(crate) fn create(purpose: &str, units: &[&str], flags: &[&str]) -> Result<Self> {
         let dir = cargo::target_dir().join("bench").join(purpose);
         let _ = std::fs::remove_dir_all(&dir);
@@ -34,7 +34,7 @@ impl Guest {
         Ok(guest)
     }
 
-    /// What a command on the machine printed, as root.
+    /// Runs a command as root on the machine, and returns its output.
     pub(super) fn ssh(&self, command: &str) -> Result<String> {
         let port = self.rmachine(&["inspect", "--format", "{{.Driver.SSHPort}}", NAME])?;
         let mut ssh = Command::new("ssh");
@@ -62,7 +62,7 @@ impl Guest {
         Ok((stages, ready.context("the machine did not say that it is ready")?))
     }
 
-    /// A file that lies beside the machine's store.
+    /// Writes a script next to the machine's store, and returns its path.
     pub(crate) fn script(purpose: &str, text: &str) -> Result<PathBuf> {
         use std::os::unix::fs::PermissionsExt;
         let path = cargo::target_dir().join("bench").join(format!("{purpose}.sh"));

@@ -1,4 +1,5 @@
-//! Kubernetes on the image's daemons, beside containerd, kube-proxy and etcd. `kube-lab` of kube-tests measures.
+//! Compares Kubernetes on the image's daemons with Kubernetes on containerd, kube-proxy and etcd. `kube-lab` of
+//! kube-tests takes the measurements.
 
 use std::fs;
 use std::process::Command;

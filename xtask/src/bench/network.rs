@@ -1,5 +1,5 @@
-//! TCP between a container and the workstation, beside QEMU's user network as it comes, which is a third interface of the
-//! same machine.
+//! Measures TCP between a container and the workstation. The reference is QEMU's unmodified user network, on a third
+//! interface of the same machine.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::{cargo, image};
 
 const ROUNDS: usize = 3;
 
-/// Medians in bytes and connections a second. With `RMACHINE_IMAGE`, the programs are measured as they were last built.
+/// Returns the median bytes and connections per second. With `RMACHINE_IMAGE`, the programs are not rebuilt.
 pub(super) fn figures() -> Result<Value> {
     if std::env::var_os("RMACHINE_IMAGE").is_none() {
         super::program("tcp-bench")?;

@@ -37,7 +37,7 @@ pub(super) enum Part {
 }
 
 impl Part {
-    /// Replaces the saved figures; after a failure there are none.
+    /// Measures this part and replaces its saved figures. A failure leaves no figures.
     pub(super) fn measure(self) -> Result<()> {
         fs::create_dir_all(cargo::target_dir().join("bench"))?;
         fs::write(self.file(), "null")?;
@@ -100,7 +100,7 @@ fn machine() -> Result<Value> {
     Ok(figures)
 }
 
-/// That program has the tests' network of bare computers.
+/// Measures an installation, using the program that has the tests' network of bare computers.
 fn install() -> Result<Value> {
     setup::run(&setup::Args { references: true })?;
     let release = image::build(&image::Args::default(), &mut Progress::new())?;
@@ -110,7 +110,7 @@ fn install() -> Result<Value> {
     serde_json::from_str(&printed).context("install-bench printed no JSON")
 }
 
-/// Of the last commit, with nothing built but Debian's packages installed and the crates downloaded.
+/// Times the demo of the last commit from a clean build, with Debian's packages installed and the crates downloaded.
 fn demo() -> Result<Value> {
     let clone = cargo::target_dir().join("clone");
     let _ = fs::remove_dir_all(&clone);

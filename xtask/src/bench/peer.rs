@@ -1,4 +1,5 @@
-//! What a workstation's user waits and pays for, on our machine and on a Debian guest of the same size and QEMU, in turn.
+//! Compares waiting times and resource use on a workstation between our machine and a Debian guest with the same size
+//! and QEMU.
 //!
 //! Emulation distorts what a guest's CPU does. So each time comes with the workstation's share: the CPU time of clients,
 //! helpers, file servers and QEMU, without the thread that runs the guest.
@@ -27,11 +28,11 @@ use crate::{cargo, image, setup};
 const INPUTS: &str = include_str!("peer/inputs.sh");
 const PROJECTS: &str = include_str!("peer/projects.sh");
 
-/// The work in a share, and its rounds. The first one finds the machine's caches empty.
+/// The workloads in a shared directory, each with its number of rounds. The first round runs with empty caches.
 const WORK: [(&str, u32); 4] = [("npm", 1), ("git", 5), ("pytest", 3), ("pgbench", 3)];
-/// A machine takes so long to return the memory that it has freed.
+/// The time that a machine takes to return the memory that it has freed.
 const SETTLE: Duration = Duration::from_secs(60);
-/// The interval of the shop's health checks, so that each runs once.
+/// How long idle cost is measured. It equals the interval of the shop's health checks, so that each check runs once.
 const IDLE: Duration = Duration::from_secs(60);
 
 /// Prints the table of the part that `rest` names, or of `shares` and `shop`.
@@ -110,7 +111,7 @@ fn idle_cost(dir: &Path) -> Value {
     json!({ "CPU, %": percent, "memory, MiB": memory, "translated code, MiB": code, "other memory, MiB": memory - code })
 }
 
-/// A row for each figure that both have.
+/// Builds a row for each figure that both machines have.
 fn compare(ours: &Value, peer: &Value) -> Value {
     let figures = ours.as_object().into_iter().flatten();
     figures.filter_map(|(name, ours)| Some((name, row(ours.as_f64()?, peer[name].as_f64()?)))).collect()
@@ -141,7 +142,7 @@ fn inputs() -> Result<PathBuf> {
 }
 
 struct Bench {
-    /// Ours and the peer.
+    /// Our machine and the Debian peer.
     machines: [Box<dyn Machine>; 2],
     figures: Value,
 }
@@ -156,7 +157,8 @@ impl Bench {
         })
     }
 
-    /// The times are taken inside the container, so that they do not include the engine's.
+    /// Measures the workloads in a shared directory. They are timed inside the container, to exclude the engine's
+    /// overhead.
     fn shares(&mut self) -> Result<()> {
         // Git's index must know the copies and be a second newer, or the first round would read them all.
         self.prepare(
@@ -180,7 +182,7 @@ impl Bench {
         self.prepare("docker rm -f tools")
     }
 
-    /// The morning after the shop was built: the first command, and then the idle project.
+    /// Measures a restart of the built shop project: the first command, and then the idle cost.
     fn shop(&mut self) -> Result<()> {
         self.at_once(|machine| machine.import_shop())?;
         self.prepare(
@@ -216,7 +218,8 @@ impl Bench {
         self.record("idle memory, MiB", memory.map(|processes| processes.iter().map(|(_, mib)| mib).sum()));
     }
 
-    /// Records the median of the time that `work` returns and its first round, and the mean of the workstation's share.
+    /// Runs `work` on both machines in turn. Records the median time, the first round's time and the workstation's mean
+    /// CPU share.
     fn in_turn(
         &mut self,
         name: &str,

@@ -1,6 +1,8 @@
-//! Forwarded ports beside QEMU's own forwarding, on one machine: throughput, and 500 connections opened at once.
+//! Compares our forwarded ports with QEMU's own forwarding, on one machine: throughput, and 500 connections opened at
+//! once.
 //!
-//! `::1` stands for all that the companion relays, which is every port where it may not raise QEMU's backlog.
+//! The address `::1` measures the companion's relay, which carries every port for which the companion cannot raise
+//! QEMU's backlog.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -18,10 +20,10 @@ use crate::{cargo, image};
 const ROUNDS: usize = 5;
 const BYTES: usize = 32 << 20;
 const BURST: usize = 500;
-/// The kernel repeats a dropped SYN after a second.
+/// A connection that opens within this time lost no SYN, since the kernel repeats a dropped SYN after a second.
 const NOT_DROPPED: Duration = Duration::from_millis(950);
 const LIMIT: Duration = Duration::from_secs(120);
-/// On the machine: one sends, one receives, and kvd, whose own backlog is long enough, answers a burst.
+/// The machine's ports: a sender, a receiver, and kvd, whose backlog is long enough for a burst.
 const PORTS: [u16; 3] = [7001, 7002, 7003];
 
 /// Prints the figures. With `--no-build` the last image is measured.
@@ -92,7 +94,7 @@ fn serve(guest: &Guest, port: u16, command: &str) -> Result<String> {
     ))
 }
 
-/// A forward as QEMU makes it by itself.
+/// Forwards a port with QEMU's own forwarding.
 fn hostfwd(port: u16) -> Result<SocketAddr> {
     let here = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
     let socket = cargo::target_dir().join("bench/ports/store/machines").join(NAME).join("query.sock");
@@ -108,7 +110,7 @@ fn hostfwd(port: u16) -> Result<SocketAddr> {
     Ok(here)
 }
 
-/// Megabytes a second.
+/// Measures a transfer, in megabytes per second.
 fn transfer(address: SocketAddr, send: usize, expect: usize) -> Result<f64> {
     let (data, began) = (vec![0; send], Instant::now());
     let mut stream = TcpStream::connect(address)?;
@@ -121,7 +123,7 @@ fn transfer(address: SocketAddr, send: usize, expect: usize) -> Result<f64> {
     Ok((send + expect) as f64 / 1e6 / began.elapsed().as_secs_f64())
 }
 
-/// How many of a burst had their SYN dropped, or got no answer.
+/// Counts the connections of a burst whose SYN was dropped, or that got no response.
 fn dropped(address: SocketAddr) -> usize {
     let start = Barrier::new(BURST);
     let call = || {

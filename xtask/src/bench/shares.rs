@@ -16,13 +16,14 @@ use crate::progress::Progress;
 use crate::{cargo, image, setup};
 
 const ROUNDS: usize = 7;
-/// The first rows of [`WORK`]. 9p takes several times as long for them as virtiofsd, so it runs them only once.
+/// The number of leading rows in [`WORK`] that use small files. 9p is several times slower than virtiofsd there, so it
+/// runs them only once.
 const SMALL_FILES: usize = 8;
 const SERVERS: [&str; 3] = ["ours", "virtiofsd", "9p"];
 
-/// Each row with its command, in the order in which they run. The caches are empty at each `cold`. The last two
-/// have no target: they show the transport without the page cache, which 9p never uses for `read` and `write`.
-/// Nor have those of busybox. Unlike the image's `find` it requests no birth times, which only our server supplies.
+/// The rows and their commands, in running order. The caches are empty for each `cold` row. The last two rows have no
+/// target: they show the transport without the page cache, which 9p never uses for `read` and `write`. The busybox rows
+/// have no target either. Unlike the image's `find`, busybox requests no birth times, which only our server supplies.
 const WORK: [(&str, &str); 12] = [
     ("list", "cold; begin; find tree -size +9k"),
     ("list again", "begin; find tree -size +9k"),
@@ -118,7 +119,8 @@ fn measure(release: &Path) -> Result<Value> {
     Ok(figures)
 }
 
-/// For each server 40 directories with 2,000 files of 1 kB, or as many as `FILES` says, and a large file.
+/// Creates each server's test files: one large file, and 40 directories with 2,000 files of 1 kB. `FILES` overrides
+/// that number.
 fn create_files(files: &Path) -> Result<()> {
     let count: usize = std::env::var("FILES").map_or(Ok(2000), |count| count.parse())?;
     ensure!(count >= 40, "FILES must be at least 40");
@@ -135,7 +137,7 @@ fn create_files(files: &Path) -> Result<()> {
     cargo::run(Command::new("tar").args(["-cf", "tree.tar", "tree"]).current_dir(files.join("ours")))
 }
 
-/// QEMU with two more devices. virtiofsd has its defaults, and ends with QEMU.
+/// Returns a QEMU wrapper that adds the virtiofsd and 9p devices. virtiofsd uses its defaults, and exits with QEMU.
 fn qemu_with_references(files: &Path) -> String {
     let files = files.display();
     format!(
@@ -150,7 +152,7 @@ exec qemu-system-x86_64 "$@" -chardev socket,id=reference,path=virtiofsd.sock \
     )
 }
 
-/// Prints the start and the end of each row.
+/// Builds a script that runs each row and prints its start and end times.
 fn script(server: &str, work: &[(&str, &str)]) -> String {
     let rows: String =
         work.iter().flat_map(|(_, command)| [command, "; echo $began $EPOCHREALTIME; "]).collect();
@@ -165,7 +167,7 @@ fn milliseconds(line: &str) -> Result<f64> {
     Ok((ended.parse::<f64>()? - began.parse::<f64>()?) * 1000.0)
 }
 
-/// The whole `rmachine mount` command, on a running machine.
+/// Times the whole `rmachine mount` command on a running machine.
 fn one_more_share(guest: &Guest, files: &Path) -> Result<f64> {
     let mut times = Vec::new();
     for number in 0..20 {

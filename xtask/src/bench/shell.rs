@@ -1,4 +1,4 @@
-//! The image's shell beside this workstation's bash, on the same scripts and with the same programs.
+//! Compares the image's shell with this workstation's bash, on the same scripts and with the same programs.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -27,7 +27,7 @@ while [ $i -lt 20000 ]; do
     i=$((i + 1))
 done >/dev/null"#;
 
-/// Median milliseconds.
+/// Returns each script's median time in milliseconds.
 pub(super) fn figures() -> Result<Value> {
     setup::run(&setup::Args::default())?;
     let built = images::programs::build(&cargo::root(), &["rmachine"], &|what| eprintln!("    {what}"))?;

@@ -14,7 +14,7 @@ use crate::{cargo, image, setup};
 const ROUNDS: usize = 15;
 const PINGS_PER_ROUND: usize = 100;
 
-/// Medians, of both ways in turn. With `RMACHINE_IMAGE`, the programs are measured as they were last built.
+/// Measures both variants in turn, and returns the medians. With `RMACHINE_IMAGE`, the programs are not rebuilt.
 pub(super) fn figures() -> Result<Value> {
     if std::env::var_os("RMACHINE_IMAGE").is_none() {
         setup::run(&setup::Args { references: true })?;

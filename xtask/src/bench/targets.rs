@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: the targets and limits of `xtask/targets.toml` beside what is measured.
+//! `cargo xtask bench`: compares measurements with the targets and limits in `xtask/targets.toml`.
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum as _;
@@ -10,9 +10,9 @@ use super::parts::Part;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Table {
-    /// Ratios of two figures from one run.
+    /// The rows that are ratios of two figures from one run.
     target: Vec<Row>,
-    /// Absolute figures.
+    /// The rows that are absolute figures.
     limit: Vec<Row>,
 }
 
@@ -24,7 +24,7 @@ struct Row {
     figure: Vec<String>,
     /// What `figure` is divided by.
     of: Option<Vec<String>>,
-    /// Without one, the figure is only reported.
+    /// The bound that the figure should meet. Without a bound, the figure is only reported.
     bound: Option<Bound>,
 }
 
@@ -35,7 +35,7 @@ enum Bound {
     AtLeast(f64),
 }
 
-/// A missed target is a line of the table; only a part that cannot be measured is an error.
+/// Measures and prints the table. Fails only if a part cannot be measured, not if a target is missed.
 pub(super) fn run(only: Option<&[Part]>, json: bool) -> Result<()> {
     let table = Table::read()?;
     let mut failures = Vec::new();

@@ -12,13 +12,13 @@ const USE_PACKAGES: [&str; 2] = ["install::", "workstation::"];
 /// A test as nextest lists it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Test {
-    /// Its name in the results.
+    /// The test's name in the results.
     pub(super) id: String,
     pub(super) package: String,
     pub(super) binary_id: String,
     pub(super) name: String,
     pub(super) is_ignored: bool,
-    /// nextest runs nothing beside it.
+    /// Whether nextest runs no other test at the same time.
     pub(super) runs_alone: bool,
     pub(super) is_long: bool,
     pub(super) needs: BTreeSet<Need>,
@@ -28,13 +28,14 @@ pub(super) struct Test {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ring {
     Contract,
-    /// Machines, and the rolling upgrade.
+    /// The tests that boot machines, and the test of a rolling upgrade.
     System,
     Arm64,
 }
 
 impl Test {
-    /// A plain `cargo test` runs the default members, so they ignore their tests that need the setup.
+    /// Returns whether the test belongs to a default member. A plain `cargo test` runs those crates, so they mark tests
+    /// that need the setup as ignored.
     pub(super) fn is_of_default_member(&self) -> bool {
         self.package == "rmachine" || crate::tidy::PURE.contains(&self.package.as_str())
     }
@@ -51,7 +52,7 @@ impl Test {
     }
 }
 
-/// `long-tests.toml`: needs, by package and start of the name.
+/// The contents of `long-tests.toml`: each test's needs, by package and name prefix.
 pub(super) struct Catalog {
     packages: BTreeMap<String, BTreeMap<String, Vec<Need>>>,
 }

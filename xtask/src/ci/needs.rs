@@ -40,20 +40,20 @@ pub(super) enum Need {
 
 #[derive(Default)]
 pub(super) struct Preparations {
-    /// Whether each succeeded.
+    /// Whether each attempted preparation succeeded.
     attempted: BTreeMap<Need, bool>,
     packing: Option<Background>,
     pub(super) errors: Vec<String>,
 }
 
 impl Preparations {
-    /// Begins with [`Need::Packages`] at idle priority.
+    /// Starts preparing [`Need::Packages`] at idle priority.
     pub(super) fn pack_in_background(&mut self) -> Result<()> {
         self.packing = Some(Background::start("pack-built")?);
         Ok(())
     }
 
-    /// Returns whether it is there. A failure holds up only the tests that need it.
+    /// Prepares a need, and returns whether it is available. A failure affects only the tests with that need.
     pub(super) fn provide(&mut self, need: Need, progress: &mut Progress) -> bool {
         if let Some(&is_there) = self.attempted.get(&need) {
             return is_there;

@@ -14,7 +14,7 @@ use crate::{arm64, cargo, image, previous_release, release, setup};
 
 /// A set of test programs.
 pub(super) enum Suite {
-    /// nextest's list of compiled ones. They run without cargo's lock, which a build behind them may hold.
+    /// nextest's list of compiled test programs. They run without cargo's lock, which a background build may hold.
     Compiled(PathBuf),
     Arm64Units,
 }
@@ -45,11 +45,11 @@ struct FilterMatch {
     status: String,
 }
 
-/// Only the end of a test has all these fields.
+/// nextest's event for a finished test. No other event has all these fields.
 #[derive(Deserialize)]
 struct TestEnd {
     event: String,
-    /// `PACKAGE::BINARY$TEST`, and `#ATTEMPTS` after a retry.
+    /// The test's name as `PACKAGE::BINARY$TEST`, followed by `#ATTEMPTS` after a retry.
     name: String,
     exec_time: f64,
 }
@@ -91,7 +91,7 @@ impl Suite {
         Ok(())
     }
 
-    /// Runs exactly these tests, of which there is at least one.
+    /// Runs exactly these tests. The list must not be empty.
     pub(super) fn run(&self, tests: &[&Test], code: &str, mut on_end: impl FnMut(Record)) -> Result<()> {
         let mut command = self.nextest("run")?;
         // The JUnit report, which is stable, is written only when all tests have ended.
@@ -121,7 +121,7 @@ impl Suite {
         Ok(())
     }
 
-    /// A test that needed a retry has failed.
+    /// Parses one of nextest's events into a result. A test that needed a retry counts as failed.
     fn parse_event(&self, line: &str, code: &str) -> Option<Record> {
         let end: TestEnd = serde_json::from_str(line).ok()?;
         let (program, name) = end.name.split_once('$')?;

@@ -22,13 +22,14 @@ pub(super) struct Record {
 /// All results by test, oldest first.
 #[derive(Default)]
 pub(super) struct Results {
-    /// Those of this run, and of the runs that it resumes.
+    /// The results of this run and of the runs that it resumes.
     valid: BTreeMap<String, Vec<Record>>,
     others: BTreeMap<String, Vec<Record>>,
 }
 
 impl Results {
-    /// Only results on one of `codes` count. A line that a crash has cut short is skipped, so its test runs again.
+    /// Parses the results file. Only results for the source digests in `codes` count. A line truncated by a crash is
+    /// skipped, so its test runs again.
     pub(super) fn parse(text: &str, codes: &[String]) -> Self {
         let mut results = Self::default();
         for record in text.lines().filter_map(|line| serde_json::from_str::<Record>(line).ok()) {
@@ -61,7 +62,7 @@ impl Results {
         self.others.get(&test.id)?.last()
     }
 
-    /// The tests that have not passed, as calls of nextest.
+    /// Groups the tests that have not passed into batches, one per call of nextest.
     ///
     /// Long tests that passed on other code come late, since they are least likely to find a fault. Those that failed on
     /// this code come last, or runs with a time limit would never get past them.
@@ -83,7 +84,7 @@ impl Results {
         batches
     }
 
-    /// A row for each long test and each failed one, and the totals of all.
+    /// Formats a table with a row for each long or failed test, and the totals.
     pub(super) fn table(&self, tests: &[Test]) -> String {
         let mut lines = Vec::new();
         let mut totals = BTreeMap::from([("passed", 0), ("FAILED", 0), ("not run", 0)]);
@@ -127,7 +128,7 @@ mod tests {
         Results::parse(&lines.join("\n"), &["new".to_owned()])
     }
 
-    /// Digits are tests of CI, and capitals run alone.
+    /// Creates one test per character. Digits are CI tests, and capitals are tests that run alone.
     fn tests(ids: &str) -> Vec<Test> {
         let test = |id: char| Test {
             id: id.into(),

@@ -23,9 +23,9 @@ pub(super) struct Runner {
     pub(super) progress: Progress,
     pub(super) preparations: Preparations,
     pub(super) results: Results,
-    /// What fails the run at its end.
+    /// The errors that will fail the run when it ends.
     pub(super) errors: Vec<String>,
-    /// Nothing for `--fast`, which does not test the programs that ship.
+    /// The source under test. It is `None` for `--fast`, which does not test the programs that ship.
     source: Option<Source>,
     code: String,
     file: File,
@@ -86,7 +86,7 @@ impl Runner {
         }
     }
 
-    /// A stage whose failure does not keep later ones from running.
+    /// Runs a stage whose failure does not stop later stages.
     pub(super) fn check(&mut self, stage: &str, work: impl FnOnce() -> Result<()>) {
         if let Err(error) = self.progress.stage(stage, work) {
             self.errors.push(format!("{stage}: {error:#}"));
@@ -115,7 +115,8 @@ impl Runner {
         })
     }
 
-    /// After an edit, programs and scripts may be of different states, so further results belong to neither.
+    /// Detects edits to the checkout. After an edit, programs and scripts may not match, so later results count for
+    /// neither version.
     fn notice_edits(&mut self) -> Result<()> {
         if let Some(source) = &self.source
             && source.digest()? != self.code
@@ -144,7 +145,7 @@ impl Runner {
     }
 }
 
-/// One unbuffered write, so that a kill loses nothing.
+/// Appends a result with one unbuffered write, so that a kill loses nothing.
 fn append(mut file: &File, record: &Record) -> Result<()> {
     Ok(file.write_all((serde_json::to_string(record)? + "\n").as_bytes())?)
 }

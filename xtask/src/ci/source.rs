@@ -50,7 +50,7 @@ impl Source {
     }
 }
 
-/// Whether a file is executable, and its content. That of a link is its target.
+/// Returns whether a file is executable, and its content. A link's content is its target.
 fn read(path: &Path) -> io::Result<(bool, Vec<u8>)> {
     let metadata = fs::symlink_metadata(path)?;
     if metadata.is_symlink() {

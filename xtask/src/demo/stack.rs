@@ -15,10 +15,10 @@ use crate::prerequisites::Need;
 
 const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// For those that must succeed before the demo goes on.
+/// The timeout of the first requests, which must succeed before the demo continues.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Ends when it is dropped.
+/// A background client, which stops when it is dropped.
 pub(super) struct Client {
     stop: mpsc::Sender<()>,
     /// When each request was sent, and whether it was answered.
@@ -47,7 +47,7 @@ impl Demo {
         Ok(())
     }
 
-    /// Requests the port of the first machine.
+    /// Starts a client that keeps sending requests to the first machine's published port.
     pub(super) fn start_client(&self) -> Result<Option<Client>> {
         if !Need::DockerClient.is_met() {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! The copyright file of a package, which the archive has too: the notices of all that the package contains.
+//! Writes the copyright file of a package or the archive, with the notices of everything that it contains.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -9,7 +9,8 @@ use images::notices::{Notices, Part};
 
 const HEAD: &str = include_str!("../../../images/packages/copyright");
 
-/// Adds the file to the package `name` in `root`, from the `notices` of the image that was built with its programs.
+/// Writes the copyright file of the package `name` below `root`. `notices` come from the image that has the package's
+/// programs.
 pub(super) fn write(root: &Path, name: &str, notices: &Notices) -> Result<()> {
     let has_image = root.join("usr/lib/rmachine/image").exists();
     let notices = notices.of_parts(|part| has_image || part == Part::Programs);

@@ -11,7 +11,7 @@ use images::programs::{self, Profile};
 
 use crate::{cargo, image};
 
-/// Adds the files of an image that is built, and a boot disk, which the rmachine for `writer` creates.
+/// Adds a built image's files and a boot disk. The `rmachine` for the architecture `writer` creates the disk.
 pub(super) fn add_image(arch: Arch, flavor: Flavor, writer: Arch, output: &Path) -> Result<()> {
     let name = arch.release_directory(flavor);
     let dir = super::image_dir(arch, flavor);

@@ -25,7 +25,7 @@ struct Locked {
     checksum: Option<String>,
 }
 
-/// Writes the list for the programs of `arch` and the image in the directory `image` to the directory `output`.
+/// Writes the bill of materials to `output`. It covers the programs for `arch` and the image in the directory `image`.
 pub(super) fn write(arch: Arch, image: &Path, output: &Path, date: &str) -> Result<()> {
     let lock = fs::read_to_string(cargo::root().join("Cargo.lock")).context("there is no Cargo.lock")?;
     let lock: Lock = toml::from_str(&lock).context("Cargo.lock does not read")?;

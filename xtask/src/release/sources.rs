@@ -1,7 +1,8 @@
 //! The source code that is published with a release.
 //!
-//! The GPL requires that of Linux and GRUB. The LGPL requires that of glibc and, since it is linked statically, all
-//! that a user needs to link the programs with another one: our source and the crates. Those also satisfy the MPL.
+//! The GPL requires the sources of Linux and GRUB. The LGPL requires glibc's source and, since glibc is linked
+//! statically, everything needed to relink the programs: our source and the crates. The crates' sources also satisfy
+//! the MPL.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -51,7 +51,7 @@ pub(crate) const PURE: &[&str] = &[
 const IMPURE: &[&str] =
     &["hyper", "nix", "redb", "reqwest", "rtnetlink", "rustix", "russh", "tokio", "tonic"];
 
-/// How code reaches them through the standard library, `time` and `jiff`.
+/// The APIs of the standard library, `time` and `jiff` that access the clock, disk or network.
 const EFFECTS: &[&str] = &[
     "std::fs",
     "fs::",
@@ -69,7 +69,8 @@ const EFFECTS: &[&str] = &[
     "thread::sleep",
     "env::var",
 ];
-/// The conformance suite for drivers: only tests call it, and it is public API at this path.
+/// The files that are exempt from purity. The drivers' conformance suite is called only by tests, and is public API at
+/// this path.
 const NOT_PURE: &[&str] = &["machine/machine-core/src/contract.rs"];
 
 pub(super) fn check(ours: &[Package], files: &Files) -> Vec<String> {
@@ -128,7 +129,8 @@ fn impurities(package: &Package, files: &Files) -> Vec<String> {
     findings
 }
 
-/// Targets without unit tests say `test = false`, which saves compiling them twice. A test added there would never run.
+/// Finds tests that would never run because their target has `test = false`. Targets without unit tests set that to
+/// avoid being compiled twice.
 fn unbuilt_tests(package: &Package, files: &Files) -> Vec<String> {
     let programs =
         || package.targets.iter().filter(|target| target.kind == ["lib"] || target.kind == ["bin"]);

@@ -24,7 +24,7 @@ const LICENSES: &[&str] = &[
     "Zlib",
 ];
 
-/// Crates that are compiled in several versions, by who holds the older one back.
+/// The crates that are compiled in several versions, grouped by the dependency that needs the older version.
 const DUPLICATES: &[(&str, &str)] = &[
     ("proptest and prost", "bit-set itertools"),
     ("cgroups-rs", "nix thiserror thiserror-impl"),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::workspace::Package;
 
-/// More no longer fit on one screen.
+/// The number of crates whose names fit on one screen.
 const MAX_CRATES_IN_A_DIRECTORY: usize = 26;
 /// The general libraries, which know nothing of the product.
 const LIBRARIES: &str = "hostos/lib";

@@ -1,8 +1,8 @@
-//! Rules for the manual: every relative link has its file and heading, also where a program names a page.
+//! Checks that the manual's relative links, and the pages that programs mention, lead to existing files and headings.
 
 use super::Files;
 
-/// The map must stay short enough to be read; reasons belong in the heads of modules.
+/// The architecture overview and its size limit, which keeps it readable. Design reasons belong in module comments.
 const MAP: (&str, usize) = ("ARCHITECTURE.md", 12_000);
 
 pub(super) fn check(files: &Files, exists: &dyn Fn(&str) -> bool) -> Vec<String> {
@@ -64,7 +64,7 @@ fn pages_named(text: &str) -> Vec<String> {
     words.filter(|word| word.starts_with("docs/") && word.contains(".md")).map(str::to_owned).collect()
 }
 
-/// As GitHub derives them from headings.
+/// Returns a page's anchors, as GitHub derives them from headings.
 fn anchors(page: &str) -> impl Iterator<Item = String> {
     prose(page).filter(|line| line.starts_with('#')).map(|line| {
         let title = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");

@@ -1,4 +1,5 @@
-//! The rule that only `replace-file` replaces a file. Another way would need a rename, so each one needs a reason.
+//! Checks that only `replace-file` replaces files. Any other method would need a rename, so every rename must be listed
+//! with a reason.
 
 use super::Files;
 use super::sources::product_uses;

@@ -1,10 +1,10 @@
-//! Rules for Rust files: their names and heads, and that a mechanism has one home.
+//! Checks the names and opening comments of Rust files, and that each mechanism is implemented in one crate.
 
 use super::Files;
 
 const VAGUE_NAMES: &[&str] = &["common", "helper", "helpers", "misc", "shared", "util", "utils"];
 
-/// What the product's code may say only in the crate that is the mechanism's home.
+/// Code fragments, each with the only crate whose product code may contain it.
 const ONE_OF_EACH: &[(&str, &str)] = &[
     ("ClientConfig::builder", "hostos/lib/net-tls/"),
     ("ServerConfig::builder", "hostos/lib/net-tls/"),
@@ -17,11 +17,12 @@ const ONE_OF_EACH: &[(&str, &str)] = &[
     ("/ 2 + 1", "fleetd/cluster/cluster-core/"),
 ];
 
-/// Code that a build for x86 does not show to be right for arm64. `cfg!` is compiled for both.
+/// The markers of code that an x86 build does not check for arm64. `cfg!` is not listed, since it compiles for both
+/// architectures.
 const ARCH_SPECIFIC: &[&str] =
     &["cfg(target_arch", "cfg(not(target_arch", "cfg(all(target_arch", "cfg(any(target_arch", "libc::SYS_"];
-/// Files with such code in crates that are too large for the type check. The first only asks an x86 CPU for its level,
-/// and the others name system calls that every architecture has.
+/// Files with architecture-specific code in crates that are too large for the type check. The first only queries an x86
+/// CPU's level, and the others name system calls that every architecture has.
 const UNCHECKED: &[&str] = &[
     "engine/engine-image/src/platform.rs",
     "engine/engine-daemon/src/shutdown.rs",
@@ -57,7 +58,7 @@ pub(super) fn check(files: &Files) -> Vec<String> {
     findings
 }
 
-/// Whether the file says `code` outside of comments and tests.
+/// Returns whether the file contains `code` outside of comments and tests.
 pub(super) fn product_uses(path: &str, text: &str, code: &str) -> bool {
     let is_test = path
         .split('/')

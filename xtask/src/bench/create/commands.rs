@@ -1,4 +1,4 @@
-//! How long the commands take that are typed most, and what several creates cost at once.
+//! Measures the most common commands, and the cost of creating several machines at once.
 
 use std::path::Path;
 use std::time::Instant;
@@ -20,7 +20,7 @@ pub(super) struct Figures {
     pub(super) three_to_one: f64,
 }
 
-/// Milliseconds of `ls` and of `ls -q`.
+/// Times `ls` and `ls -q`, in milliseconds.
 pub(super) fn list(scratch: &Path, machines: usize) -> Result<(f64, f64)> {
     let names: Vec<String> = (0..machines).map(|n| format!("m{n}")).collect();
     let full = scratch.join("full");
@@ -36,7 +36,7 @@ pub(super) fn list(scratch: &Path, machines: usize) -> Result<(f64, f64)> {
     Ok((median(&ls), median(&ls_quiet)))
 }
 
-/// Measures on stores below `scratch`.
+/// Measures the commands, using machine stores below `scratch`.
 pub(super) fn measure(scratch: &Path) -> Result<Figures> {
     let (ls, ls_quiet) = list(scratch, MACHINES)?;
     let mut first_keys = Vec::new();
@@ -48,7 +48,7 @@ pub(super) fn measure(scratch: &Path) -> Result<Figures> {
     Ok(Figures { ls, ls_quiet, first_keys: median(&first_keys), three_to_one })
 }
 
-/// Three creates in one command against one, alternating.
+/// Compares creating three machines in one command with creating one machine, in alternating runs.
 fn several(store: &Path) -> Result<f64> {
     let (mut one, mut three) = (Vec::new(), Vec::new());
     for _ in 0..3 {

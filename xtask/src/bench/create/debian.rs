@@ -1,8 +1,8 @@
 //! The usual way to a machine with an engine: a Debian guest with systemd, cloud-init and docker.io,
 //! all from packages, on the same kernel and the same QEMU.
 //!
-//! It is made easier for that guest wherever the two differ: its packages are installed already, its
-//! cloud-init finds its data in its own file system, and its engine listens without TLS.
+//! Every difference favours the Debian guest: its packages are preinstalled, cloud-init finds its data on the guest's
+//! own filesystem, and its engine listens without TLS.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -29,7 +29,7 @@ pub(crate) struct Debian {
 }
 
 impl Debian {
-    /// Builds the guest unless it is there already. Takes minutes, root and a Debian mirror.
+    /// Builds the guest unless it exists. This takes minutes, and needs root and a Debian mirror.
     pub(crate) fn build(release: &Path, manifest: &Manifest) -> Result<Self> {
         let dir = cargo::target_dir().join("bench-debian");
         let (root, disk) = (dir.join("root"), dir.join("disk.img"));
@@ -65,7 +65,7 @@ impl Debian {
         Ok(Self { disk, initramfs, kernel: release.join(&manifest.kernel) })
     }
 
-    /// From the start of QEMU to the engine's answer.
+    /// Measures the time from QEMU's start to the engine's first response.
     pub(super) fn timed(&self) -> Result<Timing> {
         let port = free_port()?;
         let began = Instant::now();
@@ -96,7 +96,7 @@ impl Debian {
     }
 }
 
-/// The release's kernel comes from the security archive, where debootstrap does not look.
+/// Installs the release's kernel. It comes from the security archive, which debootstrap does not use.
 fn install_kernel(root: &Path, version: &str) -> Result<()> {
     let list = root.join("etc/apt/sources.list");
     let written = std::fs::read_to_string(&list).context("debootstrap wrote no sources.list")?;
@@ -116,7 +116,7 @@ fn install_kernel(root: &Path, version: &str) -> Result<()> {
     cargo::run(chroot.stdout(Stdio::null()))
 }
 
-/// A host name, DHCP and cloud-init's data as any such guest has them, and an engine on TCP.
+/// Gives the guest a typical host name, DHCP and cloud-init data, and makes its engine listen on TCP.
 fn configure(root: &Path) -> Result<()> {
     let write = |path: &str, text: &str| {
         let path = root.join(path);
@@ -144,7 +144,7 @@ fn configure(root: &Path) -> Result<()> {
     )
 }
 
-/// A key that root takes, for whoever wants to look inside.
+/// Authorises an ssh key for root, for debugging the guest.
 fn authorize_key(dir: &Path, root: &Path) -> Result<()> {
     let key = dir.join("id_ed25519");
     cargo::run(Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(&key))?;
@@ -155,7 +155,8 @@ fn authorize_key(dir: &Path, root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A fresh connection each time, given up soon: QEMU's network takes it before the guest listens.
+/// Returns whether the engine responds. Uses a new connection with a short timeout, because QEMU accepts connections
+/// before the guest listens.
 fn answers(port: u16) -> bool {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let limit = Duration::from_millis(250);

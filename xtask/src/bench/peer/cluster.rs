@@ -1,6 +1,7 @@
-//! Three of our machines beside three peers as a swarm of managers: from nothing until a service answers, and then idle.
+//! Compares swarms of three managers, on our machines and on Debian peers: the time until a service responds, and the
+//! idle cost.
 //!
-//! One cluster ends before the other begins, because six emulated machines would measure each other.
+//! The clusters run one after the other, because six emulated machines would slow each other down.
 
 use std::path::Path;
 use std::thread;

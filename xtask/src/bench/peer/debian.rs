@@ -17,13 +17,13 @@ use crate::bench::create::debian::free_port;
 
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// With its own C library, which may be newer than this computer's. Without file handles it needs a descriptor for
-/// each file that the guest knows, which is more than many systems allow.
+/// The script that starts virtiofsd with its own C library, which may be newer than this computer's. Without file
+/// handles, virtiofsd needs a descriptor for each file that the guest knows, which exceeds many systems' limits.
 const VIRTIOFSD: &str = r#"libraries=inputs/debian/usr/lib/x86_64-linux-gnu
     exec $libraries/ld-linux-x86-64.so.2 --library-path $libraries inputs/debian/usr/libexec/virtiofsd \
         --socket-path share.sock --shared-dir ~/share --inode-file-handles=prefer --log-level error"#;
 
-/// The same board and CPU as ours.
+/// The script that starts the peer's QEMU, with the same board and CPU as our machine.
 const QEMU: &str = r#"exec ~/qemu -nodefaults -no-user-config -no-reboot -display none -monitor stdio \
     -machine q35,sata=off,smbus=off,usb=off,vmport=off,memory-backend=ram -serial file:console.log \
     -accel tcg,thread=multi -cpu max,erms=off,fsrm=off -smp $QEMU_CPU_COUNT -m $QEMU_MEMORY \
@@ -40,7 +40,7 @@ pub(super) struct Debian {
     home: Home,
     engine_port: u16,
     qemu_flags: String,
-    /// QEMU and virtiofsd.
+    /// The running QEMU and virtiofsd processes.
     running: Option<(Ended, Ended)>,
 }
 

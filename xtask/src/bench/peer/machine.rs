@@ -1,4 +1,4 @@
-//! What the benchmark does with either machine, and the home directory in which it types its commands.
+//! The benchmark's interface to both machines, and the home directory in which its commands run.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -11,36 +11,36 @@ use crate::bench::create::debian::free_port;
 use crate::bench::guest::SIZE;
 use crate::{cargo, fetch, setup};
 
-/// For any script, on a busy computer too.
+/// The timeout of each script, which suffices even on a busy computer.
 const SCRIPT_TIMEOUT: &str = "10m";
 
-/// Both machines run on this QEMU. It names its threads, and has the tools as its second disk.
+/// The QEMU wrapper for both machines. It names QEMU's threads, and attaches the tools as a second disk.
 const QEMU: &str = r#"#!/bin/sh
 case "$*" in *vhost-user-fs-pci,*) ;; *) exec qemu-system-x86_64 "$@" ;; esac
 exec qemu-system-x86_64 "$@" -name debug-threads=on -device virtio-blk-pci,drive=tools \
     -drive "if=none,id=tools,format=raw,readonly=on,file=${0%/*}/inputs/tools.img"
 "#;
 
-/// Dropping one ends its processes.
+/// A machine under measurement. Dropping it ends its processes.
 pub(super) trait Machine: Sync {
     fn home(&self) -> &Home;
 
-    /// After this, `docker` talks to it.
+    /// Creates the machine, and points `docker` at it.
     fn create(&mut self) -> Result<()>;
 
     fn stop(&mut self) -> Result<()>;
 
-    /// What a stopped machine needs before `docker` works again.
+    /// Starts a stopped machine, so that `docker` works again.
     fn start(&mut self) -> Result<()>;
 
-    /// Imports `inputs/shop.tar` as `debian-shop`, in the fastest way that it has.
+    /// Imports `inputs/shop.tar` as `debian-shop`, by the machine's fastest method.
     fn import_shop(&self) -> Result<()>;
 }
 
-/// Containers can mount what is in its directory `share`.
+/// A home directory, whose subdirectory `share` containers can mount.
 pub(super) struct Home {
     pub(super) dir: PathBuf,
-    /// Where the shop is published.
+    /// The port on which the shop is published.
     port: u16,
 }
 
@@ -65,7 +65,7 @@ impl Home {
         cargo::output(self.command("timeout").args(["--foreground", SCRIPT_TIMEOUT, "sh", "-ec", script]))
     }
 
-    /// Programs in the home directory come first.
+    /// Builds a command, preferring the programs in the home directory.
     pub(super) fn command(&self, program: &str) -> Command {
         let mut path = self.dir.clone().into_os_string();
         path.push(":");

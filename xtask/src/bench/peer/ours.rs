@@ -33,12 +33,13 @@ impl Machine for Ours {
         self.home.sh("rmachine stop dev 2>&1").map(drop)
     }
 
-    /// After a login the first request does this by itself, but not after `rmachine stop`.
+    /// Runs `rmachine start`. The first request after a login starts the machine automatically, but not after `rmachine
+    /// stop`.
     fn start(&mut self) -> Result<()> {
         self.home.sh("rmachine start dev 2>&1").map(drop)
     }
 
-    /// From a share, because TLS is slow on an emulated machine.
+    /// Imports the image from a shared directory, because TLS is slow on an emulated machine.
     fn import_shop(&self) -> Result<()> {
         let script = r#"exec 2>&1; inputs=$(realpath inputs)
             rmachine mount "$inputs:/mnt/inputs:ro" dev

@@ -1,4 +1,4 @@
-//! A sleeping machine beside itself, awake and idle.
+//! Compares a sleeping machine with the same machine awake and idle.
 
 use std::path::Path;
 

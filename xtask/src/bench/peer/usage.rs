@@ -4,16 +4,16 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Seconds of CPU time. Only the difference of two has a meaning.
+/// A reading of CPU time in seconds. Only differences between readings are meaningful.
 #[derive(Clone, Copy)]
 pub(super) struct Cpu {
-    /// Of the machine's processes, and of the commands that this program has waited for.
+    /// The CPU time of the machine's processes, and of the commands that this program has waited for.
     pub(super) all: f64,
-    /// The part of it in QEMU's threads that run the guest.
+    /// The part of `all` that QEMU's threads spent running the guest.
     pub(super) guest: f64,
 }
 
-/// Positions in `stat`, after the name, of a user time that is followed by a system time.
+/// The position of the process's own user time in `stat`, counted after the name. The system time follows.
 const OWN: usize = 11;
 const CHILDREN: usize = 13;
 
@@ -33,7 +33,7 @@ impl Cpu {
     }
 }
 
-/// Each process with its resident MiB. Pages that several have mapped, as the guest's are, count once.
+/// Returns each process with its resident MiB. Shared pages, such as the guest's memory, count once.
 pub(super) fn memory(machine: &Path) -> Vec<(String, f64)> {
     let resident = |process: PathBuf| {
         let rollup = read(&process, "smaps_rollup");
@@ -71,7 +71,7 @@ fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
-/// Empty if the process has ended.
+/// Reads one of a process's files in `/proc`. The result is empty if the process has ended.
 fn read(process: &Path, file: &str) -> String {
     fs::read_to_string(process.join(file)).unwrap_or_default()
 }
