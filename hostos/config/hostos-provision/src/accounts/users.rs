@@ -125,7 +125,7 @@ impl Accounts {
         }
     }
 
-    /// Finds a free uid. If the user gets a group of the same name, the number must be free as a gid too.
+    /// Finds a free uid in the system range or in the ordinary range.
     fn free_uid(&self, name: &str, system: bool) -> Result<u32, AccountError> {
         let range = if system { &self.defaults.system_uids } else { &self.defaults.uids };
         let taken = self.passwd.lines().filter_map(|line| line.number(column::UID)).collect();
