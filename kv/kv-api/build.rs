@@ -1,4 +1,4 @@
-//! Compiles the wire's definitions without protoc, and keeps their descriptors for the JSON gateway.
+//! Compiles the protobuf definitions without protoc, and keeps their descriptors for the JSON gateway.
 
 use std::{env, error::Error, fs, path::PathBuf};
 

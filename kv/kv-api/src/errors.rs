@@ -4,7 +4,7 @@ use tonic::{Code, Status};
 
 macro_rules! errors {
     ($($kind:ident, $code:ident, $text:literal;)*) => {
-        /// What went wrong, as an etcd client knows it.
+        /// An error that etcd's clients recognise.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         pub enum ErrorKind { $($kind,)* }
 
@@ -12,7 +12,7 @@ macro_rules! errors {
             /// Every kind, in the table's order.
             pub const ALL: &'static [Self] = &[$(Self::$kind,)*];
 
-            /// The gRPC code etcd answers with.
+            /// Returns the gRPC code etcd answers with.
             #[must_use]
             pub const fn code(self) -> Code {
                 match self { $(Self::$kind => Code::$code,)* }
@@ -24,7 +24,7 @@ macro_rules! errors {
                 match self { $(Self::$kind => $text,)* }
             }
 
-            /// A stable name, used inside the replicated log's replies.
+            /// Returns a stable name, used inside the replicated log's replies.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$kind => stringify!($kind),)* }
@@ -100,7 +100,7 @@ errors! {
     ElectionNoLeader, Unknown, "election: no leader";
 }
 
-/// A name that is not in the table: a newer member wrote it.
+/// An error name that is not in the table, because a newer member wrote it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not an error this version knows; is this member older than the others?")]
 pub struct UnknownError(pub String);
@@ -128,7 +128,7 @@ impl From<ErrorKind> for Status {
 }
 
 impl ErrorKind {
-    /// The kind a server's status stands for, by its text as etcd's own clients do it.
+    /// Classifies a server's status by its message, as etcd's own clients do.
     #[must_use]
     pub fn of(status: &Status) -> Option<Self> {
         Self::ALL.iter().copied().find(|kind| kind.text() == status.message())

@@ -4,12 +4,12 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-/// The keys a request speaks of.
+/// The keys that a request covers.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum KeyRange {
     /// Exactly one key.
     One(Bytes),
-    /// From the first on, up to but without the second.
+    /// The keys from the first key (inclusive) to the second (exclusive).
     Half(Bytes, Bytes),
     /// From this key on, to the end of the key space.
     From(Bytes),
@@ -28,7 +28,7 @@ impl KeyRange {
         }
     }
 
-    /// Whether `key` is one of the keys meant.
+    /// Returns whether `key` is in the range.
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         match self {
@@ -38,7 +38,7 @@ impl KeyRange {
         }
     }
 
-    /// The first key meant.
+    /// Returns the first key of the range.
     #[must_use]
     pub fn start(&self) -> &Bytes {
         match self {
@@ -46,7 +46,7 @@ impl KeyRange {
         }
     }
 
-    /// The first key after all that are meant, if there can be one.
+    /// Returns the exclusive end of the range, or `None` if the range is unbounded.
     #[must_use]
     pub fn end(&self) -> Option<Bytes> {
         match self {
@@ -56,7 +56,7 @@ impl KeyRange {
         }
     }
 
-    /// The same range as bounds of an ordered map.
+    /// Returns the range as bounds for an ordered map.
     #[must_use]
     pub fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         match self {
@@ -67,7 +67,8 @@ impl KeyRange {
     }
 }
 
-/// The `range_end` that makes `key` a prefix. For keys of 0xff only, `\0`: everything from the key on.
+/// Returns the `range_end` that selects all keys with the prefix `key`. If all its bytes are 0xff, returns `\0`, which
+/// means no upper bound.
 #[must_use]
 pub fn prefix_end(key: &[u8]) -> Bytes {
     let mut end = key.to_vec();

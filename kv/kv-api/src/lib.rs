@@ -1,4 +1,4 @@
-//! etcd v3's wire: the messages and services, the table of its errors, and helpers about keys.
+//! The etcd v3 protocol: messages, services, the error table and helpers for keys.
 //!
 //! The `.proto` files under `proto/` are written to etcd's field numbers and names; `internal` is our own
 //! (what the replicated log and the peers exchange). Nothing here decides anything: see `kv-core` for that.
@@ -51,7 +51,7 @@ pub mod v3electionpb {
 pub mod health {
     tonic::include_proto!("grpc.health.v1");
 }
-/// Ours: log entries and calls between members.
+/// Our own messages: log entries and calls between members.
 #[allow(clippy::all, clippy::allow_attributes_without_reason, unreachable_pub, reason = "generated")]
 pub mod internal {
     tonic::include_proto!("rkv");

@@ -1,12 +1,12 @@
-//! What `kvctl snapshot restore` leaves in a data directory for `kvd`: the snapshot, and which cluster begins with it.
-//! Only the format; reading and writing the files is the programs' part.
+//! The format of the files that `kvctl snapshot restore` leaves for `kvd`: the snapshot and a description of the new
+//! cluster. The two programs do the I/O.
 
 use std::path::{Path, PathBuf};
 
 /// The cluster that begins with a snapshot's data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
-    /// `NAME=URL,…`, all initial members.
+    /// All initial members, as `NAME=URL,…`.
     pub cluster: String,
     /// The initial cluster token.
     pub token: String,
@@ -23,39 +23,40 @@ const BUMP: &str = "bump-revision: ";
 const NAMES: [&str; 3] = ["initial-cluster", "initial-cluster-token", "initial-advertise-peer-urls"];
 
 impl Restored {
-    /// Where the snapshot is kept.
+    /// Returns the path of the snapshot file.
     #[must_use]
     pub fn snapshot(data_dir: &Path) -> PathBuf {
         data_dir.join("restored").join("snapshot.db")
     }
 
-    /// Where the cluster is described.
+    /// Returns the path of the file that describes the cluster.
     #[must_use]
     pub fn member(data_dir: &Path) -> PathBuf {
         data_dir.join("restored").join("member")
     }
 
-    /// The text of that file.
+    /// Serialises the cluster description.
     #[must_use]
     pub fn text(&self) -> String {
         let values = [&self.cluster, &self.token, &self.peer_urls];
         NAMES.iter().zip(values).map(|(name, value)| format!("{name}: {value}\n")).collect()
     }
 
-    /// The same text, which also asks to raise the snapshot's revision and to compact all history.
+    /// Serialises the cluster description, with a request to raise the snapshot's revision by `amount` and compact all
+    /// history.
     #[must_use]
     pub fn text_with_bump(&self, amount: i64) -> String {
         format!("{}{BUMP}{amount}\n", self.text())
     }
 
-    /// The bump that a text asks for, 0 if none; nothing if it is not valid.
+    /// Returns the revision bump in a cluster description: 0 if there is none, and `None` if it is invalid.
     #[must_use]
     pub fn parse_bump(text: &str) -> Option<i64> {
         let Some(amount) = text.lines().find_map(|line| line.strip_prefix(BUMP)) else { return Some(0) };
         amount.parse().ok().filter(|amount| (0..=MAX_REVISION_BUMP).contains(amount))
     }
 
-    /// Reads it; nothing if something is missing.
+    /// Parses a cluster description. Returns `None` if a field is missing.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let value = |name: &str| {

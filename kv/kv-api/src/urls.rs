@@ -1,7 +1,7 @@
-//! Which URLs members and clients may be reached at, with etcd's sentences for those that are not.
+//! Validates peer and client URLs, with etcd's error messages.
 
 /// # Errors
-/// What is wrong with it.
+/// Returns a message that explains why the URL is invalid.
 pub fn check_url(url: &str) -> Result<(), String> {
     let scheme_is_wrong = || format!("URL scheme must be http, https, unix, or unixs: {url}");
     let (scheme, rest) = url.split_once("://").ok_or_else(scheme_is_wrong)?;

@@ -1,5 +1,5 @@
-//! Ours and etcd on the same work, alternating in one run, on one node and on three. Figures are medians of the
-//! rounds; a ratio is ours to theirs.
+//! Runs the same loads alternately on kvd and etcd, with one member and with three. Results are medians of the rounds,
+//! and ratios are kvd's result divided by etcd's.
 
 use std::{
     path::{Path, PathBuf},
@@ -25,7 +25,7 @@ pub struct Plan {
     pub ours: String,
     pub rounds: usize,
     pub secs: f64,
-    /// Keys of the test of memory and restart; 0 leaves it out.
+    /// The number of keys in the memory and restart test. 0 skips the test.
     pub keys: usize,
     pub dir: PathBuf,
 }
@@ -41,7 +41,7 @@ pub enum CompareError {
     Config(#[from] kv_client::ConfigError),
 }
 
-/// A figure of both, and what is aimed at.
+/// One measurement of both programs, and its target.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Row {
     pub name: String,
@@ -52,7 +52,7 @@ pub struct Row {
 }
 
 impl Row {
-    /// Ours to theirs.
+    /// Returns kvd's result divided by etcd's.
     #[must_use]
     pub fn ratio(&self) -> f64 {
         if self.elder == 0.0 { 0.0 } else { self.ours / self.elder }
@@ -62,7 +62,7 @@ impl Row {
 /// Runs the whole plan.
 ///
 /// # Errors
-/// When a server does not start or serve.
+/// Fails if a server does not start or serve.
 pub async fn compare(plan: &Plan) -> Result<Vec<Row>, CompareError> {
     let mut table = Table::default();
     for nodes in [1, 3] {
@@ -87,7 +87,7 @@ pub async fn compare(plan: &Plan) -> Result<Vec<Row>, CompareError> {
     Ok(table.rows())
 }
 
-/// Only the writes of three members: puts of one client and of many, memory, catching up.
+/// Compares only writes to three members: puts by one and by many clients, memory use, and catch-up time.
 pub(crate) async fn compare_writes(plan: &Plan) -> Result<Vec<Row>, CompareError> {
     let mut table = Table::default();
     let both = [(&plan.elder, false), (&plan.ours, true)];
@@ -209,7 +209,7 @@ pub(crate) fn client(endpoints: &[String], limit: Duration) -> Result<Client, Co
     Ok(Client::new(config)?)
 }
 
-/// p99 of puts while all history before now is compacted.
+/// Measures the p99 latency of puts while all earlier history is being compacted.
 async fn while_compacting(endpoints: &[String], secs: Duration) -> Result<f64, CompareError> {
     let compacting = client(endpoints, Duration::from_secs(60))?;
     let revision = compacting.put("compact", "now").await.map_err(LoadError::from)?;
@@ -222,7 +222,7 @@ async fn while_compacting(endpoints: &[String], secs: Duration) -> Result<f64, C
     Ok(figures.p99_ms)
 }
 
-/// How long no write succeeds after the leader is killed.
+/// Measures how long writes fail after the leader is killed.
 async fn leader_gap(servers: &mut Servers) -> Result<f64, CompareError> {
     let endpoints = servers.endpoints();
     let mut leader = 0;
@@ -266,7 +266,7 @@ async fn leader_gap(servers: &mut Servers) -> Result<f64, CompareError> {
     Ok(gap)
 }
 
-/// Memory with many keys, and how long a killed member needs until it answers again.
+/// Measures memory use with many keys, and the time until a killed member serves again.
 async fn many_keys(
     plan: &Plan,
     program: &str,
@@ -294,7 +294,8 @@ async fn many_keys(
     Ok(())
 }
 
-/// Single puts on three members of which one is down: memory right after them, and how long that one needs to catch up.
+/// Sends single puts while one of three members is down. Measures memory use afterwards, and the time that member needs
+/// to catch up.
 async fn catch_up(
     plan: &Plan,
     program: &str,

@@ -1,4 +1,4 @@
-//! What came out of a load.
+//! The results of a load.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ impl Figures {
         }
     }
 
-    /// One JSON object.
+    /// Formats the results as one JSON object.
     #[must_use]
     pub fn to_json(&self) -> String {
         let round = |value: f64| (value * 1000.0).round() / 1000.0;

@@ -1,4 +1,4 @@
-//! What no store can be faster than: one small write that is synced.
+//! Measures one small synced write, the lower bound on any store's write latency.
 
 use std::{
     fs::{self, File},
@@ -11,7 +11,7 @@ use std::{
 use crate::Figures;
 
 const WRITES: usize = 300;
-/// About what the log takes for one put of the benchmark.
+/// The approximate size of the log record for one put of the benchmark.
 const RECORD: usize = 352;
 
 /// Appends records to a file in `dir`, each with an `fdatasync`. The blocks are written beforehand, so that no sync

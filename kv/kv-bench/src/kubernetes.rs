@@ -84,14 +84,15 @@ async fn list(server: &ApiServer) -> Result<(), AnyError> {
     if listed == OBJECTS { Ok(()) } else { Err(format!("{listed} of {OBJECTS} objects were listed").into()) }
 }
 
-/// Killed when dropped.
+/// A running Kubernetes API server, which is killed on drop.
 struct ApiServer {
     process: Child,
     target: Target,
 }
 
 impl ApiServer {
-    /// Returns when it is ready and has the default namespace. Its one client is known by a certificate.
+    /// Starts the API server and waits until it is ready and has the default namespace. Its only client authenticates
+    /// with a certificate.
     async fn start(store: &str, dir: &Path) -> Result<Self, AnyError> {
         let authority = Authority::new(dir, "kv-bench");
         let (ca, (cert, key)) = (dir.join("ca.pem"), authority.issue("kv-bench", "", "127.0.0.1"));
@@ -155,7 +156,7 @@ impl Drop for ApiServer {
     }
 }
 
-/// One connection for all requests of a client: a handshake for each would hide the store.
+/// One connection for all requests of a client. A handshake per request would dominate the measurement.
 struct Session {
     pool: Pool,
 }

@@ -20,7 +20,7 @@ use crate::{
     servers::Servers,
 };
 
-/// With its key, a value fills a page of either store.
+/// The size of a value that, with its key, fills one page in either store.
 const VALUE: usize = 3900;
 const WRITERS: usize = 8;
 

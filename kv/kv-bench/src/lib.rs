@@ -31,7 +31,7 @@ pub use soak::{Outcome, Soak, SoakError, soak};
 #[doc(hidden)]
 pub use soak::{Soak as Siege, SoakError as SiegeError, soak as siege};
 
-/// Of the benchmarks that only the program runs.
+/// The error type of the benchmarks that only the command line runs.
 type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Load an etcd or kvd and print one line of figures
@@ -133,13 +133,13 @@ enum Kind {
     },
 }
 
-/// The command line, for help.
+/// Returns the command-line definition, for generating help.
 #[must_use]
 pub fn command() -> clap::Command {
     Args::command()
 }
 
-/// The program.
+/// Runs `kv-bench` with these arguments.
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let args = match Args::try_parse_from(args) {
         Ok(args) => args,
@@ -190,7 +190,7 @@ async fn perform(args: &Args) -> Result<(), AnyError> {
     Ok(())
 }
 
-/// kvd beside this program.
+/// Returns the path of `kvd` in this program's directory.
 fn beside() -> String {
     let own = std::env::current_exe().ok();
     own.map_or_else(|| "kvd".to_owned(), |own| own.with_file_name("kvd").display().to_string())
@@ -200,7 +200,7 @@ fn scratch() -> std::path::PathBuf {
     std::env::temp_dir().join(format!("kv-bench-{}", std::process::id()))
 }
 
-/// The members' data may be gigabytes.
+/// Deletes the members' data, which may take gigabytes, and keeps their logs.
 fn keep_only_logs() {
     let Ok(entries) = std::fs::read_dir(scratch()) else { return };
     for dir in entries.flatten().map(|entry| entry.path()).filter(|path| path.is_dir()) {

@@ -1,4 +1,4 @@
-//! The loads.
+//! The workloads that the benchmark generates.
 
 use std::{
     sync::{
@@ -20,7 +20,7 @@ use crate::Figures;
 const KEYS: u64 = 100_000;
 const VALUE: usize = 256;
 
-/// What clients do.
+/// The operation that a load's clients repeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Load {
     Put,
@@ -42,7 +42,7 @@ pub enum LoadError {
 /// Runs a load with `clients` at once over `conns` connections, for `secs`.
 ///
 /// # Errors
-/// When the server does not answer at all.
+/// Fails if the server does not answer at all.
 pub async fn drive(
     endpoints: &[String],
     conns: usize,
@@ -157,7 +157,7 @@ async fn one(client: &Client, load: Load, key: String) -> bool {
     }
 }
 
-/// Writes distinct keys with values of so many bytes, a hundred in a transaction.
+/// Writes distinct keys with values of the given size, a hundred per transaction.
 pub(crate) async fn fill(
     connections: &[Client],
     clients: usize,
@@ -195,7 +195,7 @@ pub(crate) async fn fill(
     Ok(Figures::new(times, 0, begin.elapsed()))
 }
 
-/// Puts one after another; a time is from a put's start to when the last watcher has it.
+/// Sends sequential puts, and measures the time from the start of each put until the last watcher receives it.
 async fn watch(connections: &[Client], clients: usize, secs: Duration) -> Result<Figures, LoadError> {
     let (sender, mut deliveries) = tokio::sync::mpsc::channel::<i64>(clients * 4);
     let mut watchers = JoinSet::new();

@@ -1,4 +1,4 @@
-//! What the tests of scale share: a client that keeps writing beside each step, and the figures of the steps.
+//! Shared code of the scale tests: a client that keeps writing during each step, and the results of the steps.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},
@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use crate::{AnyError, Figures, servers::Servers};
 
-/// Of each step.
+/// The timeout of each step.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// The figures of each step by its name.
@@ -60,7 +60,7 @@ impl Steps {
         Ok(())
     }
 
-    /// Also shows the figures at once, since a later step may fail.
+    /// Records a step's results and prints them at once, since a later step may fail.
     pub(crate) fn add(&mut self, name: &str, figures: Value) {
         eprintln!("{name}: {figures}");
         self.results.insert(name.to_owned(), figures);

@@ -1,4 +1,4 @@
-//! Clusters to be measured: etcd's or ours, on free loopback ports, with their data on disk. Gone when dropped.
+//! Starts etcd or kvd clusters on free loopback ports, with their data on disk. Dropping a cluster stops it.
 
 use std::{
     net::TcpStream,
@@ -39,12 +39,12 @@ struct Member {
 }
 
 impl Member {
-    /// A file of its process in `/proc`.
+    /// Reads a file in the `/proc` directory of the member's process.
     fn proc(&self, name: &str) -> Option<String> {
         std::fs::read_to_string(format!("/proc/{}/{name}", self.child.as_ref()?.id())).ok()
     }
 
-    /// The kind of memory that `smaps_rollup` has under this name, in MiB.
+    /// Returns the named field of `smaps_rollup`, in MiB.
     fn memory(&self, name: &str) -> Option<f64> {
         let text = self.proc("smaps_rollup")?;
         let kib = text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next())?;
@@ -57,7 +57,7 @@ pub(crate) struct Servers {
     program: String,
     dir: PathBuf,
     members: Vec<Member>,
-    /// How many of them bootstrapped the cluster.
+    /// The number of members that bootstrapped the cluster.
     initial: usize,
 }
 
@@ -126,7 +126,7 @@ impl Servers {
         Ok(())
     }
 
-    /// kill -9.
+    /// Kills a member with SIGKILL.
     pub(crate) fn kill(&mut self, at: usize) {
         if let Some(mut child) = self.members[at].child.take() {
             let _ = child.kill();
@@ -134,7 +134,7 @@ impl Servers {
         }
     }
 
-    /// The first member whose process has ended, and its log.
+    /// Returns the first member whose process has ended, and its log.
     pub(crate) fn ended(&mut self) -> Option<(usize, PathBuf)> {
         self.members.iter_mut().enumerate().find_map(|(at, member)| {
             let ended = member.child.as_mut()?.try_wait().is_ok_and(|status| status.is_some());
@@ -142,7 +142,7 @@ impl Servers {
         })
     }
 
-    /// Bytes of all files of the members' data.
+    /// Returns the bytes of all files of the members' data.
     pub(crate) fn stored(&self) -> u64 {
         fn below(dir: &Path) -> u64 {
             let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
@@ -172,18 +172,18 @@ impl Servers {
         Ok(())
     }
 
-    /// Memory of the largest member: resident, and its own share, in MiB.
+    /// Returns the resident and proportional set sizes of the largest member, in MiB.
     pub(crate) fn memory(&self) -> (f64, f64) {
         let all = self.members.iter().filter_map(|member| member.memory("Rss:").zip(member.memory("Pss:")));
         all.fold((0.0, 0.0), |largest, one| if one.0 > largest.0 { one } else { largest })
     }
 
-    /// The most that a member has resident beside the pages of files, in MiB.
+    /// Returns the largest anonymous resident memory of any member, in MiB.
     pub(crate) fn anonymous_memory(&self) -> f64 {
         self.members.iter().filter_map(|member| member.memory("Anonymous:")).fold(0.0, f64::max)
     }
 
-    /// Of the members that run, together.
+    /// Returns the total CPU time of the running members.
     pub(crate) fn cpu_time(&self) -> Duration {
         let ticks = |member: &Member| {
             let stat = member.proc("stat")?;

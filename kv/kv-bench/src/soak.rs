@@ -18,12 +18,12 @@ use crate::servers::{Servers, ServersError};
 const KEYS: u64 = 100_000;
 const VALUE: usize = 1024;
 
-/// What to load, and how hard.
+/// The parameters of a soak test.
 #[derive(Debug, Clone)]
 pub struct Soak {
     pub program: String,
     pub secs: u64,
-    /// Writes a second at most.
+    /// The maximum number of writes per second.
     pub rate: u64,
     pub clients: u64,
     pub dir: PathBuf,
@@ -37,11 +37,11 @@ pub struct Outcome {
     pub per_second: f64,
     /// The longest time in which no write was acknowledged.
     pub longest_gap_ms: u64,
-    /// What the members' data takes on the disk at the end, all three.
+    /// The total disk usage of the three members at the end.
     pub stored_mib: u64,
 }
 
-/// Why a soak test was lost.
+/// Why a soak test failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SoakError {
     #[error(transparent)]
@@ -67,15 +67,15 @@ pub enum SoakError {
 struct Tally {
     done: AtomicU64,
     errors: AtomicU64,
-    /// Milliseconds since the beginning.
+    /// The time of the last acknowledged write, in milliseconds since the start.
     last: AtomicU64,
     longest_gap: AtomicU64,
 }
 
-/// Lays soak test.
+/// Runs a soak test.
 ///
 /// # Errors
-/// When a member falls, writes stop for half a minute, or the members differ afterwards.
+/// Fails if a member exits, writes stop for half a minute, or the members' data differs afterwards.
 pub async fn soak(plan: &Soak) -> Result<Outcome, SoakError> {
     let mut servers = Servers::start(&plan.program, 3, &plan.dir)?;
     let tally = Arc::<Tally>::default();
@@ -147,7 +147,7 @@ async fn write_steadily(
     }
 }
 
-/// Every member answers a read of its own, and they have the same data.
+/// Checks that every member serves a read, and that all members have the same data.
 async fn agree(servers: &Servers) -> Result<(), SoakError> {
     let mut revision = 0;
     let mut members = Vec::new();

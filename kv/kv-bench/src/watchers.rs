@@ -1,6 +1,6 @@
-//! Thousands of watchers of one key on three members: each on a stream of its own, as separate programs are, and all on
-//! one stream, as those of one Go client are. They resume in the past, and then see one put and a burst. Every watcher
-//! must get every version once and in order.
+//! Runs thousands of watchers of one key on three members. Watchers either have a stream each, like separate programs,
+//! or share one stream, as in a Go client. They resume from an old revision, then receive one put and a burst. Every
+//! watcher must get every version once and in order.
 
 use std::path::Path;
 
@@ -21,7 +21,7 @@ use crate::{
 };
 
 const CONNECTIONS: usize = 48;
-/// Versions of the key that a watcher has missed, each followed by so many other changes.
+/// The number of versions of the key that a watcher has missed. Changes to other keys follow each version.
 const MISSED: usize = 10;
 const BETWEEN: usize = 200;
 const BURST: usize = 200;
@@ -76,7 +76,7 @@ async fn put_at_once(client: &Client, key: &'static str, puts: usize) -> Result<
 struct Watchers {
     count: usize,
     streams: JoinSet<Result<(), AnyError>>,
-    /// How many all of them got together.
+    /// The total number of events that the watchers have received.
     events: watch::Sender<usize>,
 }
 
@@ -90,7 +90,7 @@ impl Watchers {
     }
 }
 
-/// Creates so many watches on one stream, and checks and counts their events.
+/// Creates the given number of watches on one stream, and checks and counts their events.
 async fn follow(
     client: Client,
     request: WatchCreateRequest,

@@ -1,9 +1,9 @@
-//! bbolt files, the form that etcd's state and snapshots have. Written in one pass from front to back, and read; nothing
-//! in them is ever changed.
+//! Reads and writes bbolt files, the format of etcd's state and snapshots. A file is written sequentially and never
+//! modified.
 //!
-//! A file is pages of 4 KiB. Pages 0 and 1 each say which page the tree of buckets begins with; of the two the one with
-//! the higher transaction number and a right checksum counts. A bucket is a B+tree of its own. All numbers are little
-//! endian.
+//! A file consists of 4 KiB pages. Pages 0 and 1 are meta pages that point to the root of the bucket tree. The meta
+//! page with a valid checksum and the higher transaction number is current. Each bucket is a B+tree. All numbers are
+//! little endian.
 //!
 //! ```text
 //! page     id u64 | kind u16 | entries u16 | further pages u32 | entries | their keys and values
@@ -41,10 +41,10 @@ const LEAF: u16 = 2;
 const META: u16 = 4;
 const FREE: u16 = 16;
 
-/// Of a leaf's entry: its value is a bucket.
+/// The flag of a leaf entry whose value is a bucket.
 const IS_BUCKET: u32 = 1;
 
-/// FNV-1a, 64 bits.
+/// Computes the 64-bit FNV-1a hash.
 fn checksum(bytes: &[u8]) -> u64 {
     bytes
         .iter()

@@ -1,4 +1,4 @@
-//! Reading the buckets of a file. What is written in it is not trusted: damage is an error, never a loop.
+//! Reads the buckets of a file. The contents are untrusted: corruption causes an error, never an endless loop.
 
 use std::{fs::File, io, os::unix::fs::FileExt as _};
 
@@ -6,7 +6,7 @@ use bytes::{Buf as _, Bytes};
 
 use crate::{BRANCH, IS_BUCKET, LEAF, MAGIC, PAGE, PAGE_HEAD, VERSION, checksum};
 
-/// Trees are never this high.
+/// A tree depth that no valid file reaches.
 const HIGHEST: usize = 32;
 
 /// A file's buckets.
@@ -19,7 +19,7 @@ pub struct Reader {
 struct Page {
     kind: u16,
     entries: usize,
-    /// From the first entry on.
+    /// The page's bytes, starting at the first entry.
     content: Bytes,
 }
 
@@ -29,7 +29,7 @@ fn damaged(what: &str) -> io::Error {
 
 impl Reader {
     /// # Errors
-    /// When the file cannot be read, or is none of bbolt's.
+    /// Fails if the file cannot be read or is not a bbolt file.
     pub fn open(file: File) -> io::Result<Self> {
         // The second page begins where the first says, should that be damaged where most systems have it.
         let first = meta(&file, 0);
@@ -39,10 +39,10 @@ impl Reader {
         Ok(Self { file, page_size, top })
     }
 
-    /// The buckets' names, in order.
+    /// Returns the buckets' names, in order.
     ///
     /// # Errors
-    /// When the file cannot be read or is damaged.
+    /// Fails if the file cannot be read or is damaged.
     pub fn buckets(&self) -> io::Result<Vec<Bytes>> {
         let mut names = Vec::new();
         self.walk(self.page(self.top)?, HIGHEST, &mut |flags, key, _| {
@@ -57,7 +57,7 @@ impl Reader {
     /// Visits the pairs of a bucket in the order of their keys; none if there is no such bucket.
     ///
     /// # Errors
-    /// When the file cannot be read or is damaged, and when `visit` fails.
+    /// Fails if the file cannot be read or is damaged, or if `visit` fails.
     pub fn each(
         &self,
         bucket: impl AsRef<[u8]>,
@@ -131,7 +131,8 @@ fn parse(mut page: Bytes) -> io::Result<Page> {
     Ok(Page { kind, entries, content: page })
 }
 
-/// Transaction, page size and first page of the tree of buckets, if the page there says so with a right checksum.
+/// Reads the meta page at offset `at`. If its checksum is valid, returns the transaction number, page size and root
+/// page.
 fn meta(file: &File, at: u64) -> Option<(u64, u64, u64)> {
     let mut bytes = [0; PAGE_HEAD + 64];
     file.read_exact_at(&mut bytes, at).ok()?;

@@ -1,5 +1,5 @@
-//! Writing a file from front to back. Its first page says where the last ones are, so buckets are gone through twice: to
-//! see how many pages they take, and to write them.
+//! Writes a file sequentially. The first page points to the last pages, so each bucket is read twice: once to count its
+//! pages and once to write them.
 
 use std::io;
 
@@ -11,7 +11,7 @@ const LEAF_ENTRY: usize = 16;
 const BRANCH_ENTRY: usize = 16;
 const FREE_LIST: u64 = 2;
 
-/// A bucket to write. Its pairs are asked for twice and must be the same.
+/// A bucket to write. Its pairs are read twice and must be the same both times.
 pub struct Bucket<'a> {
     pub name: &'static str,
     pub pairs: Box<dyn Fn() -> io::Result<Pairs<'a>> + 'a>,
@@ -20,7 +20,7 @@ pub struct Bucket<'a> {
 /// The file in pieces of one or more pages.
 pub type Pieces<'a> = Box<dyn Iterator<Item = io::Result<Bytes>> + 'a>;
 
-/// So many pairs go into one leaf; it may take several pages if there is only one.
+/// The layout of one leaf. A leaf with a single pair may span several pages.
 struct Leaf {
     first: Bytes,
     pairs: usize,
@@ -37,15 +37,15 @@ impl Leaf {
 struct Plan {
     first: u64,
     leaves: Vec<Leaf>,
-    /// Each with its page, from the leaves up.
+    /// The branches with their page numbers, from the lowest level up.
     branches: Vec<(u64, Vec<(Bytes, u64)>)>,
     root: u64,
 }
 
-/// How large the file is, and the file piece by piece. Buckets must come in the order of their names.
+/// Returns the file's size and an iterator over its contents. Buckets must be sorted by name.
 ///
 /// # Errors
-/// When a bucket cannot be read.
+/// Fails if a bucket cannot be read.
 pub fn pages<'b, 'a: 'b>(buckets: &'b [Bucket<'a>]) -> io::Result<(u64, Pieces<'b>)> {
     let mut next = FREE_LIST + 1;
     let plans =
@@ -101,7 +101,8 @@ fn plan(pairs: Pairs<'_>, next: &mut u64) -> io::Result<Plan> {
     Ok(Plan { first, leaves, branches, root: level[0].1 })
 }
 
-/// Children of one branch each, at least two, so that there are fewer branches than children.
+/// Splits children into one group per branch. A group has at least two children, so that each level is smaller than the
+/// level below.
 fn split(children: Vec<(Bytes, u64)>) -> Vec<Vec<(Bytes, u64)>> {
     let mut branches: Vec<Vec<(Bytes, u64)>> = Vec::new();
     let mut bytes = 0;
@@ -166,7 +167,7 @@ fn branch(id: u64, children: &[(Bytes, u64)]) -> Bytes {
     page(id, BRANCH, children.len(), out)
 }
 
-/// A page, or several if what is in it needs them.
+/// Encodes a page, with overflow pages if the content needs them.
 fn page(id: u64, kind: u16, entries: usize, content: BytesMut) -> Bytes {
     let pages = (PAGE_HEAD + content.len()).div_ceil(PAGE);
     let mut out = BytesMut::with_capacity(pages * PAGE);

@@ -2,7 +2,7 @@
 
 use kv_config::{Config, ConfigError, is_same_address};
 
-/// Those of `urls` that lead to this member.
+/// Returns the URLs in `urls` that resolve to this member.
 pub(crate) async fn own<'a>(config: &Config, urls: impl IntoIterator<Item = &'a String>) -> Vec<String> {
     let mut own = Vec::new();
     for url in urls {
@@ -16,7 +16,7 @@ pub(crate) async fn own<'a>(config: &Config, urls: impl IntoIterator<Item = &'a 
     own
 }
 
-/// This member's URLs as `--initial-cluster` spells them. The others derive its id from those.
+/// Returns this member's URLs as `--initial-cluster` spells them. Other members derive its ID from that spelling.
 pub(crate) async fn as_listed(config: &Config) -> Result<&[String], ConfigError> {
     // After a restore they may stand under another name.
     let is_advertised = |urls: &&Vec<String>| urls.iter().all(|url| config.advertise_peer.contains(url));

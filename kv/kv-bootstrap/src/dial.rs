@@ -14,7 +14,7 @@ use kv_config::{Config, TlsFiles, host};
 use nix::sys::socket::{setsockopt, sockopt::TcpUserTimeout};
 use tokio::net::{TcpSocket, TcpStream};
 
-/// For connections to peer URLs.
+/// Returns the client configuration for connections to peer URLs.
 pub fn to_peers(config: &Config) -> Result<kv_client::Config, ConfigError> {
     let source = config.tuning.set_member_localaddr.then(|| local_address(&config.advertise_peer)).flatten();
     Ok(kv_client::Config {
@@ -24,7 +24,7 @@ pub fn to_peers(config: &Config) -> Result<kv_client::Config, ConfigError> {
     })
 }
 
-/// The headers and the body of a page, or why it is not served within `limit`.
+/// Fetches the headers and body of a URL. Fails if they do not arrive within `limit`.
 pub async fn get(
     url: &str,
     client: &kv_client::Config,
@@ -43,7 +43,7 @@ pub async fn get(
     }
 }
 
-/// Members that sign their certificates themselves cannot check each other's.
+/// Returns the TLS settings for outgoing connections. Members with self-signed certificates cannot verify each other.
 fn client_tls(tls: &TlsFiles) -> Result<Option<Tls>, ConfigError> {
     let trust = match &tls.ca {
         _ if tls.self_signed.is_some() => Trust::Anything,
@@ -56,13 +56,13 @@ fn client_tls(tls: &TlsFiles) -> Result<Option<Tls>, ConfigError> {
     Ok(Some(Tls::reloading(trust, identity)?.for_peers()))
 }
 
-/// The first advertised address that is not a loopback address.
+/// Returns the first advertised address that is not a loopback address.
 fn local_address(urls: &[String]) -> Option<IpAddr> {
     let mut addresses = urls.iter().filter_map(|url| host(url).parse::<IpAddr>().ok());
     addresses.find(|address| !address.is_loopback() && !address.is_unspecified())
 }
 
-/// `None` where the system's own way of connecting will do.
+/// Returns a dialer that applies the source address and write timeout, or `None` if an ordinary connection suffices.
 pub fn dialer(source: Option<IpAddr>, write_timeout: Option<Duration>) -> Option<Dialer> {
     (source.is_some() || write_timeout.is_some()).then(|| {
         Dialer::new(move |host, port| {

@@ -1,7 +1,7 @@
 //! Finding the initial members through a discovery service (etcd's protocols on `v2` or `v3` keys) or a file.
 //!
-//! Read how many members there will be, register, then poll until all are there. The first so many by creation are
-//! the cluster; for later ones it is full.
+//! A member reads the expected cluster size, registers, and polls until that many members have registered. The earliest
+//! registrations form the cluster, and later members find it full.
 
 mod v2;
 mod v3;
@@ -19,9 +19,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The reason given to a member that comes too late.
 pub(super) const FULL: &str = "cluster is full";
 
-/// What both protocols offer. Errors are sentences for the user.
+/// The operations that both discovery protocols offer. Errors are messages for the user.
 trait Service {
-    /// The value of the size key, if there is one.
+    /// Returns the value of the size key, if there is one.
     async fn size(&self) -> Result<Option<String>, String>;
     async fn members(&self) -> Result<Vec<Registration>, String>;
     async fn register(&self, id: &str, urls: &str) -> Result<(), String>;
@@ -29,7 +29,7 @@ trait Service {
 
 struct Registration {
     key: String,
-    /// `NAME=URL,…`
+    /// The member's peer URLs, as `NAME=URL,…`.
     urls: String,
     created: i64,
 }
@@ -37,13 +37,13 @@ struct Registration {
 /// Why the service is called.
 #[derive(Clone, Copy)]
 pub(crate) enum Role {
-    /// To register. `is_new`: the member's log is empty.
+    /// The caller registers as a member. `is_new` means that its log is empty.
     Member { is_new: bool },
-    /// Only to learn who the members are.
+    /// The caller only looks up the members.
     Proxy,
 }
 
-/// The initial members as `NAME=URL,…` and the cluster's token; `None` if no discovery is configured.
+/// Returns the initial members as `NAME=URL,…` and the cluster's token; `None` if no discovery is configured.
 pub(crate) async fn cluster(config: &Config, role: Role) -> Result<Option<(String, String)>, BootstrapError> {
     let flags = &config.discovery_service;
     let (url, token, members) = match &config.discovery {
@@ -120,7 +120,7 @@ async fn wait_for_members(service: &impl Service, size: usize) -> Result<Vec<Reg
     Err(format!("only {found} of {size} members came"))
 }
 
-/// The service may be starting at the same moment as this member.
+/// Retries a request, because the service may be starting at the same time as this member.
 async fn retry<T, F: Future<Output = Result<T, String>>>(request: impl Fn() -> F) -> Result<T, String> {
     for attempt in 0..8 {
         match request().await {

@@ -14,14 +14,15 @@ use super::{
     peers::{added, listings},
 };
 
-/// How long it takes at most until all members have heard of a change.
+/// The maximum time for a membership change to reach all members.
 const SETTLED: Duration = Duration::from_secs(2);
-/// For members that are starting themselves.
+/// How long to wait for other members that are still starting.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Asks the other members who this one is. `is_new`: it has no data, so it must not have taken part before.
+/// Fetches this member's identity from the other members. `is_new` means that it has no data, so it must never have
+/// participated.
 pub(super) async fn fetch_identity(config: &Config, is_new: bool) -> Result<Identity, BootstrapError> {
     let client = crate::dial::to_peers(config).map_err(BootstrapError::Wire)?;
     let others: Vec<Vec<String>> = config
@@ -66,7 +67,7 @@ pub(super) async fn fetch_identity(config: &Config, is_new: bool) -> Result<Iden
     }
 }
 
-/// An etcd lists its members as we do, but replicates by another protocol.
+/// Fails if the other members run etcd, which lists members in the same way but uses another replication protocol.
 async fn refuse_etcd(others: &[Vec<String>], client: &kv_client::Config) -> Result<(), BootstrapError> {
     let probe = |url: String| async move {
         let (_, text) = crate::dial::get(&format!("{url}/raft/probing"), client, PROBE_TIMEOUT).await.ok()?;

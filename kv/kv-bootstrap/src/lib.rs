@@ -1,10 +1,9 @@
 //! Which cluster a member belongs to, and under which id.
 //!
-//! Initial members derive all ids from the peer URLs and the token, as etcd does, so that they agree without talking. A
-//! member of an existing cluster queries the others, which know it from `member add`. What came out is written
-//! down, and from then on only that counts. Either way, a member without data takes part only if the others confirm
-//! that it never did before (`peers`).
-//! Without that check, two emptied members of three would be a quorum that knows nothing.
+//! Initial members derive all IDs from the peer URLs and the token, as etcd does, so they agree without communicating.
+//! A member that joins an existing cluster queries the other members, which know it from `member add`. The resulting
+//! identity is stored and is authoritative from then on. A member without data participates only if the others confirm
+//! that it never did before (`peers`). Without that check, two wiped members of three would form a quorum with no data.
 
 use std::{
     collections::BTreeMap,
@@ -26,7 +25,7 @@ mod join;
 pub mod peers;
 mod srv;
 
-/// Why a member does not know where it belongs.
+/// Why a member could not determine its identity.
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapError {
     #[error("could not use `{}`", .path.display())]
@@ -67,13 +66,13 @@ pub enum BootstrapError {
 }
 
 impl BootstrapError {
-    /// Whether the discovery service had all members of its cluster before this one came.
+    /// Returns whether the discovery service had all members of its cluster before this one came.
     pub fn is_cluster_full(&self) -> bool {
         matches!(self, Self::Discovery { reason, .. } if reason == discover::FULL)
     }
 }
 
-/// Who a member is.
+/// The identity of a member and of its cluster.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Identity {
@@ -81,9 +80,9 @@ pub struct Identity {
     pub member_id: u64,
     /// The initial members of its cluster; empty if it joined an existing one.
     pub initial_members: BTreeMap<u64, Peer>,
-    /// The others have just said that it was added and never took part.
+    /// Whether the other members have just confirmed that this member was added and has never participated.
     pub joined: bool,
-    /// It is written down.
+    /// Whether the identity is stored on disk.
     pub(crate) kept: bool,
 }
 
@@ -95,7 +94,7 @@ struct Written {
     initial_members: BTreeMap<u64, Peer>,
 }
 
-/// Finds out who this member is. `is_new`: its log is empty.
+/// Determines this member's identity. `is_new` means that its log is empty.
 pub fn identify<'a>(
     config: &'a Config,
     dir: &'a Path,
@@ -138,7 +137,7 @@ pub fn identify<'a>(
     })
 }
 
-/// The peer URLs of the cluster that the flags name, for a process that is not a member of it.
+/// Returns the peer URLs of the cluster that the flags name, for a process that is not a member of it.
 pub async fn peer_urls(config: &Config) -> Result<Vec<String>, BootstrapError> {
     let cluster = match (&config.discovery_srv, discover::cluster(config, discover::Role::Proxy).await?) {
         (Some(domain), _) => srv::records(config, domain).await?.0,
@@ -148,7 +147,7 @@ pub async fn peer_urls(config: &Config) -> Result<Vec<String>, BootstrapError> {
     Ok(cluster.into_values().flatten().collect())
 }
 
-/// Writes down who this member is. From then on it takes part.
+/// Stores the member's identity. From then on the member participates in the cluster.
 pub fn keep(identity: &Identity, dir: &Path) -> Result<(), BootstrapError> {
     if identity.kept {
         return Ok(());
@@ -172,8 +171,8 @@ fn initial_identity(ours: &[String], cluster: &BTreeMap<String, Vec<String>>, to
     Identity { cluster_id, member_id, initial_members, joined: false, kept: false }
 }
 
-/// A member's id, by etcd's formula, so that a member has the id that its users know: `8e9e05c52164694d` with no flags.
-/// `joined` makes it unlike any before: an id must never come back with an empty disk.
+/// Computes a member ID with etcd's formula, so the default flags give the familiar `8e9e05c52164694d`. `joined` makes
+/// the ID unique, because an ID must never be reused with an empty disk.
 pub fn member_id(urls: &[String], token: &str, joined: Option<u64>) -> u64 {
     let mut urls = urls.to_vec();
     urls.sort();
@@ -192,7 +191,7 @@ fn first_eight(hash: Sha1) -> u64 {
     u64::from_be_bytes(digest[..8].try_into().expect("eight of twenty bytes")).max(1)
 }
 
-/// Writes a file that outlives a power cut: whole, or not at all.
+/// Writes a file atomically and durably.
 pub fn write(path: &Path, text: &[u8]) -> io::Result<()> {
     replace_file::replace(path, text, 0o666, Durability::Synced)
 }
@@ -201,7 +200,7 @@ pub fn write(path: &Path, text: &[u8]) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// The ids of an etcd that is started with no flags: other programs' users know them by heart.
+    /// Users recognise the IDs of an etcd that is started without flags.
     #[test]
     fn members_and_clusters_have_etcds_ids() {
         let urls = ["http://localhost:2380".to_owned()];

@@ -1,4 +1,5 @@
-//! What the other members know of this one. Its own disk cannot show whether it is new or was replaced; they can.
+//! Queries the other members about this member. Only they can show whether an empty disk belongs to a new member or was
+//! replaced.
 //!
 //! A member that comes back without its log would vote as if it had never acknowledged anything, and with it a quorum
 //! could go on without writes that clients rely on. So it takes no part before the others confirm that it is new.
@@ -14,16 +15,16 @@ use tokio::time::{Instant, sleep};
 use super::{BootstrapError, Identity};
 use crate::dial;
 
-/// For one member's answer, at first.
+/// The initial timeout for one member's reply.
 const LIMIT: Duration = Duration::from_secs(1);
 const LONGEST_LIMIT: Duration = Duration::from_secs(15);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// All others are waited for this long; then a quorum will do, since one of them may be gone for good.
+/// How long to wait for all other members. After that a quorum suffices, since a member may be gone permanently.
 const WAIT_FOR_ALL: Duration = Duration::from_secs(3);
-/// How often it is said who does not answer.
+/// The interval between log messages about members that do not respond.
 const REMIND: Duration = Duration::from_secs(30);
 
-/// The members as one of them lists them; none while their cluster has not formed.
+/// The member list that one member reports. It is empty until the cluster has formed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Listing {
     pub(crate) cluster_id: u64,
@@ -36,7 +37,7 @@ pub struct Listed {
     pub id: u64,
     #[serde(rename = "peerURLs", default)]
     pub peer_urls: Vec<String>,
-    /// A member publishes them once it takes part.
+    /// The client URLs, which a member publishes once it participates.
     #[serde(rename = "clientURLs", default)]
     pub client_urls: Vec<String>,
 }
@@ -47,10 +48,11 @@ impl Listed {
     }
 }
 
-/// Asks members for their lists, all at once. Each has one or more URLs; of those that answer, one list each.
+/// Fetches the member list from all members concurrently. Returns one list for each member that responds at any of its
+/// URLs.
 ///
-/// The longer the caller has `waited`, the longer each may take. A slow machine would otherwise spend its CPU on
-/// handshakes that are all abandoned.
+/// The timeout grows with the time the caller has `waited`. A slow machine would otherwise spend its CPU on handshakes
+/// that are all abandoned.
 pub(crate) async fn listings(
     members: &[Vec<String>],
     client: &kv_client::Config,
@@ -62,7 +64,7 @@ pub(crate) async fn listings(
     answers.await.into_iter().flatten().collect()
 }
 
-/// The list of the first of these peer URLs that answers.
+/// Returns the member list from the first of these peer URLs that responds.
 pub async fn first_listing(urls: &[String], client: &kv_client::Config) -> Option<Listing> {
     first_listing_within(urls, client, LIMIT).await
 }
@@ -89,7 +91,7 @@ async fn listing(url: &str, client: &kv_client::Config, limit: Duration) -> Opti
     })
 }
 
-/// The other members that can be asked: those of the state, if there is one, else the initial ones.
+/// Returns the other members' URLs from the stored state, or from the initial cluster if there is no state.
 pub fn others(config: &Config, identity: &Identity, view: &View) -> Vec<Vec<String>> {
     let members = view.members().unwrap_or_default();
     // The cluster may know this member by an alias.
@@ -159,7 +161,7 @@ pub async fn confirm(
     Ok(())
 }
 
-/// Whether a list of a cluster's members leaves room for this one to begin.
+/// Checks that a member list allows this member to start as a new member.
 fn check_listing(identity: &Identity, urls: &[String], listing: &Listing) -> Result<(), BootstrapError> {
     let id = identity.member_id;
     if listing.members.is_empty() {
@@ -181,8 +183,8 @@ fn check_listing(identity: &Identity, urls: &[String], listing: &Listing) -> Res
     }
 }
 
-/// The id that a cluster gave to the member with these peer URLs when it was added; an error if that id has taken part
-/// before. `Ok(None)`: the members do not agree (yet).
+/// Returns the id that a cluster gave to the member with these peer URLs when it was added; an error if that id has
+/// taken part before. `Ok(None)`: the members do not agree (yet).
 pub(crate) fn added(listings: &[Listing], urls: &[String]) -> Result<Option<(u64, u64)>, BootstrapError> {
     let mut ids = BTreeMap::<(u64, u64), bool>::new();
     for listing in listings {

@@ -8,8 +8,8 @@ use kv_config::Config;
 
 use super::BootstrapError;
 
-/// The initial members, and the URLs of this one as DNS has them. Members do not know each other's names here, so they
-/// call all by their addresses until each has published its own.
+/// Returns the initial members, and this member's URLs as DNS lists them. DNS has no member names, so each member is
+/// named by its address until it publishes its name.
 pub(super) async fn cluster(
     config: &Config,
     domain: &str,
@@ -23,7 +23,7 @@ pub(super) async fn cluster(
     Ok((all, own))
 }
 
-/// The same, whether or not a record leads to this process.
+/// Looks up the members' SRV records, whether or not any record points to this process.
 pub(super) async fn records(
     config: &Config,
     domain: &str,

@@ -1,4 +1,4 @@
-//! The calls, and how they move from one endpoint to the next. Watches, leases and elections have own files.
+//! The client's calls and their failover between endpoints. Watches, leases and elections have their own modules.
 
 use std::{
     error::Error as _,
@@ -32,8 +32,8 @@ use crate::{
 
 const MAX_MESSAGE: usize = 512 << 20;
 
-/// How long to wait when every endpoint has failed so many times: long enough that clients of a store
-/// in trouble leave it the processor it needs to recover, short enough that a new leader is found at once.
+/// Returns the delay after every endpoint has failed `rounds` times. It is long enough to leave a struggling store the
+/// CPU time to recover, and short enough to find a new leader quickly.
 fn pause_after(rounds: u32) -> Duration {
     Duration::from_millis(match rounds {
         0 | 1 => 50,
@@ -58,12 +58,12 @@ struct Inner {
     config: Config,
 }
 
-/// What a call asks for.
+/// The category of a call, which determines how it is retried.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Kind {
-    /// What a member knows without the others.
+    /// A read that one member can serve alone.
     Local,
-    /// What the cluster knows. May be sent again when its fate is unknown.
+    /// A read of the cluster's state. It may be retried if its outcome is unknown.
     Read,
     Write,
 }
@@ -72,7 +72,7 @@ impl Client {
     /// Checks the configuration. Connections open when first needed.
     ///
     /// # Errors
-    /// When there is no endpoint, one cannot be parsed, or one is https without `tls`.
+    /// Fails if there is no endpoint, one cannot be parsed, or one is https without `tls`.
     pub fn new(config: Config) -> std::result::Result<Self, ConfigError> {
         if config.endpoints.is_empty() {
             return Err(ConfigError::NoEndpoints);
@@ -89,7 +89,7 @@ impl Client {
         Ok(Self { inner: Arc::new(Inner { names, channels, current, prefers_first, interruptions, config }) })
     }
 
-    /// A client of only the `index`th endpoint, for status calls and the like.
+    /// Returns a client of only the `index`th endpoint, for status calls and the like.
     #[must_use]
     pub fn pinned(&self, index: usize) -> Self {
         let Inner { names, channels, config, .. } = &*self.inner;
@@ -106,22 +106,22 @@ impl Client {
         }
     }
 
-    /// The endpoints, as given.
+    /// Returns the endpoints, as given.
     #[must_use]
     pub fn endpoints(&self) -> &[String] {
         &self.inner.names
     }
 
-    /// How it shows itself and whom it trusts, where it uses TLS.
+    /// Returns the client's TLS identity and trust settings, if it uses TLS.
     #[must_use]
     pub fn tls(&self) -> Option<&Tls> {
         self.inner.config.tls.as_ref()
     }
 
-    /// A connection to a member that answers and has a leader, for services without a method here.
+    /// Returns a connection to a member that answers and has a leader, for services without a method here.
     ///
     /// # Errors
-    /// None was found within the request timeout.
+    /// Fails if no such member is found within the request timeout.
     pub async fn reach(&self) -> Result<Channel> {
         match self.call(Kind::Read, status).await {
             Err(error @ (Error::NoEndpoint { .. } | Error::Timeout(_))) => Err(error),
@@ -130,10 +130,11 @@ impl Client {
         }
     }
 
-    /// A connection to a member that answers, with or without a leader: for what it does alone, such as a snapshot.
+    /// Returns a connection to a member that responds, with or without a leader, for local operations such as a
+    /// snapshot.
     ///
     /// # Errors
-    /// None was found within the request timeout.
+    /// Fails if no member responds within the request timeout.
     pub async fn reach_any(&self) -> Result<Channel> {
         match self.call(Kind::Local, status).await {
             Err(error @ (Error::NoEndpoint { .. } | Error::Timeout(_))) => Err(error),
@@ -141,13 +142,13 @@ impl Client {
         }
     }
 
-    /// The connection calls go to at present, reachable or not. See [`Client::pinned`].
+    /// Returns the connection to the current endpoint, which may be unreachable. See [`Client::pinned`].
     #[must_use]
     pub fn channel(&self) -> Channel {
         self.current().1
     }
 
-    /// The present connection, and its turn for [`Client::move_on_from`].
+    /// Returns the failover counter, which [`Client::move_on_from`] takes, and the current connection.
     pub(crate) fn current(&self) -> (usize, Channel) {
         let turn = self.inner.current.load(Ordering::Relaxed);
         (turn, self.inner.channels[turn % self.inner.channels.len()].clone())
@@ -161,30 +162,30 @@ impl Client {
         self.inner.config.request_timeout
     }
 
-    /// From now on calls go to the next endpoint.
+    /// Switches to the next endpoint.
     pub(crate) fn move_on(&self) {
         if !self.inner.prefers_first.load(Ordering::Relaxed) {
             self.inner.current.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// The same, unless another caller has moved on already: three that fail together on one of three endpoints
-    /// would otherwise all come back to it.
+    /// Switches to the next endpoint, unless another caller has switched since `turn`. Otherwise three calls that fail
+    /// together on one of three endpoints would cycle back to it.
     pub(crate) fn move_on_from(&self, turn: usize) {
         if !self.inner.prefers_first.load(Ordering::Relaxed) {
             let _ = self.inner.current.compare_exchange(turn, turn + 1, Ordering::Relaxed, Ordering::Relaxed);
         }
     }
 
-    /// Stays with the first endpoint, through elections too, until it is unreachable, a call runs out of time,
-    /// or only another endpoint renews a lease.
-    /// For a member on the caller's machine: during an election, the next endpoint may be the leader that was lost.
+    /// Keeps using the first endpoint, even during elections, until it is unreachable, a call times out, or only
+    /// another endpoint renews a lease. Use this when the first endpoint is the local member: during an election, the
+    /// next endpoint may be the failed leader.
     pub fn prefer_first(&self) {
         self.inner.prefers_first.store(true, Ordering::Relaxed);
         self.inner.current.store(0, Ordering::Relaxed);
     }
 
-    /// From now on calls go to the endpoint of this turn, which has served where the current one did not.
+    /// Switches to the endpoint of `turn`, which has responded when the current endpoint did not.
     pub(crate) fn move_to(&self, turn: usize) {
         self.prefer_none();
         self.inner.current.store(turn, Ordering::Relaxed);
@@ -194,7 +195,7 @@ impl Client {
         self.inner.prefers_first.store(false, Ordering::Relaxed);
     }
 
-    /// Makes a call, on another endpoint when one does not serve, until the request timeout.
+    /// Sends a call, failing over to other endpoints until the request timeout.
     pub(crate) async fn call<T, F>(&self, kind: Kind, mut send: impl FnMut(Channel) -> F) -> Result<T>
     where
         F: Future<Output = std::result::Result<Response<T>, Status>>,
@@ -259,7 +260,7 @@ impl Client {
         LeaseClient::new(channel)
     }
 
-    /// Any range request.
+    /// Sends an arbitrary range request.
     pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
         let kind = if request.serializable { Kind::Local } else { Kind::Read };
         self.call(kind, |channel| {
@@ -269,19 +270,20 @@ impl Client {
         .await
     }
 
-    /// One key, linearizable.
+    /// Reads one key with a linearizable read.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<KeyValue>> {
         let request = RangeRequest { key: key.into(), ..Default::default() };
         Ok(self.range(request).await?.kvs.pop())
     }
 
-    /// Everything under a prefix, by key; the header carries the revision to watch on from.
+    /// Reads all keys with a prefix, in key order. The response's header has the revision from which to continue with a
+    /// watch.
     pub async fn get_prefix(&self, prefix: impl Into<Bytes>) -> Result<RangeResponse> {
         let key = prefix.into();
         self.range(RangeRequest { range_end: prefix_end(&key), key, ..Default::default() }).await
     }
 
-    /// Any put request.
+    /// Sends an arbitrary put request.
     pub async fn put_with(&self, request: PutRequest) -> Result<PutResponse> {
         self.call(Kind::Write, |channel| {
             let request = request.clone();
@@ -290,12 +292,12 @@ impl Client {
         .await
     }
 
-    /// Sets a key; answers the revision.
+    /// Sets a key and returns the revision.
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<i64> {
         self.put_leased(key, value, 0).await
     }
 
-    /// Sets a key that goes when the lease goes; answers the revision.
+    /// Sets a key that is deleted when the lease ends, and returns the revision.
     pub async fn put_leased(
         &self,
         key: impl Into<Bytes>,
@@ -306,7 +308,7 @@ impl Client {
         Ok(self.put_with(request).await?.header.unwrap_or_default().revision)
     }
 
-    /// Any delete request.
+    /// Sends an arbitrary delete request.
     pub async fn delete_with(&self, request: DeleteRangeRequest) -> Result<DeleteRangeResponse> {
         self.call(Kind::Write, |channel| {
             let request = request.clone();
@@ -315,12 +317,12 @@ impl Client {
         .await
     }
 
-    /// Deletes a key; answers how many there were (0 or 1).
+    /// Deletes a key and returns the number of deleted keys (0 or 1).
     pub async fn delete(&self, key: impl Into<Bytes>) -> Result<i64> {
         Ok(self.delete_with(DeleteRangeRequest { key: key.into(), ..Default::default() }).await?.deleted)
     }
 
-    /// Deletes everything under a prefix; answers how many keys there were.
+    /// Deletes all keys with a prefix and returns their number.
     pub async fn delete_prefix(&self, prefix: impl Into<Bytes>) -> Result<i64> {
         let key = prefix.into();
         let request = DeleteRangeRequest { range_end: prefix_end(&key), key, ..Default::default() };
@@ -343,7 +345,7 @@ impl Client {
         Ok(())
     }
 
-    /// The cluster's members.
+    /// Returns the cluster's members.
     pub async fn members(&self) -> Result<Vec<pb::Member>> {
         let list = |channel| async move {
             let request = pb::MemberListRequest { linearizable: true };
@@ -352,7 +354,7 @@ impl Client {
         Ok(self.call(Kind::Read, list).await?.members)
     }
 
-    /// What the member behind the present endpoint says of itself; see [`Client::pinned`].
+    /// Returns the status of the member at the current endpoint. See [`Client::pinned`].
     pub async fn status(&self) -> Result<pb::StatusResponse> {
         self.call(Kind::Local, status).await
     }
@@ -377,7 +379,7 @@ fn worth_another_try(kind: Kind, status: &Status) -> bool {
     }
 }
 
-/// Whether a call failed before anything of it was sent, so that it may be made again.
+/// Returns whether a call failed before anything of it was sent, so that it may be made again.
 #[must_use]
 pub fn never_sent(status: &Status) -> bool {
     let mut cause = status.source();
@@ -390,12 +392,12 @@ pub fn never_sent(status: &Status) -> bool {
     false
 }
 
-/// What a call that failed says, and what was the matter below it: "transport error" alone is of no help.
+/// Returns a failed call's message with its causes, because "transport error" alone is of no help.
 pub(crate) fn with_causes(status: &Status) -> String {
     add_causes(status.message().to_owned(), status)
 }
 
-/// The text, and each cause of the error that it does not have yet.
+/// Appends each cause of `error` that `text` does not contain yet.
 pub(crate) fn add_causes(mut text: String, error: &dyn std::error::Error) -> String {
     let mut cause = error.source();
     while let Some(error) = cause {

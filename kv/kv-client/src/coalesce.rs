@@ -1,7 +1,7 @@
 //! Lets the frames of an HTTP/2 connection accumulate, so that many go out in one system call.
 //!
-//! A connection that is woken goes to the end of its worker's queue, and the buffer below HTTP/2 takes no slices.
-//! Both are needed: without either, a put makes one system call for each watcher.
+//! A woken connection moves to the end of its worker's queue, and the stream below HTTP/2 disables vectored writes. If
+//! either measure is missing, a put makes one system call for each watcher.
 
 use std::{
     future::Future,
@@ -14,8 +14,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A connection that goes to the end of the queue each time it is woken.
 ///
-/// Each answer of its streams wakes it, and tokio runs first what was woken last: without this it writes every event
-/// to every watcher by a call of its own.
+/// Every response wakes the connection, and tokio runs the most recently woken task first. Without yielding, each event
+/// for each watcher would take its own system call.
 pub struct Yielding<F> {
     connection: Pin<Box<F>>,
     waited: bool,
@@ -50,7 +50,8 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Yieldin
     }
 }
 
-/// A stream without vectored writes. With them h2 flushes after each payload of 256 bytes, rather than copy it.
+/// A stream that disables vectored writes. With vectored writes, h2 flushes after each payload of 256 bytes instead of
+/// copying it.
 pub(crate) struct Unvectored<S> {
     pub(crate) stream: S,
 }

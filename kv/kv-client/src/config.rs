@@ -9,22 +9,24 @@ use crate::{Tls, connect::Dialer};
 /// How to reach a cluster.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// `http://host:port`, `https://host:port`, `unix:///path`, or `host:port` (https when `tls` is given).
+    /// The endpoints, each as `http://host:port`, `https://host:port`, `unix:///path`, or `host:port` (https if `tls`
+    /// is set).
     pub endpoints: Vec<String>,
-    /// Needed for https endpoints.
+    /// The TLS settings, which https endpoints require.
     pub tls: Option<Tls>,
-    /// Shown with each call; see [`crate::Client::log_in`].
+    /// The token sent with each call. See [`crate::Client::log_in`].
     pub token: Option<HeaderValue>,
-    /// To open a connection. Default 2 s.
+    /// The timeout for opening a connection. The default is 2 s.
     pub connect_timeout: Duration,
-    /// For one call, including tries on other endpoints. Default 5 s.
+    /// The timeout for one call, including retries on other endpoints. The default is 5 s.
     pub request_timeout: Duration,
-    /// Opens TCP connections in the system's place, such as those of a simulation. For https, TLS runs over them.
+    /// A replacement for opening TCP connections, for example in a simulation. For https, TLS runs over its
+    /// connections.
     pub dialer: Option<Dialer>,
 }
 
 impl Config {
-    /// These endpoints, without TLS, with default timeouts.
+    /// Creates a configuration for these endpoints, with default timeouts and no TLS.
     pub fn new<S: Into<String>>(endpoints: impl IntoIterator<Item = S>) -> Self {
         Self {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
@@ -36,7 +38,7 @@ impl Config {
         }
     }
 
-    /// The same with TLS.
+    /// Enables TLS with these settings.
     #[must_use]
     pub fn with_tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);

@@ -1,4 +1,4 @@
-//! The gRPC channel to one endpoint. Does not retry. Calls on it show the configuration's token.
+//! The gRPC channel to one endpoint. It adds the configured token to each call, and does not retry.
 
 use std::{
     future::Future,
@@ -25,7 +25,7 @@ use crate::{
     login::Login,
 };
 
-/// The connection was never made, so nothing of a request has left.
+/// The error for a connection that was never established, so no part of the request was sent.
 #[derive(Debug, thiserror::Error)]
 #[error("could not connect to {endpoint}: {source}")]
 pub struct Unreachable {
@@ -34,19 +34,19 @@ pub struct Unreachable {
     source: io::Error,
 }
 
-/// What calls go through.
+/// A gRPC channel to one endpoint.
 #[derive(Debug, Clone)]
 pub struct Channel {
     inner: transport::Channel,
     token: Option<HeaderValue>,
-    /// Its token replaces that of the configuration.
+    /// The shared login state, whose token overrides the configured token.
     pub(crate) login: Login,
     needs_leader: bool,
 }
 
 impl Channel {
-    /// A member that is cut off refuses these calls at once. It would keep others until their time is over, though a
-    /// second member could answer.
+    /// Makes calls require a leader, so that a partitioned member rejects them at once. Otherwise it would hold them
+    /// until they time out, although another member could respond.
     pub(crate) fn needing_a_leader(mut self) -> Self {
         self.needs_leader = true;
         self
@@ -73,10 +73,10 @@ impl Service<http::Request<Body>> for Channel {
     }
 }
 
-/// One endpoint as a lazy channel.
+/// Creates a channel to one endpoint, which connects on first use.
 ///
 /// # Errors
-/// When it cannot be parsed, or is https and the configuration has no TLS.
+/// Fails if the endpoint cannot be parsed, or uses https without TLS settings.
 pub fn channel(endpoint: &str, config: &Config) -> Result<Channel, ConfigError> {
     let target = parse(endpoint, config)?.for_store();
     let connector =
@@ -94,18 +94,20 @@ pub fn channel(endpoint: &str, config: &Config) -> Result<Channel, ConfigError> 
     Ok(Channel { inner, token: config.token.clone(), login: Login::default(), needs_leader: false })
 }
 
-/// One connection to an endpoint, speaking HTTP/1 if it is TLS.
+/// Opens one connection to an endpoint. With TLS, it negotiates HTTP/1.
 ///
 /// # Errors
-/// Outer: the endpoint cannot be parsed. Inner: it cannot be reached within the connect timeout.
+/// The outer error means that the endpoint cannot be parsed. The inner error means that it was not reached within the
+/// connect timeout.
 pub async fn stream(endpoint: &str, config: &Config) -> Result<io::Result<Box<dyn Wire>>, ConfigError> {
     Ok(parse(endpoint, config)?.open(HTTP1, config.connect_timeout).await)
 }
 
-/// As [`stream`], to a member of the store: a cluster's worker is refused, as by [`channel`].
+/// Opens a connection like [`stream`], but only to a member of the store. Like [`channel`], it rejects a cluster's
+/// worker.
 ///
 /// # Errors
-/// As [`stream`].
+/// Fails in the same cases as [`stream`].
 pub async fn stream_to_member(
     endpoint: &str,
     config: &Config,

@@ -16,17 +16,17 @@ use kv_api::{
 
 use crate::{Client, Error, Event, EventType, LeaseKeeper, Result, Txn, WatchOptions, compare, op};
 
-/// We own the lock, or lead.
+/// Ownership of a lock, or leadership in an election.
 #[derive(Debug, Clone)]
 pub struct Ownership {
-    /// Our key.
+    /// The owner's key.
     pub key: Bytes,
-    /// Its creation revision: grows with every owner, so it fences.
+    /// The key's creation revision. It grows with every owner, so it serves as a fencing token.
     pub fence: i64,
 }
 
 impl Ownership {
-    /// A condition that holds as long as we own.
+    /// Returns a transaction condition that holds as long as this ownership lasts.
     #[must_use]
     pub fn still_ours(&self) -> Compare {
         compare::created_at(self.key.clone(), self.fence)
@@ -37,7 +37,7 @@ impl Client {
     /// Waits until we lead the election `name`, with `value` for others to see.
     ///
     /// # Errors
-    /// When the lease is lost while waiting, or the cluster refuses.
+    /// Fails if the lease is lost while waiting, or the cluster refuses.
     pub async fn campaign(
         &self,
         name: &str,
@@ -59,7 +59,7 @@ impl Client {
     /// Waits until we hold the lock `name`.
     ///
     /// # Errors
-    /// When the lease is lost while waiting, or the cluster refuses.
+    /// Fails if the lease is lost while waiting, or the cluster refuses.
     pub async fn lock(&self, name: &str, lease: &LeaseKeeper) -> Result<Ownership> {
         self.campaign(name, lease, Bytes::new()).await
     }
@@ -82,7 +82,7 @@ impl Client {
         Ok(())
     }
 
-    /// The pair of the current leader of `name`.
+    /// Returns the key and value of the current leader of the election `name`.
     pub async fn leader(&self, name: &str) -> Result<Option<KeyValue>> {
         let key = Bytes::from(format!("{name}/"));
         let request = RangeRequest {

@@ -16,7 +16,7 @@ use net_transport::{
 
 use crate::{Config, ConfigError, Tls, client::add_causes, connect};
 
-/// Why there is no answer.
+/// Why an HTTP request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
     #[error("`{0}` is not a URL that can be asked")]
@@ -37,10 +37,10 @@ pub enum FetchError {
 
 const MAX_ANSWER: usize = 16 << 20;
 
-/// Asks, and reads the whole answer as text: status, headers, body. A body is sent as a form.
+/// Sends a request and returns the response's status, headers and body text. A request body is sent as a form.
 ///
 /// # Errors
-/// When there is no answer within `limit`.
+/// Fails if there is no answer within `limit`.
 pub async fn fetch(
     method: Method,
     url: &str,
@@ -57,10 +57,11 @@ pub async fn fetch(
 /// The type of a form's body.
 pub const FORM: &str = "application/x-www-form-urlencoded";
 
-/// The same with headers of the caller's own. Where the request goes is said by `url`, not by the request.
+/// Sends a request with the caller's headers and reads the whole response. `url` determines the destination, not the
+/// request's URI.
 ///
 /// # Errors
-/// When there is no answer within `limit`.
+/// Fails if there is no answer within `limit`.
 pub async fn send(
     url: &str,
     request: Request<String>,
@@ -102,7 +103,7 @@ pub async fn open(
 /// Reads a response whole, as text: status, headers, body. `url` is for the error.
 ///
 /// # Errors
-/// When it breaks off or is too large.
+/// Fails if the body is truncated or too large.
 pub async fn read(url: &str, response: Response<Incoming>) -> Result<(u16, HeaderMap, String), FetchError> {
     let (parts, body) = response.into_parts();
     let body = body::read(body, MAX_ANSWER).await.map_err(|error| broken(url, &error))?;
@@ -122,7 +123,7 @@ fn endpoint(url: &str) -> Result<String, FetchError> {
     Ok(format!("{scheme}://{}:{port}", uri.host().ok_or_else(bad)?))
 }
 
-/// TLS to the host of `uri`, through a proxy's CONNECT.
+/// Opens a TLS connection to the host of `uri` through a proxy's CONNECT tunnel.
 async fn tunnel(proxy: Stream, uri: &Uri, tls: &Tls) -> io::Result<Stream> {
     let host = uri.host().unwrap_or_default();
     let address = format!("{host}:{}", uri.port_u16().unwrap_or(443));

@@ -1,7 +1,8 @@
 //! Recognises a store that has gone back in time: one restored from a backup, or rebuilt from a member that was behind.
 //!
-//! Its revision does not always show it, since new writes raise it again, and neither do its cluster id and term. Its
-//! content does: a watch can continue after revision N exactly if the range, read at N, is what the watcher saw then.
+//! The store's revision does not always reveal a rollback, since new writes raise it again. Neither do the cluster ID
+//! and term. The content does: a watch can continue after revision N only if the range, read at N, equals what the
+//! watcher saw then.
 
 use std::{
     collections::HashMap,

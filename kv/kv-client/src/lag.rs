@@ -6,18 +6,18 @@ use tokio::{sync::watch, time::Instant};
 
 use crate::{Client, client::add_causes};
 
-/// Some watch does not follow the store.
+/// A report that a watch is not receiving the store's changes.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Lag {
-    /// For how long.
+    /// How long the watch has been interrupted.
     pub duration: Duration,
     /// The last error, with its causes.
     pub reason: String,
 }
 
 impl Lag {
-    /// Longer than an election or the restart of a member: worth reporting.
+    /// The lag that is worth reporting, because it exceeds an election or a member's restart.
     pub const NOTABLE: Duration = Duration::from_secs(5);
 }
 
@@ -30,19 +30,19 @@ impl fmt::Display for Lag {
 /// A client's interruptions.
 #[derive(Default)]
 pub(crate) struct Interruptions {
-    /// Start and reason, oldest first.
+    /// The start time and reason of each current interruption, oldest first.
     current: watch::Sender<BTreeMap<u64, (Instant, String)>>,
     ended: watch::Sender<()>,
 }
 
-/// Counts as [`Client::lag`] until it is dropped.
+/// A guard that marks a watch as interrupted. [`Client::lag`] reports it until it is dropped.
 pub struct Interruption {
     client: Client,
     id: u64,
 }
 
 impl Client {
-    /// The longest interruption among the watches of this client and its clones, if there is one now.
+    /// Returns the longest interruption among the watches of this client and its clones, if there is one now.
     #[must_use]
     pub fn lag(&self) -> Option<Lag> {
         let current = self.interruptions().current.borrow();
@@ -52,15 +52,15 @@ impl Client {
             .map(|(since, reason)| Lag { duration: since.elapsed(), reason: reason.clone() })
     }
 
-    /// Changes whenever an interruption ends. The store may have been restored meanwhile, so what the caller wrote
-    /// before may be gone.
+    /// Returns a receiver that is notified whenever an interruption ends. The store may have been restored meanwhile,
+    /// so the caller's earlier writes may be gone.
     #[must_use]
     pub fn resumed(&self) -> watch::Receiver<()> {
         self.interruptions().ended.subscribe()
     }
 
-    /// For a caller whose watch has ended and that has yet to start another. A [`crate::Watcher`] does this itself
-    /// while it reconnects.
+    /// Records an interruption, for a caller whose watch has ended and is not yet restarted. A [`crate::Watcher`] does
+    /// this itself while it reconnects.
     #[must_use]
     pub fn interruption(&self, error: &dyn std::error::Error) -> Interruption {
         let mut id = 0;
@@ -73,7 +73,7 @@ impl Client {
 }
 
 impl Interruption {
-    /// Another attempt has failed.
+    /// Records the error of another failed attempt.
     pub fn update(&self, error: &dyn std::error::Error) {
         self.client.interruptions().current.send_modify(|current| {
             current.entry(self.id).and_modify(|(_, reason)| *reason = add_causes(error.to_string(), error));

@@ -17,12 +17,12 @@ use tonic::{Status, Streaming};
 
 use crate::{Client, Error, Result, client::Kind, connect::Channel};
 
-/// The least time for one renewal.
+/// The minimum timeout of one renewal.
 const LEAST: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl Client {
-    /// A new lease of `ttl` (rounded up to seconds); `id` 0 lets the cluster choose.
+    /// Grants a lease with this `ttl`, rounded up to seconds. If `id` is 0, the cluster chooses the ID.
     pub async fn lease_grant(&self, ttl: Duration, id: i64) -> Result<LeaseGrantResponse> {
         let seconds = ttl.as_millis().div_ceil(1000).max(1) as i64;
         let request = LeaseGrantRequest { ttl: seconds, id };
@@ -30,7 +30,7 @@ impl Client {
             .await
     }
 
-    /// Ends a lease; its keys go.
+    /// Revokes a lease and deletes its keys.
     pub async fn lease_revoke(&self, id: i64) -> Result<()> {
         let request = LeaseRevokeRequest { id };
         self.call(Kind::Write, |channel| async move { Self::leases(channel).lease_revoke(request).await })
@@ -48,7 +48,7 @@ impl Client {
         .await
     }
 
-    /// Renews a lease once; answers the remaining seconds, 0 when the lease is gone.
+    /// Renews a lease once. Returns the remaining seconds, or 0 if the lease is gone.
     pub async fn lease_keep_alive_once(&self, id: i64) -> Result<i64> {
         Ok(self.renew(id, None).await?.0)
     }
@@ -69,10 +69,11 @@ impl Client {
         self.call(Kind::Read, open).await
     }
 
-    /// Tries each other endpoint once within `limit`, without waiting for the earlier ones, and moves to the first
-    /// that answers. Never returns if none does.
+    /// Tries to renew at each other endpoint within `limit`, without waiting for earlier attempts, and switches to the
+    /// first endpoint that responds. Never returns if none does.
     ///
-    /// One broken link silences both the caller's own member and the leader: a lease would not outlast their timeouts.
+    /// One broken link can stall both the caller's local member and the leader. The lease would expire before both had
+    /// timed out.
     async fn renew_at_other_members(&self, id: i64, limit: Duration) -> (i64, Renewals) {
         let current = self.current().0;
         let count = self.endpoints().len();
@@ -92,7 +93,7 @@ impl Client {
         std::future::pending().await
     }
 
-    /// As [`Client::lease_keep_alive_once`], with the whole response.
+    /// Renews a lease once like [`Client::lease_keep_alive_once`], and returns the whole response.
     pub async fn lease_renew(&self, id: i64) -> Result<LeaseKeepAliveResponse> {
         let renew = |channel| async move {
             let request = tokio_stream::once(LeaseKeepAliveRequest { id });
@@ -105,7 +106,7 @@ impl Client {
     /// Grants a lease and keeps it alive from now on.
     ///
     /// # Errors
-    /// When the lease cannot be granted.
+    /// Fails if the lease cannot be granted.
     pub async fn lease(&self, ttl: Duration) -> Result<LeaseKeeper> {
         let granted = self.lease_grant(ttl, 0).await?;
         Ok(self.keep_alive(granted.id, Duration::from_secs(granted.ttl.max(1) as u64)))
@@ -126,7 +127,7 @@ impl Client {
 
 /// An open stream of renewals.
 struct Renewals {
-    /// Of its endpoint; see [`Client::current`].
+    /// The failover counter of the stream's endpoint. See [`Client::current`].
     turn: usize,
     requests: mpsc::Sender<LeaseKeepAliveRequest>,
     replies: Streaming<LeaseKeepAliveResponse>,
@@ -153,13 +154,13 @@ pub struct LeaseKeeper {
 }
 
 impl LeaseKeeper {
-    /// The lease's id.
+    /// Returns the lease's id.
     #[must_use]
     pub fn id(&self) -> i64 {
         self.id
     }
 
-    /// Whether the lease is known to be gone, or could not be renewed for its whole TTL.
+    /// Returns whether the lease is known to be gone, or could not be renewed for its whole TTL.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         *self.is_lost.borrow()
@@ -171,7 +172,7 @@ impl LeaseKeeper {
         Error::LeaseLost(self.id)
     }
 
-    /// Ends the lease now; its keys go.
+    /// Revokes the lease and deletes its keys.
     pub async fn revoke(self) -> Result<()> {
         self.task.abort();
         self.client.lease_revoke(self.id).await
@@ -201,8 +202,8 @@ async fn renew_until_lost(client: &Client, id: i64, ttl: Duration) {
 
 /// The first answer to a renewal, and when its request was sent. `None` if there is none by the `deadline`.
 ///
-/// An endpoint that says nothing for `limit` must leave time to try another. It may only be slow, and a new stream would
-/// be slower still, so the first request stays open meanwhile.
+/// After `limit` without a reply, other endpoints are tried. The first request stays open meanwhile, because its
+/// endpoint may only be slow, and a new stream would be slower still.
 async fn renew_before(
     client: &Client,
     id: i64,

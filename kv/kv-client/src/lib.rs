@@ -45,7 +45,7 @@ pub enum Error {
     /// No endpoint could be reached.
     #[error("no endpoint answered, tried {tried}: {last}")]
     NoEndpoint { tried: String, last: String },
-    /// Not done within the configured request timeout. A write may have happened.
+    /// The call did not finish within the request timeout. A write may still have been applied.
     #[error("no answer within {0:?}")]
     Timeout(std::time::Duration),
     /// Another failure of the call.
@@ -75,5 +75,5 @@ impl From<tonic::Status> for Error {
     }
 }
 
-/// What calls return.
+/// The result of a client call.
 pub type Result<T> = std::result::Result<T, Error>;

@@ -11,11 +11,11 @@ use tonic::Status;
 
 use crate::{Client, Result, client::Kind, connect::Channel};
 
-/// The refusals that a new token may cure. The call had no effect.
+/// The errors that a new token may resolve. A call that fails with one of them had no effect.
 pub(crate) const STALE_TOKEN: [ErrorKind; 3] =
     [ErrorKind::UserEmpty, ErrorKind::InvalidAuthToken, ErrorKind::AuthOldRevision];
 
-/// Shared by the channels of one client.
+/// The password and token that all channels of a client share.
 #[derive(Clone, Default)]
 pub(crate) struct Login {
     secrets: Arc<Mutex<Secrets>>,
@@ -44,8 +44,8 @@ impl Login {
 }
 
 impl Client {
-    /// Proves with a password who asks, and returns the token that says so in a new client's
-    /// [`Config::token`](crate::Config::token). The server forgets it some minutes after its last use.
+    /// Authenticates with a password, and returns a token for a new client's [`Config::token`](crate::Config::token).
+    /// The token expires some minutes after its last use.
     pub async fn log_in(&self, user: &str, password: &str) -> Result<HeaderValue> {
         let request = &AuthenticateRequest { name: user.to_owned(), password: password.to_owned() };
         let log_in =
@@ -65,7 +65,8 @@ impl Client {
     }
 }
 
-/// Gets a new token for all channels of this one's client. Returns false if that has no password.
+/// Gets a new token for all channels of the client that `channel` belongs to. Returns false if the client has no
+/// password.
 pub(crate) async fn renew(channel: &Channel) -> std::result::Result<bool, Status> {
     let Some(request) = channel.login.secrets().request.clone() else { return Ok(false) };
     // Boxed, so that this rare path does not enlarge every call.

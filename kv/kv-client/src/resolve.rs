@@ -4,19 +4,19 @@ use std::io;
 
 pub use hostos_names::{Service, lookup_async as lookup};
 
-/// Where `_NAME._tcp.DOMAIN` is, by priority.
+/// Looks up the SRV records `_NAME._tcp.DOMAIN`, ordered by priority.
 ///
 /// # Errors
-/// When no server knows of it.
+/// Fails if no DNS server has the records.
 pub async fn services(name: &str, domain: &str) -> io::Result<Vec<Service>> {
     hostos_names::services(&format!("_{name}._tcp.{domain}")).await
 }
 
-/// The client URLs of a cluster that DNS knows: those of `_etcd-client-ssl._tcp` with TLS, then those of
-/// `_etcd-client._tcp`, if `insecure` allows them. `suffix` distinguishes clusters of one domain; it may be empty.
+/// Looks up a cluster's client URLs in DNS: first `_etcd-client-ssl._tcp`, then `_etcd-client._tcp` if `insecure` is
+/// set. `suffix` distinguishes clusters in one domain, and may be empty.
 ///
 /// # Errors
-/// When no server knows any, or only such as are not allowed.
+/// Fails if DNS has no records, or only insecure records that are not allowed.
 pub async fn client_urls(domain: &str, suffix: &str, insecure: bool) -> io::Result<Vec<String>> {
     let suffix = if suffix.is_empty() { String::new() } else { format!("-{suffix}") };
     let urls = |scheme, found: Vec<Service>| -> Vec<String> {

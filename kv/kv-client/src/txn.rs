@@ -9,33 +9,33 @@ pub struct Txn {
 }
 
 impl Txn {
-    /// Without conditions it always succeeds.
+    /// Creates an empty transaction. A transaction without conditions always succeeds.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Whether it can be sent again like any other read.
+    /// Returns whether the transaction only reads, and can therefore be retried.
     pub(crate) fn only_reads(&self) -> bool {
         let is_read = |op: &RequestOp| matches!(op.request, Some(request_op::Request::RequestRange(_)));
         self.request.success.iter().chain(&self.request.failure).all(is_read)
     }
 
-    /// All of these must hold.
+    /// Adds conditions, all of which must hold.
     #[must_use]
     pub fn when(mut self, conditions: impl IntoIterator<Item = Compare>) -> Self {
         self.request.compare.extend(conditions);
         self
     }
 
-    /// Done when the conditions hold.
+    /// Adds operations that run if the conditions hold.
     #[must_use]
     pub fn then(mut self, ops: impl IntoIterator<Item = RequestOp>) -> Self {
         self.request.success.extend(ops);
         self
     }
 
-    /// Done when they do not.
+    /// Adds operations that run if any condition fails.
     #[must_use]
     pub fn or_else(mut self, ops: impl IntoIterator<Item = RequestOp>) -> Self {
         self.request.failure.extend(ops);
@@ -66,33 +66,33 @@ pub mod compare {
         }
     }
 
-    /// The key does not exist.
+    /// Requires that the key does not exist.
     pub fn absent(key: impl Into<Bytes>) -> Compare {
         created_at(key, 0)
     }
 
-    /// The key exists.
+    /// Requires that the key exists.
     pub fn exists(key: impl Into<Bytes>) -> Compare {
         let zero = TargetUnion::CreateRevision(0);
         compare(key, CompareResult::Greater, CompareTarget::Create, zero)
     }
 
-    /// The key was created at this revision (0: does not exist).
+    /// Requires that the key was created at this revision. 0 means that it does not exist.
     pub fn created_at(key: impl Into<Bytes>, revision: i64) -> Compare {
         compare(key, CompareResult::Equal, CompareTarget::Create, TargetUnion::CreateRevision(revision))
     }
 
-    /// The key was last changed at this revision (0: does not exist).
+    /// Requires that the key was last changed at this revision. 0 means that it does not exist.
     pub fn modified_at(key: impl Into<Bytes>, revision: i64) -> Compare {
         compare(key, CompareResult::Equal, CompareTarget::Mod, TargetUnion::ModRevision(revision))
     }
 
-    /// The key holds this value.
+    /// Requires that the key holds this value.
     pub fn value_is(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Compare {
         compare(key, CompareResult::Equal, CompareTarget::Value, TargetUnion::Value(value.into()))
     }
 
-    /// The key has been changed this often since it was created (0: does not exist).
+    /// Requires the key to have this version. Version 0 means that the key does not exist.
     pub fn version_is(key: impl Into<Bytes>, version: i64) -> Compare {
         compare(key, CompareResult::Equal, CompareTarget::Version, TargetUnion::Version(version))
     }
@@ -111,7 +111,7 @@ pub mod op {
         put_leased(key, value, 0)
     }
 
-    /// Sets a key that goes when the lease goes.
+    /// Sets a key that is deleted when the lease ends.
     pub fn put_leased(key: impl Into<Bytes>, value: impl Into<Bytes>, lease: i64) -> RequestOp {
         let put = PutRequest { key: key.into(), value: value.into(), lease, ..Default::default() };
         RequestOp { request: Some(Request::RequestPut(put)) }

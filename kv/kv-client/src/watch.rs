@@ -1,6 +1,5 @@
-//! A watch that survives: broken streams, restarted servers and changed leaders are picked up at the next
-//! revision, without a gap and without an event twice. It ends only when history was compacted away, the store
-//! has gone back in time, or the caller drops it.
+//! A watch that resumes at the next revision after a broken stream, a server restart or a leader change, without losing
+//! or repeating events. It ends only if its history was compacted, the store was rolled back, or the caller drops it.
 
 use std::time::Duration;
 
@@ -28,36 +27,36 @@ use crate::{
 #[derive(Debug, Clone, Default)]
 pub struct WatchOptions {
     pub key: Bytes,
-    /// As in a range request: empty for one key.
+    /// The end of the range as in a range request, or empty to watch one key.
     pub range_end: Bytes,
     /// First revision wanted; 0 for "from now".
     pub start_revision: i64,
-    /// Events carry the pair as it was before.
+    /// Whether events include the previous key-value pair.
     pub prev_kv: bool,
-    /// Also answer, with no events, when nothing happened for a while; the revision still moves.
+    /// Whether an idle watch receives empty responses that report the current revision.
     pub progress_notify: bool,
 }
 
 impl WatchOptions {
-    /// One key, from now.
+    /// Watches one key, starting now.
     pub fn key(key: impl Into<Bytes>) -> Self {
         Self { key: key.into(), ..Self::default() }
     }
 
-    /// Everything under a prefix, from now.
+    /// Watches all keys with a prefix, starting now.
     pub fn prefix(prefix: impl Into<Bytes>) -> Self {
         let key = prefix.into();
         Self { range_end: prefix_end(&key), key, ..Self::default() }
     }
 
-    /// From this revision (usually a read's header revision + 1).
+    /// Starts the watch at this revision, usually the header revision of a read plus 1.
     #[must_use]
     pub fn from_revision(mut self, revision: i64) -> Self {
         self.start_revision = revision;
         self
     }
 
-    /// With the pairs as they were before.
+    /// Includes the previous key-value pair in each event.
     #[must_use]
     pub fn with_prev_kv(mut self) -> Self {
         self.prev_kv = true;
@@ -76,9 +75,9 @@ impl WatchOptions {
 /// One delivery: all events of one or more whole revisions.
 #[derive(Debug, Clone)]
 pub struct Watched {
-    /// The store's revision when it was sent.
+    /// The store's revision when the response was sent.
     pub revision: i64,
-    /// The whole header that it came with.
+    /// The response's complete header.
     pub header: ResponseHeader,
     pub events: Vec<Event>,
 }
@@ -96,22 +95,22 @@ pub enum WatchError {
 pub struct Watcher {
     client: Client,
     position: Position,
-    /// Kept for [`Client::read_and_watch`] only.
+    /// The hashes of the watched range, kept only for [`Client::read_and_watch`].
     content: Option<Content>,
     stream: Option<Stream>,
-    /// A task of its own, so that it makes progress however often [`Watcher::next`] is cancelled.
+    /// The task that reconnects. It makes progress however often [`Watcher::next`] is cancelled.
     reconnecting: JoinSet<Result<Stream, WatchError>>,
     /// Events of a revision whose remaining fragments are still to come.
     partial: Vec<Event>,
 }
 
-/// Where a watch continues, and what the store must look like for that.
+/// The point at which a watch resumes, and the store state that it expects there.
 #[derive(Clone, Default)]
 struct Position {
     options: WatchOptions,
     /// The header with the highest revision so far.
     seen: Option<ResponseHeader>,
-    /// Of the range before `options.start_revision`.
+    /// The digest of the watched range just before `options.start_revision`.
     digest: Option<u64>,
 }
 
@@ -120,7 +119,7 @@ struct Stream {
     responses: Streaming<WatchResponse>,
     /// The header of the response that confirmed the watch.
     created: ResponseHeader,
-    /// See [`Client::move_on_from`].
+    /// The failover counter of the stream's endpoint. See [`Client::move_on_from`].
     turn: usize,
 }
 
@@ -131,7 +130,7 @@ impl Client {
     /// use [`Client::read_and_watch`].
     ///
     /// # Errors
-    /// When no endpoint answers within the request timeout, or the start revision is compacted.
+    /// Fails if no endpoint answers within the request timeout, or the start revision is compacted.
     pub async fn watch(&self, options: WatchOptions) -> Result<Watcher, Error> {
         self.start_watch(Position { options, ..Position::default() }, None).await
     }
@@ -142,7 +141,7 @@ impl Client {
     /// that, and ends the watch if the store was restored, even one whose revision has caught up since.
     ///
     /// # Errors
-    /// As [`Client::watch`] and [`Client::range`].
+    /// Fails in the same cases as [`Client::watch`] and [`Client::range`].
     pub async fn read_and_watch(&self, mut options: WatchOptions) -> Result<(RangeResponse, Watcher), Error> {
         let range = self.range(options.range()).await?;
         if options.start_revision == 0 {
@@ -166,7 +165,7 @@ impl Client {
 }
 
 impl Watcher {
-    /// The next delivery; waits as long as it takes, over any number of reconnects. Cancel safe.
+    /// Waits for the next events, reconnecting as often as necessary. This method is cancel-safe.
     ///
     /// # Errors
     /// Only when the watch cannot go on: see [`WatchError`].
@@ -237,7 +236,7 @@ impl Watcher {
     }
 }
 
-/// etcd 3.4 reports the expired token of a watch as a lack of permission.
+/// Returns whether a new token may resolve the error. etcd 3.4 reports a watch's expired token as a lack of permission.
 fn may_need_new_token(error: &Error) -> bool {
     let Error::Watch(WatchError::Canceled(reason)) = error else { return false };
     STALE_TOKEN.iter().chain(&[ErrorKind::PermissionDenied]).any(|kind| reason.contains(kind.text()))
@@ -254,7 +253,7 @@ impl Position {
         }
     }
 
-    /// Tries one endpoint after the other until the watch runs, or cannot.
+    /// Tries each endpoint in turn until the watch starts or fails permanently.
     async fn connect(
         &self,
         client: &Client,
@@ -281,7 +280,7 @@ impl Position {
         }
     }
 
-    /// Tries once more with a new token if the old one may be why the watch is refused.
+    /// Opens the watch, and retries once with a new token if the old token may have caused a rejection.
     async fn open_logged_in(&self, channel: Channel, turn: usize) -> Result<Stream, Error> {
         let refusal = match self.open(channel.clone(), turn).await {
             Err(error) if may_need_new_token(&error) => error,
@@ -351,7 +350,8 @@ impl Position {
 }
 
 impl Stream {
-    /// [`Error::Watch`] ends the watch; after any other error it can continue on a new stream.
+    /// Receives the next response. [`Error::Watch`] ends the watch; after any other error, the watch can resume on a
+    /// new stream.
     async fn receive(&mut self) -> Result<WatchResponse, Error> {
         let response = self.responses.message().await?.ok_or_else(|| Status::unavailable("stream closed"))?;
         if !response.canceled {

@@ -66,7 +66,7 @@ async fn a_watch_resumes_after_a_restart_without_gap_or_repeat() {
     assert_eq!(seen, expected);
 }
 
-/// As a `select!` does whose other branch is always busy.
+/// Keeps cancelling and restarting `next`, like a `select!` whose other branch is always ready.
 async fn next_impatiently(watch: &mut Watcher) -> Result<Watched, WatchError> {
     for _ in 0..6000 {
         if let Ok(next) = tokio::time::timeout(Duration::from_millis(5), watch.next()).await {
@@ -189,7 +189,7 @@ async fn a_lease_is_renewed_elsewhere_when_the_preferred_member_and_the_next_are
     assert!(!lease.is_lost());
 }
 
-/// A relay for one connection, on which all that the store sends arrives late.
+/// Starts a relay for one connection that delays everything the store sends.
 async fn delayed(etcd: &Etcd, delay: Duration) -> String {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");

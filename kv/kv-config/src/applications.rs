@@ -28,7 +28,7 @@ const CALLS: &[&str] = &[
     "/etcdserverpb.Auth/Authenticate",
 ];
 const SERVICES: &[&str] = &["/v3lockpb.Lock/", "/v3electionpb.Election/", "/grpc.health.v1.Health/"];
-/// Of plain HTTP, beside the gateway.
+/// The plain HTTP paths that an application may request, in addition to the gateway.
 const PATHS: &[&str] = &["/version", "/health", "/livez", "/readyz"];
 /// The bits of a lease's id that do not name its owner.
 const FREE_BITS: i64 = (1 << 40) - 1;
@@ -37,7 +37,7 @@ const FREE_BITS: i64 = (1 << 40) - 1;
 #[derive(Debug)]
 pub struct Scope {
     prefix: String,
-    /// The upper bits of its leases' ids.
+    /// The upper bits of the application's lease IDs.
     owner: i64,
 }
 
@@ -47,7 +47,7 @@ impl Scope {
         Self { prefix, owner: hash & i64::MAX & !FREE_BITS }
     }
 
-    /// Closes all keys outside the prefix.
+    /// Returns the restriction that denies all keys outside the prefix.
     pub(crate) fn restriction(&self) -> Restriction {
         let prefix = Bytes::from(self.prefix.clone());
         let all = ("*".to_owned(), KeyRange::From(Bytes::new()));
@@ -66,12 +66,12 @@ impl Scope {
         if PATHS.contains(&path) { Ok(()) } else { Err(self.may_not(&format!("request {path}"))) }
     }
 
-    /// Turns a random id into one of this application's.
+    /// Converts a random ID into a lease ID that this application owns.
     pub fn own_lease(&self, random: i64) -> i64 {
         self.owner | (random & FREE_BITS)
     }
 
-    /// Zero stands for no lease.
+    /// Checks that the application owns a lease. ID 0 means no lease.
     pub fn check_lease(&self, id: i64) -> Result<(), OpError> {
         if id == 0 || id == self.own_lease(id) {
             return Ok(());

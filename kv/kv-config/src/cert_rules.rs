@@ -1,6 +1,5 @@
-//! Rules for clients by the organisational unit of their certificate (`--client-cert-rules-file`): which keys are
-//! closed to them. They hold whatever users and roles allow. Who they restrict does not administer the cluster, nor
-//! comes in as a member of it.
+//! Rules that deny keys to clients by the organisational unit of their certificate (`--client-cert-rules-file`). The
+//! rules override users and roles. A restricted client can neither administer the cluster nor connect as a member.
 //!
 //! ```json
 //! [{
@@ -10,7 +9,7 @@
 //! }]
 //! ```
 //!
-//! A `*` at the end stands for all keys that begin so.
+//! A trailing `*` matches all keys with that prefix.
 
 use std::{
     io,
@@ -64,7 +63,7 @@ struct Keys {
     open: Vec<String>,
 }
 
-/// What the certificate of a connection forbids. Goes along with its requests.
+/// The restrictions from a connection's certificate, which are attached to each request on the connection.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Restrictions {
@@ -73,12 +72,12 @@ pub struct Restrictions {
 }
 
 impl Restrictions {
-    /// The application that a request is from, if any.
+    /// Returns the application that a request is from, if any.
     pub fn application_of<B>(request: &http::Request<B>) -> Option<&Scope> {
         request.extensions().get::<Self>()?.application.as_deref()
     }
 
-    /// Why a change of the cluster is refused.
+    /// Returns why a change of the cluster is refused.
     pub fn reason(&self) -> String {
         self.keys.first().map(|it| it.no_administration().to_string()).unwrap_or_default()
     }
@@ -110,7 +109,7 @@ impl CertRules {
         Ok(Self { rules: rules.into() })
     }
 
-    /// What these rules, and its own prefix, forbid the holder of a certificate.
+    /// Returns the restrictions on a certificate's holder, from these rules and from the certificate's own key prefix.
     pub fn restrict(&self, certificate: &CertificateDer<'_>) -> Option<Restrictions> {
         let application = net_tls::Application::of(certificate).map(|it| Arc::new(Scope::new(it.prefix)));
         if self.rules.is_empty() && application.is_none() {
@@ -147,7 +146,7 @@ impl Keys {
     }
 }
 
-/// Whether a key of the file is written as it should be.
+/// Checks the syntax of a key in the rules file.
 fn check(key: &str, placeholder: &str) -> Result<(), &'static str> {
     let rest = if placeholder.is_empty() { key.to_owned() } else { key.replace(placeholder, "") };
     if key.is_empty() {

@@ -50,22 +50,22 @@ impl Allowed {
     }
 }
 
-/// How clients' connections are kept.
+/// The limits and keepalive settings of client connections.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Connections {
-    /// Most calls at a time on one.
+    /// The maximum number of concurrent calls on one connection.
     pub most_streams: u32,
-    /// A silent client is asked after this long whether it is still there; never, if none.
+    /// The idle time after which a client is pinged. `None` disables pings.
     pub ping_every: Option<Duration>,
-    /// And has so long to answer.
+    /// The time that a client has to answer a ping.
     pub ping_timeout: Duration,
-    /// A client that keeps pinging more often is disconnected.
+    /// The minimum interval between a client's pings. A client that keeps pinging more often is disconnected.
     pub min_ping_interval: Option<Duration>,
 }
 
 impl Connections {
-    /// As etcd's flags have it: zero turns a limit off, and pings need both an interval and a timeout.
+    /// Interprets the values as etcd's flags do: zero disables a limit, and pings need both an interval and a timeout.
     pub fn new(
         most_streams: u32,
         ping_every: Duration,
@@ -96,45 +96,45 @@ pub struct Config {
     pub wal_dir: Option<PathBuf>,
     pub listen_peer: Vec<String>,
     pub listen_client: Vec<String>,
-    /// For plain HTTP and JSON; `listen_client` is then for gRPC only.
+    /// The listen URLs for plain HTTP and JSON. If any are set, `listen_client` serves only gRPC.
     pub listen_client_http: Vec<String>,
     pub listen_metrics: Vec<String>,
     pub advertise_peer: Vec<String>,
     pub advertise_client: Vec<String>,
-    /// Name to peer URLs of the initial members.
+    /// The peer URLs of the initial members, by name.
     pub initial_cluster: BTreeMap<String, Vec<String>>,
     pub existing: bool,
     pub token: String,
-    /// Signs tokens; where there is none, they are stored.
+    /// The signer of JWT tokens. Without a signer, tokens are kept in the store.
     pub jwt: Option<Arc<Jwt>>,
     /// How long a user's token lives when it is not used.
     pub token_life: Duration,
     pub bcrypt_cost: u32,
     pub discovery: Option<String>,
-    /// The domain whose SRV records name the initial members, and what is added to the records' name.
+    /// The domain whose SRV records list the initial members.
     pub discovery_srv: Option<String>,
     pub discovery_srv_name: String,
     /// A saved snapshot whose data the new cluster begins with.
     pub initial_snapshot: Option<PathBuf>,
-    /// Go on without the others.
+    /// Whether to continue as a cluster of only this member.
     pub force_new_cluster: bool,
     pub heartbeat: Duration,
     pub election: Duration,
-    /// No quota if negative.
+    /// The storage quota. A negative value disables it.
     pub quota_bytes: i64,
     pub retention: Retention,
     pub max_txn_ops: usize,
     pub max_request_bytes: usize,
     pub strict_reconfig: bool,
     pub enable_v2: bool,
-    /// Whether JSON is answered below /v3.
+    /// Whether the JSON gateway is served at /v3.
     pub gateway: bool,
     pub connections: Connections,
     /// How often quiet watches get the progress notifications they requested.
     pub progress_every: Duration,
     pub client_tls: TlsFiles,
     pub peer_tls: TlsFiles,
-    /// What clients may not do, by their certificates.
+    /// The access restrictions that depend on a client's certificate.
     pub cert_rules: CertRules,
     /// Origins whose web pages may read answers; none by default.
     pub cors: Option<Allowed>,
@@ -359,12 +359,12 @@ fn path(text: Option<String>) -> Option<PathBuf> {
     text.filter(|text| !text.is_empty()).map(PathBuf::from)
 }
 
-/// The items of a list with commas.
+/// Splits a comma-separated list.
 pub fn items(list: &str) -> Vec<String> {
     list.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
 }
 
-/// The host of a URL, without its port and brackets.
+/// Returns the host of a URL, without its port and brackets.
 pub fn host(url: &str) -> &str {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     rest.rsplit_once(':').map_or(rest, |(host, _)| host).trim_matches(['[', ']'])
@@ -384,14 +384,14 @@ fn check_self(
     Err(ConfigError::urls_differ(name, named, ours))
 }
 
-/// Whether two URLs differ only in their hosts, of which at least one is a name.
+/// Returns whether two URLs differ only in their hosts, of which at least one is a name.
 fn may_be_aliases(a: &str, b: &str) -> bool {
     let same_scheme = a.starts_with("http") && a.split(':').next() == b.split(':').next();
     let same_port = a.rsplit(':').next() == b.rsplit(':').next();
     same_scheme && same_port && [a, b].iter().any(|url| host(url).parse::<std::net::IpAddr>().is_err())
 }
 
-/// Whether two URLs lead to the same address, as a name and its IP address do.
+/// Returns whether two URLs lead to the same address, as a name and its IP address do.
 pub async fn is_same_address(a: &str, b: &str) -> bool {
     if a == b || !may_be_aliases(a, b) {
         return a == b;
@@ -400,7 +400,8 @@ pub async fn is_same_address(a: &str, b: &str) -> bool {
     a.iter().any(|address| b.contains(address))
 }
 
-/// etcd's `0.0.0.0` always includes IPv6. Here it does only where that is needed, so that an upgrade opens no port.
+/// Extends `0.0.0.0` listeners to IPv6 if an IPv6 URL is advertised. etcd always includes IPv6, but doing so here would
+/// open a port on upgrade.
 fn listen_on_advertised_ipv6(listen: &mut [String], advertised: &[String]) {
     let is_ipv6 = |url: &String| url.contains("://[");
     if advertised.iter().any(is_ipv6) && !listen.iter().any(is_ipv6) {
@@ -431,7 +432,7 @@ fn urls(flag: &'static str, text: &str) -> Result<Vec<String>, ConfigError> {
         .collect()
 }
 
-/// What is listened on must be an address, not a name that may come to mean another.
+/// Checks that listen URLs use IP addresses, because a name may later resolve to another address.
 fn binding(mut urls: Vec<String>) -> Result<Vec<String>, ConfigError> {
     let mut seen = std::collections::BTreeSet::new();
     urls.retain(|url| seen.insert(url.clone()));

@@ -14,7 +14,7 @@ use kv_offline::seed::{self, OF_ETCDCTL as RENAMED};
 use prost::Message;
 
 const FIRST_SEGMENT: &str = "0000000000000000-0000000000000000.wal";
-/// A log that only adds members ends well before this.
+/// An upper bound on the size of a log that only adds the initial members.
 const MAX_LOG_BYTES: u64 = 1 << 20;
 
 // Kinds of records.
@@ -23,7 +23,7 @@ const ENTRY: i64 = 2;
 /// The kind of entry that changes the membership.
 const CONF_CHANGE: i32 = 1;
 
-/// The cluster that the directory was restored for.
+/// Returns the cluster that the directory was restored for.
 pub(crate) fn cluster(data_dir: &Path) -> Option<Restored> {
     ["member", RENAMED]
         .iter()
@@ -31,7 +31,7 @@ pub(crate) fn cluster(data_dir: &Path) -> Option<Restored> {
         .find_map(|name| read(&data_dir.join(name)))
 }
 
-/// Where the database is after [`make_room`].
+/// Returns where the database is after [`make_room`].
 pub fn database(data_dir: &Path) -> PathBuf {
     data_dir.join(RENAMED).join("snap/db")
 }
@@ -79,7 +79,8 @@ fn read(member_dir: &Path) -> Option<Restored> {
     })
 }
 
-/// Each record follows its length in 56 bits and is padded to eight bytes. A length of zero ends the log.
+/// Splits etcd's log into records. Each record has a 56-bit length prefix and is padded to eight bytes. A length of
+/// zero ends the log.
 fn records(mut log: &[u8]) -> Option<Vec<Record>> {
     let mut records = Vec::new();
     loop {
@@ -93,7 +94,8 @@ fn records(mut log: &[u8]) -> Option<Vec<Record>> {
     }
 }
 
-/// Nothing for an entry that a leader wrote: the first election is for term 2.
+/// Decodes the member that a bootstrap entry adds. Returns `None` for an entry that a leader wrote, which has term 2 or
+/// later.
 fn initial_member(entry: &[u8]) -> Option<Member> {
     let entry = Entry::decode(entry).ok().filter(|entry| entry.kind == CONF_CHANGE && entry.term == 1)?;
     serde_json::from_slice(&ConfChange::decode(&entry.data[..]).ok()?.member).ok()

@@ -19,7 +19,7 @@ use go_syntax::{normalise, switch};
 pub use groups::{DiscoveryFlags, ProxyFlags, StorageFlags, TracingFlags, TuningFlags};
 pub use usage::Misuse;
 
-/// Where clients are served and sent to by default.
+/// The default URL to listen on for clients and to advertise to them.
 pub(crate) const CLIENT: &str = "http://localhost:2379";
 const PEER: &str = "http://localhost:2380";
 
@@ -275,7 +275,7 @@ pub struct Flags {
     pub storage: StorageFlags,
     #[command(flatten)]
     pub(crate) tracing: TracingFlags,
-    /// What of it has no effect, to be logged.
+    /// Warnings to log about settings that have no effect.
     #[arg(skip)]
     pub notes: Vec<String>,
 }
@@ -356,7 +356,8 @@ impl Flags {
         Ok(flags)
     }
 
-    /// Unit files say `--flag=${VARIABLE}`, and for these flags etcd takes an empty value for the default.
+    /// Replaces empty values with defaults for the flags where etcd does so. Unit files pass empty values through
+    /// `--flag=${VARIABLE}`.
     fn fill_empty(&mut self) {
         let values = [
             (self.listen_client_urls.as_mut(), CLIENT),
@@ -394,14 +395,14 @@ impl Flags {
     }
 }
 
-/// The names of all flags that can be set in the environment or a file.
+/// Returns the names of all flags that can be set in the environment or a file.
 fn known(command: &clap::Command) -> BTreeSet<String> {
     let flags = command.get_arguments().filter_map(|arg| arg.get_long().map(str::to_owned));
     let exempt = ["version", "help", "config-file"];
     flags.chain(ignored::names().map(str::to_owned)).filter(|name| !exempt.contains(&name.as_str())).collect()
 }
 
-/// Reads the command line of a proxy. As in Go, a switch may have a value, and of a repeated flag the last counts.
+/// Parses a proxy's command line. As in Go, a boolean flag may have a value, and the last occurrence of a flag wins.
 pub fn parse_subcommand<T: Parser>(args: &[OsString]) -> Result<T, clap::Error> {
     let command = T::command().args_override_self(true).mut_args(|arg| match arg.get_action() {
         clap::ArgAction::SetTrue => arg
@@ -416,7 +417,7 @@ pub fn parse_subcommand<T: Parser>(args: &[OsString]) -> Result<T, clap::Error> 
     T::from_arg_matches(&command.try_get_matches_from(args)?)
 }
 
-/// A command line that may be shown: passwords are replaced by asterisks.
+/// Returns a command line that may be shown: passwords are replaced by asterisks.
 pub fn without_secrets(args: impl Iterator<Item = OsString>) -> Vec<String> {
     let secret = ["--discovery-password=", "--discovery-user="];
     let hide = |arg: OsString| {

@@ -1,5 +1,5 @@
-//! Signed tokens (`--auth-token=jwt,...`): what a user shows instead of the password says by itself who it is and until
-//! when. Members store nothing of it, so none can end one early; a change of users or roles ends all.
+//! Signed tokens (`--auth-token=jwt,...`). A token contains its user and expiry time. Members do not store tokens, so a
+//! single token cannot be revoked, but any change to users or roles invalidates all tokens.
 //!
 //! ```text
 //! BASE64({"alg":"RS256","typ":"JWT"}).BASE64({"username":"ann","revision":7,"exp":1700000000}).BASE64(signature)
@@ -22,10 +22,10 @@ use rustls::{
 use serde::{Deserialize, Serialize};
 use x509_parser::{prelude::FromDer as _, x509::SubjectPublicKeyInfo};
 
-/// How long a token is good unless the flag says otherwise.
+/// The default lifetime of a token.
 const LIFE: Duration = Duration::from_secs(300);
 
-/// Why `--auth-token` cannot be followed.
+/// Why the value of `--auth-token` cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum JwtError {
     #[error("`{0}` is not one of simple and jwt,sign-method=METHOD,pub-key=FILE,priv-key=FILE,ttl=TIME")]
@@ -45,7 +45,7 @@ pub enum JwtError {
 /// How tokens are signed.
 enum Algorithm {
     Secret(hmac::Algorithm),
-    /// The bytes of one of the two numbers of an ECDSA signature, none for other kinds.
+    /// A public-key scheme. For ECDSA, the second field is the byte length of each of the signature's two integers.
     Pair(SignatureScheme, Option<usize>),
 }
 
@@ -74,13 +74,13 @@ enum Key {
     Pair {
         scheme: SignatureScheme,
         half: Option<usize>,
-        /// None where tokens are only checked.
+        /// The signing key, or `None` if this member only verifies tokens.
         private: Option<Arc<dyn SigningKey>>,
         public: Vec<u8>,
     },
 }
 
-/// Makes tokens and reads them.
+/// Issues and verifies tokens.
 #[derive(Debug)]
 pub struct Jwt {
     method: &'static str,
@@ -99,12 +99,12 @@ struct Head {
 struct Claims {
     username: String,
     revision: u64,
-    /// Seconds since 1970.
+    /// The expiry time in seconds since 1970.
     exp: u64,
 }
 
 impl Jwt {
-    /// What the flag says; none where tokens are stored.
+    /// Parses `--auth-token`. Returns `None` if it selects simple tokens, which are kept in the store.
     pub(crate) fn of_flag(text: &str) -> Result<Option<Self>, JwtError> {
         let wrong = || JwtError::Options(text.to_owned());
         let mut parts = text.split(',');
@@ -131,7 +131,8 @@ impl Jwt {
         Ok(Some(Self { method, key, life }))
     }
 
-    /// A token for a user who was authenticated at this revision of users and roles; none where tokens are only checked.
+    /// Issues a token for a user who was authenticated at this auth revision. Returns `None` if this member only
+    /// verifies tokens.
     pub fn make(&self, user: &str, revision: u64, now_ms: i64) -> Option<String> {
         let exp = (now_ms as u64).saturating_add(self.life.as_millis() as u64).div_ceil(1000);
         let head = Head { alg: self.method.to_owned(), typ: "JWT".to_owned() };
@@ -143,7 +144,7 @@ impl Jwt {
         Some(format!("{signed_part}.{}", BASE64.encode(signature)))
     }
 
-    /// Whose token this is, and since which revision; none if it is not good, or not any more.
+    /// Verifies a token and returns its user and auth revision, or `None` if it is invalid or expired.
     pub fn read(&self, token: &str, now_ms: i64) -> Option<(String, u64)> {
         let (signed_part, signature) = token.rsplit_once('.')?;
         let (head, claims) = signed_part.split_once('.')?;
@@ -226,7 +227,7 @@ impl Key {
     }
 }
 
-/// The key in a PEM file: by itself, or of a certificate.
+/// Extracts the public key from PEM data that holds a key or a certificate.
 fn public_key(pem: &[u8]) -> Option<Vec<u8>> {
     if let Ok(key) = SubjectPublicKeyInfoDer::from_pem_slice(pem) {
         return bits(&key);
@@ -241,8 +242,8 @@ fn bits(key: &SubjectPublicKeyInfoDer<'_>) -> Option<Vec<u8>> {
     Some(parsed.subject_public_key.data.to_vec())
 }
 
-/// The two forms of an ECDSA signature: two numbers side by side here, a DER sequence of them in TLS. Neither is so long
-/// that a length takes more than one byte.
+/// Converts ECDSA signatures between JWT's two concatenated integers and the DER sequence that TLS uses. Every DER
+/// length here fits into one byte.
 mod ecdsa {
     const SEQUENCE: u8 = 0x30;
     const INTEGER: u8 = 0x02;

@@ -4,22 +4,22 @@ use std::path::{Path, PathBuf};
 
 use crate::Config;
 
-/// Whether this process is a proxy.
+/// Returns whether this process is a proxy.
 pub fn is_proxy(config: &Config) -> bool {
     !is_member(&config.data_dir) && (config.proxy.proxy != "off" || proxy_file(config).exists())
 }
 
-/// Whether a member has stored its identity in this data directory.
+/// Returns whether a member has stored its identity in this data directory.
 pub(crate) fn is_member(data_dir: &Path) -> bool {
     identity_file(&data_dir.join("member")).exists()
 }
 
-/// Where a member stores its id and that of its cluster.
+/// Returns where a member stores its id and that of its cluster.
 pub fn identity_file(member_dir: &Path) -> PathBuf {
     member_dir.join("identity.json")
 }
 
-/// Where a proxy stores the members' peer URLs.
+/// Returns where a proxy stores the members' peer URLs.
 pub fn proxy_file(config: &Config) -> PathBuf {
     config.data_dir.join("proxy").join("cluster")
 }

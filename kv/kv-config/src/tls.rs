@@ -57,7 +57,7 @@ pub enum TlsError {
 pub struct Acceptor {
     files: TlsFiles,
     loaded: Mutex<Loaded>,
-    /// Notified when files were read again.
+    /// A channel that is notified when the files are reloaded.
     anew: watch::Sender<()>,
 }
 
@@ -67,7 +67,7 @@ struct Loaded {
     looked: Instant,
 }
 
-/// What the files say.
+/// The TLS configuration loaded from the files.
 struct Tls {
     config: Arc<ServerConfig>,
     verifier: Option<Arc<dyn ClientCertVerifier>>,
@@ -82,7 +82,7 @@ impl Acceptor {
         Ok(Self { files: files.clone(), loaded: Mutex::new(loaded), anew: watch::Sender::default() })
     }
 
-    /// The configuration as of now; files are looked at once a second at most.
+    /// Returns the current configuration. Checks the files for changes at most once a second.
     pub fn config(&self) -> Arc<ServerConfig> {
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         if loaded.looked.elapsed() > Duration::from_secs(1) {
@@ -103,13 +103,12 @@ impl Acceptor {
         loaded.tls.config.clone()
     }
 
-    /// Whether certificates may be revoked while their connections are open.
+    /// Returns whether certificates may be revoked while their connections are open.
     pub fn revokes(&self) -> bool {
         self.files.crl.is_some()
     }
 
-    /// Returns when files were read again by which the holder of this chain would not be let in, or when an application's
-    /// certificate expires.
+    /// Waits until reloaded files would reject this certificate chain, or until an application's certificate expires.
     pub async fn distrusts(&self, chain: Option<Vec<CertificateDer<'static>>>) {
         let mut anew = self.anew.subscribe();
         let application = chain.as_deref().and_then(|chain| Application::of(chain.first()?));
@@ -136,7 +135,7 @@ impl Acceptor {
 
 /// Returns when an application's certificate has expired; never for other clients.
 async fn expiry(application: Option<&Application>) {
-    /// The clock may be set meanwhile.
+    /// The longest single sleep, which is limited because the wall clock may be changed.
     const LONGEST_SLEEP_SECS: u64 = 3600;
     let Some(application) = application else { return std::future::pending().await };
     let end = u64::try_from(application.valid_until).unwrap_or(0);
@@ -194,7 +193,7 @@ fn load(files: &TlsFiles) -> Result<Tls, TlsError> {
     Ok(Tls { config: Arc::new(config), verifier })
 }
 
-/// Whom the certificate in a PEM file names.
+/// Returns the common name of the certificate in a PEM file.
 pub fn common_name_in(path: &Path) -> Option<String> {
     common_name(certificates(path).ok()?.first()?)
 }

@@ -1,9 +1,8 @@
-//! Users, roles and tokens: who there is, and how that changes. What they may do is `rights`' business; passwords
-//! come hashed, and callers are authenticated beforehand.
+//! Stores and changes users, roles and tokens. The `rights` module checks permissions. Passwords arrive hashed, and
+//! callers are already authenticated.
 //!
-//! A request is authorized on the state that its answer comes from, a write when it is applied, so a change of
-//! roles in between takes effect. Tokens are part of that state, as hashes: every member knows them, and a snapshot
-//! reveals none.
+//! A read is authorized on the state that it reads, and a write when it is applied, so a concurrent change of roles
+//! takes effect. Tokens are stored in the state as hashes, so every member knows them and a snapshot reveals none.
 
 use std::io;
 
@@ -24,12 +23,12 @@ use crate::{
     layout::{self, ROLE, TOKEN, USER},
 };
 
-/// The user who must be there, and the role that may do everything.
+/// The name of the mandatory root user, and of the role that has all permissions.
 pub(crate) const ROOT: &str = "root";
-/// Tokens looked at with each new one, to forget those that ended.
+/// The number of tokens that are checked for expiry whenever a token is issued.
 const SWEPT: usize = 16;
 
-/// Whether users must say who they are, and how often users and roles have changed.
+/// Whether authentication is enabled, and the auth revision, which counts changes to users and roles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Auth {
     pub enabled: bool,
@@ -85,7 +84,7 @@ impl State {
         self.set(Auth::key(), bytes.freeze());
     }
 
-    /// Users or roles have changed: who was looked at before must be looked at again.
+    /// Records a change to users or roles, after which callers must be authenticated again.
     fn auth_changed(&mut self) {
         let auth = self.view.auth;
         self.set_auth(Auth { revision: auth.revision + 1, ..auth });
@@ -265,48 +264,48 @@ impl State {
 }
 
 impl View {
-    /// Whether users must say who they are.
+    /// Returns the authentication status.
     #[must_use]
     pub fn auth(&self) -> Auth {
         self.auth
     }
 
-    /// The user of this name.
+    /// Returns the user of this name.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn user(&self, name: &str) -> io::Result<Option<User>> {
         self.get(&layout::table(USER, &[name.as_bytes()]))?.map(|bytes| decode(&bytes)).transpose()
     }
 
-    /// All users, by name.
+    /// Returns all users, by name.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn users(&self) -> io::Result<Vec<User>> {
         self.scan(&[USER], &[USER + 1])?.map(|entry| decode(&entry?.1)).collect()
     }
 
-    /// The role of this name.
+    /// Returns the role of this name.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn role(&self, name: &str) -> io::Result<Option<Role>> {
         self.get(&layout::table(ROLE, &[name.as_bytes()]))?.map(|bytes| decode(&bytes)).transpose()
     }
 
-    /// All roles, by name.
+    /// Returns all roles, by name.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn roles(&self) -> io::Result<Vec<Role>> {
         self.scan(&[ROLE], &[ROLE + 1])?.map(|entry| decode(&entry?.1)).collect()
     }
 
-    /// Whose token this is, and when it ends, in milliseconds since 1970.
+    /// Returns a token's user and its expiry time in milliseconds since 1970.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn token(&self, id: &[u8]) -> io::Result<Option<(String, i64)>> {
         self.get(&token_key(id))?.map(|value| decode_token(&value)).transpose()
     }

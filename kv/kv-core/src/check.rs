@@ -1,4 +1,4 @@
-//! What is refused before it is proposed: malformed requests, by etcd's rules. Looks at no state.
+//! Rejects malformed requests by etcd's rules before they are proposed. Reads no state.
 
 use std::collections::BTreeSet;
 
@@ -18,17 +18,17 @@ use crate::v2;
 
 /// etcd's default limit of comparisons, and of operations per branch.
 pub const MAX_TXN_OPS: usize = 128;
-/// Transactions in one another, the outermost included. Protobuf decoders stop at 100 levels: each transaction takes
-/// two, and the wrappings of the log and of replies take up to four more.
+/// The maximum nesting depth of transactions, including the outermost. Protobuf decoders stop at 100 levels: each
+/// transaction takes two, and the envelopes of log entries and replies take up to four more.
 pub const MAX_TXN_DEPTH: usize = 48;
-/// The largest operation, whatever the flags allow: half of what members send each other in one message.
+/// The maximum size of an operation, regardless of flags. It is half the maximum size of a message between members.
 pub const MAX_OP_BYTES: usize = 128 << 20;
 
-/// The limits that every operation must keep to before it enters the log, wherever it comes from. They are not checked
-/// when it is applied: the log may hold operations that an earlier release accepted.
+/// Checks the limits that every operation must meet before it enters the log. They are not checked on apply, because
+/// the log may hold operations that an earlier release accepted.
 ///
 /// # Errors
-/// When it is too deep or too large.
+/// Fails if the operation is nested too deeply or is too large.
 pub fn check_op(op: &Op) -> Result<(), ErrorKind> {
     let inner = match &op.op {
         Some(Kind::Asked(asked)) => asked.op.as_ref().and_then(|op| op.op.as_ref()),
@@ -48,7 +48,7 @@ pub fn check_op(op: &Op) -> Result<(), ErrorKind> {
     }
 }
 
-/// How many transactions are in one another; 1 without nesting.
+/// Returns a transaction's nesting depth, which is 1 without nesting.
 #[must_use]
 pub fn txn_depth(txn: &TxnRequest) -> usize {
     let nested = txn.success.iter().chain(&txn.failure).filter_map(|op| match &op.request {
@@ -59,7 +59,7 @@ pub fn txn_depth(txn: &TxnRequest) -> usize {
 }
 
 /// # Errors
-/// What etcd answers to such a request.
+/// Returns etcd's error for a malformed range request.
 pub fn check_range(request: &RangeRequest) -> Result<(), ErrorKind> {
     if request.key.is_empty() {
         return Err(ErrorKind::EmptyKey);
@@ -70,7 +70,7 @@ pub fn check_range(request: &RangeRequest) -> Result<(), ErrorKind> {
 }
 
 /// # Errors
-/// What etcd answers to such a request.
+/// Returns etcd's error for a malformed put request.
 pub fn check_put(request: &PutRequest) -> Result<(), ErrorKind> {
     if request.key.is_empty() {
         Err(ErrorKind::EmptyKey)
@@ -84,7 +84,7 @@ pub fn check_put(request: &PutRequest) -> Result<(), ErrorKind> {
 }
 
 /// # Errors
-/// What etcd answers to such a request.
+/// Returns etcd's error for a malformed delete request.
 pub fn check_delete(request: &DeleteRangeRequest) -> Result<(), ErrorKind> {
     if request.key.is_empty() { Err(ErrorKind::EmptyKey) } else { Ok(()) }
 }
@@ -92,7 +92,7 @@ pub fn check_delete(request: &DeleteRangeRequest) -> Result<(), ErrorKind> {
 /// Checks a transaction with everything nested in it, up to `max_ops` operations per branch.
 ///
 /// # Errors
-/// What etcd answers to such a request.
+/// Returns etcd's error for a malformed transaction.
 pub fn check_txn(txn: &TxnRequest, max_ops: usize) -> Result<(), ErrorKind> {
     if txn_depth(txn) > MAX_TXN_DEPTH {
         return Err(ErrorKind::TooManyOps);
@@ -103,7 +103,8 @@ pub fn check_txn(txn: &TxnRequest, max_ops: usize) -> Result<(), ErrorKind> {
     Ok(())
 }
 
-/// A nested transaction may have as many operations as its branch has left, so that depth adds nothing.
+/// Checks the number of operations. A nested transaction gets only the remainder of its branch's limit, so nesting does
+/// not raise the limit.
 fn check_shape(txn: &TxnRequest, max_ops: usize) -> Result<(), ErrorKind> {
     let largest = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     let left = max_ops.checked_sub(largest).ok_or(ErrorKind::TooManyOps)?;
@@ -142,7 +143,7 @@ impl Writes {
     }
 }
 
-/// The keys a branch may write. Within one outcome no key may be put twice, or put and deleted.
+/// Returns the keys a branch may write. Within one outcome no key may be put twice, or put and deleted.
 fn writes(ops: &[RequestOp]) -> Result<Writes, ErrorKind> {
     let mut all = Writes::default();
     for op in ops {

@@ -1,5 +1,5 @@
-//! Forgetting history. The log says from where on history is kept; each member removes the rest in small steps,
-//! when it has time. How far it got changes no answer.
+//! Compaction. A log entry sets the oldest revision to keep, and each member sweeps older history in small background
+//! steps. The sweep's progress never affects a response.
 
 use std::io;
 
@@ -37,10 +37,10 @@ impl State {
         }
     }
 
-    /// Removes up to `max_versions` obsolete versions; answers whether there may be more.
+    /// Removes up to `max_versions` obsolete versions, and returns whether more may remain.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn sweep(&mut self, max_versions: usize) -> io::Result<bool> {
         let end = layout::obsolete(At { main: self.view.compacted + 1, sub: 0 });
         let view = self.view.clone();
@@ -78,7 +78,7 @@ impl State {
         Ok(false)
     }
 
-    /// How many versions were removed since the state was opened.
+    /// Returns how many versions were removed since the state was opened.
     #[must_use]
     pub fn swept(&self) -> u64 {
         self.swept

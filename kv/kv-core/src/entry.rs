@@ -1,4 +1,5 @@
-//! An entry of the replicated log, read one operation at a time, so that one that cannot be decoded fails alone.
+//! An entry of the replicated log. Its operations are decoded separately, so that an undecodable operation does not
+//! fail the others.
 
 use bytes::Bytes;
 use kv_api::{
@@ -16,26 +17,25 @@ pub struct LogEntry {
     pub time_ms: i64,
     #[prost(bytes = "bytes", repeated, tag = "2")]
     ops: Vec<Bytes>,
-    /// For [`crate::State::bump_revision`], after the operations. Earlier releases skip this field, so only a member
-    /// that has removed all others may write it.
+    /// The amount passed to [`crate::State::bump_revision`] after the operations. Earlier releases skip this field, so
+    /// only a member that has removed all others may write it.
     #[prost(int64, tag = "3")]
     pub bump_revision: i64,
 }
 
 impl LogEntry {
-    /// An entry of one operation.
+    /// Creates an entry with a single operation.
     #[must_use]
     pub fn of(op: &Op, time_ms: i64) -> Self {
         Self { time_ms, ops: vec![op.encode_to_vec().into()], bump_revision: 0 }
     }
 
-    /// Each operation, or why it is refused. Of what a member encodes, only one that is nested too deeply does not
-    /// decode.
+    /// Decodes each operation. An operation that a member encoded fails to decode only if it is nested too deeply.
     pub fn ops(&self) -> impl Iterator<Item = Result<Op, ErrorKind>> + '_ {
         self.ops.iter().map(|op| Op::decode(op.clone()).map_err(|_| ErrorKind::TooManyOps))
     }
 
-    /// The reply to an operation that is refused.
+    /// Returns the reply to an operation that is refused.
     #[must_use]
     pub fn error_reply(kind: ErrorKind) -> Reply {
         Reply { reply: Some(reply::Reply::Error(kind.name().to_owned())) }

@@ -1,13 +1,13 @@
-//! Why an operation was not done. Does not decide how that is reported on a wire.
+//! The errors of operations, independent of the protocol that reports them.
 
 use kv_api::ErrorKind;
 
-/// Either the cluster refuses, as etcd would, or this member cannot read its own state.
+/// Why an operation failed: the cluster rejected it as etcd would, or this member cannot read its own state.
 #[derive(Debug, thiserror::Error)]
 pub enum OpError {
     #[error("{0}")]
     Refused(ErrorKind),
-    /// The caller is restricted (`Restriction`); the sentence says by what.
+    /// A `Restriction` denies the operation to the caller. The message names the restriction.
     #[error("{0}")]
     Restricted(String),
     /// The member must stop: its storage failed or is damaged.

@@ -1,5 +1,5 @@
-//! The state as etcd's own tables, which is the form of snapshots: etcd's tools read them, and a new cluster of either
-//! kind begins with them. What etcd has no table for, the tree of v2, goes along as it is stored here.
+//! Converts the state to and from etcd's tables, which is the snapshot format. etcd's tools can read such a snapshot,
+//! and either kvd or etcd can bootstrap from it. The v2 tree has no table in etcd, and is included in our own encoding.
 
 use std::io;
 
@@ -30,15 +30,15 @@ pub const TABLES: [&str; 11] = [
     V2,
 ];
 const V2: &str = "v2";
-/// Marks a deletion, after its revision.
+/// The byte that follows the revision in the key of a deletion.
 const TOMBSTONE: u8 = b't';
 
 impl View {
-    /// The pairs of one of [`TABLES`] in key order. Who the members are, and their alarms, is not reported: a snapshot is of
-    /// data.
+    /// Returns the pairs of one of [`TABLES`] in key order. Members and alarms are omitted, because a snapshot holds
+    /// only data.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn table(&self, name: &str) -> io::Result<Pairs<'_>> {
         let number = |value: u64| Bytes::copy_from_slice(&value.to_be_bytes());
         let few = |pairs: Vec<(&'static str, Bytes)>| -> Pairs<'_> {
@@ -73,13 +73,13 @@ impl View {
         })
     }
 
-    /// A table of ours whose keys are names.
+    /// Exports one of our tables that is keyed by name.
     fn renamed(&self, table: u8) -> io::Result<Pairs<'_>> {
         let entries = self.scan(&[table], &[table + 1])?;
         Ok(Box::new(entries.map(|entry| entry.map(|(key, value)| (key.slice(1..), value)))))
     }
 
-    /// All that is kept of v3's keys, by revision.
+    /// Returns all retained versions of v3 keys, ordered by revision.
     fn history(&self) -> io::Result<Pairs<'_>> {
         let entries = self.scan(&[RECORD], &[RECORD + 1])?;
         Ok(Box::new(entries.filter_map(|entry| {
@@ -101,10 +101,10 @@ impl View {
 }
 
 impl State {
-    /// Takes a pair of one of etcd's tables into a state that is being made. Those of a table come in their order.
+    /// Imports a pair from one of etcd's tables into a new state. The pairs of each table must arrive in key order.
     ///
     /// # Errors
-    /// When the pair makes no sense, or the storage fails.
+    /// Fails if the pair is malformed or the storage fails.
     pub fn take(&mut self, table: &str, key: Bytes, value: Bytes) -> io::Result<()> {
         match (table, &key[..]) {
             ("key", _) => self.take_write(key, &value)?,
@@ -164,7 +164,7 @@ impl State {
     }
 }
 
-/// A revision as etcd's keys.
+/// Encodes a revision in the format of etcd's database keys.
 fn revision(at: At, gone: bool) -> Bytes {
     let mut out = BytesMut::with_capacity(18);
     out.put_i64(at.main);
@@ -180,7 +180,7 @@ fn number(value: &Bytes) -> io::Result<u64> {
     value.clone().try_get_u64().map_err(|_| damaged("number"))
 }
 
-/// Whether a stored pair belongs to the tree of v2.
+/// Returns whether a stored pair belongs to the tree of v2.
 fn is_v2(key: &Bytes, value: &Bytes) -> bool {
     let space = Some(&(Space::V2 as u8));
     match key.first() {

@@ -8,11 +8,12 @@ use prost::Message as _;
 
 use crate::{Caller, View};
 
-/// A larger transaction with a put fills the log, whichever branch runs.
+/// The size above which a transaction with a put counts as growth whichever branch runs, because it fills the log.
 const SMALL_TXN: usize = 64 << 10;
 
 impl View {
-    /// Whether an operation would add data to this state. Of a transaction, the branch that would run counts.
+    /// Returns whether an operation would add data to this state. For a transaction, considers the branch that would
+    /// run.
     #[must_use]
     pub fn would_grow(&self, op: &Op) -> bool {
         let (caller, op) = match &op.op {

@@ -1,5 +1,5 @@
-//! A checksum over everything that can be read at a revision, equal on all members that have the same history,
-//! however far each got with removing what was compacted.
+//! A checksum of all data that is readable at a revision. Members with the same history get the same checksum,
+//! regardless of their progress in sweeping.
 
 use std::io;
 
@@ -9,10 +9,10 @@ use crate::{
 };
 
 impl View {
-    /// The checksum of history up to `revision` (0: newest), and that revision.
+    /// Returns the checksum of history up to `revision` (0: newest), and that revision.
     ///
     /// # Errors
-    /// When the revision is compacted or not there yet, or the storage fails.
+    /// Fails if the revision is compacted or not there yet, or the storage fails.
     pub fn hash(&self, revision: i64) -> Result<(u32, i64), OpError> {
         let revision = self.readable(revision)?;
         let mut hasher = crc32fast::Hasher::new();
@@ -29,7 +29,8 @@ impl View {
         Ok((hasher.finalize(), revision))
     }
 
-    /// Whether compaction leaves the record: it is newer, or the key's living version at that revision.
+    /// Returns whether a record survives compaction: it is newer than the compacted revision, or was its key's live
+    /// version then.
     pub(crate) fn is_kept(&self, record: &Record) -> io::Result<bool> {
         let at = record.generation.at;
         if at.main > self.compacted {

@@ -1,4 +1,4 @@
-//! What changed at which revision: handed to watchers as it happens, or read back for those that are behind.
+//! The changes at each revision, which watchers receive live or read from history when they lag.
 
 use std::io;
 
@@ -18,12 +18,12 @@ use crate::{
 /// One write of one key.
 #[derive(Debug, Clone)]
 pub struct Change {
-    /// Whose key it is.
+    /// The key space, v2 or v3, that the key belongs to.
     pub space: Space,
     /// Put or delete; `prev_kv` is not filled in, see [`View::before`].
     pub event: Event,
     previous: At,
-    /// What the record holds: of a deletion the event does not contain it.
+    /// The record's stored value, which the event of a deletion does not contain.
     recorded: Bytes,
 }
 
@@ -44,19 +44,19 @@ impl Change {
         &self.recorded
     }
 
-    /// The key that changed.
+    /// Returns the key that changed.
     #[must_use]
     pub fn key(&self) -> &Bytes {
         &self.event.kv.as_ref().expect("set in new").key
     }
 
-    /// The revision of the change.
+    /// Returns the revision of the change.
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.event.kv.as_ref().expect("set in new").mod_revision
     }
 
-    /// Whether the key went away.
+    /// Returns whether the key was deleted.
     #[must_use]
     pub fn is_deletion(&self) -> bool {
         self.event.r#type() == EventType::Delete
@@ -64,19 +64,19 @@ impl Change {
 }
 
 impl View {
-    /// The changes from revision `first` on, whole revisions, until about `enough` are found; the second value is
-    /// the revision to go on from. `first` must not be below [`View::compacted`].
+    /// Returns about `enough` changes in whole revisions, starting at revision `first`, and the revision to continue
+    /// from. `first` must not be below [`View::compacted`].
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn changes(&self, first: i64, enough: usize) -> io::Result<(Vec<Change>, i64)> {
         self.changes_within(first, enough, usize::MAX)
     }
 
-    /// As [`View::changes`], but it also ends with the revision that reaches `max_bytes`.
+    /// Reads changes like [`View::changes`], but also stops after the revision that reaches `max_bytes`.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn changes_within(
         &self,
         first: i64,
@@ -105,7 +105,7 @@ impl View {
     /// `first` must not be below [`View::compacted`].
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn changes_of(
         &self,
         keys: &KeyRange,
@@ -136,10 +136,10 @@ impl View {
         Ok(Some(found))
     }
 
-    /// The pair as it was before the change, unless it was new or that version is compacted away.
+    /// Returns the pair as it was before the change, unless it was new or that version is compacted away.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn before(&self, change: &Change) -> io::Result<Option<KeyValue>> {
         if change.previous == At::default() { Ok(None) } else { self.pair_at(change.previous) }
     }

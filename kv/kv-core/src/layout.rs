@@ -1,4 +1,4 @@
-//! Which keys of the ordered map hold what. Encodings only: no reading, no writing.
+//! The encodings of the keys and values in the ordered map. This module performs no reads or writes.
 //!
 //! The first byte is the table. Numbers are big endian, so that order is numeric order.
 //!
@@ -36,10 +36,10 @@ pub(crate) const USER: u8 = 10;
 pub(crate) const ROLE: u8 = 11;
 pub(crate) const TOKEN: u8 = 12;
 
-/// Follows an escaped key.
+/// The terminator of an escaped key.
 const KEY_END: [u8; 2] = [0, 1];
 
-/// Two APIs share the revisions, but not the keys.
+/// A key space. The v2 and v3 APIs share revisions but have separate keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Space {
@@ -81,12 +81,12 @@ impl At {
     }
 }
 
-/// What is known of one version of a key without its value.
+/// The metadata of one version of a key, without its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Generation {
     pub(crate) at: At,
     pub(crate) created: i64,
-    /// 0: this is a deletion.
+    /// The key's version number. 0 marks a deletion.
     pub(crate) version: i64,
     pub(crate) lease: i64,
 }
@@ -119,12 +119,12 @@ impl Generation {
     }
 }
 
-/// One write, with its value: what old reads and watches are answered from.
+/// One write with its value. Watches and reads at old revisions are served from records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Record {
     pub(crate) space: Space,
     pub(crate) generation: Generation,
-    /// The version before, unless the key was new.
+    /// The position of the key's previous version, unless the key was new.
     pub(crate) previous: At,
     pub(crate) key: Bytes,
     pub(crate) value: Bytes,
@@ -160,7 +160,7 @@ impl Record {
         read().ok_or_else(|| damaged("record"))
     }
 
-    /// What the record counts against the quota.
+    /// Returns the number of bytes that the record counts against the quota.
     pub(crate) fn weight(&self) -> i64 {
         (Self::HEAD + At::SIZE + 1 + self.key.len() + self.value.len()) as i64
     }
@@ -173,7 +173,7 @@ pub(crate) struct Obsolete {
     pub(crate) key: Bytes,
     /// The version that the write replaced or deleted.
     pub(crate) previous: At,
-    /// The write itself is a deletion, and goes too once history starts after it.
+    /// Whether the write is a deletion, whose own record is also removed when it is compacted.
     pub(crate) deletion: bool,
 }
 
@@ -208,7 +208,7 @@ pub(crate) struct Block {
 }
 
 impl Block {
-    /// With room for a write of this key and value, which `replaces` a version or not.
+    /// Allocates a block for one write of this key and value. `replaces` means that the key has an earlier version.
     pub(crate) fn new(key: &[u8], value: &[u8], replaces: bool) -> Self {
         let (stamp, index) = (1 + At::SIZE, 4 + key.len() + At::SIZE + Generation::SIZE);
         let record = stamp + Record::HEAD + key.len() + value.len();
@@ -241,7 +241,7 @@ impl Block {
         self.pair(|out| record.put(out))
     }
 
-    /// The key that was just written, and a value.
+    /// Completes a pair from the key that was just encoded and the value that `put_value` appends.
     fn pair(&mut self, put_value: impl FnOnce(&mut BytesMut)) -> (Bytes, Bytes) {
         let key = self.buffer.split().freeze();
         put_value(&mut self.buffer);
@@ -271,14 +271,14 @@ pub(crate) fn old(space: Space, key: &[u8], at: At) -> Bytes {
     out.freeze()
 }
 
-/// Everything superseded of one key starts with this.
+/// Returns the common prefix of all superseded versions of a key.
 pub(crate) fn old_prefix(space: Space, key: &[u8]) -> BytesMut {
     let mut out = old_start(space, key);
     out.put_slice(&KEY_END);
     out
 }
 
-/// Everything superseded of this key and those after it sorts at or after this.
+/// Returns the lower bound of the superseded versions of this key and all later keys.
 pub(crate) fn old_start(space: Space, key: &[u8]) -> BytesMut {
     let mut out = BytesMut::with_capacity(key.len() + 4 + At::SIZE);
     put_old_start(&mut out, space, key);
@@ -295,7 +295,7 @@ fn put_old_start(out: &mut BytesMut, space: Space, key: &[u8]) {
     }
 }
 
-/// The key and the moment of an entry of the old table.
+/// Parses an entry of the table of superseded versions into its key and position.
 pub(crate) fn parse_old(entry: &[u8]) -> io::Result<(Bytes, At)> {
     let split =
         entry.len().checked_sub(At::SIZE + 2).filter(|at| *at >= 2).ok_or_else(|| damaged("old key"))?;

@@ -1,5 +1,5 @@
-//! Leases as the log knows them: who exists, with which keys. When they expire is the leader's business; it then
-//! proposes a revocation. Here is no clock.
+//! The replicated part of leases: which leases exist, and their keys. This module has no clock. The leader tracks
+//! expiry and proposes revocations.
 
 use std::io;
 
@@ -24,7 +24,7 @@ pub struct LeaseRecord {
     pub id: i64,
     /// Granted time to live, seconds.
     pub ttl: i64,
-    /// What the last checkpoint says is left, seconds; 0 when there was none.
+    /// The remaining seconds at the last checkpoint, or 0 if there was no checkpoint.
     pub remaining: i64,
 }
 
@@ -70,18 +70,18 @@ impl State {
 }
 
 impl View {
-    /// The lease with this id.
+    /// Returns the lease with this id.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn lease(&self, id: i64) -> io::Result<Option<LeaseRecord>> {
         self.get(&layout::numbered(layout::LEASE, id))?.map(|value| decode(id, &value)).transpose()
     }
 
-    /// All leases, by id.
+    /// Returns all leases, by id.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn leases(&self) -> io::Result<Vec<LeaseRecord>> {
         let entries = self.scan(&[layout::LEASE], &[layout::LEASE + 1])?;
         entries
@@ -94,10 +94,10 @@ impl View {
             .collect()
     }
 
-    /// The keys that go with a lease.
+    /// Returns the keys attached to a lease.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn lease_keys(&self, id: i64) -> io::Result<Vec<Bytes>> {
         let start = layout::lease_key(id, &[]);
         let end = kv_api::prefix_end(&start);

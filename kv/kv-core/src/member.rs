@@ -1,4 +1,4 @@
-//! Who belongs to the cluster, as clients see it. Who votes is the consensus layer's business, which follows this.
+//! The member list that clients see. The consensus layer adjusts its voters to follow this list.
 
 use std::io;
 
@@ -32,7 +32,7 @@ impl State {
         Ok(())
     }
 
-    /// Removes all others. `reported` is this member as it knows itself, should the cluster have removed it.
+    /// Removes all other members. `reported` describes this member, in case the cluster had removed it.
     pub(crate) fn member_only(&mut self, reported: &Member) -> Result<(), OpError> {
         let (ours, others): (Vec<_>, Vec<_>) =
             self.view.members()?.into_iter().partition(|member| member.id == reported.id);
@@ -63,7 +63,7 @@ impl State {
         Ok(())
     }
 
-    /// A member reports its name and where clients reach it.
+    /// Records the name and client URLs that a member publishes.
     pub(crate) fn member_attributes(&mut self, reported: &Member) -> Result<(), OpError> {
         let mut member = self.view.member(reported.id)?.ok_or(ErrorKind::MemberNotFound)?;
         member.name.clone_from(&reported.name);
@@ -72,10 +72,10 @@ impl State {
         Ok(())
     }
 
-    /// The initial members, when the first membership of the log is applied. Removed ones stay removed.
+    /// Adds the initial members when the log's first membership entry is applied. Removed members stay removed.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn bootstrap(&mut self, members: impl IntoIterator<Item = Member>) -> io::Result<()> {
         for member in members {
             if self.view.member(member.id)?.is_none() && !self.view.was_removed(member.id)? {
@@ -85,7 +85,7 @@ impl State {
         Ok(())
     }
 
-    /// The name of [`Self::bootstrap`] in earlier releases.
+    /// Calls [`Self::bootstrap`], which had this name in earlier releases.
     #[doc(hidden)]
     #[deprecated(note = "use `bootstrap`")]
     pub fn found(&mut self, members: impl IntoIterator<Item = Member>) -> io::Result<()> {
@@ -98,27 +98,27 @@ impl State {
 }
 
 impl View {
-    /// All members, by id.
+    /// Returns all members, by id.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn members(&self) -> io::Result<Vec<Member>> {
         let entries = self.scan(&[layout::MEMBER], &[layout::MEMBER + 1])?;
         entries.map(|entry| decode(&entry?.1)).collect()
     }
 
-    /// The member with this id.
+    /// Returns the member with this id.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn member(&self, id: u64) -> io::Result<Option<Member>> {
         self.get(&layout::numbered(layout::MEMBER, id as i64))?.map(|bytes| decode(&bytes)).transpose()
     }
 
-    /// Whether this id belonged to a member that was removed.
+    /// Returns whether this id belonged to a member that was removed.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn was_removed(&self, id: u64) -> io::Result<bool> {
         Ok(self.get(&layout::numbered(layout::REMOVED, id as i64))?.is_some())
     }

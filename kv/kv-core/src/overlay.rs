@@ -11,27 +11,27 @@ pub type Overlay = imbl::OrdMap<Bytes, Option<Bytes>>;
 /// Pairs in key order.
 pub type Pairs<'a> = Box<dyn Iterator<Item = io::Result<(Bytes, Bytes)>> + 'a>;
 
-/// Takes a key and its value.
+/// A callback that receives a key and its value.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> io::Result<()> + 'a;
 
 /// A stored ordered map at one moment. It does not change; a flush makes a new one.
 pub trait Backend: Send + Sync {
-    /// The value of one key.
+    /// Returns the value of one key.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>>;
 
-    /// The pairs with `start <= key < end`, in order.
+    /// Returns the pairs with `start <= key < end`, in order.
     ///
     /// # Errors
-    /// When the storage fails; an iterator may also fail on the way.
+    /// Fails if the storage fails; an iterator may also fail on the way.
     fn scan(&self, start: &[u8], end: &[u8]) -> io::Result<Pairs<'_>>;
 
-    /// How many keys there are with `start <= key < end`, without reading values.
+    /// Visits each key with `start <= key < end`, without reading values.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     fn keys(&self, start: &[u8], end: &[u8], visit: &mut dyn FnMut(&[u8])) -> io::Result<()> {
         for pair in self.scan(start, end)? {
             visit(&pair?.0);
@@ -39,10 +39,10 @@ pub trait Backend: Send + Sync {
         Ok(())
     }
 
-    /// As [`Backend::scan`], for a caller that needs no copies of the pairs.
+    /// Visits the pairs that [`Backend::scan`] would return, without copying them.
     ///
     /// # Errors
-    /// When the storage or `visit` fails.
+    /// Fails if the storage or `visit` fails.
     fn each(&self, start: &[u8], end: &[u8], visit: &mut Visit<'_>) -> io::Result<()> {
         self.scan(start, end)?.try_for_each(|pair| pair.and_then(|(key, value)| visit(&key, &value)))
     }
@@ -55,7 +55,7 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// A new base with these changes stored.
+    /// Returns a new base with these changes stored.
     #[must_use]
     pub fn with(&self, changes: &Overlay) -> Self {
         let mut map = (*self.records).clone();
@@ -89,7 +89,7 @@ impl Backend for Memory {
     }
 }
 
-/// Changes in the order of their keys, laid over pairs in the order of theirs.
+/// An iterator that overlays sorted changes on sorted pairs.
 pub(crate) struct Merged<'a, Top: Iterator<Item = (Bytes, Option<Bytes>)>> {
     top: Peekable<Top>,
     base: Peekable<Pairs<'a>>,

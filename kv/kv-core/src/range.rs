@@ -22,7 +22,7 @@ impl View {
     /// Answers a request. The reply's header is left to the caller.
     ///
     /// # Errors
-    /// When the revision is compacted or not there yet, or the storage fails.
+    /// Fails if the revision is compacted or not there yet, or the storage fails.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, OpError> {
         let revision = self.readable(request.revision)?;
         let keys = KeyRange::new(&request.key, &request.range_end);
@@ -45,7 +45,7 @@ impl View {
         Ok(RangeResponse { header: None, kvs: found, more, count })
     }
 
-    /// Whether answering looks at a few keys only. Finding that out takes as little, however large the range is.
+    /// Returns whether the request examines only a few keys. This check is cheap however large the range is.
     #[must_use]
     pub fn is_small_range(&self, request: &RangeRequest) -> bool {
         const FEW: usize = 32;
@@ -128,7 +128,7 @@ impl View {
         Ok(())
     }
 
-    /// The keys alive at an old revision: those unchanged since, and superseded ones, newest not after it.
+    /// Finds the keys that existed at an old revision, each with its newest version at or before that revision.
     fn alive_at(
         &self,
         space: Space,
@@ -157,7 +157,7 @@ impl View {
     }
 }
 
-/// The range of the current table.
+/// Converts a key range to bounds in the table of current versions.
 pub(crate) fn bounds(space: Space, keys: &KeyRange) -> (Bytes, Bytes) {
     let after_space = layout::table(layout::CURRENT, &[&[space as u8 + 1]]);
     match keys {

@@ -1,5 +1,5 @@
-//! Keys that are closed to a caller whatever its user may do: ranges, and the exceptions within them. A restricted
-//! caller does not administer the cluster either. What a [`Rights`] of users grants comes on top of this.
+//! Key ranges that are denied to a caller regardless of its user's permissions, with exceptions inside them. A
+//! restricted caller cannot administer the cluster either. The user's [`Rights`] are checked in addition.
 
 use std::{io, sync::OnceLock};
 
@@ -8,7 +8,8 @@ use kv_api::{KeyRange, authpb::permission::Type, prefix_end};
 
 use crate::{OpError, Rights, Space, View, rights::covers};
 
-/// The rest of each key below this one is a closed prefix. Unlike a file of rules, these keys are the same on all members.
+/// The prefix of the keys that declare closed prefixes: the rest of such a key is the closed prefix. Unlike a rules
+/// file, these keys are the same on all members.
 static CLOSED_PREFIXES: Bytes = Bytes::from_static(b"/_rmachine/closed/");
 
 /// A range, and the text by which messages name it.
@@ -18,7 +19,7 @@ pub type NamedRange = (String, KeyRange);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClosedKeys {
     pub closed: Vec<NamedRange>,
-    /// Sorted by where they start.
+    /// The exceptions to the closed ranges, sorted by start key.
     open: Vec<KeyRange>,
 }
 
@@ -29,7 +30,7 @@ impl ClosedKeys {
         Self { closed, open }
     }
 
-    /// The first closed range that has a part in common with this one which no exception covers.
+    /// Returns the name of the first closed range that overlaps `wanted` outside the exceptions.
     fn closes(&self, wanted: &KeyRange) -> Option<&str> {
         let closes =
             |closed: &KeyRange| common(closed, wanted).is_some_and(|part| !covers(self.open.iter(), &part));
@@ -58,8 +59,9 @@ impl Restriction {
         }
     }
 
-    /// `known` keeps the prefixes for the request's further keys, such as those of its lease. The exceptions of the rules, where
-    /// a machine's daemons write, stay open and cost no lookup.
+    /// Checks a range against the closed prefixes in the store. `known` caches the prefixes for the request's other
+    /// keys, such as those of its lease. The rules' exceptions, where a machine's daemons write, stay open and need no
+    /// lookup.
     pub(crate) fn check_closed_prefixes(
         &self,
         view: &View,
@@ -88,7 +90,7 @@ impl Restriction {
         }
     }
 
-    /// The refusal of everything that is not about keys alone.
+    /// Returns the error for an administrative request by a restricted caller.
     #[must_use]
     pub fn no_administration(&self) -> OpError {
         OpError::Restricted(format!("{} may not administer the cluster", self.who))
@@ -96,7 +98,7 @@ impl Restriction {
 }
 
 impl View {
-    /// What a restricted caller may do, as far as its restriction goes.
+    /// Returns the rights that a restriction leaves, without considering users and roles.
     #[must_use]
     pub fn rights_within<'v>(&'v self, restriction: &'v Restriction) -> Rights<'v> {
         Rights::within(self, restriction)
@@ -118,7 +120,7 @@ fn below(prefix: &Bytes) -> KeyRange {
     KeyRange::new(prefix, &prefix_end(prefix))
 }
 
-/// The keys that are in both ranges.
+/// Returns the keys that are in both ranges.
 fn common(a: &KeyRange, b: &KeyRange) -> Option<KeyRange> {
     let start = a.start().max(b.start()).clone();
     let end = match (a.end(), b.end()) {

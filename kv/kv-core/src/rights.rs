@@ -12,7 +12,7 @@ use kv_api::{
 
 use crate::{OpError, Restriction, View, auth::ROOT};
 
-/// The caller: a user, and the revision of users and roles at which that was found out. Anonymous by default.
+/// The user who makes a request, and the auth revision at which the user was authenticated. The default is anonymous.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Caller {
     pub name: String,
@@ -22,7 +22,7 @@ pub struct Caller {
 /// What a caller may do.
 pub struct Rights<'v> {
     view: &'v View,
-    /// None: everything.
+    /// The granted permissions. `None` grants everything.
     granted: Option<Vec<(Type, KeyRange)>>,
     restriction: Option<&'v Restriction>,
     /// The prefixes that the store itself names as closed, if they add to the restriction.
@@ -30,10 +30,10 @@ pub struct Rights<'v> {
 }
 
 impl View {
-    /// What `caller` may do; everything while users need not say who they are.
+    /// Returns the rights of `caller`. Everything is allowed while authentication is disabled.
     ///
     /// # Errors
-    /// When the caller is anonymous or must authenticate again.
+    /// Fails if the caller is anonymous or must authenticate again.
     pub fn rights(&self, caller: &Caller) -> Result<Rights<'_>, OpError> {
         let all = Rights { view: self, granted: None, restriction: None, closed_prefixes: None };
         if !self.auth.enabled {
@@ -60,8 +60,8 @@ impl View {
         Ok(Rights { granted: Some(granted), ..all })
     }
 
-    /// Checks an operation of the log. What members do by themselves has no caller, and changes of the
-    /// cluster are checked where they are asked for.
+    /// Authorizes a log operation. Members' internal operations have no caller, and membership changes are authorized
+    /// by the member that receives the request.
     pub(crate) fn permit(&self, caller: &Caller, op: &Kind) -> Result<(), OpError> {
         let is_from_client = match op {
             Kind::Put(_) | Kind::DeleteRange(_) | Kind::Txn(_) | Kind::Range(_) | Kind::LeaseRevoke(_) => {
@@ -75,12 +75,12 @@ impl View {
 }
 
 impl<'v> Rights<'v> {
-    /// What a restriction leaves, for any user.
+    /// Returns the rights that a restriction leaves to any user.
     pub(crate) fn within(view: &'v View, restriction: &'v Restriction) -> Self {
         Self { view, granted: None, restriction: Some(restriction), closed_prefixes: None }
     }
 
-    /// Also keeps a restricted caller from each prefix for which the store has a key `/_rmachine/closed/PREFIX`.
+    /// Also denies a restricted caller each prefix for which the store has a key `/_rmachine/closed/PREFIX`.
     #[must_use]
     pub fn without_closed_prefixes(self) -> Self {
         Self { closed_prefixes: Some(OnceLock::new()), ..self }
@@ -89,7 +89,7 @@ impl<'v> Rights<'v> {
 
 impl Rights<'_> {
     /// # Errors
-    /// When something that the operation does is not allowed.
+    /// Fails if any part of the operation is not permitted.
     pub fn operation(&self, op: &Kind) -> Result<(), OpError> {
         match op {
             Kind::Put(request) => self.put(request),
@@ -102,7 +102,7 @@ impl Rights<'_> {
     }
 
     /// # Errors
-    /// When not everything is allowed.
+    /// Fails unless the caller has all permissions.
     pub fn everything(&self) -> Result<(), OpError> {
         if let Some(restriction) = self.restriction {
             return Err(restriction.no_administration());
@@ -111,21 +111,21 @@ impl Rights<'_> {
     }
 
     /// # Errors
-    /// When not all of the range may be read.
+    /// Fails unless the caller may read the whole range.
     pub fn read(&self, key: &Bytes, range_end: &Bytes) -> Result<(), OpError> {
         self.check(Type::Read, key, range_end)
     }
 
     /// # Errors
-    /// When not all of the range may be read.
+    /// Fails unless the caller may read the whole range.
     pub fn range(&self, request: &RangeRequest) -> Result<(), OpError> {
         self.read(&request.key, &request.range_end)
     }
 
-    /// Who may not write a key may not make it end by its lease either.
+    /// Checks write permission for all keys of a lease, because ending the lease deletes them.
     ///
     /// # Errors
-    /// When a key of the lease may not be written.
+    /// Fails if a key of the lease may not be written.
     pub fn lease(&self, id: i64) -> Result<(), OpError> {
         if id == 0 || self.granted.is_none() && self.restriction.is_none() {
             return Ok(());
@@ -135,13 +135,13 @@ impl Rights<'_> {
     }
 
     /// # Errors
-    /// When a key of the lease may not be read.
+    /// Fails if a key of the lease may not be read.
     pub fn lease_keys(&self, id: i64) -> Result<(), OpError> {
         self.view.lease_keys(id)?.iter().try_for_each(|key| self.read(key, &Bytes::new()))
     }
 
     /// # Errors
-    /// When something in it is not allowed, whichever way it goes.
+    /// Fails if any part of the transaction, in either branch, is not permitted.
     pub fn txn(&self, request: &TxnRequest) -> Result<(), OpError> {
         for compare in &request.compare {
             self.read(&compare.key, &compare.range_end)?;
@@ -190,7 +190,7 @@ impl Rights<'_> {
     }
 }
 
-/// Whether ranges, sorted by where they start, together hold all of another.
+/// Returns whether the `granted` ranges, sorted by start key, together cover `wanted`.
 pub(crate) fn covers<'r>(granted: impl Iterator<Item = &'r KeyRange>, wanted: &KeyRange) -> bool {
     // Everything wanted before this is covered.
     let mut reached = wanted.start().clone();

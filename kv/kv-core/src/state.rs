@@ -27,20 +27,20 @@ use crate::{
 pub struct State {
     pub(crate) view: View,
     changes: Vec<Change>,
-    /// The transaction being applied: where its next write goes.
+    /// The position of the next write in the transaction being applied.
     pub(crate) next: At,
-    /// The space alarm is raised.
+    /// Whether the space alarm is raised.
     full: bool,
-    /// Nothing before this is left to sweep.
+    /// The key at which the next sweep starts. All earlier keys are swept.
     pub(crate) sweep_from: Bytes,
-    /// What the current operation wrote over, while it may have to be undone.
+    /// The values that the current operation overwrote, kept while it may still be rolled back.
     undo: Option<Vec<(Bytes, Option<Option<Bytes>>)>>,
     pub(crate) swept: u64,
     /// Bytes of the values and their keys in the active overlay, and in the sealed one.
     unstored: [usize; 2],
 }
 
-/// What an operation may change beside the overlay, and how much of the undo list was there before it.
+/// A rollback point: the state outside the overlay, and the length of the undo list.
 #[derive(Clone, Copy)]
 struct Savepoint {
     writes: usize,
@@ -54,10 +54,10 @@ struct Savepoint {
 }
 
 impl State {
-    /// Goes on from what is stored; an empty base is a fresh store.
+    /// Opens the state stored in `base`. An empty base gives a new store.
     ///
     /// # Errors
-    /// When the storage fails or holds something that is not ours.
+    /// Fails if the storage fails or holds data in an unknown format.
     pub fn open(base: Arc<dyn Backend>) -> io::Result<Self> {
         let number = |name: &str, fresh: i64| match base.get(&layout::meta(name))? {
             None => Ok(fresh),
@@ -72,10 +72,10 @@ impl State {
         Self::from_view(View { base, sealed, active, revision, compacted, live, auth })
     }
 
-    /// A state that continues from a view. Its changes do not reach the state that the view is of.
+    /// Creates an independent state from a view. Its changes do not affect the original state.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn from_view(view: View) -> io::Result<Self> {
         let full = is_full(&view)?;
         let next = At { main: view.revision + 1, sub: 0 };
@@ -91,7 +91,7 @@ impl State {
         })
     }
 
-    /// The state now. Stays as it is when the state moves on.
+    /// Returns a view of the current state. A clone of the view is unaffected by later writes.
     #[must_use]
     pub fn view(&self) -> &View {
         &self.view
@@ -100,8 +100,9 @@ impl State {
     /// Performs an operation. `time_ms` is the proposer's clock, milliseconds since 1970.
     ///
     /// # Errors
-    /// Only when the storage fails: the member must stop then. A refusal is a reply, and so is a panic: it
-    /// would happen on every member, at every start. A [`Backend`] must therefore report its own failures as errors.
+    /// Fails only if the storage fails, and the member must then stop. A rejection becomes a reply. So does a panic,
+    /// which would otherwise recur on every member at every start. A [`Backend`] must therefore report its own failures
+    /// as errors.
     pub fn apply(&mut self, op: Op, time_ms: i64) -> io::Result<Reply> {
         self.next = At { main: self.view.revision + 1, sub: 0 };
         let (caller, op) = match op.op {
@@ -158,7 +159,7 @@ impl State {
         }
     }
 
-    /// The changes since the last call, in order.
+    /// Returns the changes since the last call, in order.
     pub fn take_changes(&mut self) -> Vec<Change> {
         std::mem::take(&mut self.changes)
     }
@@ -168,8 +169,8 @@ impl State {
         self.set(layout::meta(name), value);
     }
 
-    /// Takes all changes since the last seal aside, to be stored by the caller; reads still see them. Until
-    /// [`State::stored`] is called another seal adds to these.
+    /// Seals the changes since the last seal and returns them for the caller to store. Reads still see them. Until
+    /// [`State::stored`] is called, another seal adds to the sealed changes.
     pub fn seal(&mut self) -> Overlay {
         for (name, value) in
             [(REVISION, self.view.revision), (COMPACTED, self.view.compacted), (LIVE, self.view.live)]
@@ -189,7 +190,7 @@ impl State {
         self.view.sealed.clone()
     }
 
-    /// The sealed changes are in this base now.
+    /// Switches to a new base that contains the sealed changes.
     pub fn stored(&mut self, base: Arc<dyn Backend>) {
         self.view.base = base;
         self.view.sealed = Overlay::new();
@@ -202,7 +203,7 @@ impl State {
         self.unstored.iter().sum()
     }
 
-    /// How many keys changed since the last seal.
+    /// Returns how many keys changed since the last seal.
     #[must_use]
     pub fn unsealed(&self) -> usize {
         self.view.active.len()
@@ -283,7 +284,7 @@ impl State {
         self.unstored = to.unstored;
     }
 
-    /// The revision that reads inside the current transaction see.
+    /// Returns the revision that reads inside the current transaction see.
     pub(crate) fn revision_within(&self) -> i64 {
         if self.next.sub > 0 { self.next.main } else { self.view.revision }
     }
@@ -374,12 +375,12 @@ impl State {
         self.keep(block, space, key, value, generation, before);
     }
 
-    /// Writes that a live key is gone.
+    /// Records the deletion of a live key.
     pub(crate) fn delete(&mut self, space: Space, key: Bytes, before: Generation) {
         self.delete_saying(space, key, Bytes::new(), before);
     }
 
-    /// Writes that a live key is gone, with something for history to keep.
+    /// Records the deletion of a live key, and keeps `saying` as its value in the history.
     pub(crate) fn delete_saying(&mut self, space: Space, key: Bytes, saying: Bytes, before: Generation) {
         let generation = Generation { at: self.next, created: 0, version: 0, lease: 0 };
         if before.lease != 0 {
@@ -424,7 +425,7 @@ impl State {
         }
     }
 
-    /// While the space alarm is raised nothing may grow.
+    /// Fails while the space alarm is raised, because no data may be added then.
     pub(crate) fn refuse_when_full(&self) -> Result<(), OpError> {
         if self.full { Err(ErrorKind::NoSpace.into()) } else { Ok(()) }
     }
@@ -460,10 +461,10 @@ fn is_full(view: &View) -> io::Result<bool> {
 }
 
 impl View {
-    /// The alarms that are raised.
+    /// Returns the alarms that are raised.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn alarms(&self) -> io::Result<Vec<AlarmMember>> {
         let mut alarms = Vec::new();
         for entry in self.scan(&[layout::ALARM], &[layout::ALARM + 1])? {

@@ -1,5 +1,5 @@
-//! Transactions: all conditions, of nested transactions too, are checked on the state before it, then the chosen
-//! operations run in order, in one revision, each seeing those before it.
+//! Transactions. All conditions, including nested ones, are evaluated on the state before the transaction. The chosen
+//! operations then run in order in one revision, and each sees the effects of earlier operations.
 
 use std::collections::VecDeque;
 
@@ -19,10 +19,10 @@ use crate::{
     layout::{Generation, Space},
 };
 
-/// What one transaction may read before it begins another range or comparison. Every member runs it, and a small request
-/// can name the whole store thousands of times.
+/// The number of bytes read after which a transaction may start no further range or comparison. Every member runs the
+/// transaction, and a small request can name the whole store thousands of times.
 const MAX_READ_BYTES: usize = 256 << 20;
-/// What a key counts that is only looked at, and a pair beside its key and value.
+/// The cost charged to a transaction's read budget for each key that it examines.
 const VISIT_BYTES: usize = 16;
 const PAIR_BYTES: usize = 96;
 
@@ -88,7 +88,7 @@ impl State {
 }
 
 impl View {
-    /// Whether a transaction would write nothing, whichever way it goes: it can then be answered from a view.
+    /// Returns whether neither branch of a transaction writes, so that it can be served from a view.
     #[must_use]
     pub fn only_reads(request: &TxnRequest) -> bool {
         let reads = |op: &RequestOp| match &op.request {
@@ -102,14 +102,14 @@ impl View {
     /// Answers a transaction that only reads.
     ///
     /// # Errors
-    /// As for a range; a write in it is refused as not capable.
+    /// Fails like a range request. A transaction that writes is rejected as "not capable".
     pub fn read_txn(&self, request: &TxnRequest) -> Result<TxnResponse, OpError> {
         let (mut path, mut budget) = (VecDeque::new(), Budget::default());
         choose(self, request, &mut path, &mut budget)?;
         self.read(request, &mut path, &mut budget)
     }
 
-    /// Whether the branches that would run on this state have a put.
+    /// Returns whether the branches that would run on this state have a put.
     pub(crate) fn would_put(&self, request: &TxnRequest) -> Result<bool, OpError> {
         let mut path = VecDeque::new();
         choose(self, request, &mut path, &mut Budget::default())?;
@@ -141,7 +141,7 @@ impl View {
     }
 }
 
-/// A nested reply's own header is empty, as etcd leaves it.
+/// Wraps the reply of a nested transaction, with an empty header as in etcd.
 fn nested_response(reply: TxnResponse) -> Response {
     Response::ResponseTxn(TxnResponse { header: Some(ResponseHeader::default()), ..reply })
 }
@@ -150,7 +150,7 @@ fn branch(request: &TxnRequest, succeeded: bool) -> &[RequestOp] {
     if succeeded { &request.success } else { &request.failure }
 }
 
-/// Decides every transaction on the way, outermost first, in the order they will run.
+/// Chooses the branch of each transaction that will run, in execution order and outermost first.
 fn choose(
     view: &View,
     request: &TxnRequest,

@@ -1,4 +1,4 @@
-//! etcd's first API: a tree of directories and values, as writes and reads on the state. Answers are its JSON.
+//! etcd's v2 API: a tree of directories and values in the state. Responses are v2's JSON.
 //!
 //! A node is a key of [`Space::V2`] whose name is its path (see `node` for what is stored with it). So v2 shares v3's
 //! revisions (they are its indices), log, snapshots and history. Expiry is proposed by the leader; the clock here is
@@ -51,7 +51,7 @@ impl From<io::Error> for Error {
     }
 }
 
-/// Brings a path to its one form: a leading slash, no empty, `.` or `..` parts, no trailing slash.
+/// Normalises a path: a leading slash, no empty, `.` or `..` components, and no trailing slash.
 #[must_use]
 pub fn clean(path: &str) -> String {
     let mut parts = Vec::new();
@@ -67,13 +67,14 @@ pub fn clean(path: &str) -> String {
     format!("/{}", parts.join("/"))
 }
 
-/// The most names in the path of a new node. Each directory above it is stored with its whole path.
+/// The maximum number of components in a new node's path. It is limited because each parent directory is stored with
+/// its whole path.
 pub const MAX_DEPTH: usize = 256;
 
 /// Refuses to write a node that is too deep. Any node may be deleted.
 ///
 /// # Errors
-/// When it is.
+/// Fails if the request would write a node whose path is too deep.
 pub fn check_depth(request: &V2Request) -> Result<(), KeyError> {
     let depth = clean(&request.path).matches('/').count();
     let depth = match request.action() {
@@ -87,10 +88,10 @@ pub fn check_depth(request: &V2Request) -> Result<(), KeyError> {
     Ok(())
 }
 
-/// Makes a change; answers the JSON of it.
+/// Applies a change to the tree and returns the JSON response.
 ///
 /// # Errors
-/// When the tree refuses, or the storage fails.
+/// Fails if the tree refuses, or the storage fails.
 pub fn apply(state: &mut State, request: &V2Request, now_ms: i64) -> Result<String, Error> {
     let path = clean(&request.path);
     let compares = request.prev_value.is_some() || request.prev_index != 0;
@@ -225,7 +226,7 @@ struct New {
     value: Bytes,
 }
 
-/// Writes a node that was not there, or takes the place of one: its creation index is new.
+/// Creates or replaces a node, with a new creation index.
 fn put_new(
     state: &mut State,
     path: &str,
@@ -245,7 +246,7 @@ fn put_new(
     node
 }
 
-/// Writes a node anew; answers it as its change is reported. A directory itself keeps its index.
+/// Updates an existing node, and returns the node as the response shows it. A directory keeps its index.
 fn rewrite(
     state: &mut State,
     node: &Node,
@@ -270,7 +271,7 @@ fn write(state: &mut State, node: &Node, before: Option<Generation>, why: Cause)
     }
 }
 
-/// Forgets when a node was to expire.
+/// Cancels a node's expiry.
 fn unschedule(state: &mut State, path: &str, before: Generation) {
     if let Ok(record) = state.view.record(before.at) {
         let node = Node::decode(path, &record.value, 0, 0);
@@ -299,19 +300,19 @@ impl State {
 }
 
 impl View {
-    /// The record of the first API's users and roles, whose form is the server's business; empty at first.
+    /// Returns the record of v2 users and roles, which is initially empty. The server defines its format.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn v2_auth(&self) -> io::Result<Bytes> {
         Ok(self.meta(AUTH)?.unwrap_or_default())
     }
 }
 
-/// The first node due at `now_ms`, for the leader to propose its expiry.
+/// Returns the first node due at `now_ms`, for the leader to propose its expiry.
 ///
 /// # Errors
-/// When the storage fails.
+/// Fails if the storage fails.
 pub fn due(view: &View, now_ms: i64) -> io::Result<Option<String>> {
     let start = crate::layout::meta(EXPIRY);
     let end = crate::layout::meta(&format!("{EXPIRY}{now_ms:016x}"));
@@ -399,7 +400,7 @@ fn below(view: &View, path: &str) -> io::Result<impl Iterator<Item = (Bytes, Gen
 /// unless asked for by name. Children come sorted.
 ///
 /// # Errors
-/// When there is no such node, or the storage fails.
+/// Fails if there is no such node, or the storage fails.
 pub fn get(view: &View, path: &str, recursive: bool, now_ms: i64) -> Result<String, Error> {
     let path = clean(path);
     let node = if path == "/" { Node::root() } else { Node::find(view, &path)?.0 };
@@ -408,10 +409,10 @@ pub fn get(view: &View, path: &str, recursive: bool, now_ms: i64) -> Result<Stri
     Ok(listing::answer(&node, &below, recursive, now_ms))
 }
 
-/// All nodes below a directory, hidden ones too, in the order of their paths.
+/// Returns all nodes below a directory, hidden ones too, in the order of their paths.
 ///
 /// # Errors
-/// When the storage fails.
+/// Fails if the storage fails.
 pub fn descendants(view: &View, path: &str) -> io::Result<Vec<Node>> {
     let mut nodes = Vec::new();
     for (path, generation) in below(view, path)? {

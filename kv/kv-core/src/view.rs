@@ -19,7 +19,7 @@ pub struct View {
     pub(crate) base: Arc<dyn Backend>,
     /// Changes being stored by the caller, newer than the base.
     pub(crate) sealed: Overlay,
-    /// Changes since then.
+    /// The changes since the last seal.
     pub(crate) active: Overlay,
     pub(crate) revision: i64,
     pub(crate) compacted: i64,
@@ -28,33 +28,33 @@ pub struct View {
 }
 
 impl View {
-    /// The newest revision in this view. A fresh store is at 1.
+    /// Returns the newest revision in this view. A fresh store is at 1.
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.revision
     }
 
-    /// Reads before this revision are refused; 0 when never compacted.
+    /// Returns the revision below which reads are rejected, or 0 if history was never compacted.
     #[must_use]
     pub fn compacted(&self) -> i64 {
         self.compacted
     }
 
-    /// Bytes that live keys and kept history take, counted against the quota.
+    /// Returns the bytes that live keys and kept history take, counted against the quota.
     #[must_use]
     pub fn live_bytes(&self) -> i64 {
         self.live
     }
 
-    /// A value of the state itself, kept by the caller (the applied log position, for one).
+    /// Returns a metadata value that the state's owner stored, such as the applied log position.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn meta(&self, name: &str) -> io::Result<Option<Bytes>> {
         self.get(&layout::meta(name))
     }
 
-    /// Adds values of the state itself to this view only: what a snapshot must say of where it ends.
+    /// Adds metadata to this view only, so that a snapshot can record the log position at which it ends.
     pub fn annotate<'n>(&mut self, values: impl IntoIterator<Item = (&'n str, Bytes)>) {
         let own = [("revision", self.revision), ("compacted", self.compacted), ("live", self.live)];
         let own = own.map(|(name, value)| (name, Bytes::copy_from_slice(&value.to_be_bytes())));
@@ -66,15 +66,15 @@ impl View {
     /// Everything in this view as flat pairs: a snapshot.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn pairs(&self) -> io::Result<impl Iterator<Item = io::Result<(Bytes, Bytes)>> + '_> {
         self.scan(&[], &[0xff])
     }
 
-    /// Visits what [`View::pairs`] has, without copying it.
+    /// Visits the pairs that [`View::pairs`] would return, without copying them.
     ///
     /// # Errors
-    /// When the storage or `visit` fails.
+    /// Fails if the storage or `visit` fails.
     pub fn each_pair(&self, visit: &mut Visit<'_>) -> io::Result<()> {
         let mut changes = self.sealed.clone();
         for (key, value) in &self.active {
@@ -121,19 +121,19 @@ impl View {
         Ok(Box::new(Merged::new(above(&self.active, start, end), merged)))
     }
 
-    /// The newest generation of a live key.
+    /// Returns the newest generation of a live key.
     pub(crate) fn current(&self, space: Space, key: &[u8]) -> io::Result<Option<Generation>> {
         self.get(&layout::current(space, key))?.map(|bytes| Generation::decode(&bytes)).transpose()
     }
 
-    /// The record of a write that is known to be kept.
+    /// Returns the record of a write that is known to be kept.
     pub(crate) fn record(&self, at: At) -> io::Result<Record> {
         let bytes =
             self.get(&layout::record(at))?.ok_or_else(|| layout::damaged("index: a write is missing"))?;
         Record::decode(at, &bytes)
     }
 
-    /// The pair written then, if it is still kept and was no deletion.
+    /// Returns the pair written at `at`, unless it was compacted or the write was a deletion.
     pub(crate) fn pair_at(&self, at: At) -> io::Result<Option<KeyValue>> {
         let Some(bytes) = self.get(&layout::record(at))? else { return Ok(None) };
         let record = Record::decode(at, &bytes)?;

@@ -1,5 +1,5 @@
-//! The state against a model that keeps a whole copy of the world per revision: random operations, old reads,
-//! compaction with partial sweeps, and flushes to a base in between.
+//! Compares the state with a model that keeps a full copy of the data for each revision. Runs random operations, reads
+//! at old revisions, compactions with partial sweeps, and flushes.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -20,7 +20,7 @@ use proptest::prelude::*;
 
 type World = BTreeMap<Bytes, KeyValue>;
 
-/// Every revision's world, kept whole.
+/// A reference model with a full copy of the data at every revision.
 struct Model {
     worlds: Vec<World>,
     leases: BTreeMap<i64, ()>,
@@ -251,7 +251,7 @@ impl Pair {
         }
     }
 
-    /// The index finds what a read of all history finds.
+    /// Checks that an index lookup finds the same changes as a full scan of history.
     fn check_history_of_keys(&self, view: &View) {
         use kv_api::KeyRange::{From, Half, One};
         for first in [self.model.compacted.max(1), view.revision()] {
@@ -270,7 +270,7 @@ impl Pair {
         }
     }
 
-    /// Replaying the kept history on the oldest kept world gives the newest.
+    /// Checks that replaying the retained history on the oldest retained state yields the newest state.
     fn check_history(&self, view: &View) {
         let first = self.model.compacted.max(1);
         let mut world = self.model.worlds[first as usize].clone();

@@ -1,4 +1,4 @@
-//! How machines find each other: one URL, five kinds of place.
+//! Discovers machines through a URL that names one of five kinds of source.
 //!
 //! - `nodes://a:1,b:[2:4]`: these, ranges written out
 //! - `file:///path`: one entry or range a line, `#` comments; read again at every look
@@ -6,9 +6,9 @@
 //!   `token://ID` the service is the one given as default
 //! - `etcd://HOST,HOST/PREFIX`: keys under a prefix of an etcd or kvd
 //!
-//! [`Source::parse`] understands a URL, [`Source::entries`] looks, [`Source::register`] adds oneself. [`Service`] is a
-//! token service of one's own. How a kvd
-//! bootstraps its own cluster over the v2 discovery protocol is in `kvd` itself. `consul://` and `zk://` are refused.
+//! [`Source::parse`] parses a URL, [`Source::entries`] lists the members, and [`Source::register`] adds a member.
+//! [`Service`] is a self-hosted token service. kvd's own bootstrap over the v2 discovery protocol is in `kv-bootstrap`.
+//! `consul://` and `zk://` are rejected.
 
 mod pattern;
 mod registry;

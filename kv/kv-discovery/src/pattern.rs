@@ -1,16 +1,16 @@
-//! Ranges in addresses: `10.0.0.[1:3]:2375` is three of them. Only text.
+//! Expands ranges in addresses, without any I/O. For example, `10.0.0.[1:3]:2375` means three addresses.
 
-/// A range that makes no sense.
+/// An invalid range in an address.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("`{0}`: a range is written [FIRST:LAST], with FIRST not above LAST and at most 4096 in all")]
 pub struct PatternError(pub String);
 
 const MAX_ADDRESSES: usize = 4096;
 
-/// Writes an address out, if it holds ranges.
+/// Expands the ranges in an address into a list of addresses.
 ///
 /// # Errors
-/// When a range is malformed or too large.
+/// Fails if a range is malformed or too large.
 pub fn expand(pattern: &str) -> Result<Vec<String>, PatternError> {
     let bad = || PatternError(pattern.to_owned());
     let mut done = vec![String::new()];

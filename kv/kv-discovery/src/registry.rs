@@ -1,24 +1,24 @@
-//! The tokens that a service keeps: who is registered under each, and which cluster size it is for.
-//! Only values; time comes in as seconds.
+//! A token service's data: each token's registrations and cluster size. This module does no I/O, and callers pass the
+//! time in seconds.
 //!
-//! One token serves two protocols. CoreOS's discovery: `_config/size` says how many found a cluster,
-//! each registers once under its member id, in an order that all see. Docker's swarm: a list of
-//! `HOST:PORT`, where each entry is forgotten unless it is registered again in time.
+//! A token serves two protocols. In CoreOS's discovery, `_config/size` is the number of initial members, and each
+//! member registers once under its ID, in an order that all members see. In Docker's swarm, a token lists `HOST:PORT`
+//! entries, which expire unless they are registered again.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Tokens are forgotten after so many seconds.
+/// The lifetime of a token in seconds.
 const TOKEN_LIFE: u64 = 7 * 24 * 3600;
-/// Docker's agents come back every 60 seconds.
+/// The lifetime of a swarm entry in seconds. Docker's agents register again every 60 seconds.
 pub(crate) const ENTRY_LIFE: u64 = 180;
 const MAX_TOKENS: usize = 10_000;
 const MAX_ENTRIES: usize = 1_000;
 /// Largest cluster that can be bootstrapped at once, as at etcd's own service.
 const MAX_MEMBERS: usize = 64;
 
-/// All tokens.
+/// All tokens of a service, with their registrations.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Registry {
     index: u64,
@@ -30,41 +30,41 @@ struct Token {
     made: u64,
     size: Option<usize>,
     members: BTreeMap<String, InitialMember>,
-    /// Entry to the second when it is forgotten; 0 is never.
+    /// Each swarm entry's expiry time in seconds. 0 means never.
     entries: BTreeMap<String, u64>,
 }
 
 /// An initial member of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InitialMember {
-    /// `NAME=URL,…`
+    /// The member's peer URLs, as `NAME=URL,…`.
     pub value: String,
-    /// When it came, as a number that grows.
+    /// The index of the registration. Later registrations have higher indices.
     pub created: u64,
 }
 
-/// Why a registry does not do something.
+/// Why a registry operation failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RegistryError {
     /// There is no such token or key.
     #[error("Key not found")]
     NotFound,
-    /// It is there already.
+    /// The key already exists.
     #[error("Key already exists")]
     Exists,
-    /// More than a registry keeps.
+    /// A capacity limit of the registry is reached.
     #[error("this service keeps no more")]
     Full,
-    /// Not a size, an entry or a value.
+    /// The size, entry or value is invalid.
     #[error("the value is not valid")]
     Value,
 }
 
 impl Registry {
-    /// Keeps a new token; `size` is how many found a cluster with it.
+    /// Adds a token. `size` is the number of initial members of its cluster.
     ///
     /// # Errors
-    /// Too many tokens, or a size that no cluster has.
+    /// Fails if there are too many tokens or the size is invalid.
     pub fn create(&mut self, token: String, size: Option<usize>, now: u64) -> Result<(), RegistryError> {
         self.tokens.retain(|_, token| token.made + TOKEN_LIFE > now);
         if self.tokens.len() >= MAX_TOKENS {
@@ -77,18 +77,18 @@ impl Registry {
         Ok(())
     }
 
-    /// How many found a cluster with this token.
+    /// Returns the number of initial members of this token's cluster.
     ///
     /// # Errors
-    /// No such token, or it has no size.
+    /// Fails if the token is unknown or has no size.
     pub fn size(&self, token: &str) -> Result<usize, RegistryError> {
         self.tokens.get(token).and_then(|token| token.size).ok_or(RegistryError::NotFound)
     }
 
-    /// Says how many found a cluster, unless that was said before.
+    /// Sets the number of initial members of this token's cluster, which can be done only once.
     ///
     /// # Errors
-    /// It was, or there is no such token, or no such size.
+    /// Fails if the size is already set, the token is unknown, or the size is invalid.
     pub fn set_size(&mut self, token: &str, size: usize) -> Result<(), RegistryError> {
         let token = self.tokens.get_mut(token).ok_or(RegistryError::NotFound)?;
         match token.size {
@@ -101,10 +101,10 @@ impl Registry {
         }
     }
 
-    /// Registers an initial member; the answer reports its place in the order.
+    /// Registers an initial member. The result includes its position in the order of registration.
     ///
     /// # Errors
-    /// It is registered already, or there is no such token, or it is not an initial member.
+    /// Fails if the member is already registered, the token is unknown, or the registration is invalid.
     pub fn add_initial_member(
         &mut self,
         token: &str,
@@ -136,7 +136,7 @@ impl Registry {
     /// Initial members of a token by member id.
     ///
     /// # Errors
-    /// No such token.
+    /// Fails if the token is unknown.
     pub fn initial_members(&self, token: &str) -> Result<&BTreeMap<String, InitialMember>, RegistryError> {
         self.tokens.get(token).map(|token| &token.members).ok_or(RegistryError::NotFound)
     }
@@ -147,7 +147,7 @@ impl Registry {
         self.initial_members(token)
     }
 
-    /// A number that grows with every initial member.
+    /// Returns a number that grows with every initial member.
     #[must_use]
     pub fn index(&self) -> u64 {
         self.index
@@ -156,7 +156,7 @@ impl Registry {
     /// Lists an entry for `life` seconds, or for as long as the token lives when that is 0.
     ///
     /// # Errors
-    /// No such token, no entry, or too many.
+    /// Fails if the token is unknown, the entry is invalid, or there are too many entries.
     pub fn list(&mut self, token: &str, entry: &str, life: u64, now: u64) -> Result<(), RegistryError> {
         let token = self.tokens.get_mut(token).ok_or(RegistryError::NotFound)?;
         token.entries.retain(|_, until| *until == 0 || *until > now);
@@ -176,16 +176,16 @@ impl Registry {
     /// Takes an entry off the list.
     ///
     /// # Errors
-    /// It is not there.
+    /// Fails if the entry is not listed.
     pub fn unlist(&mut self, token: &str, entry: &str) -> Result<(), RegistryError> {
         let token = self.tokens.get_mut(token).ok_or(RegistryError::NotFound)?;
         token.entries.remove(entry).map(drop).ok_or(RegistryError::NotFound)
     }
 
-    /// Who is listed now.
+    /// Returns the token's unexpired entries.
     ///
     /// # Errors
-    /// No such token.
+    /// Fails if the token is unknown.
     pub fn listed(&self, token: &str, now: u64) -> Result<Vec<&str>, RegistryError> {
         let token = self.tokens.get(token).ok_or(RegistryError::NotFound)?;
         let live = token.entries.iter().filter(|(_, until)| **until == 0 || **until > now);
@@ -195,7 +195,7 @@ impl Registry {
     /// Forgets a token with everything under it.
     ///
     /// # Errors
-    /// There is no such token.
+    /// Fails if the token is unknown.
     pub fn remove(&mut self, token: &str) -> Result<(), RegistryError> {
         self.tokens.remove(token).map(drop).ok_or(RegistryError::NotFound)
     }

@@ -6,7 +6,7 @@
 //!   waits for the next initial member
 //! - `POST /v1/clusters` answers a new token; `POST` an entry to `/v1/clusters/TOKEN`, `GET` them
 //!
-//! It holds no secrets, and knowing a token is the only right there is.
+//! The service holds no secrets. Knowing a token is the only authorization.
 
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -29,17 +29,17 @@ use crate::registry::{ENTRY_LIFE, Registry, RegistryError};
 
 const MAX_BODY: usize = 8 * 1024;
 const HEADER_LIMIT: Duration = Duration::from_secs(10);
-/// A client that waits asks again after this.
+/// The maximum duration of a long poll, after which the client repeats its request.
 const WAIT: Duration = Duration::from_secs(60);
-/// Connections at once; more wait in the kernel's queue.
+/// The maximum number of concurrent connections. Further connections wait in the kernel's queue.
 const MAX_CONNECTIONS: usize = 512;
 
 /// A token service.
 pub struct Service {
     registry: Mutex<Registry>,
-    /// Grows with every initial member.
+    /// The registry's index, which grows with each registered initial member.
     index: watch::Sender<u64>,
-    /// Where tokens outlive the service, if anywhere.
+    /// The file in which tokens are persisted, if any.
     kept: Option<PathBuf>,
 }
 
@@ -54,7 +54,7 @@ enum ChangeError {
 }
 
 impl ChangeError {
-    /// Each protocol has its own form of a rejection.
+    /// Converts the error to a response. `reject` formats a registry error for the protocol in use.
     fn answer(self, reject: impl FnOnce(RegistryError) -> Answer) -> Answer {
         match self {
             Self::Rejected(rejection) => reject(rejection),
@@ -64,7 +64,7 @@ impl ChangeError {
 }
 
 impl Service {
-    /// With the tokens kept in that file, if it is there.
+    /// Creates a service, and loads its tokens from the file `kept` if that exists.
     #[must_use]
     pub fn new(kept: Option<PathBuf>) -> Self {
         let read = kept.as_deref().and_then(|path| std::fs::read(path).ok());
@@ -73,7 +73,7 @@ impl Service {
         Self { registry: Mutex::new(registry), index, kept }
     }
 
-    /// Serves until it is dropped.
+    /// Serves requests until the future is dropped.
     pub async fn serve(self: Arc<Self>, listener: TcpListener) {
         let limit = connection_limit::Limit::new("discovery", MAX_CONNECTIONS);
         let connection = move |stream: TcpStream, _| {
@@ -212,7 +212,7 @@ impl Service {
         }
     }
 
-    /// The first initial member after `waitIndex`, as soon as there is one.
+    /// Waits for the first initial member that registered after `waitIndex`.
     async fn wait(&self, token: &str, query: &str) -> Answer {
         let after = field(query, "waitIndex").and_then(|index| index.parse().ok()).unwrap_or(self.now() + 1);
         let mut index = self.index.subscribe();
@@ -250,7 +250,7 @@ impl Service {
         *self.index.borrow()
     }
 
-    /// A change takes effect, and is acknowledged, only once it is on disk.
+    /// Changes the registry. The change takes effect and is acknowledged only once it is on disk.
     fn change<T>(
         &self,
         work: impl FnOnce(&mut Registry) -> Result<T, RegistryError>,
@@ -314,7 +314,7 @@ fn reply(status: StatusCode, value: &Value, index: u64) -> Answer {
     answer
 }
 
-/// A field of a query or a form.
+/// Returns a field of a query or a form.
 fn field(form: &str, name: &str) -> Option<String> {
     let pair = form.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))?;
     let mut bytes = pair.bytes();

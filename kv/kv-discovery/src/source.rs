@@ -1,4 +1,4 @@
-//! A place where members are listed.
+//! The sources from which members are discovered.
 
 use std::{io, path::PathBuf, time::Duration};
 
@@ -58,10 +58,10 @@ pub enum DiscoveryError {
 }
 
 impl Source {
-    /// Understands a URL. `default_service` (such as `http://10.0.0.1:2379`) is asked when a token names none.
+    /// Parses a discovery URL. A token without a service uses `default_service`, such as `http://10.0.0.1:2379`.
     ///
     /// # Errors
-    /// When it is none, or of a kind that is not supported.
+    /// Fails if the URL is invalid or its scheme is not supported.
     pub fn parse(url: &str, default_service: Option<&str>) -> Result<Self, DiscoveryError> {
         let bad = || DiscoveryError::Url(url.to_owned());
         let (scheme, rest) = url.split_once("://").ok_or_else(bad)?;
@@ -100,10 +100,10 @@ impl Source {
         }
     }
 
-    /// The members listed now, without repeats.
+    /// Returns the members listed now, without repeats.
     ///
     /// # Errors
-    /// When the place cannot be looked at.
+    /// Fails if the source cannot be read.
     pub async fn entries(&self) -> Result<Vec<String>, DiscoveryError> {
         let mut entries = match self {
             Self::Nodes(nodes) => nodes.clone(),
@@ -127,11 +127,11 @@ impl Source {
         Ok(entries)
     }
 
-    /// Lists a member, for about `ttl` where the place forgets by itself; of our own token service 0
-    /// asks not to forget.
+    /// Registers a member, for about `ttl` if the source expires entries. With our own token service, a `ttl` of 0
+    /// disables expiry.
     ///
     /// # Errors
-    /// When the place does not take it.
+    /// Fails if the source does not accept the entry.
     pub async fn register(&self, entry: &str, ttl: Duration) -> Result<(), DiscoveryError> {
         match self {
             Self::Nodes(_) => Err(DiscoveryError::ReadOnly("list of nodes")),
@@ -149,10 +149,10 @@ impl Source {
         }
     }
 
-    /// Makes a new token at a service; answers its id.
+    /// Creates a token at a service and returns its ID.
     ///
     /// # Errors
-    /// When the service does not answer.
+    /// Fails if the service does not answer.
     pub async fn new_token(service: &str) -> Result<String, DiscoveryError> {
         let text =
             send_request(Method::POST, &format!("{}/v1/clusters", service.trim_end_matches('/')), None)
@@ -161,7 +161,7 @@ impl Source {
     }
 }
 
-/// libkv's place for a swarm's nodes.
+/// Returns the key under which libkv stores a swarm node.
 fn key(prefix: &str, entry: &str) -> String {
     let prefix = prefix.trim_matches('/');
     let separator = if prefix.is_empty() { "" } else { "/" };

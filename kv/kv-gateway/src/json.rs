@@ -1,4 +1,4 @@
-//! From the JSON of requests to gRPC messages.
+//! Converts JSON requests to gRPC messages.
 
 use base64::{
     Engine as _, alphabet,
@@ -13,7 +13,7 @@ use tonic::Status;
 
 use super::Messages;
 
-/// As lenient as Go's decoder.
+/// A base64 decoder that is as lenient as Go's.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::STANDARD,
     GeneralPurposeConfig::new()
@@ -21,7 +21,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// The first JSON value of a text as a gRPC frame; no text is an empty message.
+/// Encodes the first JSON value in `text` as a gRPC frame. Empty text yields an empty message.
 pub(super) fn frame(text: &[u8], kind: &MessageDescriptor) -> Result<Bytes, Status> {
     let text = String::from_utf8_lossy(text);
     let reader = || serde_json::Deserializer::from_str(if text.trim().is_empty() { "{}" } else { &text });
@@ -66,7 +66,7 @@ fn normalize_base64(value: &mut Value, kind: &Kind) {
     }
 }
 
-/// The objects of a text that arrives in pieces, each of at most `max_bytes`.
+/// Splits a streamed body into JSON objects of at most `max_bytes` each.
 pub(super) fn messages(
     text: BoxStream<'static, Result<Bytes, Status>>,
     kind: MessageDescriptor,
@@ -106,7 +106,7 @@ struct Splitter {
 }
 
 impl Splitter {
-    /// The next whole object; or all that is held, if no object begins there.
+    /// Returns the next complete object, or the whole buffer if it does not start with an object.
     fn next(&mut self) -> Option<BytesMut> {
         if self.depth == 0 {
             let blanks = self.held.len() - self.held.trim_ascii_start().len();
@@ -133,7 +133,7 @@ impl Splitter {
     }
 }
 
-/// What is wrong with a body, in the words that etcd's users know where there are some.
+/// Describes a JSON error, in etcd's wording where etcd has an equivalent.
 fn complaint(error: &serde_json::Error) -> String {
     let text = error.to_string();
     if error.is_eof() {

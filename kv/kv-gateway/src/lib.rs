@@ -34,14 +34,14 @@ use metadata::Metadata;
 const DEADLINE_EXCEEDED: &str = "context deadline exceeded";
 const PLAIN: &str = "text/plain; charset=utf-8";
 
-/// Calls services for who speaks JSON.
+/// Translates JSON requests into calls of the gRPC services.
 pub struct Gateway {
     services: Services,
-    /// Read when first needed: most members never see JSON.
+    /// The method descriptors, loaded on first use because most members never receive JSON.
     methods: OnceLock<HashMap<&'static str, MethodDescriptor>>,
-    /// Clients of the gateway share what one connection may ask at a time.
+    /// The limit on concurrent calls. All gateway clients share the limit of a single connection.
     turns: Arc<Semaphore>,
-    /// Of the JSON of one message.
+    /// The maximum size of one JSON message.
     max_bytes: usize,
     cors: Option<Allowed>,
 }
@@ -144,7 +144,7 @@ impl Gateway {
     }
 }
 
-/// The result, unless the deadline comes first.
+/// Awaits `work`, or returns `None` if the deadline passes first.
 async fn until<T>(deadline: Option<Instant>, work: impl Future<Output = T>) -> Option<T> {
     match deadline {
         Some(deadline) => tokio::time::timeout_at(deadline, work).await.ok(),
@@ -172,8 +172,8 @@ async fn one(response: Response<Body>, output: &MessageDescriptor) -> Response<B
     }
 }
 
-/// Each message as one line. A call that fails before its first message answers with the failure's status; later, the
-/// failure is the last line.
+/// Streams a response with one message per line. An error before the first message sets the HTTP status. A later error
+/// becomes the last line.
 async fn stream(
     response: Response<Body>,
     output: MessageDescriptor,
@@ -300,7 +300,7 @@ fn http_status(code: i32) -> StatusCode {
     }
 }
 
-/// A failure's JSON, its fields in the order that scripts look for.
+/// Returns a failure's JSON, its fields in the order that scripts look for.
 fn failure(status: StatusCode, code: i32, message: &str) -> Response<Body> {
     let message = json!(message);
     reply(
@@ -310,7 +310,7 @@ fn failure(status: StatusCode, code: i32, message: &str) -> Response<Body> {
     )
 }
 
-/// The same inside a stream, where it has other names.
+/// Formats an error as a line of a stream, which has other field names than an ordinary error response.
 fn stream_failure(code: i32, message: &str) -> String {
     let (message, status) = (json!(message), http_status(code));
     let (number, reason) = (status.as_u16(), json!(status.canonical_reason().unwrap_or_default()));

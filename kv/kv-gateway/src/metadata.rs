@@ -1,4 +1,4 @@
-//! What the headers of an HTTP request mean for the gRPC call that it stands for.
+//! Converts HTTP request headers to gRPC metadata.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub(super) struct Metadata {
 }
 
 impl Metadata {
-    /// `Authorization` and each `Grpc-Metadata-NAME` are passed on. The error says which header is not valid.
+    /// Extracts `Authorization` and each `Grpc-Metadata-NAME` header. The error names an invalid header.
     pub(super) fn of<B>(request: &Request<B>, is_websocket: bool) -> Result<Self, String> {
         let sent = request.headers();
         let mut headers = HeaderMap::new();
@@ -61,7 +61,8 @@ impl Metadata {
     }
 }
 
-/// A page cannot set headers on a WebSocket: it names the protocols `Bearer, TOKEN`, or has the cookie `token`.
+/// Reads a token from the WebSocket protocols `Bearer, TOKEN` or the cookie `token`, because a web page cannot set
+/// headers on a WebSocket.
 fn browser_token(headers: &HeaderMap) -> Option<HeaderValue> {
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let protocol = text(SEC_WEBSOCKET_PROTOCOL).and_then(|names| names.strip_prefix("Bearer,"));
@@ -69,7 +70,7 @@ fn browser_token(headers: &HeaderMap) -> Option<HeaderValue> {
     protocol.or_else(cookie)?.trim().parse().ok()
 }
 
-/// A number and a unit, as gRPC writes timeouts.
+/// Parses a gRPC timeout, which is a number and a unit.
 fn timeout(text: &str) -> Option<Duration> {
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let unit = match unit {

@@ -23,13 +23,14 @@ const MAX_FRAME: usize = 16 << 10;
 
 enum Position {
     Start,
-    /// So many bytes before the next frame.
+    /// The number of bytes that remain before the next frame.
     Frames(usize),
     NotHttp2,
 }
 
 impl Position {
-    /// Corrects the next bytes, and returns how many may pass. The rest must come again, with what follows it.
+    /// Corrects the next bytes, and returns how many may be passed on. The caller must supply the remaining bytes again
+    /// with the next input.
     fn advance(&mut self, bytes: &mut [u8]) -> usize {
         let mut next = match *self {
             Self::Frames(left) => left,
@@ -55,13 +56,13 @@ impl Position {
     }
 }
 
-/// A connection, with that one correction.
+/// A connection on which an invalid `:authority` is replaced.
 pub(crate) struct Corrected<S> {
     inner: S,
     position: Position,
-    /// Read from `inner` and not passed on yet.
+    /// The bytes read from `inner` but not yet passed on.
     held: Vec<u8>,
-    /// How many of those may pass.
+    /// The number of bytes in `held` that may be passed on.
     ready: usize,
 }
 

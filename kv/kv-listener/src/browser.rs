@@ -1,12 +1,12 @@
-//! What keeps a browser's user safe: which other sites' pages may read answers, and which names a request may be
-//! addressed to. A page can point a name of its own at this member's address, but cannot change the name.
+//! Protects browser users with CORS and an allow-list of host names. A page can point its own DNS name at this member's
+//! address, but cannot change the name in its requests.
 
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use kv_config::Allowed;
 
 use crate::{Body, PLAIN, reply};
 
-/// The origin to name in the answer, if pages of the request's may read it.
+/// Returns the origin to allow in the response, if the request's origin may read responses.
 pub fn allowed_origin(headers: &HeaderMap, cors: &Option<Allowed>) -> Option<HeaderValue> {
     let origin = headers.get(header::ORIGIN);
     match cors.as_ref()? {
@@ -15,8 +15,8 @@ pub fn allowed_origin(headers: &HeaderMap, cors: &Option<Allowed>) -> Option<Hea
     }
 }
 
-/// Whether a request comes from a program, from this site or from one that is allowed. Browsers do not check that
-/// themselves before they open a WebSocket.
+/// Returns whether a request comes from a program, from this site or from one that is allowed. Browsers do not check
+/// that themselves before they open a WebSocket.
 pub fn may_connect(headers: &HeaderMap, cors: &Option<Allowed>) -> bool {
     let Some(origin) = headers.get(header::ORIGIN) else { return true };
     let site = origin
@@ -28,7 +28,7 @@ pub fn may_connect(headers: &HeaderMap, cors: &Option<Allowed>) -> bool {
     is_own || allowed_origin(headers, cors).is_some()
 }
 
-/// Says in an answer that pages of this origin may read it.
+/// Adds the CORS headers that let pages of this origin read the response.
 pub fn allow(mut response: Response<Body>, origin: Option<HeaderValue>) -> Response<Body> {
     if let Some(origin) = origin {
         let headers = response.headers_mut();
@@ -41,7 +41,7 @@ pub fn allow(mut response: Response<Body>, origin: Option<HeaderValue>) -> Respo
     response
 }
 
-/// The answer to a request for a host that is not known here.
+/// Returns an error response if the request's host is not allowed.
 pub fn check_host<B>(request: &Request<B>, hosts: &Allowed) -> Option<Response<Body>> {
     let named = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
     let authority =

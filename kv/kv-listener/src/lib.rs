@@ -1,4 +1,5 @@
-//! Ports. Each takes gRPC and plain HTTP, over HTTP/1 and HTTP/2, with or without TLS, or a unix socket.
+//! Listeners on TCP ports and unix sockets. Each accepts gRPC and plain HTTP, over HTTP/1 and HTTP/2, with or without
+//! TLS.
 
 mod authority;
 pub mod browser;
@@ -39,7 +40,7 @@ use tokio::{
 pub use replies::{PLAIN, method_not_allowed, not_found, reply, too_large};
 pub use upgrade::Upgrade;
 
-/// Connections of clients to one process, and of members.
+/// The maximum number of client connections to one process.
 pub const MAX_CLIENTS: usize = 60_000;
 pub const MAX_PEERS: usize = 4096;
 
@@ -50,44 +51,44 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const HANDSHAKE: Duration = Duration::from_secs(10);
 /// The type of the record that each TLS connection begins with.
 const HANDSHAKE_RECORD: u8 = 22;
-/// Calls that a client may cancel before they are begun, until its connection is closed for it. `Yielding` begins them
-/// late, and a client with hundreds of watches cancels them together.
+/// The number of calls that a client may cancel before they start, beyond which its connection is closed. `Yielding`
+/// starts calls late, and a client with hundreds of watches cancels them together.
 const CANCELLED_EARLY: usize = 1000;
 
-/// Members send a snapshot in frames of this size: each frame takes a system call on either side.
+/// The frame size for snapshots between members. It is large because each frame costs a system call on both sides.
 const PEER_FRAME: u32 = 512 << 10;
 
-/// Of each connection.
+/// The size of each connection's write buffer.
 const WRITE_BUFFER: usize = 4 * 1024;
 
-/// A reply's body, whatever made it.
+/// A type-erased response body.
 pub type Body = UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
 
-/// Answers requests.
+/// The request handler of a listener.
 pub trait Handler: Clone + Send + Sync + 'static {
     fn handle(&self, request: Request<Incoming>) -> Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
 
-    /// Who answers on lines between members, where there are some.
+    /// Returns the server for lines, the members' own framed connections, if this port accepts them.
     fn lines(&self) -> Option<&dyn Lines> {
         None
     }
 
-    /// Itself for a connection with TLS.
+    /// Returns the handler for a TLS connection.
     fn over_tls(self) -> Self {
         self
     }
 
-    /// Itself for a connection whose certificate names a user.
+    /// Returns the handler for a connection whose certificate names a user.
     fn known_as(self, _name: &str) -> Self {
         self
     }
 
-    /// Itself for a TLS connection from this address. It follows [`Handler::known_as`].
+    /// Returns the handler for a TLS connection from this address. Called after [`Handler::known_as`].
     fn called_from(self, _address: SocketAddr) -> Self {
         self
     }
 
-    /// Itself for a connection whose client showed this certificate; nothing if that client is not served here.
+    /// Returns the handler for a client that presented this certificate, or `None` to reject the client.
     fn for_holder_of(self, _certificate: &CertificateDer<'_>) -> Option<Self> {
         Some(self)
     }
@@ -101,17 +102,17 @@ pub trait Handler: Clone + Send + Sync + 'static {
         async { true }
     }
 
-    /// Whether other processes may listen on its port too.
+    /// Returns whether other processes may listen on the same port.
     fn reuses_port(&self) -> bool {
         false
     }
 
-    /// How many connections its ports take together.
+    /// Returns the limit on connections to all of this handler's ports together.
     fn limit(&self) -> Limit {
         Limit::new("clients", MAX_CLIENTS)
     }
 
-    /// How its connections are kept.
+    /// Returns the limits and keepalive settings of this handler's connections.
     fn connections(&self) -> Connections {
         Connections::default()
     }
@@ -120,7 +121,7 @@ pub trait Handler: Clone + Send + Sync + 'static {
 /// The first bytes on a line: a connection between members that has their own framing instead of HTTP.
 pub const GREETING: &[u8; 8] = b"RKVLINE1";
 
-/// Serves lines.
+/// A server for lines: connections between members that use their own framing instead of HTTP.
 pub trait Lines: Sync {
     /// Answers calls until the line ends. The [`GREETING`] has been read.
     fn serve(&self, stream: Box<dyn Wire>) -> BoxFuture<'_, io::Result<()>>;
@@ -143,17 +144,17 @@ pub enum ListenError {
     },
 }
 
-/// A whole body.
+/// Creates a response body from complete data.
 pub fn full(bytes: impl Into<Bytes>) -> Body {
     http_body_util::Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()
 }
 
-/// What is spoken at an address.
+/// Whether an address serves plain text, TLS or both.
 #[derive(Clone)]
 enum Security {
     Plain,
     Tls(Arc<Acceptor>),
-    /// Both: a client's first byte decides.
+    /// Both plain text and TLS, distinguished by the client's first byte.
     Either(Arc<Acceptor>),
 }
 
@@ -279,7 +280,7 @@ async fn accept_tcp<H: Handler>(listener: TcpListener, security: Security, handl
     tokio::join!(accept::each(limit, OnStop::Close, || listener.accept(), connection), polling);
 }
 
-/// Whether a client begins a TLS handshake; none if it says nothing.
+/// Returns whether the client starts a TLS handshake, or `None` if it sends nothing.
 async fn begins_tls(stream: &TcpStream) -> Option<bool> {
     let mut first = [0];
     match tokio::time::timeout(HANDSHAKE, stream.peek(&mut first)).await {
@@ -358,7 +359,8 @@ async fn serve_http<H: Handler>(stream: Box<dyn Wire>, handler: H) {
     serve_boxed(stream, connections, max_frame, Box::new(move |request| handler.handle(request))).await;
 }
 
-/// Neither generic nor `async`: hyper's server would be compiled for each kind of stream and handler, forty times.
+/// Serves one connection. If this were generic or `async`, hyper's server would be compiled forty times, for each kind
+/// of stream and handler.
 #[inline(never)]
 fn serve_boxed(
     stream: Box<dyn Wire>,
@@ -405,7 +407,7 @@ fn serve_boxed(
     })
 }
 
-/// Whether a request is gRPC.
+/// Returns whether a request is gRPC.
 pub fn is_grpc<B>(request: &Request<B>) -> bool {
     let kind = request.headers().get(http::header::CONTENT_TYPE);
     kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))

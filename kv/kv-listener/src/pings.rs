@@ -28,12 +28,12 @@ const MAX_STRIKES: u8 = 2;
 pub(super) struct Policed<S> {
     inner: S,
     min_interval: Duration,
-    /// What has still to come of HTTP/2's preface; `None` on a connection of another protocol.
+    /// The part of the HTTP/2 preface that is still expected, or `None` if the connection uses another protocol.
     preface: Option<&'static [u8]>,
     incoming: Frames,
     outgoing: Frames,
     last_stream: u32,
-    /// `None` again after a response.
+    /// The time of the last ping. A response resets it to `None`.
     last_ping: Option<Instant>,
     strikes: u8,
     /// What is left to write of the GOAWAY.
@@ -84,7 +84,7 @@ impl<S> Policed<S> {
 }
 
 impl<S: AsyncWrite + Unpin> Policed<S> {
-    /// Fails once the client has had its last strike and was told so.
+    /// Fails once the client has had its last strike and the GOAWAY frame has been sent.
     fn poll_verdict(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.strikes <= MAX_STRIKES || !self.outgoing.is_between() {
             return Poll::Ready(Ok(()));

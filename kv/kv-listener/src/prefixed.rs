@@ -1,4 +1,4 @@
-//! A connection of which something was read before its handler reads it from its start.
+//! A connection that replays bytes that were already read, so that its handler sees the stream from the start.
 
 use std::{
     io,

@@ -1,6 +1,6 @@
 //! URL-encoded fields, as in a query or a form.
 
-/// The fields of a query or a form, in order.
+/// Returns the fields of a query or a form, in order.
 pub fn fields(text: &str) -> Vec<(String, String)> {
     let pairs = text.split('&').filter(|pair| !pair.is_empty());
     let parts = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));

@@ -7,7 +7,7 @@ use crate::{Body, full};
 /// The content type of text.
 pub const PLAIN: &str = "text/plain; charset=utf-8";
 
-/// A reply with a body of this type.
+/// Returns a reply with a body of this type.
 pub fn reply(status: StatusCode, kind: &'static str, body: impl Into<bytes::Bytes>) -> Response<Body> {
     let mut response = Response::new(full(body));
     *response.status_mut() = status;
@@ -20,7 +20,7 @@ pub fn not_found() -> Response<Body> {
     reply(StatusCode::NOT_FOUND, PLAIN, "404 page not found\n")
 }
 
-/// For a body over the limit.
+/// Returns the response for a request body that exceeds the limit.
 pub fn too_large() -> Response<Body> {
     reply(
         StatusCode::PAYLOAD_TOO_LARGE,
@@ -29,7 +29,7 @@ pub fn too_large() -> Response<Body> {
     )
 }
 
-/// For a path that only takes `GET`.
+/// Returns the response for a wrong method on a path that accepts only `GET`.
 pub fn method_not_allowed() -> Response<Body> {
     let mut response = reply(StatusCode::METHOD_NOT_ALLOWED, PLAIN, "Method Not Allowed\n");
     response.headers_mut().insert(http::header::ALLOW, http::HeaderValue::from_static("GET"));

@@ -1,7 +1,8 @@
-//! Reports what the users of an rmachine cluster change or are refused to this machine's fleetd, which keeps the audit log.
+//! Reports the changes and denied requests of an rmachine cluster's users to the local fleetd, which keeps the audit
+//! log.
 //!
-//! A report is one datagram with four lines: user, address, action and refusal. It names keys, but no values. No call waits for
-//! it, and other clients cause none.
+//! A report is one datagram with four lines: user, address, action and denial reason. It includes keys but no values.
+//! Calls never wait for a report, and clients that are not cluster users are not reported.
 
 use std::{net::IpAddr, os::unix::net::UnixDatagram, sync::Arc};
 
@@ -12,14 +13,14 @@ use kv_api::{
 use tonic::{Code, Status};
 
 const SOCKET: &str = "/run/fleet-audit.sock";
-/// The log keeps no more characters of a text.
+/// The maximum number of characters that the audit log keeps of one text.
 const LONGEST_TEXT: usize = 200;
 /// The methods that change something other than keys, or copy the whole store.
 const REPORTED_METHODS: &str = "Compact LeaseRevoke MemberAdd MemberRemove MemberUpdate MemberPromote Defragment Snapshot \
     MoveLeader Downgrade AuthEnable AuthDisable UserAdd UserDelete UserChangePassword UserGrantRole UserRevokeRole RoleAdd \
     RoleDelete RoleGrantPermission RoleRevokePermission";
 
-/// The user on a connection. It goes along with the requests.
+/// The user of a connection, attached to each of its requests.
 #[derive(Clone, Debug)]
 pub struct ClusterUser {
     name: Arc<str>,
@@ -27,12 +28,12 @@ pub struct ClusterUser {
 }
 
 impl ClusterUser {
-    /// `None` unless the common name is that of a user's certificate.
+    /// Returns the user that a certificate's common name identifies, or `None` if it is not a user certificate.
     pub fn of(common_name: &str, address: IpAddr) -> Option<Self> {
         Some(Self { name: common_name.strip_prefix("user ")?.into(), address: address.to_canonical() })
     }
 
-    /// The refusal is empty for a request that was admitted.
+    /// Sends one audit report. `refusal` is empty if the request was allowed.
     pub fn report(&self, action: &str, refusal: &str) {
         let [action, refusal] =
             [action, refusal].map(|text| String::from_iter(text.escape_debug().take(LONGEST_TEXT)));
@@ -46,7 +47,7 @@ impl ClusterUser {
         }
     }
 
-    /// For a gRPC call that has been answered with these headers.
+    /// Reports a gRPC call, given the headers of its response.
     pub(crate) fn report_call(&self, path: &str, response: &http::HeaderMap) {
         let method = path.rsplit('/').next().unwrap_or_default();
         match Status::from_header_map(response) {
@@ -78,7 +79,7 @@ fn deletion(request: &DeleteRangeRequest) -> String {
     format!("delete {key} up to {}", String::from_utf8_lossy(&request.range_end))
 }
 
-/// The writes of both branches.
+/// Describes the writes in both branches of a transaction.
 fn transaction(request: &TxnRequest) -> String {
     let writes =
         request.success.iter().chain(&request.failure).filter_map(|op| match op.request.as_ref()? {

@@ -20,17 +20,17 @@ use tonic::{Request, Status};
 
 use crate::{Core, audit::ClusterUser, grpc::refused};
 
-/// Headers that a token comes in: of gRPC clients, and of those of the gateway.
+/// The headers that carry a token, for gRPC clients and gateway clients respectively.
 const HEADERS: [&str; 2] = ["token", "authorization"];
-/// How often something is tried again because users or roles changed meanwhile.
+/// The maximum number of attempts when users or roles change during a request.
 const TRIES: usize = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// Whom the certificate of a connection names. Goes along with its requests.
+/// The common name of a connection's certificate, attached to each of its requests.
 #[derive(Debug, Clone)]
 pub struct CommonName(pub Arc<str>);
 
-/// What a call shows to say who it is from.
+/// The credentials that identify a caller.
 #[derive(Debug, Clone, Default)]
 pub struct Credentials {
     token: Option<String>,
@@ -51,7 +51,7 @@ impl Credentials {
         }
     }
 
-    /// A user who has been authenticated; anonymous if the name is empty.
+    /// Creates the credentials of an already authenticated user. An empty name means anonymous.
     pub fn user(name: &str) -> Self {
         Self {
             token: None,
@@ -61,13 +61,14 @@ impl Credentials {
         }
     }
 
-    /// Refuses what one of the certificate's restrictions does not allow.
+    /// Runs the check `allows` for each of the certificate's restrictions.
     fn within(&self, allows: impl Fn(&Restriction) -> Result<(), OpError>) -> Result<(), Status> {
         let mut restrictions = self.restrictions.iter().flat_map(|all| all.keys.iter());
         restrictions.try_for_each(allows).map_err(refused)
     }
 
-    /// Prefixes are closed for the sake of applications, each of which is limited to its own.
+    /// Returns the caller's rights under a restriction. Closed prefixes exist to protect applications, each of which is
+    /// already limited to its own prefix.
     fn rights<'v>(&self, view: &'v View, restriction: &'v Restriction) -> Rights<'v> {
         let rights = view.rights_within(restriction);
         if self.application().is_some() { rights } else { rights.without_closed_prefixes() }
@@ -77,13 +78,13 @@ impl Credentials {
         self.restrictions.as_ref()?.application.as_deref()
     }
 
-    /// A random id for a lease of this caller.
+    /// Returns a random id for a lease of this caller.
     pub(crate) fn new_lease_id(&self) -> i64 {
         let random = (rand::random::<i64>() & i64::MAX) | 1;
         self.application().map_or(random, |scope| scope.own_lease(random))
     }
 
-    /// Refuses an application a lease that is not its own.
+    /// Fails if the caller is an application that does not own the lease.
     pub(crate) fn check_lease(&self, id: i64) -> Result<(), Status> {
         self.application().map_or(Ok(()), |scope| scope.check_lease(id)).map_err(refused)
     }
@@ -94,7 +95,7 @@ impl Credentials {
     }
 }
 
-/// The wall clock, in milliseconds since 1970.
+/// Returns the wall clock, in milliseconds since 1970.
 pub fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64
 }
@@ -117,7 +118,7 @@ impl Core {
         self.config.token_life.as_millis() as i64
     }
 
-    /// Who a call is from, as a state knows it; anonymous while authentication is off, or without credentials.
+    /// Identifies the caller in `view`. The caller is anonymous if authentication is disabled or it has no credentials.
     fn known(&self, view: &View, credentials: &Credentials) -> Result<Caller, OpError> {
         let auth = view.auth();
         let token = match (&credentials.token, &credentials.name) {
@@ -147,7 +148,7 @@ impl Core {
         Ok(Caller { name, revision: auth.revision })
     }
 
-    /// Who a call is from. This member may not have heard yet of a token that was just issued.
+    /// Identifies the caller, allowing for a new token that has not reached this member yet.
     pub(crate) async fn caller(&self, credentials: &Credentials) -> Result<Caller, Status> {
         match self.known(&self.node.view(), credentials) {
             Err(OpError::Refused(ErrorKind::InvalidAuthToken)) => {
@@ -157,7 +158,7 @@ impl Core {
         }
     }
 
-    /// Checks what a call wants to see of a state.
+    /// Checks that the caller may read the requested part of the state.
     pub(crate) async fn authorize(
         &self,
         view: &View,
@@ -172,7 +173,8 @@ impl Core {
         view.rights(&caller).and_then(|rights| authorize(&rights)).map_err(refused)
     }
 
-    /// As [`Core::authorize`], for the calls that etcd before 3.5.28 answers without a token.
+    /// Authorizes like [`Core::authorize`] if `--strict-auth` is set. Used for calls that etcd before 3.5.28 serves
+    /// without a token.
     pub(crate) async fn authorize_if_strict(
         &self,
         view: &View,

@@ -11,9 +11,10 @@ use tokio::time::Instant;
 
 use crate::Core;
 
-/// Below this part of the quota the alarm is taken back.
+/// The fraction of the quota below which the space alarm is cleared.
 const ENOUGH: f64 = 0.9;
-/// When there is room for this long: an operator who works on it then still sees the alarm.
+/// How long space must be available before the alarm is cleared, so that an operator who is working on it still sees
+/// the alarm.
 const ROOM_FOR: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(core: Arc<Core>) {
@@ -56,14 +57,14 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// When which revision was the newest. Followers keep them too: otherwise a cluster whose leader changes more often
-/// than the retention period would never compact.
+/// Samples of the newest revision over time. Followers sample too, or a cluster whose leader changes more often than
+/// the retention period would never compact.
 struct Marks {
     revisions: VecDeque<(Instant, i64)>,
 }
 
 impl Marks {
-    /// Adds one, and returns the newest revision that is at least `period` old, or 0.
+    /// Adds a sample, and returns the newest revision that is at least `period` old, or 0.
     fn add(&mut self, now: Instant, revision: i64, period: Duration) -> i64 {
         self.revisions.push_back((now, revision));
         let old = self.revisions.partition_point(|(at, _)| now - *at >= period);

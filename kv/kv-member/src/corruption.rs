@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::Core;
 
-/// On the peer port; the query is the revision.
+/// The path on the peer port that serves the hash. The query string is the revision.
 pub const PATH: &str = "/members/hash";
 const TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -39,13 +39,14 @@ async fn digest(view: View, revision: i64) -> Option<Digest> {
     tokio::task::spawn_blocking(hash).await.ok()?
 }
 
-/// Answers another member's request; `null` if that revision is not here.
+/// Returns this member's hash to another member, or `null` if the requested revision is unavailable.
 pub async fn respond(core: &Core, query: Option<&str>) -> Response<Body> {
     let digest = digest(core.node.view(), query.and_then(|text| text.parse().ok()).unwrap_or(0)).await;
     reply(StatusCode::OK, "application/json", serde_json::to_vec(&digest).unwrap_or_default())
 }
 
-/// The members to distrust: those that differ from this one, or this one if no other agrees with it.
+/// Returns the members whose hash differs from this member's. If no other member agrees with this member, returns this
+/// member instead.
 pub async fn suspects(config: &Config, view: View, own_id: u64) -> Vec<u64> {
     let (revision, members) = (view.revision(), view.members().unwrap_or_default());
     let Some(own) = digest(view, revision).await else { return Vec::new() };
@@ -97,7 +98,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Fails while the alarm is raised.
+/// Fails while the `CORRUPT` alarm is raised.
 pub(crate) fn check(core: &Core) -> Result<(), ErrorKind> {
     if core.corrupt.load(Ordering::Relaxed) && is_raised(&core.node.view()) {
         Err(ErrorKind::Corrupt)

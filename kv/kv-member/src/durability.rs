@@ -26,9 +26,9 @@ impl Directories {
 
 struct Directory {
     path: PathBuf,
-    /// As the member found it at its start.
+    /// The directory's device and inode numbers when the member started.
     identity: Option<(u64, u64)>,
-    /// It always has a file with this extension.
+    /// The extension of a file that the directory must always contain.
     extension: &'static str,
 }
 
@@ -37,7 +37,8 @@ impl Directory {
         Self { identity: identity(&path).ok(), path, extension }
     }
 
-    /// Other errors, such as too many open files, prove nothing.
+    /// Returns whether the directory or its files were removed or replaced. Unrelated errors, such as too many open
+    /// files, do not count.
     fn is_lost(&self) -> bool {
         self.is_intact().map_or_else(|error| error.kind() == io::ErrorKind::NotFound, |is_intact| !is_intact)
     }
@@ -57,7 +58,7 @@ fn identity(path: &Path) -> io::Result<(u64, u64)> {
 }
 
 impl Core {
-    /// Why writes do not reach the disk, and what helps.
+    /// Describes why writes do not reach the disk, with a remedy.
     pub fn sync_problem(&self) -> Option<String> {
         let Directories { state, log } = &self.directories;
         if let Some(waited) = self.node.disk_hung_for() {

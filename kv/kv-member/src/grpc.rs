@@ -1,4 +1,4 @@
-//! etcd's services over gRPC. Each file is one service; here they are put together.
+//! Assembles etcd's gRPC services, each of which has its own module.
 
 mod auth;
 pub mod cluster;
@@ -34,15 +34,15 @@ use crate::{Core, audit::ClusterUser};
 
 pub use methods::ROUTES;
 
-/// Room for what a message carries beside its data.
+/// The bytes that a message may have in addition to its data.
 pub(crate) const OVERHEAD: usize = 512 << 10;
 
-/// All services a client may call, each call counted.
+/// All services that a client may call, with metrics for each call.
 #[derive(Clone)]
 pub struct Services {
     core: Arc<Core>,
     routes: Routes,
-    /// Called directly: the router costs several allocations for each request.
+    /// The KV service, which is called directly because the router costs several allocations per request.
     kv: KvServer<kv::Kv>,
 }
 

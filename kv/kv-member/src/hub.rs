@@ -1,4 +1,4 @@
-//! Feeding watches. One task reads each change once and hands it to the watches it concerns.
+//! Delivers events to watches. One task reads each change once and sends it to the matching watches.
 //!
 //! A watch is *synced* when it has everything up to where the hub is; it then gets changes as they come. It is
 //! *behind* when it starts in the past, or its stream did not take a response in time; it is then fed from history,
@@ -38,22 +38,22 @@ use crate::metrics::{Metrics, Watching};
 use listed::Listed;
 use response::{events, fragments};
 
-/// Changes read from history at a time, for all or for one watch.
+/// The number of changes that are read from history at a time.
 const PIECE: usize = 1000;
-/// Their bytes, as far as one revision has no more.
+/// The maximum bytes read from history at a time, unless a single revision is larger.
 const PIECE_BYTES: usize = 8 << 20;
-/// A watch that is further behind than a piece gets its events through the index, if its keys have no more versions.
+/// The maximum number of versions for which a watch that is far behind uses the key index instead of scanning history.
 const FEW_VERSIONS: usize = 256;
-/// Events that synced watches get of one piece together.
+/// The maximum number of events that all synced watches together receive from one batch of changes.
 const MAX_EVENTS: usize = 50_000;
 /// How long watches that are behind are fed in one turn.
 const FEED_TURN: Duration = Duration::from_millis(5);
-/// The pause after a turn in which one of them moved, and after one in which all their streams were full.
+/// The pause after a round in which a lagging watch made progress.
 const FEED_PAUSE: Duration = Duration::from_millis(1);
 const BLOCKED_PAUSE: Duration = Duration::from_millis(20);
 
 pub(crate) type Out = mpsc::Sender<Result<WatchResponse, Status>>;
-/// Room for one answer: however far behind a stream is, what it asks is answered.
+/// A reserved slot for one response, so that even a stream with a full queue gets a response to its request.
 pub(crate) type ResponsePermit = mpsc::OwnedPermit<Result<WatchResponse, Status>>;
 
 /// What streams ask of the hub.
@@ -64,7 +64,7 @@ pub(crate) enum HubRequest {
     Close { stream: u64 },
 }
 
-/// The way to the hub.
+/// A handle for sending requests to the hub.
 #[derive(Clone)]
 pub(crate) struct HubHandle {
     pub(crate) requests: mpsc::Sender<HubRequest>,
@@ -78,7 +78,7 @@ struct Watch {
     deletes: bool,
     prev_kv: bool,
     progress: bool,
-    /// Its responses come in fragments no larger than this.
+    /// The maximum size of a response fragment, if the client enabled fragmentation.
     fragment: Option<usize>,
     /// First revision not reported yet.
     next: i64,
@@ -87,7 +87,7 @@ struct Watch {
 }
 
 impl Watch {
-    /// Sends a response whole, or nothing of it.
+    /// Queues all fragments of a response, or none of them.
     fn notify(&self, response: WatchResponse) -> Result<(), TrySendError<()>> {
         let pieces = match self.fragment {
             Some(max_bytes) => fragments(response, max_bytes),
@@ -128,8 +128,8 @@ struct Hub {
     watches: HashMap<u64, Watch>,
     next_watch: u64,
     by_id: BTreeMap<(u64, i64), u64>,
-    /// By stream: the id its next watch gets. None comes twice, or an answer about the first would be taken for one
-    /// about the second.
+    /// The next watch ID of each stream. IDs are never reused, or a late response for an old watch could be attributed
+    /// to a new watch.
     next_ids: HashMap<u64, i64>,
     /// Synced watches.
     listed: Listed,
@@ -141,16 +141,16 @@ struct Hub {
     raft_term: u64,
     /// How often a quiet watch gets the progress notification it requested.
     progress_every: Duration,
-    /// Responses larger than this are cut, for those who asked for that.
+    /// The size above which responses are split, for watches that enabled fragmentation.
     max_bytes: usize,
     sent: u64,
-    /// Time spent on the history of new watches, since no request was waiting.
+    /// The time spent reading history for new watches since the request queue was last empty.
     resuming: Duration,
     /// Whether the last read of history for a lagging watch failed. A lasting failure is logged only once.
     history_read_failed: bool,
 }
 
-/// Runs as long as the member does.
+/// Runs the hub until the member stops.
 pub(crate) async fn run(
     node: Node,
     cluster_id: u64,
@@ -200,14 +200,14 @@ pub(crate) async fn run(
     }
 }
 
-/// The changes from revision `first` up to, but without, `next`.
+/// The changes in the revisions `first..next`.
 struct Piece {
     first: i64,
     changes: Vec<Change>,
     next: i64,
 }
 
-/// What the hub turns to.
+/// The next event that the hub handles.
 enum Next {
     Applied,
     Request(HubRequest),
@@ -226,7 +226,7 @@ impl Hub {
         })
     }
 
-    /// Hands out everything up to the view.
+    /// Delivers all changes up to the view's revision.
     fn advance(&mut self, view: &View) {
         if self.watches.is_empty() {
             self.next = self.next.max(view.revision() + 1);
@@ -287,7 +287,7 @@ impl Hub {
         }
     }
 
-    /// A synced watch is fed from history from now on, beginning with what the hub has not handed out.
+    /// Marks a synced watch as behind. It continues from history at the first revision that the hub has not delivered.
     fn fall_behind(&mut self, id: u64) {
         self.unlist(id);
         self.behind.insert(id);
@@ -416,7 +416,7 @@ impl Hub {
         }
     }
 
-    /// Feeds the watches that are furthest behind first. Returns whether one of them moved.
+    /// Delivers history to lagging watches, furthest behind first. Returns whether any watch made progress.
     fn feed_behind(&mut self, view: &View) -> bool {
         self.advance(view);
         let position = |id: &u64| {
@@ -436,7 +436,7 @@ impl Hub {
         has_moved
     }
 
-    /// Gives a watch that is behind its next piece of history. `last` is the piece of this view that was read last.
+    /// Sends a lagging watch its next batch of history. `last` caches the batch most recently read from this view.
     fn feed(&mut self, id: u64, view: &View, last: &mut Option<Piece>) {
         let Some(watch) = self.watches.get_mut(&id) else { return };
         if watch.out.capacity() == 0 {
@@ -507,7 +507,7 @@ impl Hub {
         watching.events.fetch_add(std::mem::take(&mut self.sent), Ordering::Relaxed);
     }
 
-    /// Responses that wait for their clients.
+    /// Returns the number of responses that are queued for clients.
     fn pending(&self) -> u64 {
         let waiting =
             |watch: &Watch| (watch.stream, (watch.out.max_capacity() - watch.out.capacity()) as u64);

@@ -1,8 +1,8 @@
-//! When leases end. Only the leader counts time; it proposes the end of a lease, and the log decides.
+//! Lease expiry. Only the leader tracks time. It proposes each revocation, which takes effect through the log.
 //!
-//! A new leader gives every lease its whole time again (or what the last checkpoint left): a lease never ends early.
-//! So this needs no clock that members agree on. A lease whose time is over cannot be renewed any more, also while its
-//! end is still on its way through the log: a client that queries it then learns that it is gone once it is.
+//! A new leader restarts every lease with its full TTL, or with the time left at its last checkpoint. A lease therefore
+//! never expires early, and members need no common clock. An expired lease cannot be renewed, even while its revocation
+//! is uncommitted; a client's query waits for the revocation and then reports the lease as gone.
 //!
 //! Time does not count while the leader has no quorum, because it refuses renewals then.
 
@@ -28,13 +28,13 @@ use kv_raft::{Kind, Node, Pace};
 
 use batch::Batcher;
 
-/// Leases longer than this have their remaining time written down now and then.
+/// The interval between checkpoints of a lease's remaining time. Shorter leases get no checkpoints.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(300);
 
 /// A renewal waits this long for a leader to be found.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
-/// So many leases end at a time: their proposals share entries of the log.
+/// The maximum number of leases revoked together, so that their proposals share log entries.
 const ENDED_AT_ONCE: usize = 1000;
 
 struct Running {
@@ -45,17 +45,17 @@ struct Running {
 
 #[derive(Default)]
 struct Deadlines {
-    /// The term this member leads; everything starts anew with another.
+    /// The term in which this member leads. A new term resets all deadlines.
     term: Option<u64>,
     running: HashMap<i64, Running>,
 }
 
-/// The leader's clockwork, and the way to it for others.
+/// Tracks lease deadlines on the leader, and forwards requests to the leader on other members.
 pub struct Lessor {
     node: Node,
     deadlines: Mutex<Deadlines>,
     batcher: Batcher,
-    /// Renewals and expiries while this member led.
+    /// The number of renewals while this member was the leader.
     pub(crate) renewed: AtomicU64,
     pub(crate) expired: AtomicU64,
 }
@@ -70,7 +70,7 @@ impl Lessor {
         self.deadlines.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Renews a lease; answers its TTL in seconds, 0 when it is gone.
+    /// Renews a lease. Returns its TTL in seconds, or 0 if it is gone.
     pub(crate) async fn keep_alive(&self, id: i64) -> Result<i64, ErrorKind> {
         let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {
@@ -99,7 +99,7 @@ impl Lessor {
         number(&answer).ok_or(ErrorKind::Timeout)
     }
 
-    /// The seconds a lease has left, -1 when it is gone.
+    /// Returns the seconds a lease has left, -1 when it is gone.
     pub(crate) async fn time_to_live(&self, id: i64) -> Result<i64, ErrorKind> {
         if self.node.is_leader() {
             return self.left(id).await;
@@ -107,7 +107,7 @@ impl Lessor {
         self.call_leader(Kind::TimeToLive, id).await
     }
 
-    /// A lease was granted: its time runs.
+    /// Starts the timer of a newly granted lease.
     pub(crate) fn granted(&self, id: i64, ttl: i64) {
         if self.node.is_leader() {
             let now = self.node.lease_clock();
@@ -117,7 +117,7 @@ impl Lessor {
         }
     }
 
-    /// The leases there are, those that end first before others as far as this member knows.
+    /// Returns the leases' IDs in order of expiry, as far as this member knows their deadlines.
     pub(crate) fn by_end(&self, leases: &[LeaseRecord]) -> Vec<i64> {
         let now = self.node.lease_clock();
         let deadlines = self.lock();
@@ -172,7 +172,8 @@ impl Lessor {
         self.node.view().lease(id).map_err(|_: io::Error| ErrorKind::Corrupt)
     }
 
-    /// A new leader may not have applied yet what its predecessor acknowledged: a lease would seem to be gone.
+    /// Waits until a new leader has applied everything that its predecessor acknowledged. Until then, a lease could
+    /// appear to be missing.
     async fn catch_up(&self) -> Result<(), ErrorKind> {
         let term = self.node.term();
         if self.lock().term != Some(term) {
@@ -182,7 +183,7 @@ impl Lessor {
         Ok(())
     }
 
-    /// Waits until a lease that is over has ended, with its keys; 0 then.
+    /// Waits until an expired lease and its keys are deleted, then returns 0.
     async fn gone(&self, id: i64) -> Result<i64, ErrorKind> {
         let deadline = Instant::now() + LEADER_TIMEOUT;
         let mut applied = self.node.applied();
@@ -280,14 +281,14 @@ impl Lessor {
 }
 
 impl Deadlines {
-    /// Starts anew, unless it runs for this term already.
+    /// Resets the deadlines if `term` is a new term.
     fn begin(&mut self, term: u64) {
         if self.term != Some(term) {
             *self = Self { term: Some(term), running: HashMap::new() };
         }
     }
 
-    /// Until the first lease ends, or needs a checkpoint.
+    /// Returns the time until a lease expires or needs a checkpoint.
     fn until_next_turn(&self, now: Instant) -> Duration {
         let first = self.running.values().map(|it| it.ends.min(it.checkpointed + CHECKPOINT_EVERY)).min();
         first.map_or(Duration::MAX, |at| at.saturating_duration_since(now))
@@ -297,7 +298,7 @@ impl Deadlines {
         self.running.get(&id).is_some_and(|running| running.ends <= now)
     }
 
-    /// Gives a lease its whole time again; refuses when that was over.
+    /// Restarts a lease with its full TTL. Returns false if it has already expired.
     fn renew(&mut self, lease: &LeaseRecord, now: Instant) -> bool {
         let over = self.is_over(lease.id, now);
         if !over {
@@ -307,7 +308,7 @@ impl Deadlines {
         !over
     }
 
-    /// Brings the clockwork in step with the leases there are; answers those that ended, and what to write down.
+    /// Updates the deadlines to match `leases`. Returns the expired leases and the checkpoints to write.
     fn turn(&mut self, term: u64, leases: &[LeaseRecord], now: Instant) -> (Vec<i64>, Vec<LeaseCheckpoint>) {
         self.begin(term);
         let (mut ended, mut checkpoints) = (Vec::new(), Vec::new());

@@ -26,7 +26,7 @@ use crate::{
     v2_stats::Stats,
 };
 
-/// What every service works with.
+/// The state of a running member, shared by all services.
 pub struct Core {
     pub config: Config,
     pub cluster_id: u64,
@@ -38,7 +38,7 @@ pub struct Core {
     pub peers: Arc<Peers>,
     pub(crate) leaderless: grpc::guard::Leaderless,
     pub v2: Stats,
-    /// The alarm `CORRUPT` was raised when last checked.
+    /// Whether the `CORRUPT` alarm was raised at the last check.
     pub(crate) corrupt: AtomicBool,
     pub(crate) directories: Directories,
 }
@@ -83,7 +83,8 @@ impl Core {
         core
     }
 
-    /// Whether this member only learns, according to the members table. One that is to vote may learn at first, too.
+    /// Returns whether the member list marks this member as a learner. In Raft, a future voter may also be a learner at
+    /// first.
     pub fn is_learner(&self) -> bool {
         !self.node.votes() && {
             let known = self.node.view().member(self.node.id()).ok().flatten();
@@ -91,7 +92,7 @@ impl Core {
         }
     }
 
-    /// Whether the members table has this member's name and client URLs.
+    /// Returns whether the members table has this member's name and client URLs.
     pub fn is_published(&self) -> bool {
         let known = self.node.view().member(self.node.id()).ok().flatten();
         known.is_some_and(|known| {
@@ -99,18 +100,18 @@ impl Core {
         })
     }
 
-    /// The header of a reply at this revision.
+    /// Returns the header of a reply at this revision.
     pub(crate) fn header(&self, revision: i64) -> ResponseHeader {
         let raft_term = self.node.term();
         ResponseHeader { cluster_id: self.cluster_id, member_id: self.node.id(), revision, raft_term }
     }
 
-    /// The header of a reply about the state as it is now.
+    /// Returns the header of a reply about the state as it is now.
     pub(crate) fn header_now(&self) -> Option<ResponseHeader> {
         Some(self.header(self.node.revision()))
     }
 
-    /// Performs an operation; a refusal is an error here.
+    /// Proposes an operation and returns its reply. A rejection is returned as an error.
     pub async fn propose(&self, op: op::Op) -> Result<reply::Reply, ErrorKind> {
         let started = std::time::Instant::now();
         let _pending = self.metrics.proposing();
@@ -131,7 +132,7 @@ impl Core {
         }
     }
 
-    /// A view for a read: any, or one that is certainly not stale.
+    /// Returns a view for a read. The view is linearizable unless `serializable` is set.
     pub async fn view(&self, serializable: bool) -> Result<View, ErrorKind> {
         if serializable {
             return Ok(self.node.serializable().await);

@@ -1,7 +1,7 @@
 //! What /metrics exposes, under etcd's names where etcd has one.
 //!
-//! `calls` counts gRPC, `keys` the keys, `peers` what passes between members, `process` asks the kernel, `store`
-//! the state and the disk.
+//! The submodules cover gRPC calls (`calls`), the key count (`keys`), traffic between members (`peers`), the process
+//! (`process`), and the state and disk (`store`).
 
 mod activity;
 mod calls;
@@ -43,19 +43,19 @@ pub struct Metrics {
     pub(crate) defrags: Activity,
     pub(crate) hashes: Activity,
     pub(crate) revision_hashes: Activity,
-    /// Snapshots for clients.
+    /// The snapshots sent to clients.
     pub(crate) snapshots: Activity,
     pub(crate) promotions: AtomicU64,
     pub checks: Checks,
     pub http: HttpRequests,
-    /// Probes answered well, and not.
+    /// The counts of health probes, by result.
     health: [AtomicU64; 2],
     pub(crate) watching: Watching,
     pub(crate) calls: Calls,
     keys: keys::Count,
 }
 
-/// Who watches now.
+/// The metrics of the current watches.
 #[derive(Default)]
 pub(crate) struct Watching {
     pub(crate) streams: AtomicU64,
@@ -89,7 +89,7 @@ impl Default for Metrics {
     }
 }
 
-/// A proposal on its way: it is pending until this is dropped.
+/// A guard that counts a proposal as pending until it is dropped.
 pub(crate) struct Pending<'m> {
     gauge: &'m AtomicU64,
 }
@@ -101,7 +101,7 @@ impl Drop for Pending<'_> {
 }
 
 impl Metrics {
-    /// `extensive` adds the durations of gRPC calls.
+    /// Creates the counters. `extensive` adds the durations of gRPC calls.
     pub(crate) fn new(extensive: bool) -> Self {
         let mut metrics = Self::default();
         metrics.calls.is_timed = extensive;
@@ -117,7 +117,7 @@ impl Metrics {
         self.done.add(took);
     }
 
-    /// True once a second: one stalled sync makes thousands of requests slow.
+    /// Returns true at most once a second, to limit warnings. One stalled sync makes thousands of requests slow.
     pub(crate) fn may_warn(&self) -> bool {
         let second = crate::callers::now_ms() as u64 / 1000;
         self.warned.swap(second, Ordering::Relaxed) != second
@@ -158,7 +158,7 @@ impl Page {
         };
     }
 
-    /// A family of one.
+    /// Writes a metric family with a single sample.
     fn one(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
         self.family(name, kind, help);
         self.line(name, "", value);
@@ -168,7 +168,7 @@ impl Page {
         self.scaled_histogram(name, labels, timing, 1.0);
     }
 
-    /// In a unit of which a second has `scale`.
+    /// Writes a histogram whose values in seconds are multiplied by `scale`.
     fn scaled_histogram(&mut self, name: &str, labels: &str, timing: &Timing, scale: f64) {
         let comma = if labels.is_empty() { "" } else { "," };
         let bucket = format!("{name}_bucket");
@@ -187,7 +187,7 @@ impl Page {
     }
 }
 
-/// The text of /metrics.
+/// Returns the text of /metrics.
 pub fn text(core: &Core) -> String {
     let mut page = Page::default();
     server(core, &mut page);
@@ -200,7 +200,7 @@ pub fn text(core: &Core) -> String {
     page.text
 }
 
-/// The page of a process that is not a member.
+/// Renders the metrics of a process that is not a member.
 pub fn of_process() -> String {
     let mut page = Page::default();
     process::render(&mut page);

@@ -1,6 +1,5 @@
-//! The wire between members, on the peer URLs: `line` for what is asked all the time, gRPC for the rest. Calls carry
-//! the cluster's id and the members' own, so that a stray member of another cluster, or one under a reused address, is
-//! refused.
+//! The transport between members on their peer URLs: `line` for frequent calls, and gRPC for the rest. Calls carry the
+//! cluster ID and both member IDs, so that a member of another cluster, or at a reused address, is rejected.
 
 mod hints;
 mod line;
@@ -35,24 +34,25 @@ use line::{Lines, Parties};
 /// The reply to calls from a removed member. The peer protocol has no code for it, so this text must not change.
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 const MAX_MESSAGE: usize = 256 << 20;
-/// A connection on which nothing was answered for so long, though it was asked, is given up: after a cut, TCP itself
-/// may wait much longer before it tries again.
+/// How long requests may go unanswered before their connection is dropped. After a partition, TCP itself may wait much
+/// longer to retransmit.
 const SILENT: Duration = Duration::from_secs(2);
-/// Larger appends carry entries, which are synced before they are answered: they measure a disk, not a network.
+/// The maximum size of an append that counts as a heartbeat. Larger appends carry entries and wait for a sync, so their
+/// latency measures the disk instead of the network.
 const HEARTBEAT: usize = 256;
-/// Pieces of a state that arrive while the store writes one batch.
+/// The number of snapshot chunks that are buffered while the store writes one batch.
 const RECEIVED_PIECES: usize = 16;
 
-/// Calls other members.
+/// The transport for calls to other members.
 pub struct Wire {
     cluster_id: u64,
     member_id: u64,
     config: kv_client::Config,
-    /// By URL: the connection, and when something was last answered on it.
+    /// The connection to each URL, with the time of its last response.
     channels: Mutex<HashMap<String, (Channel, Instant)>>,
-    /// By member: how often it could not be connected to. That chooses among its URLs.
+    /// The number of failed connections to each member, which selects the URL to try next.
     turns: Mutex<HashMap<u64, usize>>,
-    /// By member: the URL at which it last answered.
+    /// The URL at which each member last responded.
     reached_at: Mutex<HashMap<u64, String>>,
     hints: Hints,
     removed: Notify,
@@ -85,7 +85,7 @@ impl Wire {
         }
     }
 
-    /// Also tries the peer URLs in this file, a JSON object by member id, for members that it does not reach.
+    /// Sets a JSON file with additional peer URLs by member ID, which are tried for unreachable members.
     #[must_use]
     pub fn with_hints(self, file: PathBuf) -> Self {
         Self { hints: Hints::in_file(file), ..self }
@@ -96,7 +96,8 @@ impl Wire {
         self.removed.notified().await;
     }
 
-    /// Adds its hint and its former URL, at which it listens after `member update` until it is restarted.
+    /// Adds a member's hinted URL and its previous URL. After `member update`, a member listens at the previous URL
+    /// until it restarts.
     fn with_further_urls<'p>(&self, to: u64, peer: &'p Peer) -> Cow<'p, Peer> {
         let mut peer = Cow::Borrowed(peer);
         if let Some(hint) = self.hints.url(to).filter(|url| !peer.urls.contains(url)) {
@@ -126,7 +127,7 @@ impl Wire {
             .ok_or_else(|| io::Error::other("the member has no peer URL"))
     }
 
-    /// Goes on to a member's next URL, unless another call did since `url` was chosen.
+    /// Switches to a member's next URL, unless another call has switched since `url` was chosen.
     fn try_next_url(&self, to: u64, peer: &Peer, url: &String) {
         let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
         let turn = turns.entry(to).or_default();
@@ -144,7 +145,7 @@ impl Wire {
         ))
     }
 
-    /// A connection that failed is not used again: the peer may have restarted elsewhere.
+    /// Drops a failed connection, because the peer may have restarted at another address.
     fn forget(&self, url: &str) {
         self.channels.lock().unwrap_or_else(PoisonError::into_inner).remove(url);
     }
@@ -156,7 +157,8 @@ impl Wire {
         }
     }
 
-    /// Nothing was answered in time: by a slow member, or on a connection that leads nowhere any more.
+    /// Handles a timeout, which may mean a slow member or a dead connection. Drops the connection if it has long been
+    /// silent.
     fn timed_out(&self, url: &str) {
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         if channels.get(url).is_some_and(|(_, answered)| answered.elapsed() > SILENT) {
@@ -328,7 +330,7 @@ fn send_pieces(
     sender.blocking_send(SnapshotChunk { last: true, ..Default::default() }).map_err(gone)
 }
 
-/// Stores pieces up to the last one. Nothing is left of a state that breaks off before it.
+/// Stores all chunks of a snapshot. An incomplete snapshot is discarded.
 fn store_pieces(
     mut incoming: Box<dyn Incoming>,
     mut pieces: mpsc::Receiver<SnapshotChunk>,
@@ -342,15 +344,15 @@ fn store_pieces(
     Err(io::ErrorKind::UnexpectedEof.into())
 }
 
-/// Answers other members.
+/// The service that handles calls from other members.
 #[derive(Clone)]
 pub struct PeerService {
     pub cluster_id: u64,
     pub member_id: u64,
-    /// Set when the member runs.
+    /// The member's Raft node and lessor, set once the member is running.
     pub member: Arc<OnceLock<(Node, Arc<Lessor>)>>,
     pub peers: Arc<Peers>,
-    /// How long a member may stall in the middle of a message, if not as long as between two.
+    /// How long a peer may stall within a message. The default is the idle timeout between messages.
     pub read_timeout: Option<Duration>,
 }
 
@@ -371,14 +373,15 @@ impl PeerService {
         self.member.get().ok_or_else(|| Status::unavailable("this member is starting"))
     }
 
-    /// The next piece of a state that is being received.
+    /// Receives the next chunk of a snapshot.
     async fn piece(&self, chunks: &mut Streaming<SnapshotChunk>) -> Result<SnapshotChunk, Status> {
         let next = tokio::time::timeout(self.read_timeout.unwrap_or(line::SILENCE), chunks.message()).await;
         let next = next.map_err(|_| Status::deadline_exceeded("the stream has stalled"))?;
         next?.ok_or_else(|| Status::invalid_argument("the stream broke off"))
     }
 
-    /// Answers a call; the inner error is what the member says, the outer that it is not for this one.
+    /// Handles a peer's call. The outer error means that the call is not for this member, and the inner error that the
+    /// call failed.
     async fn answer(
         &self,
         parties: Parties,
@@ -403,8 +406,8 @@ impl PeerService {
     }
 }
 
-/// A member that was removed while it was away must not lead this one: after `--force-new-cluster` such members may still
-/// be a quorum of the cluster as they knew it.
+/// Rejects calls from a removed member. After `--force-new-cluster`, removed members may still form a quorum of the old
+/// cluster, and must not lead this member.
 fn refuse_removed(node: &Node, from: u64) -> Result<(), Status> {
     if !node.replicates_to(from) && node.view().was_removed(from).unwrap_or(false) {
         return Err(Status::failed_precondition(REMOVED));

@@ -15,11 +15,11 @@ use crate::Core;
 
 const REMEDY: &str = "delete keys, then run `kvctl compact REVISION` and `kvctl defrag`";
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// Less unused space is not worth an automatic defragmentation.
+/// The minimum unused space that justifies an automatic defragmentation.
 const MIN_UNUSED: u64 = 8 << 20;
 
 impl Core {
-    /// Refuses what would add data beyond the quota, and raises the alarm.
+    /// Rejects an operation that would add data beyond the quota, and raises the alarm.
     pub(crate) async fn check_quota(&self, op: &Op) -> Result<(), ErrorKind> {
         let quota = self.config.quota_bytes;
         if quota < 0 || self.node.live_bytes() + op.encoded_len() as i64 <= quota {
@@ -42,7 +42,7 @@ impl Core {
         Err(ErrorKind::NoSpace)
     }
 
-    /// The stored alarms, and one for each member whose disk is nearly full.
+    /// Returns the stored alarms, and one for each member whose disk is nearly full.
     pub(crate) fn alarms(&self, view: &View) -> io::Result<Vec<AlarmMember>> {
         let mut alarms = view.alarms()?;
         for member_id in self.node.full_members() {
@@ -54,7 +54,7 @@ impl Core {
         Ok(alarms)
     }
 
-    /// Why full disks keep this member from adding data, and what helps.
+    /// Describes how full disks prevent this member from adding data, with a remedy.
     pub fn disk_problem(&self) -> Option<String> {
         if self.node.is_disk_full() {
             let dirs = std::iter::once(&self.config.data_dir).chain(&self.config.wal_dir);
@@ -75,7 +75,7 @@ impl Core {
         })
     }
 
-    /// The same for the quota.
+    /// Describes how the quota prevents this member from adding data, with a remedy.
     pub fn quota_problem(&self, view: &View) -> Option<String> {
         let (used, quota) = (view.live_bytes(), self.config.quota_bytes);
         let is_close = quota >= 0 && used + self.config.max_request_bytes as i64 > quota / 10 * 9;

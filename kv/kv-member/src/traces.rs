@@ -19,7 +19,7 @@ const QUEUE: usize = 8192;
 const BATCH: usize = 2048;
 const BATCH_INTERVAL: Duration = Duration::from_millis(200);
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// gRPC's status of a call that ends without one.
+/// The gRPC status that is recorded for a call that ends without a status.
 const CANCELED: usize = 1;
 
 pub struct Tracer {
@@ -28,7 +28,7 @@ pub struct Tracer {
 }
 
 impl Tracer {
-    /// `None` unless tracing is enabled.
+    /// Starts the span exporter, or returns `None` if tracing is disabled.
     pub fn start(flags: &TracingFlags, tasks: &mut JoinSet<()>) -> Result<Option<Self>, ConfigError> {
         if !flags.enable_distributed_tracing {
             return Ok(None);
@@ -46,7 +46,7 @@ impl Tracer {
         Ok(Some(Self { rate: flags.distributed_tracing_sampling_rate, finished }))
     }
 
-    /// The span of a call to `/SERVICE/METHOD`, if it is sampled.
+    /// Returns the span of a call to `/SERVICE/METHOD`, if it is sampled.
     pub(crate) fn begin(&self, path: &str, headers: &HeaderMap) -> Option<Span> {
         let (trace_id, parent_span_id) = match Parent::of(headers) {
             Some(parent) => parent.is_sampled.then(|| (parent.trace, parent.span.to_be_bytes().into()))?,

@@ -1,6 +1,6 @@
-//! Statistics as v2 reports them: of this member, of the followers it leads, of operations on its keys.
+//! The v2 API's statistics about this member, its followers, and operations on keys.
 //!
-//! Keys are counted where they are asked for: a change asked of one member is not counted by the others.
+//! Only the member that receives a request counts it.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -12,7 +12,7 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::Core;
 
-/// What may be done with keys.
+/// A kind of v2 operation on keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Operation {
@@ -38,13 +38,13 @@ const NAMES: [(Operation, &str); 7] = [
 /// Counts of one member since it started.
 pub struct Stats {
     began: SystemTime,
-    /// Done and refused.
+    /// The success and failure counts of each operation.
     done: [[AtomicU64; 2]; NAMES.len()],
     pub(crate) expired: AtomicU64,
-    /// Watches that wait now, and all that were requested.
+    /// The number of watches that are currently waiting.
     pub(crate) watchers: AtomicU64,
     pub watches: AtomicU64,
-    /// Who leads, and since when this member knows.
+    /// The leader's ID, and the time at which this member learned of that leader.
     leader: std::sync::Mutex<(u64, SystemTime, Instant)>,
 }
 
@@ -62,7 +62,7 @@ impl Default for Stats {
     }
 }
 
-/// A watcher that waits until this is dropped.
+/// A guard that counts a watcher as waiting until it is dropped.
 pub struct Waits<'s> {
     gauge: &'s AtomicU64,
 }
@@ -89,20 +89,20 @@ impl Stats {
         Waits { gauge: &self.watchers }
     }
 
-    /// Another leader was seen.
+    /// Records a new leader.
     pub(crate) fn leads(&self, leader: u64) {
         let mut known = self.leader.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         *known = (leader, SystemTime::now(), Instant::now());
     }
 
-    /// Requests by their action, as the metrics have them.
+    /// Returns the number of requests for each action, labelled as in the metrics.
     pub(crate) fn by_action(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         NAMES.iter().zip(&self.done).map(|((_, name), counts)| {
             (name.trim_end_matches('s'), counts.iter().map(|count| count.load(Ordering::Relaxed)).sum())
         })
     }
 
-    /// The body of `/v2/stats/store`.
+    /// Returns the body of `/v2/stats/store`.
     pub fn store(&self) -> Value {
         let load = |count: &AtomicU64| json!(count.load(Ordering::Relaxed));
         let mut out = Map::new();
@@ -115,7 +115,7 @@ impl Stats {
         Value::Object(out)
     }
 
-    /// The body of `/v2/stats/self`.
+    /// Returns the body of `/v2/stats/self`.
     pub fn own(&self, core: &Core) -> Value {
         let status = core.node.status();
         let leads = status.leader == Some(status.id);

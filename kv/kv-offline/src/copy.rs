@@ -25,10 +25,10 @@ pub enum CopyError {
     /// There is no format file to read.
     #[error("`{}` is not a readable data directory of kvd", .0.display())]
     NoMember(PathBuf, #[source] io::Error),
-    /// A newer release wrote it.
+    /// A newer release wrote the data directory.
     #[error("the data in `{}` has format {}: use a newer kvctl", .0.display(), .1)]
     NewerFormat(PathBuf, String),
-    /// Its files are damaged, or change too fast.
+    /// The member's files are damaged, or change too fast to be copied.
     #[error("could not copy the data in `{}`", .0.display())]
     Copy(PathBuf, #[source] io::Error),
 }
@@ -57,7 +57,7 @@ impl StateCopy {
             .map_err(|error| CopyError::Copy(data_dir.into(), error))
     }
 
-    /// The state.
+    /// Returns a view of the copied state.
     #[must_use]
     pub fn view(&self) -> &View {
         &self.view

@@ -3,7 +3,7 @@
 //! Nothing here changes a member's log or state. [`StateCopy`] reads copies of them, and what the commands produce
 //! are files that `kvd` takes in at its next start. The tests are those of the commands, in `kvd/tests`.
 //!
-//! What `migrate` produces goes through the log at that start, so members cannot diverge.
+//! The keys that `migrate` produces go through the log at the member's next start, so members cannot diverge.
 
 mod copy;
 pub mod seed;
@@ -21,7 +21,7 @@ pub use copy::{CopyError, StateCopy};
 /// Version of the layout on disk, kept in `member/format`.
 pub const FORMAT: u32 = 1;
 
-/// The format of a data directory, if this release does not know it.
+/// Returns the format of a data directory, if this release does not know it.
 ///
 /// # Errors
 /// `NotFound` if the directory holds no member.
@@ -31,22 +31,23 @@ pub fn unknown_format(data_dir: &Path) -> io::Result<Option<String>> {
     Ok((!is_known).then(|| text.trim().to_owned()))
 }
 
-/// The snapshot in a directory made by `kvctl backup`.
+/// Returns the path of the snapshot in a directory made by `kvctl backup`.
 #[must_use]
 pub fn backup_file(data_dir: &Path) -> PathBuf {
     data_dir.join("restored/backup.db")
 }
 
-/// The keys that `kvctl migrate` left for the next start: a `RangeResponse`, with the revision they were read at.
+/// Returns the path of the keys that `kvctl migrate` left for the next start. The file holds a `RangeResponse`, with
+/// the revision at which the keys were read.
 #[must_use]
 pub fn migration_file(data_dir: &Path) -> PathBuf {
     data_dir.join("member/migration")
 }
 
-/// Writes a private file that survives a power cut whole, or not at all.
+/// Writes a private file atomically and durably.
 ///
 /// # Errors
-/// Those of the disk and of `fill`.
+/// Fails if writing to the disk fails or `fill` fails.
 pub fn write_file(path: &Path, fill: impl FnOnce(&mut fs::File) -> io::Result<()>) -> io::Result<()> {
     replace_file::replace_via(
         &replace_file::unique_temporary(path),

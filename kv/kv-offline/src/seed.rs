@@ -1,7 +1,7 @@
-//! The directories in which a restore or a backup waits for a member's first start.
+//! Seeds: the directories in which a restore or a backup waits for a member's first start.
 //!
-//! Procedures written for etcd move and delete `member` alone. So new seeds are inside it, and every seed records which
-//! member imported it: once that member is gone, the seed no longer counts.
+//! Procedures written for etcd move or delete only the `member` directory, so new seeds are placed inside it. Every
+//! seed also records which member imported it, and is ignored once that member is gone.
 
 use std::{
     fs::{self, DirBuilder, File},
@@ -12,7 +12,7 @@ use std::{
 
 /// Where kvctl puts a seed.
 const CURRENT: &str = "member/restored";
-/// Where kvctl 0.3.0 put it, and where kvd 0.3.0 looks.
+/// The seed directory that kvctl and kvd 0.3.0 use.
 const EARLIER: &str = "restored";
 /// What the `member` directory of etcdctl's restore is renamed to.
 pub const OF_ETCDCTL: &str = "member.etcd";
@@ -23,7 +23,7 @@ const IDENTITY: &str = "member/identity.json";
 /// Creates an empty seed, which is also reachable as `restored`.
 ///
 /// # Errors
-/// Those of the disk.
+/// Fails if writing to the disk fails.
 pub fn create(data_dir: &Path) -> io::Result<()> {
     let seed = data_dir.join(CURRENT);
     DirBuilder::new().recursive(true).mode(0o700).create(&seed)?;
@@ -32,14 +32,14 @@ pub fn create(data_dir: &Path) -> io::Result<()> {
     symlink(CURRENT, data_dir.join(EARLIER)).or_else(|_| fs::rename(seed, data_dir.join(EARLIER)))
 }
 
-/// The directory whose `restored` counts.
+/// Returns the directory that contains the valid `restored` seed.
 #[must_use]
 pub fn parent(data_dir: &Path) -> Option<PathBuf> {
     let seed = [CURRENT, EARLIER].into_iter().find(|seed| counts(data_dir, seed))?;
     data_dir.join(seed).parent().map(Path::to_owned)
 }
 
-/// Whether a seed exists, and no other member than the present one has imported it.
+/// Returns whether a seed exists and was not imported by a different member.
 #[must_use]
 pub fn counts(data_dir: &Path, seed: &str) -> bool {
     let seed = data_dir.join(seed);
@@ -47,7 +47,7 @@ pub fn counts(data_dir: &Path, seed: &str) -> bool {
     seed.is_dir() && importer(&seed).is_none_or(is_present)
 }
 
-/// Whether a seed was copied into a member that had begun before.
+/// Returns whether a seed was copied into the directory of a member that had already started.
 #[must_use]
 pub fn came_too_late(data_dir: &Path) -> bool {
     let seed = data_dir.join(CURRENT);
@@ -63,7 +63,7 @@ pub fn came_too_late(data_dir: &Path) -> bool {
 /// Marks the seeds as imported by the member, which has stored its identity.
 ///
 /// # Errors
-/// Those of the disk.
+/// Fails if writing to the disk fails.
 pub fn mark_imported(data_dir: &Path) -> io::Result<()> {
     for seed in [CURRENT, EARLIER, OF_ETCDCTL].map(|seed| data_dir.join(seed)) {
         if seed.is_dir() && importer(&seed).is_none() {

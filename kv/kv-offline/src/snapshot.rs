@@ -15,7 +15,7 @@ const BLOB: usize = 256 << 10;
 /// Passes the file to `send` in pieces, each with the number of bytes after it. The tables in `omit` stay empty.
 ///
 /// # Errors
-/// Those of the storage and of `send`.
+/// Fails if the storage or `send` fails.
 pub fn write(
     view: &View,
     omit: &[&str],

@@ -1,5 +1,5 @@
-//! `kvd grpc-proxy start`: takes gRPC calls of clients and makes them at a member that answers. Clients need to know one
-//! address, and show their certificates to the proxy, which has one of its own for the members.
+//! `kvd grpc-proxy start` forwards clients' gRPC calls to a responsive member. Clients need only one address. They
+//! present their certificates to the proxy, which uses its own certificate towards the members.
 //!
 //! Calls pass through, changed only by `namespace` and `registration`:
 //! tokens, streams and errors are the members'. etcd's proxy also merges watches of the
@@ -168,7 +168,7 @@ struct Accepted {
 }
 
 impl Accepted {
-    /// Logs those of these flags that the command line has.
+    /// Logs a warning for each ignored flag on the command line.
     fn warn(args: &[OsString]) {
         let flags = <Self as clap::Args>::augment_args(clap::Command::new("accepted"));
         for name in args.iter().filter_map(|arg| arg.to_str()?.strip_prefix("--")?.split('=').next()) {
@@ -185,7 +185,7 @@ enum Command {
     Start,
 }
 
-/// The program, from the word `grpc-proxy` on.
+/// Runs the proxy. The command line starts at the word `grpc-proxy`.
 pub fn run(command_line: &[OsString]) -> ExitCode {
     let args = match kv_config::flags::parse_subcommand::<Args>(command_line) {
         Ok(args) => args,

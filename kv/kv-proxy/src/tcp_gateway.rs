@@ -1,4 +1,4 @@
-//! `kvd gateway start`: passes clients' connections on to members, one after the other, without looking into them.
+//! `kvd gateway start` forwards clients' TCP connections to members in round-robin order, without inspecting them.
 
 use std::{
     ffi::OsString,
@@ -15,7 +15,7 @@ use clap::{Parser, Subcommand};
 use net_transport::accept::{self, OnStop};
 use tokio::net::{TcpListener, TcpStream};
 
-/// A member that does not accept a connection for so long counts as gone.
+/// The connect timeout, after which a member counts as unreachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Pass TCP connections of clients on to members
@@ -53,7 +53,7 @@ enum Command {
     Start,
 }
 
-/// The program, from the word `gateway` on.
+/// Runs the gateway. The arguments start at the word `gateway`.
 pub fn run(args: &[OsString]) -> ExitCode {
     let args = match kv_config::flags::parse_subcommand::<Args>(args) {
         Ok(args) => args,
@@ -105,7 +105,7 @@ async fn endpoints(args: &Args) -> io::Result<Vec<String>> {
     }
 }
 
-/// The members that prove their name by a certificate of the CA: anyone may have forged the records.
+/// Keeps only the members whose certificates the CA has signed, because the DNS records may be forged.
 async fn trusted(urls: Vec<String>, ca: &std::path::Path) -> io::Result<Vec<String>> {
     let tls = kv_client::Tls::from_files(ca, None, None).map_err(io::Error::other)?;
     let config = kv_client::Config::new(&urls).with_tls(tls);
@@ -137,7 +137,7 @@ async fn pass_on(listener: TcpListener, members: Arc<Members>) {
     accept::each(limit, OnStop::Close, || listener.accept(), relay).await;
 }
 
-/// Members in turn; one that could not be reached is left out for a while.
+/// A round-robin list of members, in which an unreachable member is skipped for a while.
 struct Members {
     next: AtomicUsize,
     addresses: Vec<(String, Mutex<Option<Instant>>)>,

@@ -34,7 +34,7 @@ const HOP_BY_HOP: [&str; 8] = [
     "upgrade",
 ];
 
-/// Whether a member that could not start goes on as a proxy (`--discovery-fallback`).
+/// Returns whether a member that could not start goes on as a proxy (`--discovery-fallback`).
 pub fn is_fallback(config: &Config, error: &ServerError) -> bool {
     config.discovery.is_some()
         && config.discovery_service.discovery_fallback == "proxy"
@@ -151,7 +151,7 @@ impl Handler for Proxy {
         Self { is_tls: true, ..self }
     }
 
-    /// Members see the proxy's certificate, so a restricted client would lose its restrictions here.
+    /// Rejects restricted clients. Members see only the proxy's certificate, so a client would lose its restrictions.
     fn for_holder_of(self, certificate: &CertificateDer<'_>) -> Option<Self> {
         self.config.cert_rules.restrict(certificate).is_none().then_some(self)
     }

@@ -1,5 +1,5 @@
-//! Going on without the others when a quorum of them is lost for good. Two entries at the end of a member's own log make
-//! it the only member and the only voter; with them it starts like a leader that was restarted.
+//! Recovery from a permanently lost quorum. Two entries appended to a member's log make it the only member and voter,
+//! and it then starts like a restarted leader.
 
 use std::{collections::BTreeMap, io};
 
@@ -17,19 +17,19 @@ use crate::{
 };
 
 impl LogStore {
-    /// Makes `member` the only one of its cluster, from the next start of its node on. All that is in its log stays, also
-    /// what no quorum has confirmed yet: some of it may have been acknowledged.
+    /// Makes `member` the cluster's only member from its next start. Its whole log is kept, including entries not known
+    /// to be committed, because some may have been acknowledged.
     ///
     /// # Errors
-    /// When the log cannot be written.
+    /// Fails if the log cannot be written.
     pub async fn keep_only(&mut self, machine: &Machine, member: Member, time_ms: i64) -> io::Result<()> {
         self.keep_only_and_bump(machine, member, time_ms, 0).await
     }
 
-    /// As [`LogStore::keep_only`]; then raises the revision by `bump` and compacts all history, unless that is 0.
+    /// Runs [`LogStore::keep_only`]. Unless `bump` is 0, also raises the revision by `bump` and compacts all history.
     ///
     /// # Errors
-    /// When the log cannot be written.
+    /// Fails if the log cannot be written.
     pub async fn keep_only_and_bump(
         &mut self,
         machine: &Machine,

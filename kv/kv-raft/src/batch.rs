@@ -1,10 +1,9 @@
 //! Many clients' operations in one log entry.
 //!
-//! While entries are on their way, operations queue up; the next entry takes all of them. So the busier the cluster,
-//! the larger the entries. A lone client's operation never waits: it goes to the log in the client's own task, and
-//! the task that applied it wakes that task. Among many clients none goes alone, since an entry costs every member a
-//! sync: it first takes in the requests that have arrived. A member that does not lead hands its entries to the one that does, which mixes
-//! them with its own.
+//! Operations queue up while entries are in flight, and the next entry takes them all, so a busier cluster writes
+//! larger entries. A lone client's operation never waits: the client's own task submits it, and the task that applies
+//! it wakes the client. With many clients, an entry first collects the requests that have arrived, because each entry
+//! costs every member a sync. A follower forwards its entries to the leader, which merges them with its own.
 
 use std::{
     collections::VecDeque,
@@ -28,29 +27,29 @@ use tokio::{
 
 use crate::{Kind, Node, Proposal, TypeConfig, types::Callback};
 
-/// Entries on their way at a time: one being written while the next gathers.
+/// The maximum number of entries in flight: one is written while the next collects operations.
 const IN_FLIGHT: usize = 2;
-/// How often the worker's other tasks may run before an entry goes, as long as they add operations.
+/// The maximum number of yields before an entry is sent, while other tasks keep adding operations.
 const MAX_YIELDS: usize = 4;
 const MAX_OPS: usize = 1024;
 const MAX_BYTES: usize = 1 << 20;
-/// Operations waiting at a time; more are refused.
+/// The maximum number of queued operations. Further operations are rejected.
 const MAX_WAITING: usize = 16 << 10;
-/// Of the replies to another member's entry: less than members send each other in one message.
+/// The maximum size of the replies to a forwarded entry. It is below the size limit of a message between members.
 const MAX_REPLY_BYTES: usize = 250 << 20;
 /// How often timeouts are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Between attempts to find the leader.
+/// The delay between attempts to find the leader.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// An operation and who waits for its reply.
+/// A queued operation and the caller that awaits its reply.
 struct Waiting {
     op: Op,
     reply: oneshot::Sender<Result<Reply, ErrorKind>>,
     since: Instant,
 }
 
-/// An entry on its way, and who waits for its replies.
+/// An entry in flight and the callers that await its replies.
 struct InFlight {
     number: u64,
     since: Instant,
@@ -64,14 +63,14 @@ struct Queue {
     /// Entries that this member may not write, because it does not lead any more: they go to the new leader.
     refused: Vec<(u64, Batch)>,
     next: u64,
-    /// The last entry had several operations.
+    /// Whether the last entry had several operations.
     is_busy: bool,
-    /// `run` has no timer set, and must be woken to time an entry.
+    /// Whether `run` has no timer set, and must be woken to track an entry's timeout.
     is_asleep: bool,
     closed: bool,
 }
 
-/// Where operations queue up.
+/// The queue that combines operations into log entries.
 #[derive(Default)]
 pub(crate) struct Batcher {
     queue: Mutex<Queue>,
@@ -83,7 +82,7 @@ impl Batcher {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// An entry's outcome. What was queued meanwhile can go.
+    /// Delivers an entry's replies, which allows the next queued operations to be sent.
     fn complete(&self, number: u64, answers: Result<Vec<Reply>, ErrorKind>) {
         let mut queue = self.lock();
         let at = queue.in_flight.iter().position(|in_flight| in_flight.number == number);
@@ -110,7 +109,7 @@ impl Batcher {
         self.more.notify_one();
     }
 
-    /// Waits for work. While entries come and go, it also returns now and then for those that take too long.
+    /// Waits for work. While entries are in flight, it also returns periodically so that timeouts can be checked.
     async fn wait(&self) {
         let last_entry = self.lock().next;
         if tokio::time::timeout(POLL_INTERVAL, self.more.notified()).await.is_ok() {
@@ -127,7 +126,7 @@ impl Batcher {
         self.lock().is_asleep = false;
     }
 
-    /// Lets the requests that have arrived join the next entry. It waits for none.
+    /// Lets requests that have already arrived join the next entry, without waiting for further requests.
     async fn gather(&self) {
         let mut seen = 0;
         for _ in 0..MAX_YIELDS {
@@ -154,7 +153,7 @@ impl Batcher {
         give_up(late, ErrorKind::Timeout);
     }
 
-    /// Fails all operations, now and from now on.
+    /// Fails all pending and future operations.
     fn close(&self) {
         let mut queue = self.lock();
         queue.closed = true;
@@ -190,12 +189,12 @@ impl Queue {
         receiver
     }
 
-    /// Whether an entry may go now. If none may, the next to complete makes room.
+    /// Returns whether another entry may be sent before an entry in flight completes.
     fn has_room(&self) -> bool {
         self.in_flight.len() < IN_FLIGHT
     }
 
-    /// The operations of the next entry, if there are any and it may go now.
+    /// Takes the operations for the next entry, if any are queued and an entry may be sent.
     fn take(&mut self) -> Option<(u64, Vec<Op>)> {
         if !self.has_room() {
             return None;
@@ -249,8 +248,8 @@ pub(crate) async fn propose(node: &Node, op: Op) -> Result<Reply, ErrorKind> {
     reply.await.unwrap_or(Err(ErrorKind::Stopped))
 }
 
-/// Forwards an operation that this member has no room for, once another member leads. It bypasses the queue, which
-/// would put it into this member's log if that won an election meanwhile.
+/// Forwards an operation that this member has no disk space for, once another member leads. It bypasses the queue,
+/// which would append it locally if this member won an election meanwhile.
 pub(crate) async fn propose_via_peer(node: &Node, op: Op) -> Result<Reply, ErrorKind> {
     let deadline = Instant::now() + node.inner.options.request_timeout;
     while node.others_have_room() && Instant::now() < deadline {
@@ -274,7 +273,7 @@ impl Node {
     /// operations on: a later leader may know better, for example that a lease was renewed.
     ///
     /// # Errors
-    /// `NotLeader` if that term is over, and those of [`Node::propose`].
+    /// Fails with `NotLeader` if `term` has ended, and with any error of [`Node::propose`].
     pub async fn propose_as_leader(&self, term: u64, ops: Vec<Op>) -> Result<(), ErrorKind> {
         let mut admitted = Vec::new();
         for op in &ops {
@@ -332,7 +331,7 @@ pub(crate) async fn run(node: Node) {
     }
 }
 
-/// Gives an entry to this member's log.
+/// Submits an entry to this member's log.
 async fn send(node: &Node, number: u64, batch: Batch) {
     let proposal = Proposal(batch.encode_to_vec().into());
     let completion = Completion { node: node.clone(), number, done: false };
@@ -341,7 +340,7 @@ async fn send(node: &Node, number: u64, batch: Batch) {
     let _ = node.inner.raft.client_write_ff(proposal, Some(callback)).await;
 }
 
-/// Makes sure that an entry ends, one way or another.
+/// A guard that ensures that every entry is completed, with replies or with an error.
 struct Completion {
     node: Node,
     number: u64,
@@ -424,8 +423,8 @@ async fn write_there(node: &Node, leader: u64, batch: &Batch) -> Result<Vec<Repl
     Ok(replies.replies)
 }
 
-/// Answers another member's entry: its operations join ours. It may be of a release that checks less, so each is
-/// checked again, and fails alone.
+/// Handles an entry that a follower forwarded, by queuing its operations with the local operations. The follower's
+/// release may check less, so each operation is validated again and fails separately.
 pub(crate) async fn answer(node: &Node, payload: Bytes) -> Result<Bytes, String> {
     let entry = LogEntry::decode(payload).map_err(|error| error.to_string())?;
     let not_leader = || Err(ErrorKind::NotLeader.name().to_owned());
@@ -479,7 +478,7 @@ pub(crate) async fn answer(node: &Node, payload: Bytes) -> Result<Bytes, String>
     Ok(BatchReply { replies }.encode_to_vec().into())
 }
 
-/// Part of the entry may be done, so it must not be tried again.
+/// Builds the error for an entry that may be partly applied, and must therefore not be retried.
 fn unknown_outcome(kind: ErrorKind) -> String {
     match kind {
         ErrorKind::NotLeader => ErrorKind::TimeoutDueToLeaderFail.name().to_owned(),

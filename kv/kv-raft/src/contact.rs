@@ -1,6 +1,5 @@
-//! Who this member is in touch with. The log's core keeps to the leader it knew last, however long ago that was, and a
-//! leader that is cut off goes on until it hears of another. Clients and operators want to know whether there is one
-//! that can do something now.
+//! Tracks whether the cluster has a working leader now. openraft remembers the last known leader indefinitely, and a
+//! partitioned leader continues until it learns of a successor.
 //!
 //! openraft's leaders never step down. So a leader renews leases only while a quorum answers, and refuses calls
 //! that require a leader, as those of our clients do; they then try another member.
@@ -23,7 +22,7 @@ pub(crate) struct Contact {
     lapse: Mutex<Lapse>,
 }
 
-/// For how long this member has led without being sure of it.
+/// The time during which this member has led without confirmation from a quorum.
 #[derive(Default)]
 struct Lapse {
     total: Duration,
@@ -31,7 +30,7 @@ struct Lapse {
 }
 
 impl Contact {
-    /// The leader has just said something that was listened to.
+    /// Records that a message from the leader was accepted.
     pub(crate) fn heard(&self) {
         *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
@@ -42,7 +41,7 @@ impl Contact {
 }
 
 impl Node {
-    /// Whether there is a leader that this member is in touch with; of a leader, whether a quorum is.
+    /// Returns whether this member is in contact with a leader or, if it is the leader, with a quorum.
     #[must_use]
     pub fn has_leader(&self) -> bool {
         let silence = match self.leader() {
@@ -54,15 +53,15 @@ impl Node {
         silence.is_some_and(|silence| silence < self.inner.options.election * 3 / 2)
     }
 
-    /// Whether this member leads and no other can by now: a quorum has listened to it so lately that none of them
-    /// has stood for election since. (They stand sooner when its port refuses them, which the port of a process that
-    /// lives does only behind a firewall.)
+    /// Returns whether this member is certainly the only leader: a quorum acknowledged it too recently to have started
+    /// an election. Followers campaign sooner if the leader's port refuses connections, but a live leader's port does
+    /// that only behind a firewall.
     #[must_use]
     pub fn surely_leads(&self) -> bool {
         self.is_leader() && self.unconfirmed().is_some_and(|silence| silence < self.inner.options.election)
     }
 
-    /// Whether this member leads a cluster without other members.
+    /// Returns whether this member leads a cluster without other members.
     #[must_use]
     pub fn leads_alone(&self) -> bool {
         let metrics = self.inner.raft.server_metrics();
@@ -70,15 +69,15 @@ impl Node {
         metrics.state.is_leader() && metrics.membership_config.nodes().map(|(id, _)| *id).eq([self.inner.id])
     }
 
-    /// A clock that stands still while this leader has lost its quorum. No lease can be renewed then, so none should
-    /// run out.
+    /// Reads a clock that pauses while this leader has no quorum. No lease can be renewed then, so no lease should
+    /// expire.
     #[must_use]
     pub fn lease_clock(&self) -> std::time::Instant {
         let now = Instant::now();
         (now - self.count_lapse(now)).into_std()
     }
 
-    /// Brings the lapse up to date, and returns it. A leader does so before each heartbeat.
+    /// Updates and returns the time spent leading without a quorum. A leader calls this before each heartbeat.
     pub(crate) fn count_lapse(&self, now: Instant) -> Duration {
         let overdue = self.unconfirmed().unwrap_or_default().saturating_sub(self.inner.options.election);
         let mut lapse = self.inner.contact.lapse.lock().unwrap_or_else(PoisonError::into_inner);
@@ -88,7 +87,7 @@ impl Node {
         lapse.total
     }
 
-    /// How long ago this leader said what a quorum of the voters has answered last.
+    /// Returns the age of this leader's latest message that a quorum has acknowledged.
     fn unconfirmed(&self) -> Option<Duration> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -99,8 +98,8 @@ impl Node {
         metrics.last_quorum_acked.map(|at| at.into_inner().elapsed())
     }
 
-    /// Which of the voters this leader is not in touch with; with them those that are to vote, but do not yet: they have not
-    /// started, or are still learning.
+    /// Returns the voters that this leader cannot reach, plus future voters that have not started or are still catching
+    /// up.
     #[must_use]
     pub fn out_of_touch(&self) -> Vec<u64> {
         let listed = self.view().members().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Encoding of what is stored and sent. postcard throughout; a wire or file version guards it elsewhere.
+//! The postcard encoding of stored and transmitted values. The protocol and file formats carry the version.
 
 use std::io;
 
@@ -13,7 +13,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     postcard::from_bytes(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
-/// A value and the bytes after it, which [`decode`] skips.
+/// Decodes a value and also returns the trailing bytes, which [`decode`] ignores.
 pub(crate) fn decode_with_trailer<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<(T, &[u8])> {
     postcard::take_from_bytes(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }

@@ -12,16 +12,17 @@ use tokio::time::Instant;
 use self::schedule::{Backlog, LogSize, Schedule};
 use crate::{Node, Pace};
 
-/// Entries kept behind what is stored: for followers that fall behind a little, and as a wide berth around the
-/// entries being applied (openraft#2116).
+/// The number of entries kept in the log before the stored index. They serve slightly lagging followers, and keep
+/// purges far from the entries being applied (openraft#2116).
 pub const KEPT_ENTRIES: u64 = 20_000;
-/// Purged at once at least, so that purging is rare.
+/// The minimum number of entries per purge, which keeps purges rare.
 pub(crate) const PURGE_STEP: u64 = 5_000;
-/// A log of large entries is cut earlier: a small disk must not fill up with what is stored elsewhere.
+/// The size limit for retained entries, so that large entries that are already stored in the state cannot fill a small
+/// disk.
 pub(crate) const KEPT_BYTES: u64 = 128 << 20;
 
-/// The state is stored only while this much is free beside its changes: a store that does not fit takes all that is
-/// left. Until there is room again the log keeps what memory has.
+/// The free space that a store needs in addition to its changes, because a store that does not fit uses up all
+/// remaining space. Until there is room, the log retains the unstored changes.
 const ROOM_TO_STORE: u64 = 2 << 20;
 
 pub(crate) async fn run(node: Node) {
@@ -98,7 +99,7 @@ pub(crate) fn has_room_to_store(node: &Node) -> bool {
     node.free_bytes() >= ROOM_TO_STORE + node.inner.machine.unstored_bytes()
 }
 
-/// Stores the state; answers the index that is safe then.
+/// Stores the state, and returns the log index up to which it is durable.
 pub(crate) async fn store(node: &Node) -> io::Result<u64> {
     let node = node.clone();
     // In a task of its own, so that a failure stops the member even if the caller gives up.
@@ -119,19 +120,19 @@ pub(crate) async fn stop_if_fatal<T>(node: &Node, result: io::Result<T>) -> io::
     result
 }
 
-/// Whether the log's first entry is purged. The cluster may have begun with the data of a snapshot, which is in no entry:
-/// a new member must get a whole state, and gets one when the log does not reach back to the beginning.
+/// Returns whether the log's first entry is purged. A cluster may have been bootstrapped from a snapshot, whose data is
+/// in no entry. A new member therefore needs a snapshot, which Raft sends only if the log's start is purged.
 pub(crate) fn starts_later(node: &Node) -> bool {
     node.inner.log.range().start > 1
 }
 
-/// Purges the log up to this index, which is stored; answers whether the member still runs.
+/// Purges the log up to an index that is already stored. Returns whether the member is still running.
 async fn purge(node: &Node, upto: u64) -> bool {
     let trigger = node.inner.raft.trigger();
     trigger.snapshot().await.is_ok() && trigger.purge_log(upto).await.is_ok()
 }
 
-/// The storage failed: nothing this member says can be trusted any more.
+/// Stops the member after a storage failure, because its state can no longer be trusted.
 async fn stop(node: &Node, error: &io::Error) {
     tracing::error!(%error, "could not store the state, stopping");
     let _ = node.inner.raft.shutdown().await;

@@ -1,7 +1,8 @@
 //! Answers the leader's appends.
 //!
-//! openraft answers each one after all earlier entries are synced, even a heartbeat. A slow disk would then hold up
-//! reads and the renewal of leases too. So a heartbeat that asks for nothing beyond an earlier answer does not wait.
+//! openraft responds to an append, even a heartbeat, only after all earlier entries are synced. A slow disk would then
+//! delay reads and lease renewals too. A heartbeat that needs no more than an earlier response confirmed is therefore
+//! answered at once.
 
 use std::{
     io,
@@ -18,7 +19,8 @@ use crate::{
     types::{LogId, Vote},
 };
 
-/// A leader, and up to where this member has reported its log as synced. A leader never takes an entry back.
+/// A leader's vote, and the last entry that this member reported to that leader as synced. A leader never retracts an
+/// entry.
 #[derive(Default)]
 pub(crate) struct Acknowledged {
     latest: Mutex<Option<(Vote, Option<LogId>)>>,
@@ -65,7 +67,7 @@ impl Node {
         encode_with_trailer(&answer, &trailer)
     }
 
-    /// Whether the core has this vote, after it has handled everything that was sent to it before.
+    /// Returns whether openraft still has this vote after handling all earlier messages.
     async fn still_follows(&self, vote: Vote) -> bool {
         let (sender, follows) = oneshot::channel();
         let request = self.inner.raft.external_request(move |state| {

@@ -1,4 +1,4 @@
-//! A disk that does not answer. Its member still serves what the others commit, so only the health checks can show it.
+//! Detects a hung disk. Its member still serves what the other members commit, so only health checks can reveal it.
 
 use std::{
     sync::{Mutex, MutexGuard, PoisonError},
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::Node;
 
-/// When an unfinished write began.
+/// The start time of the write in progress, if any.
 #[derive(Default)]
 pub(crate) struct CurrentWrite {
     started: Mutex<Option<Instant>>,
@@ -36,7 +36,7 @@ pub(crate) struct PendingEntry {
 }
 
 impl Node {
-    /// How long a write of the log or the state has been waiting, if that is longer than a request may take.
+    /// Returns how long a write of the log or the state has been waiting, if that is longer than a request may take.
     #[must_use]
     pub fn disk_hung_for(&self) -> Option<Duration> {
         let writes = [&self.inner.log_writes.current, &self.inner.machine.shared.current_store];
@@ -45,7 +45,8 @@ impl Node {
         (waited > self.inner.options.request_timeout && !self.is_disk_full()).then_some(waited)
     }
 
-    /// The same for an entry of this leader that no quorum stores. It counts from the first call that saw the entry.
+    /// Returns how long this leader's next entry has waited for a quorum, if that exceeds the request timeout. The time
+    /// counts from the first call that saw the entry.
     #[must_use]
     pub fn commit_hung_for(&self) -> Option<Duration> {
         let status = self.status();

@@ -1,17 +1,17 @@
-//! A state on the wire: pieces of pairs, each small enough to hold, to be checksummed by the carrier.
+//! Encodes a snapshot as chunks of pairs that each fit into memory. The transport adds checksums.
 
 use std::io;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kv_core::View;
 
-/// About how much one piece holds.
+/// The approximate size of one chunk.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// The state in pieces.
+/// Encodes the state as a sequence of chunks.
 ///
 /// # Errors
-/// When the storage fails.
+/// Fails if the storage fails.
 pub fn pieces(view: &View) -> io::Result<impl Iterator<Item = io::Result<Bytes>> + '_> {
     let mut pairs = view.pairs()?;
     Ok(std::iter::from_fn(move || {
@@ -30,7 +30,7 @@ pub fn pieces(view: &View) -> io::Result<impl Iterator<Item = io::Result<Bytes>>
 /// Passes the same pieces as [`pieces`] to `take`, with fewer copies.
 ///
 /// # Errors
-/// When the storage or `take` fails.
+/// Fails if the storage or `take` fails.
 pub fn each_piece(view: &View, take: &mut dyn FnMut(Bytes) -> io::Result<()>) -> io::Result<()> {
     let empty = || BytesMut::with_capacity(PIECE_BYTES + PIECE_BYTES / 16);
     let mut piece = empty();
@@ -48,10 +48,10 @@ fn put_pair(piece: &mut BytesMut, key: &[u8], value: &[u8]) {
     piece.put_slice(value);
 }
 
-/// The pairs of a piece.
+/// Decodes the pairs in a chunk.
 ///
 /// # Errors
-/// When it is cut short.
+/// Fails if the chunk is truncated.
 pub fn pairs(mut piece: Bytes) -> io::Result<Vec<(Bytes, Bytes)>> {
     let mut pairs = Vec::new();
     while piece.has_remaining() {

@@ -1,21 +1,18 @@
-//! The replicated log under `kvd`: openraft behind one door.
+//! The replicated log of `kvd`, which hides openraft behind a small interface.
 //!
-//! [`Node`] is all that others see: propose an operation, get a view that is certainly not stale, watch the state
-//! move, move leadership. Inside: `batch` puts many clients' operations into one log entry (one sync for all of
-//! them), `read` shares one quorum round between waiting readers, `log` and `machine` are openraft's storage on
-//! `kv-wal` and `kv-core` + `kv-store`, `reconcile` makes the voters follow the members table, `succession` replaces a
-//! leader whose process ended, `one_way` one that cannot be called,
-//! `timers` sends heartbeats and begins elections, `space` and `reclaim` deal with full disks.
-//! The wire between members is a [`Transport`] given from outside, as is the disk:
-//! simulations replace both.
+//! Other crates use only [`Node`], to propose operations, get linearizable views, follow the state and transfer
+//! leadership. `batch` combines many operations into one log entry and one sync. `read` shares a quorum round between
+//! readers. `log` and `machine` implement openraft's storage on `kv-wal`, `kv-core` and `kv-store`. `reconcile` makes
+//! the voters follow the member list. `succession` replaces a leader whose process has exited, and `one_way` replaces a
+//! leader that cannot be called. `timers` sends heartbeats and starts elections. `space` and `reclaim` handle full
+//! disks. The caller supplies the [`Transport`] and the disk, so simulations can replace both.
 //!
 //! # Which openraft, and issue 2116
-//! 0.10.0-alpha.37, pinned. 0.9.25 awaits each append's sync in its core loop before it replicates, and has no
-//! pre-vote, leadership transfer or lease reads. openraft#2116 (the core panics when a queued apply runs after a
-//! purge passed its start) needs an automatic purge close behind the applied position; here nothing purges by
-//! itself: `flush` purges by hand, at least [`KEPT_ENTRIES`] behind what is stored durably (on a full disk: up to
-//! it, which no queued apply is before), and a node that stops
-//! for whatever reason ends the process (see [`Node::stopped`]).
+//! openraft is pinned to 0.10.0-alpha.37. Version 0.9.25 awaits each append's sync before it replicates, and lacks
+//! pre-vote, leadership transfer and lease reads. In openraft#2116, the core panics when a purge passes the start of a
+//! queued apply, which takes an automatic purge close to the applied index. Automatic purges are off here. `flush`
+//! purges explicitly, at least [`KEPT_ENTRIES`] before the durable index. On a full disk it purges up to that index,
+//! which no queued apply precedes. A node that stops for any reason ends the process (see [`Node::stopped`]).
 
 mod alone;
 mod batch;
@@ -53,7 +50,7 @@ pub use statistics::Statistics;
 pub use tuning::Tuning;
 pub use types::{Image, Kind, Peer, Proposal, Replies, TypeConfig};
 
-/// Whether `count` of so many voters are a majority.
+/// Returns whether `count` is a majority of `voters`.
 #[must_use]
 pub fn is_quorum(count: usize, voters: usize) -> bool {
     count > voters / 2

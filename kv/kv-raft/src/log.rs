@@ -39,9 +39,9 @@ use crate::{
 const VOTE: u8 = 0;
 const COMMITTED: u8 = 1;
 const PURGED: u8 = 2;
-/// Safe entries kept in memory for followers and the state machine.
+/// The size limit for synced entries that stay in memory for followers and the state machine.
 const CACHED_BYTES: usize = 1 << 20;
-/// Waiting writes put into one frame at most.
+/// The maximum number of queued records in one frame.
 const FRAME_RECORDS: usize = 4096;
 /// How often a full disk is tried again.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -49,9 +49,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How writes are done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// By a thread of its own, many at a time.
+    /// A dedicated thread writes in batches.
     Thread,
-    /// At once, by the caller: for tests of one member. It hides what happens between queueing and syncing.
+    /// The caller writes immediately. This mode is for single-member tests, and hides the window between queueing and
+    /// syncing.
     Inline,
 }
 
@@ -79,7 +80,7 @@ struct Cache {
     purged: Option<LogId>,
     vote: Option<Vote>,
     committed: Option<LogId>,
-    /// Number of the last entry known to be safe, plus one; only those may leave the cache.
+    /// The index after the last synced entry. Only entries before it may leave the cache.
     synced_index: u64,
     committed_changed: bool,
 }
@@ -104,7 +105,7 @@ impl Cache {
         Ok(cache)
     }
 
-    /// Takes an entry in at the end; answers what is to be written.
+    /// Appends an entry to the cache, and returns the record to write.
     fn add(&mut self, entry: Entry) -> io::Result<Record> {
         let encoded = encode(&entry)?;
         let log_id = entry.log_id;
@@ -119,9 +120,9 @@ impl Cache {
 /// What the writer did and has yet to do.
 #[derive(Default)]
 pub(crate) struct Writes {
-    /// Of each frame, with its sync.
+    /// The time taken to write and sync each frame.
     pub(crate) timing: Timing,
-    /// Bytes of entries that were written, and of those that wait.
+    /// The total size of the entries written.
     pub(crate) bytes: AtomicU64,
     pub(crate) queued: AtomicU64,
     pub(crate) current: CurrentWrite,
@@ -141,7 +142,7 @@ struct Shared {
     writer: Writer,
 }
 
-/// The log of one member. Clones are handles to the same.
+/// The Raft log of one member. Clones refer to the same log.
 #[derive(Clone)]
 pub struct LogStore {
     shared: Arc<Shared>,
@@ -151,7 +152,7 @@ impl LogStore {
     /// Takes over an opened WAL.
     ///
     /// # Errors
-    /// When its content cannot be understood.
+    /// Fails if the WAL's contents cannot be decoded.
     pub fn open(wal: Wal, mode: Mode) -> io::Result<Self> {
         let (cache, reader) = (Cache::read(&wal)?, wal.reader());
         match mode {
@@ -166,11 +167,11 @@ impl LogStore {
         }
     }
 
-    /// Takes over an opened WAL and writes it as a thread would, in simulated time: each frame takes as long as `takes`
-    /// says. Aborting the task cuts the power: what waits is lost.
+    /// Takes over an opened WAL and simulates the writer thread. `takes` gives the duration of each frame. Aborting the
+    /// task simulates a power loss, which discards queued writes.
     ///
     /// # Errors
-    /// When its content cannot be understood.
+    /// Fails if the WAL's contents cannot be decoded.
     pub fn open_simulated(
         mut wal: Wal,
         takes: impl Fn() -> Duration + Send + 'static,
@@ -192,14 +193,14 @@ impl LogStore {
         Self { shared: Arc::new(Shared { writes: Arc::default(), cache: Mutex::new(cache), reader, writer }) }
     }
 
-    /// Whether nothing was ever written: no entry, no vote.
+    /// Returns whether nothing was ever written: no entry, no vote.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         let cache = self.cache();
         cache.last.is_none() && cache.vote.is_none()
     }
 
-    /// What is on the disk.
+    /// Returns a reader of the entries on disk.
     pub(crate) fn reader(&self) -> Reader {
         self.shared.reader.clone()
     }
@@ -235,7 +236,7 @@ impl LogStore {
         self.cache().vote
     }
 
-    /// Adds entries and the vote that they were written under, all or nothing, and returns when they are safe.
+    /// Atomically appends entries with the vote that they were written under, and waits until they are durable.
     pub(crate) async fn add_elected(
         &self,
         vote: Vote,
@@ -259,7 +260,7 @@ impl LogStore {
     }
 }
 
-/// The writer's life: everything that waits goes into one frame.
+/// Runs the writer thread, which combines all queued writes into one frame.
 fn write_all(mut wal: Wal, jobs: &mpsc::Receiver<Job>, shared: &Weak<Shared>) {
     let reader = wal.reader();
     loop {
@@ -276,7 +277,7 @@ fn write_all(mut wal: Wal, jobs: &mpsc::Receiver<Job>, shared: &Weak<Shared>) {
     }
 }
 
-/// What is written and synced as one, and who waits for it.
+/// Records that are written and synced together, and the callers that wait for them.
 struct Frame {
     records: Vec<Record>,
     done: Vec<Option<Done>>,
@@ -328,7 +329,7 @@ fn chain(error: &WalError) -> String {
     error.source().map_or_else(|| error.to_string(), |source| format!("{error}: {source}"))
 }
 
-/// What is safe now may leave the cache.
+/// Marks written entries as synced, so that they may leave the cache.
 fn settle(shared: &Shared, records: &[Record], result: &Result<(), WalError>) {
     let bytes = entry_bytes(records);
     shared.writes.queued.fetch_sub(bytes, Ordering::Relaxed);

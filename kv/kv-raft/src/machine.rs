@@ -47,7 +47,7 @@ pub(crate) struct Live {
 #[derive(Debug, Default)]
 pub struct Applied {
     pub puts: AtomicU64,
-    /// Deletions of a range, and of each key of a lease that ended.
+    /// The number of range deletions, plus one for each key of a lease that ended.
     pub deletes: AtomicU64,
     pub transactions: AtomicU64,
 }
@@ -56,19 +56,19 @@ pub struct Applied {
 pub(crate) struct Shared {
     live: Mutex<Live>,
     pub(crate) store: Arc<dyn Store>,
-    /// The state after the last batch; none when no reader used the one before.
+    /// The view after the last batch, or `None` if no reader used the previous view.
     view: RwLock<Option<View>>,
     was_read: AtomicBool,
-    /// Of the state after the last batch.
+    /// The state's revision after the last batch.
     pub(crate) revision: AtomicI64,
     pub(crate) compacted: AtomicI64,
     pub(crate) live_bytes: AtomicI64,
-    /// One more than the index applied last; moves after the view did.
+    /// The last applied index plus one. It is updated after the view.
     pub(crate) applied: watch::Sender<u64>,
-    /// The same for what is stored durably.
+    /// The last durably stored index plus one.
     pub(crate) stored: AtomicU64,
     unstored_bytes: AtomicU64,
-    /// Taken while the store is written, so that one does it at a time.
+    /// The lock that serialises writes to the store.
     storing: Mutex<()>,
     pub(crate) stores: Timing,
     pub(crate) current_store: CurrentWrite,
@@ -77,17 +77,17 @@ pub(crate) struct Shared {
     pub(crate) tuning: Mutex<Tuning>,
 }
 
-/// The state machine. Clones are handles to the same.
+/// The Raft state machine. Clones refer to the same state.
 #[derive(Clone)]
 pub struct Machine {
     pub(crate) shared: Arc<Shared>,
 }
 
 impl Machine {
-    /// Goes on from what is stored.
+    /// Opens the state machine on the stored state.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// Fails if the stored state cannot be read.
     pub fn open(store: Arc<dyn Store>) -> io::Result<Self> {
         let live = load(&*store)?;
         let view = live.state.view().clone();
@@ -119,7 +119,7 @@ impl Machine {
         self.shared.live.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The state after the entries applied so far.
+    /// Returns the state after the entries applied so far.
     #[must_use]
     pub fn view(&self) -> View {
         self.shared.was_read.store(true, Ordering::Relaxed);
@@ -157,7 +157,7 @@ impl Machine {
         self.shared.storing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Stores the state durably; answers the position that is safe then. After `StorageFull` it may be tried again.
+    /// Stores the state durably and returns its log position. The call may be retried after `StorageFull`.
     pub(crate) fn store(&self) -> io::Result<Option<LogId>> {
         self.store_holding(&self.storing())
     }
@@ -174,7 +174,7 @@ impl Machine {
         Ok(applied)
     }
 
-    /// Sets the changes aside that are to be stored; answers them, the whole state with them, and its position.
+    /// Seals the changes to be stored. Returns the changes, a view that includes them, and the view's log position.
     pub(crate) fn seal(&self, _storing: &MutexGuard<'_, ()>) -> io::Result<(Overlay, View, Option<LogId>)> {
         let mut live = self.live();
         if let Some(applied) = live.applied {
@@ -187,7 +187,7 @@ impl Machine {
         Ok((changes, live.state.view().clone(), live.applied))
     }
 
-    /// What was sealed at this position is durable in `base`.
+    /// Records that the changes sealed at position `applied` are now durable in `base`.
     pub(crate) fn stored(&self, base: Arc<dyn Backend>, applied: Option<LogId>) {
         let mut live = self.live();
         live.state.stored(base);
@@ -195,7 +195,8 @@ impl Machine {
         self.publish(&live);
     }
 
-    /// Whether `log` has all entries after this state. If not, the state's file was lost or replaced by an older one.
+    /// Returns whether `log` has all entries after this state. If not, the state's file was lost or replaced by an
+    /// older one.
     #[must_use]
     pub fn is_continued_by(&self, log: &crate::LogStore) -> bool {
         log.purged().map(|id| id.index) <= self.live().applied.map(|id| id.index)
@@ -205,12 +206,12 @@ impl Machine {
     /// have been acknowledged: so this is for copies of a member's files only.
     ///
     /// # Errors
-    /// When the storage fails, or the log does not reach back to the state.
+    /// Fails if the storage fails, or the log does not reach back to the state.
     pub fn replay(self, log: &crate::LogStore) -> io::Result<View> {
         self.view_after(&log.reader())
     }
 
-    /// The state as it would be after all entries of `log`. This machine stays as it is.
+    /// Returns the state as it would be after all entries of `log`. This machine stays as it is.
     pub(crate) fn view_after(&self, log: &kv_wal::Reader) -> io::Result<View> {
         let mut copy = self.live().fork()?;
         for index in copy.applied.map_or(0, |id| id.index + 1)..log.range().end.saturating_sub(1) {
@@ -222,7 +223,7 @@ impl Machine {
         Ok(copy.state.view().clone())
     }
 
-    /// Removes some compacted history; answers whether there may be more.
+    /// Removes some compacted history, and returns whether more may remain.
     pub(crate) fn sweep(&self, max_versions: usize) -> io::Result<bool> {
         let mut live = self.live();
         let (started, before) = (Instant::now(), live.state.swept());
@@ -269,7 +270,8 @@ impl Live {
         Ok(Self { state, applied: self.applied, membership: self.membership.clone() })
     }
 
-    /// What cannot be decoded is refused, on every member alike. Replies are kept only if they are `awaited`.
+    /// Applies one entry. Every member rejects an undecodable operation in the same way. Replies are kept only if they
+    /// are `awaited`.
     fn apply(&mut self, proposal: &Bytes, counted_in: Option<&Shared>, awaited: bool) -> io::Result<Replies> {
         let entry = LogEntry::decode(proposal.clone()).unwrap_or_else(|error| {
             tracing::error!(%error, "skipping an entry of the log that cannot be decoded");

@@ -30,16 +30,16 @@ use crate::{
     types::{Snapshot, Vote},
 };
 
-/// A call may take a millisecond longer for so many bytes, or a large entry would never arrive in time.
+/// The number of payload bytes that extend a call's timeout by one millisecond, so that large entries arrive in time.
 const BYTES_PER_MILLISECOND: u64 = 100;
 
 /// A boxed future, as [`Transport`] returns it.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// The wire between members. It may lose, delay and reorder; it must not forge.
+/// The network between members. It may lose, delay and reorder messages, but must not forge them.
 pub trait Transport: Send + Sync + 'static {
-    /// Makes one call and waits for its answer, at most for `limit`. An error of the kind `NotConnected` promises
-    /// that nothing was sent; one of the kind `ConnectionRefused` also that nothing listens there.
+    /// Makes one call and waits up to `limit` for the response. A `NotConnected` error guarantees that nothing was
+    /// sent. `ConnectionRefused` also guarantees that no process listens at the address.
     fn call<'a>(
         &'a self,
         to: u64,
@@ -49,7 +49,7 @@ pub trait Transport: Send + Sync + 'static {
         limit: Duration,
     ) -> BoxFuture<'a, io::Result<Bytes>>;
 
-    /// Sends a whole state, announced by `head`, and waits until it is in place.
+    /// Sends a snapshot with the header `head`, and waits until it is installed.
     fn send_image<'a>(
         &'a self,
         to: u64,
@@ -59,13 +59,13 @@ pub trait Transport: Send + Sync + 'static {
     ) -> BoxFuture<'a, io::Result<Bytes>>;
 }
 
-/// Where the current membership says that a member is.
+/// Looks up a member's URLs in the current membership.
 pub(crate) type Directory = Box<dyn Fn(u64) -> Option<Peer> + Send + Sync>;
 
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport>,
-    /// Set once the log's core runs.
+    /// The lookup for members' URLs, set once openraft is running.
     pub(crate) directory: Arc<OnceLock<Directory>>,
     pub(crate) one_way: Arc<OneWay>,
     pub(crate) space: Arc<Space>,
@@ -87,7 +87,7 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// The core keeps a link when the member's URLs change.
+    /// Returns the member's current URLs, because openraft keeps using a link after they change.
     fn peer(&self) -> Peer {
         let current = self.network.directory.get().and_then(|directory| directory(self.target));
         current.unwrap_or_else(|| self.first_known.clone())

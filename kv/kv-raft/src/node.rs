@@ -1,4 +1,4 @@
-//! One member: what others call. The parts that work on their own are started here and end with it.
+//! The public interface of one Raft member. It starts the background tasks, which end with it.
 
 use std::{
     collections::BTreeMap,
@@ -47,28 +47,28 @@ use crate::{
     types::{Meta, Snapshot, Vote},
 };
 
-/// In election timeouts after a start: how long serializable reads wait for a leader.
+/// How long serializable reads wait for a leader after a start, in election timeouts.
 const RECOVERY: u32 = 3;
 
-/// How a member behaves in time.
+/// A member's timeouts and log retention settings.
 #[derive(Debug, Clone)]
 pub struct Options {
     pub heartbeat: Duration,
-    /// Without a heartbeat for this long (and up to half as long again), a member stands for election.
+    /// The election timeout. A member campaigns after 1 to 1.5 times this long without a heartbeat.
     pub election: Duration,
-    /// A proposal or read that is not done by then is given up.
+    /// The timeout of a proposal or a read.
     pub request_timeout: Duration,
     /// The state is stored at least this often while it changes.
     pub flush_interval: Duration,
-    /// Entries of the log that are kept behind what is stored, and how many are purged at once at least.
+    /// The number of log entries that are kept before the stored index.
     pub kept_entries: u64,
     pub purge_step: u64,
-    /// Fewer entries are kept when these would take more than so many bytes.
+    /// The size limit for kept entries. If entries are large, fewer are kept.
     pub kept_bytes: u64,
-    /// A read waits for a quorum to confirm the leader. Only a test that must fail turns this off.
+    /// Whether a read waits for a quorum to confirm the leader. Only a test that plants a bug turns this off.
     pub confirm_reads: bool,
-    /// A leader that restarts goes on in its term. It may lack entries that others have synced and that were acknowledged,
-    /// and would give their numbers to others. Only a test that must fail turns this on.
+    /// Whether a restarted leader continues its term. That is unsafe: it may lack acknowledged entries that others have
+    /// synced, and would reuse their indices. Only a test that plants a bug turns this on.
     pub restore_leader: bool,
     /// The proposer's clock, milliseconds since 1970.
     pub clock: fn() -> i64,
@@ -115,7 +115,7 @@ pub struct Status {
     pub last_index: u64,
     pub applied_index: u64,
     pub is_voter: bool,
-    /// Leader only: index each other member is known to have.
+    /// The log index that each other member is known to have. Only the leader fills this in.
     pub matched: BTreeMap<u64, u64>,
 }
 
@@ -138,14 +138,14 @@ pub(crate) struct Inner {
     pub(crate) pending: PendingEntry,
     pub(crate) one_way: Arc<OneWay>,
     started: Instant,
-    /// The state has all that this member had applied before it started.
+    /// Whether the state includes everything that this member had applied before its restart.
     has_recovered: AtomicBool,
     pub(crate) space: Arc<Space>,
     pub(crate) transfers: Arc<Transfers>,
     tasks: Mutex<JoinSet<()>>,
 }
 
-/// A member. Clones are handles to the same.
+/// A Raft member. Clones refer to the same member.
 #[derive(Clone)]
 pub struct Node {
     pub(crate) inner: Arc<Inner>,
@@ -155,7 +155,7 @@ impl Node {
     /// Starts a member on its log and state. It waits for others to call, or for [`Node::bootstrap`].
     ///
     /// # Errors
-    /// When what is stored cannot be used.
+    /// Fails if the stored log or state is unusable.
     pub async fn start(
         id: u64,
         options: Options,
@@ -222,7 +222,7 @@ impl Node {
         Ok(node)
     }
 
-    /// The only voter needs no other vote, so it does not wait for an election timeout.
+    /// Starts an election at once if this member is the only voter, since it needs no other vote.
     async fn lead_if_alone(&self) -> Result<(), Fatal<TypeConfig>> {
         let id = self.inner.id;
         let alone = self.inner.raft.with_raft_state(move |state| {
@@ -232,16 +232,17 @@ impl Node {
         if alone.await? { self.inner.raft.trigger().elect(false).await } else { Ok(()) }
     }
 
-    /// This member's id.
+    /// Returns this member's id.
     #[must_use]
     pub fn id(&self) -> u64 {
         self.inner.id
     }
 
-    /// Bootstraps a cluster of these voters. All initial members say the same; those that have a log already go on with it.
+    /// Bootstraps a cluster of these voters. All initial members pass the same list. A member that already has a log
+    /// continues with that log.
     ///
     /// # Errors
-    /// When the member stopped.
+    /// Fails if the member stopped.
     pub async fn bootstrap(&self, members: BTreeMap<u64, Peer>) -> io::Result<()> {
         match self.inner.raft.initialize(members).await {
             Ok(()) => self.lead_if_alone().await.map_err(io::Error::other),
@@ -252,7 +253,7 @@ impl Node {
         }
     }
 
-    /// The name of [`Self::bootstrap`] in earlier releases.
+    /// Calls [`Self::bootstrap`], which had this name in earlier releases.
     #[doc(hidden)]
     #[deprecated(note = "use `bootstrap`")]
     pub async fn found(&self, members: BTreeMap<u64, Peer>) -> io::Result<()> {
@@ -262,8 +263,8 @@ impl Node {
     /// Performs an operation on the whole cluster, wherever the leader is. A reply may be an error.
     ///
     /// # Errors
-    /// When its fate is not known within the request timeout, or there is no leader; `NoSpace` when it would add
-    /// data and no quorum has room; and what [`kv_core::check_op`] refuses.
+    /// Fails if there is no leader, if the outcome is unknown at the request timeout, or if [`kv_core::check_op`]
+    /// rejects the operation. Fails with `NoSpace` if it would add data and no quorum has room.
     pub async fn propose(&self, op: Op) -> Result<Reply, ErrorKind> {
         kv_core::check_op(&op)?;
         match self.admit(&op).await {
@@ -273,10 +274,10 @@ impl Node {
         }
     }
 
-    /// A view that has everything that was acknowledged before this call.
+    /// Returns a view that has everything that was acknowledged before this call.
     ///
     /// # Errors
-    /// When no quorum confirms that within the request timeout.
+    /// Fails if no quorum confirms the read within the request timeout.
     pub async fn linearizable(&self) -> Result<View, ErrorKind> {
         let index = self.read_index().await?;
         let mut applied = self.applied();
@@ -294,8 +295,8 @@ impl Node {
         Ok(self.view())
     }
 
-    /// A view that may be behind the cluster. A crash makes a member forget that its last entries were committed, so just
-    /// after a start this waits to catch up, rather than go back in time.
+    /// Returns a view that may be behind the cluster. A crash makes a member forget that its last entries were
+    /// committed, so just after a start this waits to catch up, rather than go back in time.
     pub async fn serializable(&self) -> View {
         let deadline = self.inner.started + self.inner.options.election * RECOVERY;
         if !self.inner.has_recovered.load(Ordering::Acquire)
@@ -314,17 +315,18 @@ impl Node {
         receiver.await.unwrap_or(Err(ErrorKind::Stopped))
     }
 
-    /// The state as this member knows it, perhaps behind.
+    /// Returns this member's local state, which may be stale.
     #[must_use]
     pub fn view(&self) -> View {
         self.inner.machine.view()
     }
 
-    /// The state for a backup; may read the disk. Without a leader it includes the rest of the log: a member learns only
-    /// later that an entry was committed, and forgets that in a power cut, so the last ones may have been acknowledged.
+    /// Returns the state for a backup, possibly reading the disk. Without a leader, the state includes all remaining
+    /// log entries, because they may have been acknowledged: a member learns of commits late, and forgets them in a
+    /// power loss.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn view_for_backup(&self) -> io::Result<View> {
         if self.has_leader() {
             return Ok(self.view());
@@ -334,55 +336,55 @@ impl Node {
         if self.has_leader() { Ok(self.view()) } else { whole }
     }
 
-    /// The revision of [`Node::view`], for less than a view costs.
+    /// Returns the revision of [`Node::view`] without creating a view.
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.inner.machine.shared.revision.load(Ordering::Acquire)
     }
 
-    /// From where on [`Node::view`] has history, for less than a view costs.
+    /// Returns the compacted revision of [`Node::view`] without creating a view.
     #[must_use]
     pub fn compacted(&self) -> i64 {
         self.inner.machine.shared.compacted.load(Ordering::Acquire)
     }
 
-    /// What [`Node::view`] counts against the quota, for less than a view costs.
+    /// Returns the bytes that [`Node::view`] counts against the quota, without creating a view.
     #[must_use]
     pub fn live_bytes(&self) -> i64 {
         self.inner.machine.shared.live_bytes.load(Ordering::Acquire)
     }
 
-    /// Moves each time the view has moved; the value is the number of entries applied.
+    /// Subscribes to the number of applied entries, which changes after each update of the view.
     #[must_use]
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.inner.machine.shared.applied.subscribe()
     }
 
-    /// Bytes the state takes on disk.
+    /// Returns the bytes the state takes on disk.
     #[must_use]
     pub fn stored_bytes(&self) -> u64 {
         self.inner.machine.shared.store.size()
     }
 
-    /// Bytes that can still be stored.
+    /// Returns the bytes that can still be stored.
     #[must_use]
     pub fn free_bytes(&self) -> u64 {
         self.inner.machine.shared.store.free()
     }
 
-    /// How long writes of the log took, each with its sync; and storing the state.
+    /// Returns the durations of synced log writes, and of storing the state.
     #[must_use]
     pub fn disk(&self) -> (&Timing, &Timing) {
         (&self.inner.log_writes.timing, &self.inner.machine.shared.stores)
     }
 
-    /// What was applied since the member started.
+    /// Returns what was applied since the member started.
     #[must_use]
     pub fn counts(&self) -> &Applied {
         &self.inner.machine.shared.counts
     }
 
-    /// What this member knows of the cluster now.
+    /// Returns what this member knows of the cluster now.
     #[must_use]
     pub fn status(&self) -> Status {
         let metrics = self.inner.raft.metrics();
@@ -399,31 +401,31 @@ impl Node {
         }
     }
 
-    /// The term this member knows of.
+    /// Returns the term this member knows of.
     #[must_use]
     pub fn term(&self) -> u64 {
         self.inner.raft.metrics().borrow_watched().current_term
     }
 
-    /// Who leads, as far as this member knows.
+    /// Returns the leader's ID, as far as this member knows.
     #[must_use]
     pub fn leader(&self) -> Option<u64> {
         self.inner.raft.metrics().borrow_watched().current_leader
     }
 
-    /// Whether this member leads, as far as it knows.
+    /// Returns whether this member leads, as far as it knows.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.leader() == Some(self.inner.id)
     }
 
-    /// Whether this member has a vote.
+    /// Returns whether this member has a vote.
     #[must_use]
     pub fn votes(&self) -> bool {
         self.inner.raft.metrics().borrow_watched().membership_config.voter_ids().any(|id| id == self.inner.id)
     }
 
-    /// Waits until a member leads who is not `last`; none when the member stopped.
+    /// Waits for a leader other than `last`. Returns `None` if this member has stopped.
     pub async fn next_leader(&self, last: Option<u64>) -> Option<u64> {
         let mut metrics = self.inner.raft.server_metrics();
         loop {
@@ -435,10 +437,10 @@ impl Node {
         }
     }
 
-    /// Hands leadership to another voter; returns when it leads.
+    /// Transfers leadership to another voter, and waits until that voter leads.
     ///
     /// # Errors
-    /// When this member does not lead, the other is no voter, or it does not take over in time.
+    /// Fails if this member is not the leader, or if the target is not a voter or does not take over in time.
     pub async fn move_leader(&self, to: u64) -> Result<(), ErrorKind> {
         if !self.is_leader() {
             return Err(ErrorKind::NotLeader);
@@ -459,10 +461,11 @@ impl Node {
         tokio::time::timeout(limit, moved).await.map_err(|_| ErrorKind::TimeoutDueToLeaderFail)
     }
 
-    /// Sends a request of the application to a member; the leader when `to` is none.
+    /// Sends an application request to the member `to`, or to the leader if `to` is `None`.
     ///
     /// # Errors
-    /// When there is none, it does not answer, or it loses its lead meanwhile: then what was asked may be done.
+    /// Fails if the target is unknown, does not respond, or loses leadership meanwhile. The request may still have been
+    /// executed.
     pub async fn call_member(&self, to: Option<u64>, kind: Kind, payload: Bytes) -> Result<Bytes, ErrorKind> {
         let to = to.or_else(|| self.leader()).ok_or(ErrorKind::NoLeader)?;
         let peer = self.peer(to).ok_or(ErrorKind::NoLeader)?;
@@ -488,14 +491,14 @@ impl Node {
         })
     }
 
-    /// The name of [`Self::call_member`] in earlier releases.
+    /// Calls [`Self::call_member`], which had this name in earlier releases.
     #[doc(hidden)]
     #[deprecated(note = "use `call_member`")]
     pub async fn ask(&self, to: Option<u64>, kind: Kind, payload: Bytes) -> Result<Bytes, ErrorKind> {
         self.call_member(to, kind, payload).await
     }
 
-    /// Returns when a member that leads now does so no more; never for one that does not lead.
+    /// Waits until the member `id` loses leadership. Never returns if that member is not the leader now.
     pub(crate) async fn deposed(&self, id: u64) {
         let mut metrics = self.inner.raft.server_metrics();
         let leads = |leader: Option<u64>| leader == Some(id);
@@ -509,7 +512,7 @@ impl Node {
         }
     }
 
-    /// Whether the log's membership has this member.
+    /// Returns whether the log's membership has this member.
     #[must_use]
     pub fn replicates_to(&self, id: u64) -> bool {
         self.inner.raft.metrics().borrow_watched().membership_config.get_node(&id).is_some()
@@ -524,7 +527,7 @@ impl Node {
     /// Answers a call of another member.
     ///
     /// # Errors
-    /// A message for the caller: the name of an error, or what went wrong.
+    /// Fails with a message for the calling member: an error kind's name or a description.
     pub async fn answer(&self, kind: Kind, payload: Bytes) -> Result<Bytes, String> {
         let raft = &self.inner.raft;
         match kind {
@@ -538,10 +541,10 @@ impl Node {
         }
     }
 
-    /// Begins to receive a state.
+    /// Starts receiving a snapshot.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn begin_image(&self) -> io::Result<Box<dyn Incoming>> {
         if self.free_bytes() < space::MIN_FREE {
             self.inner.space.set_stalled(true);
@@ -550,10 +553,10 @@ impl Node {
         self.inner.machine.shared.store.begin()
     }
 
-    /// Puts a received state in place.
+    /// Installs a received snapshot.
     ///
     /// # Errors
-    /// A message for the caller.
+    /// Fails with a message for the calling member.
     pub async fn install_image(&self, head: Bytes, collected: Collected) -> Result<Bytes, String> {
         let (vote, meta): (Vote, Meta) = decode_call(&head)?;
         let file = if let Collected::File(path) = &collected { Some(path.clone()) } else { None };
@@ -588,14 +591,14 @@ impl Node {
         }
     }
 
-    /// Ends everything at once, storing nothing: as if the process was killed.
+    /// Stops the member without storing its state, as if the process were killed.
     pub async fn kill(&self) {
         let mut tasks = std::mem::take(&mut *self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner));
         tasks.shutdown().await;
         let _ = self.inner.raft.shutdown().await;
     }
 
-    /// Ends everything, after storing the state.
+    /// Stores the state and stops the member.
     pub async fn shut_down(&self) {
         let _ = self.inner.raft.shutdown().await;
         let mut tasks = std::mem::take(&mut *self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner));

@@ -1,5 +1,5 @@
-//! A leader that cannot be called. Its heartbeats use connections that it opens itself, so behind a firewall it keeps
-//! its followers, while all that they forward fails.
+//! Replaces a leader that cannot be called. Its heartbeats use outgoing connections, so behind a firewall it keeps its
+//! followers while all their forwarded requests fail.
 //!
 //! A follower whose call is slow or fails probes the leader. If it hears the leader but cannot call it, and can call a
 //! quorum without it, it asks for the lead in its answers to heartbeats. The leader hands over as for `move-leader`, so
@@ -13,16 +13,17 @@ use tokio::{sync::Notify, task::JoinSet, time::sleep};
 
 use crate::{Kind, Node, is_quorum};
 
-/// Each takes an election timeout. On a slow link, the first ones may only open a connection.
+/// The number of probes, each with one election timeout. On a slow link, the first probes may only open a connection.
 const PROBES: usize = 3;
-/// In election timeouts: how long further requests are ignored after a handover that may have failed.
+/// How long further requests for leadership are ignored after a transfer that may have failed, in election timeouts.
 const PAUSE: u32 = 30;
-/// Follows the member ids of an answer's trailer, where earlier releases skip it.
+/// The byte with which a follower requests leadership. It follows the member IDs in a response's trailer, where earlier
+/// releases skip it.
 const ASKS_FOR_LEAD: u8 = 1;
 
 #[derive(Default)]
 pub(crate) struct OneWay {
-    /// A call to the leader was slow, or failed.
+    /// A notification that a call to the leader was slow or failed.
     pub(crate) suspected: Notify,
     is_asking: AtomicBool,
     asked: Notify,
@@ -30,7 +31,7 @@ pub(crate) struct OneWay {
 }
 
 impl OneWay {
-    /// What this follower adds to the trailer of its answers.
+    /// Returns what this follower adds to the trailer of its answers.
     pub(crate) fn trailer(&self) -> Option<u8> {
         self.is_asking.load(Ordering::Relaxed).then_some(ASKS_FOR_LEAD)
     }
@@ -94,7 +95,8 @@ async fn examine(node: &Node, leader: u64) {
     }
 }
 
-/// Otherwise the fault may be this member's own, and it could win no election.
+/// Returns whether this member reaches a quorum without the leader. If not, the fault may be its own, and it could not
+/// win an election.
 async fn reaches_quorum_without(node: &Node, leader: u64) -> bool {
     let voters: Vec<u64> = node.inner.raft.voter_ids().collect();
     let others = voters.iter().filter(|id| ![leader, node.id()].contains(id));
@@ -103,7 +105,7 @@ async fn reaches_quorum_without(node: &Node, leader: u64) -> bool {
     is_quorum(reached + 1, voters.len())
 }
 
-/// Proposes nothing, which a member answers without its disk or a quorum.
+/// Probes a member with an empty proposal, which needs neither its disk nor a quorum.
 async fn answers(node: Node, id: u64) -> bool {
     let Some(peer) = node.peer(id) else { return false };
     match node.inner.transport.call(id, &peer, Kind::Propose, Bytes::new(), node.inner.options.election).await

@@ -9,13 +9,13 @@ use tokio::{
 
 use crate::Node;
 
-/// Spaces the turns of a task whose work comes with applied entries. A new leader applies one too.
+/// Paces a background task whose work arrives with applied entries. A leader change also applies an entry.
 pub struct Pace {
     applied: watch::Receiver<u64>,
 }
 
 impl Pace {
-    /// For a task of this member.
+    /// Creates the pace for one of this member's tasks.
     #[must_use]
     pub fn new(node: &Node) -> Self {
         Self { applied: node.applied() }
@@ -26,7 +26,7 @@ impl Pace {
         self.next_turn_within(pause, if is_idle { Duration::MAX } else { pause }).await;
     }
 
-    /// The same for a task that is idle for no longer than `limit`.
+    /// Sleeps for `pause`, after waiting for a newly applied entry. `limit` bounds the wait for the entry.
     pub async fn next_turn_within(&mut self, pause: Duration, limit: Duration) {
         if limit > pause {
             let _ = timeout(limit.saturating_sub(pause), self.applied.changed()).await;

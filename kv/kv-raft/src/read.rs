@@ -1,5 +1,5 @@
-//! Reads that are certainly not stale. All readers that wait share one round: the leader makes sure that it still
-//! leads, and reports up to where the log was committed; then each waits until its own member has applied that.
+//! Linearizable reads. All waiting readers share one round, in which the leader confirms its leadership and reports the
+//! commit index. Each reader then waits until its own member has applied that index.
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ async fn round(node: &Node) -> Result<u64, ErrorKind> {
     }
 }
 
-/// The index to wait for, if this member leads.
+/// Returns the index to wait for, if this member leads.
 async fn here(node: &Node) -> Option<u64> {
     if !node.inner.options.confirm_reads {
         return Some(node.inner.machine.shared.applied.borrow().saturating_sub(1));
@@ -77,7 +77,7 @@ async fn there(node: &Node, leader: u64) -> Option<u64> {
     Some(u64::from_be_bytes(answer.as_ref().try_into().ok()?))
 }
 
-/// Answers another member that wants to read.
+/// Handles another member's request for a read index.
 pub(crate) async fn answer(node: &Node) -> Result<Bytes, String> {
     if !node.is_leader() {
         return Err(ErrorKind::NotLeader.name().to_owned());

@@ -13,10 +13,11 @@ use crate::{Image, Machine, Node, flush, space::MIN_FREE};
 const PURGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long readers of the file may keep it from being shrunk.
 const READERS_TIMEOUT: Duration = Duration::from_secs(4);
-/// A follower this close behind the leader keeps the entries that it lacks: a snapshot would need room on its disk.
+/// The maximum lag in entries for which the leader keeps a follower's missing entries, because a snapshot would need
+/// room on the follower's disk.
 const NEARBY: u64 = 1000;
 
-/// Stores the state and cuts the log, unless more than `bytes` are spare. Answers how many are spare then.
+/// Stores the state and purges the log, unless more than `bytes` are spare. Returns the spare bytes afterwards.
 pub(crate) async fn for_write(node: &Node, bytes: u64) -> u64 {
     let _alone = node.inner.space.reclaiming.lock().await;
     if node.spare_bytes() <= bytes {
@@ -55,7 +56,7 @@ impl Node {
     /// copy of its data; else the file is compacted in place, and requests wait.
     ///
     /// # Errors
-    /// When there is no room for either, or the storage fails.
+    /// Fails if there is room for neither a copy nor an in-place compaction, or if the storage fails.
     pub async fn defragment(&self) -> io::Result<()> {
         // A caller that gives up must not leave it half done.
         tokio::spawn(defragment(self.clone())).await?
@@ -90,7 +91,7 @@ async fn defragment(node: Node) -> io::Result<()> {
 }
 
 impl Machine {
-    /// Replaces the file by a copy without unused pages. Answers false if none could be made.
+    /// Replaces the state file with a copy without unused pages. Returns false if no copy could be made.
     fn rewrite(&self) -> io::Result<bool> {
         let storing = self.storing();
         let (_, view, applied) = self.seal(&storing)?;
@@ -104,7 +105,7 @@ impl Machine {
         Ok(true)
     }
 
-    /// Compacts the file in place. Answers false if readers stay in the way.
+    /// Compacts the state file in place. Returns false if readers keep blocking that.
     fn shrink(&self) -> io::Result<bool> {
         let storing = self.storing();
         self.store_holding(&storing)?;

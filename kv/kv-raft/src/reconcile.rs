@@ -12,7 +12,7 @@ use openraft::{ChangeMembers, async_runtime::watch::WatchReceiver};
 
 use crate::{Node, Pace, Peer, flush};
 
-/// A learner this close to the end of the log may vote.
+/// The maximum lag in entries at which a learner may become a voter.
 const CAUGHT_UP: u64 = 100;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub(crate) enum Step {
     Forget(u64),
 }
 
-/// What there is: members of the log, who of them votes, and how far each got.
+/// Raft's actual membership: its members, its voters, and each member's progress.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Actual {
     pub(crate) peers: BTreeMap<u64, Peer>,
@@ -40,7 +40,7 @@ pub(crate) struct Actual {
     pub(crate) last: u64,
 }
 
-/// The next step from what there is to what is wanted, seen by leader `me`.
+/// Returns the next step that the leader `me` takes from the actual membership towards the wanted membership.
 pub(crate) fn step(me: u64, wanted: &BTreeMap<u64, Wanted>, actual: &Actual) -> Option<Step> {
     if wanted.is_empty() {
         return None;

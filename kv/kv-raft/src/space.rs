@@ -1,4 +1,4 @@
-//! What a member does when a disk is nearly full. It never stops for that.
+//! Handles nearly full disks. A member never stops because a disk is full.
 //!
 //! - It admits no operation that adds data, after `reclaim` found no more room, until there is clearly room again. Its
 //!   clients' writes are forwarded to a leader that has room: etcd's clients would not try another member.
@@ -27,25 +27,26 @@ use tokio::{
 
 use crate::{Node, Pace, is_quorum, reclaim};
 
-/// No data is added that would leave less than this free, plus a share of the data: deleting it needs room too.
+/// The free space that writes must leave. A fraction of the data size is added, because deleting data needs room too.
 pub(crate) const MIN_FREE: u64 = 4 << 20;
 const DATA_SHARE: u64 = 16;
 const MAX_DATA_SHARE: u64 = 256 << 20;
-/// A full member takes writes again when it has this much more.
+/// The additional free space that a full member needs before it accepts writes again.
 const RESUME: u64 = 8 << 20;
-/// A write is in the log once, and takes up to twice its size in the state's pages.
+/// The disk space that a write needs, as a multiple of its size: once in the log, and up to twice in the state's pages.
 const COPIES: u64 = 3;
-/// The refusal of a larger write does not make the member count as full.
+/// The size above which a rejected write does not mark the member as full.
 const LARGE_WRITE: u64 = 2 << 20;
-/// Kept back in the log for votes and purges. A leader keeps twice as much, for the entries of elections.
+/// The log space reserved for votes and purges. A leader reserves twice as much, for the entries of elections.
 const LOG_MARGIN: u64 = 64 << 10;
 /// A follower that cannot store its state keeps at most this much of it in memory.
 const MAX_UNSTORED: u64 = 128 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// With this much to spare the disk is looked at less often. Each write looks for itself.
+/// The spare space above which the disk is polled less often. Each write still checks for space.
 const PLENTY: u64 = 1 << 30;
 const PLENTY_INTERVAL: Duration = Duration::from_secs(1);
-/// Without writes only other programs fill the disk. With this much to spare it is then looked at still less often.
+/// The spare space above which an idle member polls the disk least often. Without writes, only other programs fill the
+/// disk.
 const IDLE_SPARE: u64 = 256 << 20;
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
@@ -65,7 +66,7 @@ pub(crate) struct Space {
 #[derive(Default, Clone, Copy)]
 struct Report {
     full: bool,
-    /// Since when appends to it fail.
+    /// The time since which appends to this follower have been failing.
     failing: Option<Instant>,
 }
 
@@ -91,12 +92,13 @@ impl Space {
         self.others().iter().filter(|(_, report)| report.full).map(|(id, _)| *id).chain(own).collect()
     }
 
-    /// What follows an append or its answer: nothing while all disks have room.
+    /// Encodes the IDs of full members, to follow an append or its response. The trailer is empty while all disks have
+    /// room.
     pub(crate) fn trailer(&self) -> Vec<u8> {
         self.full_members().into_iter().flat_map(u64::to_be_bytes).collect()
     }
 
-    /// A follower answered an append with this trailer, or did not answer.
+    /// Records the trailer of a follower's response to an append. `None` means that it did not respond.
     pub(crate) fn follower_answered(&self, id: u64, trailer: Option<&[u8]>) {
         let mut others = self.others();
         let report = others.entry(id).or_default();
@@ -106,7 +108,7 @@ impl Space {
         }
     }
 
-    /// The leader sent this trailer.
+    /// Records the trailer that the leader sent.
     pub(crate) fn leader_reported(&self, trailer: &[u8]) {
         let others = ids(trailer).filter(|id| *id != self.id);
         *self.others() = others.map(|id| (id, Report { full: true, failing: None })).collect();
@@ -138,7 +140,7 @@ fn ids(trailer: &[u8]) -> impl Iterator<Item = u64> + '_ {
     trailer.as_chunks::<8>().0.iter().map(|id| u64::from_be_bytes(*id))
 }
 
-/// An operation's claim on the disk, until it is answered.
+/// An operation's reservation of disk space, held until the operation completes.
 pub(crate) struct Admitted<'s> {
     total: &'s AtomicU64,
     bytes: u64,
@@ -151,13 +153,13 @@ impl Drop for Admitted<'_> {
 }
 
 impl Node {
-    /// Whether this member's disk is nearly full.
+    /// Returns whether this member's disk is nearly full.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         self.inner.space.full.load(Ordering::Relaxed)
     }
 
-    /// The members whose disks are nearly full, as far as this one knows.
+    /// Returns the members whose disks are nearly full, as far as this one knows.
     #[must_use]
     pub fn full_members(&self) -> Vec<u64> {
         let mut full = self.inner.space.full_members();
@@ -165,7 +167,7 @@ impl Node {
         full
     }
 
-    /// Whether this member admits no new data itself, for its own disk or for those of too many others.
+    /// Returns whether this member rejects new data, because its own disk or too many other members' disks are full.
     #[must_use]
     pub fn lacks_space(&self) -> bool {
         self.is_disk_full()
@@ -173,7 +175,7 @@ impl Node {
                 && self.voters_with_room().is_none()
     }
 
-    /// Whether this member falls behind because it cannot store the leader's entries.
+    /// Returns whether this member falls behind because it cannot store the leader's entries.
     #[must_use]
     pub fn is_stalled(&self) -> bool {
         self.inner.space.stalled.load(Ordering::Relaxed) && self.is_disk_full() && !self.is_leader()
@@ -186,7 +188,7 @@ impl Node {
         }
     }
 
-    /// The voters that answer and have room, unless full disks keep them from being a quorum.
+    /// Returns the responsive voters that have room, or `None` if full disks prevent a quorum.
     fn voters_with_room(&self) -> Option<Vec<u64>> {
         let voters: Vec<u64> =
             self.inner.raft.server_metrics().borrow_watched().membership_config.voter_ids().collect();
@@ -202,7 +204,7 @@ impl Node {
         (is_quorum(good.len(), voters.len()) || !voters.iter().any(|id| full.contains(id))).then_some(good)
     }
 
-    /// Who should lead instead of this member, if its disk is full.
+    /// Returns the member that should take over leadership if this member's disk is full.
     pub(crate) fn successor_with_room(&self) -> Option<u64> {
         if !self.is_disk_full() || !self.is_leader() {
             return None;
@@ -211,13 +213,14 @@ impl Node {
         self.voters_with_room()?.into_iter().max_by_key(|id| matched.get(id).copied())
     }
 
-    /// Whether the other members can commit what this one has no room for, if need be after it has handed over.
+    /// Returns whether the other members can commit data that this member has no room for, after a leadership transfer
+    /// if necessary.
     pub(crate) fn others_have_room(&self) -> bool {
         let keeps_leading = self.is_leader() && !self.is_disk_full();
         !keeps_leading && self.voters_with_room().is_some()
     }
 
-    /// Free bytes beyond those that are kept back.
+    /// Returns the free bytes beyond the reserve.
     pub(crate) fn spare_bytes(&self) -> u64 {
         if self.inner.log.is_short_of_room() {
             return 0;
@@ -233,7 +236,7 @@ impl Node {
         needed <= room || !self.inner.log.is_short_of_room() && needed - room <= self.free_bytes()
     }
 
-    /// Whether this follower can take so many bytes of entries.
+    /// Returns whether this follower has room for `bytes` of entries.
     pub(crate) fn can_append(&self, bytes: usize) -> bool {
         let is_behind = self.is_disk_full() && self.inner.machine.unstored_bytes() > MAX_UNSTORED;
         let can = !is_behind && self.log_can_hold(bytes as u64);
@@ -241,7 +244,7 @@ impl Node {
         can
     }
 
-    /// Lets an operation pass that the disks have room for, or that adds no data.
+    /// Admits an operation if it adds no data or the disks have room for it.
     pub(crate) async fn admit(&self, op: &Op) -> Result<Admitted<'_>, ErrorKind> {
         let size = op.encoded_len() as u64;
         let admitted = &self.inner.space.admitted;

@@ -24,7 +24,7 @@ const TTL_BOUNDS: [f64; 24] = {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Statistics {
-    /// Ranges, those in transactions too. The server adds those that bypass the log.
+    /// The number of range reads, including those in transactions. The server adds the reads that bypass the log.
     pub ranges: AtomicU64,
     /// Bytes of the keys and values that were put.
     pub put_bytes: AtomicU64,
@@ -34,11 +34,11 @@ pub struct Statistics {
     pub slow_applies: AtomicU64,
     /// Versions that compactions removed.
     pub swept: AtomicU64,
-    /// Each step of removing them, during which nothing is applied.
+    /// The duration of each sweep step, during which nothing is applied.
     pub sweep_steps: Timing,
-    /// Each compaction, from its first step to its last.
+    /// The duration of each compaction, from its first sweep step to its last.
     pub sweeps: Timing,
-    /// When the last one ended, in seconds since 1970.
+    /// The end time of the last compaction, in seconds since 1970.
     pub last_sweep: AtomicU64,
 }
 
@@ -98,7 +98,7 @@ impl Statistics {
 }
 
 impl Node {
-    /// What this member did since it started.
+    /// Returns what this member did since it started.
     #[must_use]
     pub fn statistics(&self) -> &Statistics {
         &self.inner.machine.shared.statistics
@@ -109,7 +109,7 @@ impl Node {
         self.statistics().count_txn(self.counts(), txn);
     }
 
-    /// Bytes of entries that were written to the log since this member started.
+    /// Returns the bytes of entries that were written to the log since this member started.
     #[must_use]
     pub fn log_bytes(&self) -> u64 {
         self.inner.log_writes.bytes.load(Ordering::Relaxed)

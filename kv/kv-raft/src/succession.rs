@@ -1,7 +1,8 @@
-//! A leader whose process ended. One that is only silent keeps its followers waiting until its lease is over; but a
-//! process that ends closes its connections, and then its port refuses new ones. Who sees both need not wait.
+//! Quickly replaces a leader whose process has exited. Followers of a merely silent leader must wait for its lease to
+//! expire. But an exiting process closes its connections and then refuses new connections, and a follower that sees
+//! both need not wait.
 //!
-//! Each follower has to see it for itself. One that does not keeps to the leader, and refuses those who stand.
+//! Each follower must observe the exit itself. Until then it stays with the leader and rejects candidates.
 //!
 //! A leader that restarts stands for election again, because a quorum may have synced entries that it had not. A
 //! sole voter elects itself at once.
@@ -15,13 +16,14 @@ use tokio::time::{sleep, timeout};
 
 use crate::{Kind, Node};
 
-/// A process that ends closes one connection after the other, its port perhaps last.
+/// The number of probes of the leader's port. An exiting process closes its sockets one by one, and the listener may be
+/// last.
 const PROBES: u32 = 10;
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Node {
-    /// A connection that another member had opened to this one is closed. If that member leads and its process is
-    /// gone, the others replace it at once.
+    /// Handles the closing of a connection from another member. If that member is the leader and its process has
+    /// exited, an election starts at once.
     pub async fn hung_up(&self, id: u64) {
         if self.leader() != Some(id) || !self.votes() {
             return;
@@ -52,8 +54,8 @@ impl Node {
         false
     }
 
-    /// The followers stand for election one after the other, so that votes are not split; round and round, because
-    /// some may notice later that the leader is gone.
+    /// Campaigns when it is this follower's turn, so that votes are not split. The turns repeat, because some followers
+    /// may notice the leader's exit later.
     async fn stand_in_turn(&self, gone: u64) {
         let (vote, voters) = {
             let metrics = self.inner.raft.metrics();

@@ -14,11 +14,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{Node, TypeConfig, types::Vote};
 
-/// In election timeouts: how long a leader may be silent, or a vote may take.
+/// How long a leader may be silent or a vote may take, in election timeouts.
 const SILENCE: Range<f64> = 1.05..1.5;
-/// After a start, and after a pre-vote that led to nothing.
+/// The delay before campaigning after a start or a failed pre-vote, in election timeouts.
 const RETRY: Range<f64> = 0.3..0.75;
-/// Without pre-vote, a candidate whose log is too short must leave the next term to a member that can win.
+/// The delay after a lost election, in election timeouts. Without pre-vote, a candidate with a short log must leave the
+/// next term to a member that can win.
 const LOST: Range<f64> = 3.0..4.0;
 
 pub(crate) async fn run(node: Node) {
@@ -45,10 +46,10 @@ struct ElectionTimer<'n> {
     node: &'n Node,
     started: Instant,
     vote: Vote,
-    /// Drawn for each vote.
+    /// The election timeout, chosen at random for each vote.
     timeout: Duration,
     due: Instant,
-    /// The timer fired late, and runs once more.
+    /// Whether the timer fired late and was therefore restarted once.
     is_extended: bool,
 }
 

@@ -1,4 +1,4 @@
-//! How long things took, counted in buckets. Measures nothing by itself.
+//! Histograms of durations. Callers do the measuring.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -9,7 +9,7 @@ use std::{
 pub const BOUNDS: [f64; 14] =
     [0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.024, 2.048, 4.096, 8.192];
 
-/// Durations of one kind.
+/// A histogram of durations.
 #[derive(Debug)]
 pub struct Timing {
     bounds: &'static [f64],
@@ -25,14 +25,14 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// Nothing yet, to be counted in buckets with these upper bounds in seconds, in order.
+    /// Creates an empty histogram with these ascending bucket bounds, in seconds.
     #[must_use]
     pub fn new(bounds: &'static [f64]) -> Self {
         let buckets = bounds.iter().map(|_| AtomicU64::new(0)).collect();
         Self { bounds, buckets, count: AtomicU64::new(0), micros: AtomicU64::new(0) }
     }
 
-    /// One more.
+    /// Records one duration.
     pub fn add(&self, took: Duration) {
         if let Some(bucket) = self.bounds.iter().position(|bound| took.as_secs_f64() <= *bound) {
             self.buckets[bucket].fetch_add(1, Ordering::Relaxed);
@@ -41,19 +41,19 @@ impl Timing {
         self.micros.fetch_add(took.as_micros() as u64, Ordering::Relaxed);
     }
 
-    /// How many there were.
+    /// Returns the number of recorded durations.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Their sum in seconds.
+    /// Returns the sum of the recorded durations, in seconds.
     #[must_use]
     pub fn seconds(&self) -> f64 {
         self.micros.load(Ordering::Relaxed) as f64 / 1e6
     }
 
-    /// How many took no longer than each of the bounds.
+    /// Returns each bucket's bound with the number of durations that do not exceed it.
     pub fn cumulative(&self) -> impl Iterator<Item = (f64, u64)> + '_ {
         let mut total = 0;
         self.bounds.iter().zip(&self.buckets).map(move |(bound, bucket)| {

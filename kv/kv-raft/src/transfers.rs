@@ -1,5 +1,5 @@
-//! The snapshots that a leader is sending. A follower goes on with the entries after its snapshot, so the log must keep
-//! them: otherwise it needs another one, and with a large state and steady writes it never catches up.
+//! Tracks the snapshots that a leader is sending. The log must keep the entries after each snapshot. Otherwise the
+//! follower would need another snapshot, and with a large state and steady writes would never catch up.
 
 use std::{
     sync::{Mutex, MutexGuard, PoisonError},
@@ -8,7 +8,8 @@ use std::{
 
 use tokio::time::Instant;
 
-/// By then the log's core sends entries, and itself keeps those that the follower lacks.
+/// How long entries are protected after a snapshot has arrived. By then openraft replicates entries, and retains them
+/// for the follower itself.
 const AFTER_ARRIVAL: Duration = Duration::from_secs(2);
 
 /// The last index of each snapshot, and when it arrived.
@@ -17,7 +18,7 @@ pub(crate) struct Transfers {
     snapshots: Mutex<Vec<(u64, Option<Instant>)>>,
 }
 
-/// One on its way. Dropped before it has arrived, it needs no entries any more.
+/// A snapshot being sent. Dropping it before it arrives releases its log entries.
 pub(crate) struct Transfer<'a> {
     all: &'a Transfers,
     index: u64,
@@ -29,7 +30,7 @@ impl Transfers {
         Transfer { all: self, index }
     }
 
-    /// Whether purging up to this index would remove an entry that follows a snapshot.
+    /// Returns whether purging up to this index would remove an entry that follows a snapshot.
     pub(crate) fn need(&self, upto: u64) -> bool {
         self.current().iter().any(|(index, _)| *index < upto)
     }

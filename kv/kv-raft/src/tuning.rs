@@ -1,4 +1,4 @@
-//! The pace of a member's housekeeping and elections. None of it bears on what is acknowledged.
+//! Settings for a member's housekeeping and elections. They do not affect which writes are acknowledged.
 
 use std::{
     sync::{MutexGuard, PoisonError},
@@ -11,17 +11,17 @@ use crate::{Machine, Node};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Tuning {
-    /// So many changed records are stored without waiting for the flush interval.
+    /// The number of changed records that triggers a store before the flush interval ends.
     pub max_unstored: usize,
     /// A few small changes wait this long to be stored, if the flush interval is shorter.
     pub quiet_interval: Duration,
-    /// Compacted versions that are removed at a time.
+    /// The number of compacted versions that one sweep step removes.
     pub sweep_step: usize,
-    /// The least time between two such steps.
+    /// The minimum time between two sweep steps.
     pub sweep_interval: Duration,
-    /// Applying that takes longer is logged.
+    /// The apply duration above which a warning is logged.
     pub slow_apply: Duration,
-    /// A member asks whether it could win before it begins an election.
+    /// Whether a member checks that it could win before it starts an election.
     pub pre_vote: bool,
 }
 
@@ -39,7 +39,7 @@ impl Default for Tuning {
 }
 
 impl Node {
-    /// Takes effect at once.
+    /// Changes the member's tuning, with immediate effect.
     pub fn tune(&self, tuning: Tuning) {
         *self.inner.machine.tuning() = tuning;
         self.inner.raft.runtime_config().pre_vote(tuning.pre_vote);

@@ -34,7 +34,7 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-/// Takes the outcome of a write where it comes about, instead of sending it to a waiting task.
+/// A callback that receives a write's result in the task that produces it, instead of in a waiting task.
 pub struct Callback<T> {
     function: Box<dyn FnOnce(T) + Send>,
 }
@@ -99,7 +99,7 @@ impl<'de> Deserialize<'de> for Proposal {
     }
 }
 
-/// The replies to a batch, in order. Never sent as such.
+/// The replies to a batch, in order. This type is never sent over the network.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(from = "()", into = "()")]
 pub struct Replies(pub Vec<Reply>);
@@ -127,7 +127,7 @@ pub struct Peer {
     pub urls: Vec<String>,
 }
 
-/// A whole state: to be sent, or received.
+/// A snapshot of the whole state, either outgoing or received.
 pub enum Image {
     View(View),
     Collected(Collected),

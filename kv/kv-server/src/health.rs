@@ -1,4 +1,4 @@
-//! Whether this member is well, as probes ask: `/health` of old, `/livez` and `/readyz` with their named checks.
+//! The health endpoints: the older `/health`, and `/livez` and `/readyz` with their named checks.
 
 use http::{Method, Response, StatusCode};
 use kv_api::{
@@ -21,7 +21,7 @@ const READY: &[&str] = &[
     "certificates",
 ];
 
-/// Answers what is about health; none when the path is not.
+/// Handles a health request, or returns `None` for any other path.
 pub(crate) async fn answer(core: &Core, method: &Method, path: &str, query: &str) -> Option<Response<Body>> {
     let (all, only) = match path {
         "/health" => return Some(health(core, method, query).await),

@@ -1,4 +1,4 @@
-//! Plain HTTP beside gRPC: health, version, metrics, and the way to the gateway and to v2. Which port answers what.
+//! Routes the requests of each port to gRPC, health, version, metrics, the JSON gateway or the v2 API.
 
 use std::{
     future::Future,
@@ -27,19 +27,19 @@ use tonic::service::Routes;
 
 use crate::health;
 
-/// Connections to the ports for metrics.
+/// The maximum number of connections to the metrics ports.
 const MAX_PROBES: usize = 64;
 
 type Answer = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
 
-/// Where clients come in.
+/// The handler of a client port.
 #[derive(Clone)]
 pub(crate) struct ClientPort {
     pub(crate) core: Arc<Core>,
     services: Services,
-    /// None where it is turned off.
+    /// The JSON gateway, or `None` if it is disabled.
     gateway: Option<Arc<Gateway>>,
-    /// Whom the connection's certificate names, where that is the user.
+    /// The common name of the connection's certificate, if certificates identify users.
     name: Option<CommonName>,
     user: Option<ClusterUser>,
     restrictions: Option<Restrictions>,
@@ -202,7 +202,7 @@ pub(crate) struct MetricsPort {
 }
 
 impl Handler for MetricsPort {
-    /// Probes still get an answer when clients have used up their share.
+    /// Returns a separate connection limit, so that probes are served when clients have exhausted theirs.
     fn limit(&self) -> Limit {
         Limit::new("metrics", MAX_PROBES).privileged()
     }
@@ -216,7 +216,7 @@ impl Handler for MetricsPort {
     }
 }
 
-/// Where members come in. It answers the list of members once there is a core.
+/// The handler of the peer port. It also serves the member list once the member is running.
 #[derive(Clone)]
 pub(crate) struct PeerPort {
     routes: Routes,
@@ -265,7 +265,7 @@ impl Handler for PeerPort {
         self.addresses.admits(certificate, from.ip(), urls).await
     }
 
-    /// A member has the whole store: a restricted client must not pass for one.
+    /// Rejects restricted clients, because a peer has access to the whole store.
     fn for_holder_of(self, certificate: &CertificateDer<'_>) -> Option<Self> {
         let Some(restrictions) = self.cert_rules.restrict(certificate) else { return Some(self) };
         tracing::warn!(reason = restrictions.reason(), "connection to the members' port refused");
@@ -291,7 +291,8 @@ impl Handler for PeerPort {
     }
 }
 
-/// The one form of a path, if it is not in it: no empty, `.` or `..` parts; a slash at the end stays.
+/// Returns the path without empty, `.` or `..` components, or `None` if it is already canonical. A trailing slash is
+/// kept.
 fn canonical_path(path: &str) -> Option<String> {
     let mut clean = kv_core::v2::clean(path);
     if path.ends_with('/') && clean != "/" {
@@ -332,7 +333,7 @@ fn version() -> Response<Body> {
     reply(StatusCode::OK, "application/json", text)
 }
 
-/// What Go's programs publish of themselves by default, and where this member is in the log.
+/// Returns the variables that Go programs publish by default, and this member's log position.
 fn variables(core: &Core) -> String {
     let status = core.node.status();
     let hex = |id: u64| format!("{id:x}");

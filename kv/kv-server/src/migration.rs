@@ -1,7 +1,7 @@
 //! Storing the keys that `kvctl migrate` left in the data directory, before clients are served.
 //!
-//! They go through the log, so members cannot diverge, on however many of them the command was run. A key that was
-//! written since keeps its value, and a hidden v2 key keeps a member that starts late from repeating the migration.
+//! The keys go through the log, so members cannot diverge, however many of them ran the command. A key that was written
+//! since keeps its value. A hidden v2 key stops a member that starts late from repeating the migration.
 
 use std::{fs, io, time::Duration};
 
@@ -55,7 +55,7 @@ fn put_unless_changed(pair: &KeyValue, revision: i64) -> Op {
     Op::Txn(TxnRequest { compare: vec![unchanged], success: vec![put], failure: Vec::new() })
 }
 
-/// Whether clients have keys in v2's own tree.
+/// Returns whether clients have keys in v2's own tree.
 pub(crate) fn has_v2_keys(view: &kv_core::View) -> io::Result<bool> {
     Ok(kv_core::v2::descendants(view, "/")?.iter().any(|node| !node.path.starts_with(MARKERS)))
 }

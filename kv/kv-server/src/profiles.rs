@@ -12,7 +12,7 @@ use kv_listener::{Body, query::fields, reply};
 use prost::Message;
 
 const PLAIN: &str = "text/plain; charset=utf-8";
-/// Of the kernel's clock, as user space sees it.
+/// The length of one kernel clock tick, as user space sees it.
 const TICK_NANOS: i64 = 10_000_000;
 const MAX_SECONDS: u64 = 3600;
 const INDEX: &str = "<!doctype html><title>/debug/pprof/</title><ul>
@@ -26,7 +26,7 @@ const INDEX: &str = "<!doctype html><title>/debug/pprof/</title><ul>
 /// Values by stack, leaf first.
 type Samples = BTreeMap<Vec<String>, i64>;
 
-/// `None` when the path is not about profiles.
+/// Handles a profile request, or returns `None` for any other path.
 pub async fn answer(path: &str, query: &str) -> Option<Response<Body>> {
     let name = if path == "/debug/pprof" { "" } else { path.strip_prefix("/debug/pprof/")? };
     let query = fields(query);
@@ -64,11 +64,11 @@ pub async fn answer(path: &str, query: &str) -> Option<Response<Body>> {
 
 struct Thread {
     name: String,
-    /// In user space and in the kernel.
+    /// The thread's CPU ticks in user space and in the kernel.
     ticks: [i64; 2],
 }
 
-/// By their directories in /proc. One that ends meanwhile is left out.
+/// Returns this process's threads by their /proc directories. A thread that exits meanwhile is omitted.
 fn threads() -> io::Result<BTreeMap<std::path::PathBuf, Thread>> {
     let thread = |dir: std::path::PathBuf| {
         let stat = fs::read_to_string(dir.join("stat")).ok()?;
@@ -110,7 +110,8 @@ fn memory() -> io::Result<Samples> {
     Ok(kinds.into_iter().filter_map(sample).collect())
 }
 
-/// pprof's `profile.proto`, gzipped. Each name is a string, a function and a location with the same number.
+/// Encodes samples as pprof's gzipped `profile.proto`. Each name becomes a string, a function and a location with the
+/// same ID.
 fn encode(kind: [&str; 2], samples: &Samples) -> io::Result<Vec<u8>> {
     let mut profile = Profile {
         sample_type: Some(Pair { first: 1, second: 2 }),

@@ -1,5 +1,5 @@
-//! Beginning a new cluster with the data of a saved snapshot, of ours or of etcd. Who was a member of the old one, and
-//! where its log ended, is left behind. Done once: where there is a state already, it is not touched.
+//! Bootstraps a cluster from a kvd or etcd snapshot. The old cluster's members and log position are discarded. An
+//! existing state is never changed, so this happens only once.
 
 use std::{
     fs::{self, File},
@@ -14,12 +14,12 @@ use kv_core::{State, TABLES};
 use kv_store::{OpenError, RedbStore, Store as _};
 use sha2::{Digest as _, Sha256};
 
-/// What the new state keeps in memory of its file, and how many changes it gathers, while it is made.
+/// The size of the state file's cache during a restore.
 const CACHE_BYTES: usize = 128 << 20;
 const BATCH_SIZE: usize = 100_000;
 const BATCH_BYTES: usize = 64 << 20;
 
-/// Why a snapshot was not taken.
+/// Why a snapshot could not be restored.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     #[error("could not read the snapshot `{}`", .path.display())]
@@ -36,7 +36,8 @@ pub enum RestoreError {
     Open(#[from] OpenError),
 }
 
-/// Makes the state in `dir` from a snapshot, with its revision raised by `bump`. It has this name only once it is whole.
+/// Creates the state in `dir` from a snapshot, with its revision raised by `bump`. The state gets its final name only
+/// when it is complete.
 pub(crate) fn restore(file: &Path, data_dir: &Path, dir: &Path, bump: i64) -> Result<(), RestoreError> {
     if dir.exists() {
         tracing::info!("there is a state already, the snapshot is not needed");
@@ -73,7 +74,7 @@ pub(crate) fn restore(file: &Path, data_dir: &Path, dir: &Path, bump: i64) -> Re
     File::open(above).and_then(|above| above.sync_all()).map_err(RestoreError::Store)
 }
 
-/// Reads the file once and compares the checksum at its end, before anything of it is believed.
+/// Verifies the checksum at the end of a snapshot, before any of its contents are trusted.
 fn verify(file: &Path) -> Result<(), RestoreError> {
     let read = |source| RestoreError::Read { path: file.into(), source };
     let damaged = || RestoreError::Damaged(file.into());

@@ -40,7 +40,7 @@ mod retained;
 mod storage;
 mod unsynced;
 
-/// What [`Server::stopped`] returns for the one end that is no failure.
+/// The message that [`Server::stopped`] returns for a removed member, which is not a failure.
 pub const REMOVED: &str = "the member has been permanently removed from the cluster";
 /// How often a member looks whether it was removed.
 const REMOVED_EACH: Duration = Duration::from_millis(500);
@@ -105,12 +105,12 @@ pub enum ServerError {
 pub struct Server {
     core: Arc<Core>,
     tasks: Mutex<JoinSet<()>>,
-    /// Why the others do not let this member take part, if they do not.
+    /// The reason why the other members reject this member, if they do.
     refused: watch::Receiver<Option<StopReason>>,
     _lock: std::fs::File,
 }
 
-/// A member on its way into its cluster: it neither votes nor stores anything for others yet.
+/// A member that is joining its cluster. It does not vote or store replicated entries yet.
 struct Entry {
     identity: Identity,
     dir: PathBuf,
@@ -139,7 +139,8 @@ impl StopReason {
     }
 }
 
-/// Members that `--force-new-cluster` has left behind never find that in their log, and may still be a quorum.
+/// Stops this member when a peer reports its removal. Members that `--force-new-cluster` dropped never see the removal
+/// in their log, and may still form a quorum.
 async fn stop_if_removed(wire: Arc<Wire>, node: Node, stop: watch::Sender<Option<StopReason>>) {
     wire.refused_as_removed().await;
     if !node.view().was_removed(node.id()).unwrap_or(false) {
@@ -148,7 +149,7 @@ async fn stop_if_removed(wire: Arc<Wire>, node: Node, stop: watch::Sender<Option
 }
 
 impl Entry {
-    /// From now on the member takes part.
+    /// Starts the member's participation in the cluster.
     async fn begin(self) -> Result<(), ServerError> {
         kv_bootstrap::keep(&self.identity, &self.dir)?;
         if let Some(Err(error)) = self.dir.parent().map(kv_offline::seed::mark_imported) {
@@ -167,13 +168,13 @@ impl Server {
     /// Starts a member and returns when it serves.
     ///
     /// # Errors
-    /// When something of it cannot start.
+    /// Fails if any component cannot start.
     pub async fn start(config: Config) -> Result<Self, ServerError> {
         Self::start_boxed(config).await
     }
 
-    /// An `async fn` is compiled in the crate that awaits it. This one contains Raft's tasks, which need this crate's
-    /// `opt-level`.
+    /// Boxes the start so that it is compiled in this crate, whose `opt-level` Raft's tasks need. An `async fn` is
+    /// compiled in the crate that awaits it.
     #[inline(never)]
     fn start_boxed(config: Config) -> BoxFuture<'static, Result<Self, ServerError>> {
         Box::pin(Self::assemble(config))

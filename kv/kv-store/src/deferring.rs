@@ -1,4 +1,5 @@
-//! The file under redb. After a failed write redb refuses everything, reads too; so a full disk is hidden from it.
+//! The file backend of redb, which hides a full disk from it. After a failed write, redb would reject all operations,
+//! including reads.
 //!
 //! From the first write that finds no room, all writes and syncs wait in memory, in order, and reads see them. The file
 //! is then as after a crash in the middle of a commit, which redb recovers from.
@@ -22,12 +23,12 @@ enum Step {
     Sync,
 }
 
-/// Clones are handles to the same file.
+/// A file that defers writes while the disk is full. Clones refer to the same file.
 #[derive(Debug, Clone)]
 pub(crate) struct Deferring {
     file: Arc<dyn StorageBackend>,
     waiting: Arc<RwLock<VecDeque<Step>>>,
-    /// Dropped after `file`.
+    /// An extra handle to the file, which is dropped after `file`.
     _last_handle: Option<Arc<LateClose>>,
 }
 
@@ -41,7 +42,8 @@ impl Deferring {
         Self { _last_handle: Some(Arc::new(handle)), ..self }
     }
 
-    /// Performs what waits. Only when this succeeds is the last commit durable. One caller at a time.
+    /// Performs the deferred writes and syncs. The last commit is durable only once this succeeds. Calls must not
+    /// overlap.
     pub(crate) fn catch_up(&self) -> io::Result<()> {
         loop {
             let Some(step) = self.waiting().front().cloned() else { return Ok(()) };
@@ -54,7 +56,7 @@ impl Deferring {
         }
     }
 
-    /// A sync that failed must not be repeated, so its error never passes for a full disk.
+    /// Syncs the file. A failed sync must not be retried, so its error is never reported as a full disk.
     fn sync_file(&self) -> io::Result<()> {
         self.file.sync_data().map_err(io::Error::other)
     }
@@ -160,7 +162,7 @@ mod tests {
 
     const TABLE: TableDefinition<'static, u64, &[u8]> = TableDefinition::new("t");
 
-    /// Has room for so many more writes.
+    /// A test disk with room for a limited number of writes.
     #[derive(Debug, Clone)]
     struct Small {
         backend: Arc<InMemoryBackend>,

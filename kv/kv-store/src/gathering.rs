@@ -1,5 +1,5 @@
-//! The file of a state on its way in. redb writes it page by page, in no order; here the pages are collected, and
-//! neighbours are written by one system call. Every other operation first writes what is collected.
+//! The file of an incoming snapshot. redb writes pages in arbitrary order, so they are buffered here and adjacent pages
+//! are written with one system call. Any other operation flushes the buffer first.
 
 use std::{
     collections::BTreeMap,
@@ -14,7 +14,8 @@ use std::{
 use redb::StorageBackend;
 
 const MAX_COLLECTED: usize = 4 << 20;
-/// Of one system call. The kernel caches larger writes in larger units, which make later writes of one page dearer.
+/// The maximum size of one write call. The kernel caches larger writes in larger units, which slows later single-page
+/// writes.
 const MAX_RUN: u64 = 256 << 10;
 
 #[derive(Debug)]
@@ -53,7 +54,7 @@ impl Collector {
         last.is_some_and(|(start, part)| start + part.len() as u64 > offset)
     }
 
-    /// After an error everything is still collected.
+    /// Writes the buffered pages. After an error, all of them remain buffered.
     fn flush(&mut self) -> io::Result<()> {
         let mut writes = self.writes.iter().peekable();
         while let Some(&(&start, _)) = writes.peek() {

@@ -1,20 +1,20 @@
-//! A state on its way in. Nothing of it is used before it is complete.
+//! Receives a snapshot of the state. No part of it is used before it is complete.
 
 use std::{io, path::PathBuf};
 
 use crate::Pair;
 
-/// Collects pairs, in key order, of a state that is to replace the stored one. Dropped: forgotten.
+/// Collects, in key order, the pairs of a state that will replace the stored state. Dropping it discards the pairs.
 pub trait Incoming: Send {
-    /// The next pairs.
+    /// Adds the next pairs.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     fn add(&mut self, pairs: Vec<Pair>) -> io::Result<()>;
-    /// All of them are here.
+    /// Completes the state after the last pair.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     fn finish(self: Box<Self>) -> io::Result<Collected>;
 }
 

@@ -1,9 +1,10 @@
-//! The last handle to the state's file. Closing a file that was replaced frees its blocks and cached pages, which takes
-//! seconds for gigabytes. The last reader may be any request, or hold the state's lock, so a thread does that.
+//! Closes the last handle to the state file on a separate thread. Closing a replaced file frees its blocks and cached
+//! pages, which takes seconds for gigabytes. The last reader must not wait for that, since it may be serving a request
+//! or holding the state's lock.
 
 use std::{fs::File, os::unix::fs::MetadataExt as _, thread};
 
-/// A smaller file is closed at once, so that its space is free when a defragmentation returns.
+/// The size below which a file is closed at once, so that its space is free when a defragmentation returns.
 const LARGE: u64 = 256 << 20;
 
 #[derive(Debug)]

@@ -1,9 +1,9 @@
 //! Where a member's state is stored: one redb file holding the flat pairs of `kv-core`.
 //!
-//! The raft log is this file's write-ahead log: the state is flushed here now and then, with the position it
-//! covers, and the log is only purged up to there. So a flush need not be frequent. Opening verifies the checksums of
-//! the whole file. A snapshot from the leader is collected in a second file and takes the place of the first by
-//! a rename. [`Store`] is the same over memory, for simulations.
+//! The Raft log serves as this file's write-ahead log. The state is flushed periodically with its log position, and the
+//! log is purged only up to that position, so flushes can be rare. Opening verifies the whole file's checksums. A
+//! snapshot from the leader is written to a second file, which is then renamed over the first. [`Store`] also has an
+//! in-memory implementation for simulations.
 
 mod deferring;
 mod gathering;
@@ -24,46 +24,46 @@ use kv_core::{Backend, Memory, Overlay};
 pub use incoming::{Collected, Incoming};
 pub use redb_store::{OpenError, RedbStore};
 
-/// A place for the state.
+/// The storage for a member's state.
 pub trait Store: Send + Sync + 'static {
-    /// The state as stored last.
+    /// Returns the state as stored last.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     fn current(&self) -> io::Result<Arc<dyn Backend>>;
     /// Stores changes durably, as a whole or not at all.
     ///
     /// # Errors
-    /// `StorageFull`: reads go on, and the same changes, or more, must be stored again later. After any other error the
-    /// process must not go on.
+    /// After `StorageFull`, reads still work, and the same changes must be included in a later store. After any other
+    /// error, the process must exit.
     fn store(&self, changes: &Overlay) -> io::Result<Arc<dyn Backend>>;
     /// Begins to collect a state that is to replace this one.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     fn begin(&self) -> io::Result<Box<dyn Incoming>>;
     /// Replaces the state by a collected one, durably.
     ///
     /// # Errors
-    /// When the storage fails. The process must not go on.
+    /// Fails if the storage fails. The process must then exit.
     fn replace(&self, collected: Collected) -> io::Result<Arc<dyn Backend>>;
-    /// Gives unused space back without needing room for a copy. Not while changes are being stored. Answers false if
-    /// readers are in the way.
+    /// Releases unused space without needing room for a copy. Must not run while changes are being stored. Returns
+    /// false if readers block it.
     ///
     /// # Errors
-    /// As for [`Store::store`].
+    /// Fails in the same ways as [`Store::store`].
     fn shrink(&self) -> io::Result<bool> {
         Ok(true)
     }
-    /// Bytes the state takes where it is stored.
+    /// Returns the size of the stored state in bytes.
     fn size(&self) -> u64;
-    /// Bytes that can still be stored there.
+    /// Returns the free space of the underlying storage in bytes.
     fn free(&self) -> u64 {
         u64::MAX
     }
 }
 
-/// A store in memory. Clones share; what was stored survives as long as one of them.
+/// An in-memory store. Clones share the data, which lasts until the last clone is dropped.
 #[derive(Clone, Default)]
 pub struct MemoryStore {
     memory: Arc<Mutex<Memory>>,

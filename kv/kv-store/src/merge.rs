@@ -7,12 +7,12 @@ use std::{iter::Peekable, ops::Bound};
 
 use redb::{CursorError, Table};
 
-/// Changes that are applied one by one before a run is looked for again: for scattered keys a cursor is slower.
+/// The number of changes applied singly before looking for another run. A cursor is slower for scattered keys.
 const SINGLES: usize = 64;
 
 type Bytes = &'static [u8];
 
-/// A change without a value is a deletion.
+/// Applies sorted changes to the table. A change without a value is a deletion.
 pub(crate) fn merge<B: AsRef<[u8]>>(
     table: &mut Table<'_, Bytes, Bytes>,
     changes: impl Iterator<Item = (B, Option<B>)>,

@@ -25,7 +25,8 @@ pub(crate) const TABLE: TableDefinition<'static, &[u8], &[u8]> = TableDefinition
 /// Bytes of a whole state that are written in one transaction.
 const INCOMING_BATCH: usize = 4 << 20;
 
-/// Every write checks for free space. This much is not used up within the time for which it is remembered.
+/// The free space above which the measurement is cached, since every write checks it. This much cannot be used up
+/// before the cached value expires.
 const PLENTY: u64 = 1 << 30;
 const PLENTY_LASTS: Duration = Duration::from_millis(20);
 
@@ -47,7 +48,7 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// Whether the file's content is at fault, not the system.
+    /// Returns whether the file's content is at fault, not the system.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         use redb::{DatabaseError, StorageError};
@@ -74,7 +75,7 @@ pub struct RedbStore {
 struct Open {
     database: Arc<RwLock<Database>>,
     file: Deferring,
-    /// What was handed out last.
+    /// The most recently returned snapshot of the stored state.
     newest: Weak<Stored>,
 }
 
@@ -94,7 +95,7 @@ impl RedbStore {
     /// Opens the state of a directory, a new one when there is none. `cache_bytes` bounds what is kept in memory.
     ///
     /// # Errors
-    /// When the file cannot be opened, is damaged, or is not ours.
+    /// Fails if the file cannot be opened, is damaged, or is not ours.
     pub fn open(dir: &Path, cache_bytes: usize) -> Result<Self, OpenError> {
         let prepare = |source| OpenError::Prepare { path: dir.into(), source };
         if !dir.exists() {
@@ -127,7 +128,8 @@ impl RedbStore {
     }
 }
 
-/// Under another name first: redb takes a file whose creation was interrupted for a damaged one.
+/// Creates an empty state file under a temporary name and renames it, because redb treats a partly created file as
+/// damaged.
 fn create_empty(path: &Path) -> io::Result<()> {
     let unfinished = path.with_extension("incoming");
     drop(Database::create(&unfinished).map_err(failed)?);
@@ -235,10 +237,10 @@ impl Store for RedbStore {
 struct IncomingFile {
     path: PathBuf,
     database: Option<Database>,
-    /// What the next transaction takes, and its bytes.
+    /// The pairs for the next transaction.
     batch: Vec<Pair>,
     batch_bytes: usize,
-    /// Lets the disk work while more arrives.
+    /// A background sync, which keeps the disk busy while more pairs arrive.
     syncing: Option<JoinHandle<io::Result<()>>>,
 }
 

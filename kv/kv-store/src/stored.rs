@@ -18,7 +18,7 @@ enum Contents {
     /// Nothing was stored yet.
     Empty,
     Table(Table),
-    /// While the file is compacted, and after that failed.
+    /// The file is being compacted, or its compaction failed.
     Closed,
 }
 
@@ -33,8 +33,8 @@ impl Stored {
         Ok(Self { contents: RwLock::new(contents), database: database.clone() })
     }
 
-    /// Moves the pages to the start of the file and cuts it. This must be the newest flush; its readers wait. Answers
-    /// false if a scan, or a reader of an older flush, is in the way.
+    /// Moves pages to the start of the file and truncates it. `self` must be the newest flush, and its readers wait
+    /// meanwhile. Returns false if a scan or a reader of an older flush blocks it.
     pub(crate) fn compact(&self) -> io::Result<bool> {
         let mut held = self.contents.write().unwrap_or_else(PoisonError::into_inner);
         let mut database = self.database.write().unwrap_or_else(PoisonError::into_inner);
@@ -65,7 +65,8 @@ fn contents(database: &Database) -> io::Result<Contents> {
     }
 }
 
-/// redb may panic on a damaged page. That must stop this member, not pass for the fault of an operation.
+/// Converts a panic into a storage error. redb may panic on a damaged page, which must stop this member instead of
+/// failing one operation.
 fn guarded<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     catch_unwind(AssertUnwindSafe(work))
         .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::InvalidData, "the state's file is damaged")))

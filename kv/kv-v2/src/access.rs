@@ -1,13 +1,13 @@
-//! What keeps the first API's writes in bounds: v3's users. Unless the first API's own
-//! users are enabled (`auth`), only who may do everything writes here while v3's are.
+//! Protects v2 writes with v3's users. While v3 authentication is on and v2's own (`auth`) is off, only users with the
+//! root role may write.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::{HeaderMap, header::AUTHORIZATION};
 use kv_core::Caller;
 use kv_member::Core;
 
-/// Whether a request may change something: any request while authentication is off, else that of a user with the role
-/// root, who shows name and password as HTTP's basic authentication.
+/// Returns whether a request may write. With authentication on, it needs the HTTP basic credentials of a user with the
+/// root role.
 pub(super) async fn may_write(core: &Core, headers: &HeaderMap) -> bool {
     let view = core.node.view();
     let revision = view.auth().revision;

@@ -1,4 +1,4 @@
-//! `/v2/auth`: users and roles of the first API over HTTP, and who a request is from.
+//! Serves `/v2/auth`, which manages v2 users and roles, and authenticates v2 requests.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -20,20 +20,20 @@ use super::{
 };
 use crate::BufferedRequest;
 
-/// How often a change is made anew because another one was faster.
+/// The maximum number of attempts at a change that conflicts with concurrent changes.
 const TRIES: usize = 10;
 const JSON: &str = "application/json";
 
-/// What a request may do, as the first API's own users and roles say.
+/// A request's permissions under v2's own users and roles.
 pub(super) struct Visitor {
     store: AuthStore,
     user: Option<User>,
-    /// It showed a name or a certificate of no known user.
+    /// Whether the request presented a name or certificate that matches no user.
     is_unknown: bool,
 }
 
 impl Visitor {
-    /// Finds out who a request is from; no client needs to say so while this is not enabled.
+    /// Authenticates a request. Returns `None` while v2 authentication is disabled.
     pub(super) async fn of(core: &Core, request: &BufferedRequest) -> Option<Self> {
         let store = current_store(core);
         if !store.enabled {
@@ -71,13 +71,13 @@ fn current_store(core: &Core) -> AuthStore {
     store
 }
 
-/// The record as it is stored, read and in its bytes.
+/// Returns the stored record of users and roles, both parsed and as raw bytes.
 fn stored(view: &View) -> (AuthStore, Vec<u8>) {
     let bytes = view.v2_auth().unwrap_or_default();
     (serde_json::from_slice(&bytes).unwrap_or_default(), bytes.to_vec())
 }
 
-/// Answers a request to `/v2/auth` and below, of who may ask that.
+/// Handles an authorized request to a path under `/v2/auth`.
 pub(super) async fn answer(core: &Arc<Core>, below: &str, request: &BufferedRequest) -> Response<Body> {
     let parts: Vec<&str> = below.trim_matches('/').split('/').collect();
     let answered = match (&parts[..], &request.method) {
@@ -103,7 +103,7 @@ pub(super) async fn answer(core: &Arc<Core>, below: &str, request: &BufferedRequ
     })
 }
 
-/// A name as it stands in a path.
+/// Decodes a name from a URL path.
 fn named(text: &str) -> String {
     decode(&text.replace('+', "%2B"))
 }
@@ -187,7 +187,7 @@ fn failed() -> AuthError {
     AuthError { status: StatusCode::INTERNAL_SERVER_ERROR, message: "Internal Server Error".to_owned() }
 }
 
-/// Changes the record as it is when the change arrives, or makes the change anew.
+/// Updates the record of users and roles, retrying if it changed concurrently.
 async fn change<T>(
     core: &Core,
     change: impl Fn(&mut AuthStore) -> Result<T, AuthError>,
@@ -211,7 +211,7 @@ async fn change<T>(
     Err(failed())
 }
 
-/// The error for a client without permission, as an object of `/v2/auth` and `/v2/members`.
+/// Returns the error for a client without permission, as an object of `/v2/auth` and `/v2/members`.
 pub(super) fn unauthorized() -> Response<Body> {
     json_reply(StatusCode::UNAUTHORIZED, &BTreeMap::from([("message", "Insufficient credentials")]))
 }

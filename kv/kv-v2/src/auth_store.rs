@@ -1,17 +1,17 @@
-//! Users and roles of the first API: who there is, and which keys they may read and write. They are its own, and kept as
-//! one record that changes as a whole. Pure; `auth` has the way to it over HTTP.
+//! The v2 API's own users, roles and permissions, stored as one record that is replaced as a whole. This module is
+//! pure; `auth` serves it over HTTP.
 
 use std::collections::BTreeMap;
 
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
-/// The user who must be there, and the role that may do everything.
+/// The name of the mandatory root user, and of the role that has all permissions.
 const ROOT: &str = "root";
-/// The role of those who do not say who they are.
+/// The role of anonymous clients.
 const GUEST: &str = "guest";
 
-/// Why a change is refused: etcd's status and sentence.
+/// A rejected change, with etcd's HTTP status and message.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct AuthError {
     pub(super) status: StatusCode,
@@ -34,14 +34,14 @@ pub(super) struct AuthStore {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct User {
     pub(super) user: String,
-    /// Hashed, and never reported.
+    /// The password hash, which is never included in responses.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) password: String,
     #[serde(default)]
     pub(super) roles: Option<Vec<String>>,
 }
 
-/// What a request wants a user to be.
+/// A request to create or change a user.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct UserChange {
@@ -66,7 +66,7 @@ struct Permissions {
     kv: Patterns,
 }
 
-/// Keys, or with a star at the end all that begin so.
+/// Key patterns. A trailing `*` matches all keys with that prefix.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Patterns {
     #[serde(default)]
@@ -75,7 +75,7 @@ struct Patterns {
     write: Option<Vec<String>>,
 }
 
-/// What a request wants a role to be.
+/// A request to create or change a role.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct RoleChange {
@@ -98,7 +98,7 @@ impl Patterns {
         [&self.read, &self.write].iter().all(|list| list.as_ref().is_none_or(Vec::is_empty))
     }
 
-    /// `whole`: everything below the key, too.
+    /// Returns whether the patterns allow access to `key`. With `whole`, they must also allow all keys below it.
     fn allow(&self, key: &str, writes: bool, whole: bool) -> bool {
         let list = if writes { &self.write } else { &self.read };
         list.iter().flatten().any(|pattern| match pattern.strip_suffix('*') {
@@ -113,7 +113,7 @@ fn everything() -> Patterns {
     Patterns { read: all(), write: all() }
 }
 
-/// Adds to a sorted list; `twice` is the complaint about what is there already.
+/// Adds items to a sorted list. `twice` supplies the error for a duplicate.
 fn grant(
     list: Option<&Vec<String>>,
     more: &[String],
@@ -163,7 +163,7 @@ impl AuthStore {
         names.into_iter().filter_map(|name| self.role(name).ok()).collect()
     }
 
-    /// Makes or changes a user, whose new password comes hashed. Answers the user, and whether it is new.
+    /// Creates or changes a user. A new password must already be hashed. Returns the user and whether it was created.
     pub(super) fn put_user(&mut self, change: UserChange) -> Result<(User, bool), AuthError> {
         let UserChange { user: name, password, roles, grant: granted, revoke } = change;
         let has_roles = roles.as_ref().is_some_and(|roles| !roles.is_empty());
@@ -220,7 +220,7 @@ impl AuthStore {
         }
     }
 
-    /// Makes or changes a role. Answers the role, and whether it is new.
+    /// Creates or changes a role. Returns the role and whether it was created.
     pub(super) fn put_role(&mut self, change: RoleChange) -> Result<(Role, bool), AuthError> {
         let RoleChange { role: name, permissions, grant: granted, revoke } = change;
         if name == ROOT {
@@ -296,12 +296,12 @@ impl AuthStore {
         Ok(())
     }
 
-    /// Whether a user may do everything.
+    /// Returns whether a user may do everything.
     pub(super) fn is_root(&self, user: Option<&User>) -> bool {
         user.is_some_and(|user| user.roles.iter().flatten().any(|role| role == ROOT))
     }
 
-    /// Whether a user, or who does not say who it is, may use a key; `whole`: and all below.
+    /// Returns whether a user or an anonymous client may access `key`. With `whole`, this includes all keys below it.
     pub(super) fn may(&self, user: Option<&User>, key: &str, writes: bool, whole: bool) -> bool {
         let allows = |name: &str, whole| {
             self.role(name).is_ok_and(|role| name == ROOT || role.permissions.kv.allow(key, writes, whole))

@@ -1,11 +1,11 @@
-//! A request's fields: of its query, and of a form in its body.
+//! Parses the fields of a request's query string and form body.
 
 use kv_core::v2::KeyError;
 use kv_listener::query::fields;
 
 use crate::BufferedRequest;
 
-/// etcd's sentence; it quotes all names but one.
+/// Returns etcd's message for an invalid field. etcd quotes every field name but one.
 fn invalid(name: &str) -> String {
     if name == "prevExist" {
         return "invalid value for prevExist".to_owned();
@@ -13,7 +13,7 @@ fn invalid(name: &str) -> String {
     format!("invalid value for \"{name}\"")
 }
 
-/// A request's form: query and body, the body's last.
+/// A request's fields: first from the query string, then from the body.
 pub(super) struct Form {
     fields: Vec<(String, String)>,
 }

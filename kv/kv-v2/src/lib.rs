@@ -42,12 +42,13 @@ use tree::Tree;
 
 pub use request::BufferedRequest;
 
-/// A member that has not seen what was written through it after this is cut off: the answer goes out without it.
+/// How long a response waits for this member to apply the write. After that, the member counts as partitioned and
+/// responds anyway.
 const SEEN_WITHIN: Duration = Duration::from_secs(1);
-/// A poll without news ends after this; clients then ask again.
+/// The maximum duration of a long poll without events, after which clients repeat the request.
 const MAX_POLL: Duration = Duration::from_secs(300);
 
-/// Whether [`answer`] is responsible for this path.
+/// Returns whether [`answer`] is responsible for this path.
 pub fn serves(path: &str) -> bool {
     matches!(path, "/v2" | "/new")
         || path.starts_with("/v2/")
@@ -89,8 +90,8 @@ pub fn answer(core: Arc<Core>, request: BufferedRequest) -> BoxFuture<'static, R
     })
 }
 
-/// Refuses who may not do what is asked. The first API's own users decide if they are enabled; else its writes are guarded
-/// by v3's.
+/// Returns an error response for an unauthorized request. v2's own users decide if they are enabled; otherwise v3's
+/// users protect writes.
 async fn refuse(core: &Core, request: &BufferedRequest) -> Option<Response<Body>> {
     let path = request.path.as_str();
     let reads = matches!(request.method, Method::GET | Method::HEAD) && path != "/new";
@@ -179,10 +180,10 @@ fn insert(headers: &mut HeaderMap, name: &'static str, value: &str) {
     }
 }
 
-/// Why a request to the tree is not answered as asked.
+/// Why a v2 key request failed.
 struct ApiError {
     rejection: KeyError,
-    /// The newest index; nothing is known of it when the request itself made no sense.
+    /// The newest index. It is not known for a malformed request.
     index: i64,
 }
 
@@ -192,7 +193,7 @@ impl From<KeyError> for ApiError {
     }
 }
 
-/// An answer, and the index it is of.
+/// A response to a key request, with its index.
 struct KeysResponse {
     response: Response<Body>,
     index: i64,
@@ -242,7 +243,7 @@ async fn keys(core: &Arc<Core>, tree: Tree, key: &str, request: BufferedRequest)
     response
 }
 
-/// What a request asks for, to be counted; waiting is counted elsewhere.
+/// Classifies a request for the statistics. Watches are counted separately.
 fn operation(method: &Method, form: &Form) -> Option<Operation> {
     let compares = form.get("prevValue").is_some() || form.get("prevIndex").is_some();
     Some(match *method {
@@ -284,8 +285,8 @@ async fn get(core: &Arc<Core>, tree: Tree, path: &str, form: &Form) -> Result<Ke
     Ok(KeysResponse { response: http_reply(StatusCode::OK, "application/json", format!("{text}\n")), index })
 }
 
-/// Waits for the first change of a path at or after an index, or reports all of them; old indices are answered from
-/// history. The head of the answer goes out at once.
+/// Waits for the first change to a path at or after an index, or streams all such changes. Old indices are served from
+/// history. The response headers are sent at once.
 fn watch(
     core: &Arc<Core>,
     tree: Tree,
@@ -415,7 +416,7 @@ fn request(path: &str, form: &Form, action: Action) -> Result<V2Request, KeyErro
     })
 }
 
-/// Proposes the end of v2 nodes whose time has come. Leader only.
+/// Proposes the deletion of expired v2 nodes while this member is the leader.
 pub fn expire(core: Arc<Core>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut pace = kv_raft::Pace::new(&core.node);

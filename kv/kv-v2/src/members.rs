@@ -1,4 +1,4 @@
-//! Members of the cluster over the first API. It changes the same table as v3's Cluster service, by its rules.
+//! The v2 members API. It changes the same member list as v3's Cluster service, by the same rules.
 
 use std::collections::BTreeMap;
 

@@ -7,17 +7,17 @@ use kv_config::Restrictions;
 use kv_listener::{Body, too_large};
 use kv_member::callers::CommonName;
 
-/// A request read whole.
+/// A request whose body has been read completely.
 pub struct BufferedRequest {
     pub(crate) method: Method,
     pub(crate) path: String,
     pub(crate) query: String,
     pub(crate) headers: HeaderMap,
     pub(crate) body: String,
-    /// It came over TLS.
+    /// Whether the request arrived over TLS.
     pub(crate) is_tls: bool,
     pub(crate) restrictions: Option<Restrictions>,
-    /// Whom the connection's certificate names, where that is the user.
+    /// The common name of the connection's certificate, if certificates identify users.
     pub(crate) name: Option<CommonName>,
 }
 

@@ -7,11 +7,11 @@ use kv_core::{OpError, Restriction, View};
 /// What a request does to a path.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Access {
-    /// It reads the path, and the values directly below it.
+    /// The request reads the path and its direct children.
     List,
-    /// It reads all below the path.
+    /// The request reads everything below the path.
     ReadAll,
-    /// A change returns the former value, and can remove a directory or let it expire.
+    /// The request changes the path. A change returns the previous value, and can delete a directory or make it expire.
     Write,
 }
 

@@ -5,7 +5,7 @@ use kv_listener::{Body, reply};
 use kv_member::Core;
 use serde_json::json;
 
-/// Answers a request to `/v2/stats/...`; none when there are no such statistics.
+/// Handles a request to `/v2/stats/...`, or returns `None` for an unknown name.
 pub(super) fn answer(core: &Core, which: &str) -> Option<Response<Body>> {
     let value = match which {
         "self" => core.v2.own(core),

@@ -1,4 +1,4 @@
-//! Services for those that look for each other: etcd's discovery (`/new?size=`) and swarm's tokens, both on v2 keys.
+//! Discovery services built on v2 keys: etcd's discovery (`/new?size=`) and swarm tokens.
 
 use http::{Method, Response, StatusCode};
 use kv_api::internal::{V2Request, op, v2_request::Action};
@@ -10,18 +10,18 @@ use serde_json::{Value, json};
 use super::{form::Form, json_reply, now_ms};
 use crate::BufferedRequest;
 
-/// A discovery token is of this many hex digits.
+/// The number of hexadecimal digits in a discovery token.
 const TOKEN_DIGITS: usize = 32;
-/// Tokens end by themselves.
+/// The lifetime of a token in seconds.
 const TOKEN_TTL: i64 = 7 * 24 * 3600;
 
-/// Whether a path is a discovery token's, as the URL that `/new` answers.
+/// Returns whether a path belongs to a discovery token, like the URL that `/new` returns.
 pub(crate) fn is_token(path: &str) -> bool {
     let token = path.trim_start_matches('/').split('/').next().unwrap_or_default();
     token.len() == TOKEN_DIGITS && token.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Makes a discovery token for a cluster of `size` members and answers its URL.
+/// Creates a discovery token for a cluster of `size` members, and responds with its URL.
 pub(super) async fn new_token(core: &Core, request: &BufferedRequest) -> Response<Body> {
     let form = Form::of(request);
     let size = form.get("size").unwrap_or("3");
@@ -60,7 +60,8 @@ pub(super) async fn new_token(core: &Core, request: &BufferedRequest) -> Respons
     http_reply(StatusCode::OK, "text/plain; charset=utf-8", format!("{base}/{token}"))
 }
 
-/// The swarm token protocol: POST makes a token, POST to it lists a member for a while, GET reports who is listed.
+/// Serves the swarm token protocol. POST creates a token, POST to a token registers a member for a while, and GET lists
+/// the members.
 pub(super) async fn swarm(core: &Core, request: &BufferedRequest) -> Response<Body> {
     let text = |status, text: String| http_reply(status, "text/plain; charset=utf-8", text);
     let token = request.path.trim_start_matches("/v1/clusters").trim_matches('/').to_owned();

@@ -16,7 +16,7 @@ use kv_member::{
 };
 use tokio::time::Instant;
 
-/// How long a change is planned anew while others keep overtaking it.
+/// How long a change is retried while it conflicts with concurrent changes.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(7);
 
 #[derive(Clone)]
@@ -26,12 +26,12 @@ pub(super) enum Tree {
 }
 
 impl Tree {
-    /// That of `/v2/keys`.
+    /// Returns the tree that `/v2/keys` serves.
     pub(super) fn of_keys(core: &Core) -> Self {
         core.config.v2_prefix.as_deref().map_or(Self::Own, |prefix| Self::InV3(Prefixed::new(prefix)))
     }
 
-    /// A revision less its index.
+    /// Returns the difference between a revision and its v2 index.
     pub(super) fn offset(&self) -> i64 {
         matches!(self, Self::InV3(_)).into()
     }
@@ -59,7 +59,7 @@ impl Tree {
         }
     }
 
-    /// Makes a change. The JSON is that of the event, or of the tree's refusal.
+    /// Applies a change, and returns the JSON of either the event or the tree's error.
     pub(super) async fn change(&self, core: &Core, request: V2Request) -> Result<String, ErrorKind> {
         let Self::InV3(tree) = self else {
             return match core.propose(Op::V2(request)).await? {

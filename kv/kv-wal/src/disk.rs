@@ -1,4 +1,4 @@
-//! The files under the log, as few operations as it needs. No caching, no retries.
+//! The minimal file operations that the log needs, without caching or retries.
 
 use std::{
     fs::{File, OpenOptions},
@@ -10,62 +10,62 @@ use std::{
 
 /// A directory of files.
 pub trait Disk: Send + Sync + 'static {
-    /// The names of the files there.
+    /// Lists the names of the directory's files.
     ///
     /// # Errors
-    /// When the directory cannot be read.
+    /// Fails if the directory cannot be read.
     fn list(&self) -> io::Result<Vec<String>>;
-    /// Opens a file, making it if `create`. Its name is safe only after [`Disk::sync`].
+    /// Opens a file, creating it if `create` is set. A new name is durable only after [`Disk::sync`].
     ///
     /// # Errors
-    /// When it cannot be opened.
+    /// Fails if the file cannot be opened.
     fn open(&self, name: &str, create: bool) -> io::Result<Arc<dyn DiskFile>>;
     /// Removes a file.
     ///
     /// # Errors
-    /// When it cannot be removed.
+    /// Fails if the file cannot be removed.
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Makes creations and removals safe.
+    /// Makes file creations and removals durable.
     ///
     /// # Errors
-    /// When they may not be.
+    /// Fails if the changes may not be durable.
     fn sync(&self) -> io::Result<()>;
 }
 
-/// One file.
+/// An open file of the log.
 pub trait DiskFile: Send + Sync {
     /// # Errors
-    /// When the file cannot be asked.
+    /// Fails if the file's length cannot be read.
     fn len(&self) -> io::Result<u64>;
-    /// Fills the buffer from there.
+    /// Fills `buffer` with the bytes at `offset`.
     ///
     /// # Errors
-    /// When there is not that much, or reading fails.
+    /// Fails if the file is too short or cannot be read.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
-    /// Writes all of it there.
+    /// Writes all of `data` at `offset`.
     ///
     /// # Errors
-    /// When writing fails; some may have been written.
+    /// Fails if the write fails, in which case part of the data may have been written.
     fn write_at(&self, data: &[u8], offset: u64) -> io::Result<()>;
-    /// Makes the file this long, with zeros where nothing was written, and room reserved.
+    /// Extends the file with zeros to `length` bytes, and reserves the disk space.
     ///
     /// # Errors
-    /// When there is no room.
+    /// Fails if there is no room.
     fn allocate(&self, length: u64) -> io::Result<()>;
-    /// Cuts the file.
+    /// Truncates the file to `length` bytes.
     ///
     /// # Errors
-    /// When it cannot be cut.
+    /// Fails if the file cannot be truncated.
     fn truncate(&self, length: u64) -> io::Result<()>;
-    /// Makes what was written safe.
+    /// Makes all written data durable.
     ///
     /// # Errors
-    /// When it may not be. It must not be tried again.
+    /// Fails if the data may not be durable. A failed sync must not be retried.
     fn sync(&self) -> io::Result<()>;
-    /// Whether there is nothing in it.
+    /// Returns whether the file is empty.
     ///
     /// # Errors
-    /// When the file cannot be asked.
+    /// Fails if the file's length cannot be read.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
@@ -77,10 +77,10 @@ pub struct RealDisk {
 }
 
 impl RealDisk {
-    /// Makes the directory when it is not there.
+    /// Opens the directory, creating it if necessary.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// Fails if the directory cannot be created.
     pub fn new(dir: &Path) -> io::Result<Self> {
         // A directory is safe once the one that lists it is synced.
         let above: Vec<&Path> = dir.ancestors().skip(1).take_while(|above| !above.exists()).collect();

@@ -8,7 +8,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// One thing to be remembered.
+/// One record of the write-ahead log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {
     /// The entry with this number; it must follow the last one.
@@ -22,17 +22,17 @@ pub enum Record {
 }
 
 pub(crate) const HEAD: usize = 16;
-/// A frame larger than this is damage.
+/// The maximum size of a frame. A larger length indicates corruption.
 const LARGEST: usize = 1 << 30;
 
-/// Where an entry's payload lies, counted from the start of its frame.
+/// The position of an entry's payload, relative to the start of its frame.
 pub(crate) struct Placed {
     pub(crate) index: u64,
     pub(crate) offset: usize,
     pub(crate) length: usize,
 }
 
-/// One frame, ready to be written, and where its entries lie in it.
+/// Encodes one frame, and returns it with the positions of its entries.
 pub(crate) fn encode(number: u64, records: &[Record]) -> (Bytes, Vec<Placed>) {
     let mut out = BytesMut::zeroed(HEAD);
     let mut placed = Vec::new();
@@ -76,16 +76,16 @@ fn padding(length: usize) -> usize {
     length.next_multiple_of(8) - length
 }
 
-/// A frame as found.
+/// A frame decoded from a segment.
 pub(crate) struct Frame {
     pub(crate) number: u64,
     pub(crate) records: Vec<(Record, usize)>,
-    /// With head and padding.
+    /// The frame's size, including header and padding.
     pub(crate) size: usize,
 }
 
-/// The frame that starts at `at`, if there is one and it is intact. Records come with the offset of their payload
-/// from the start of the frame.
+/// Returns the frame that starts at `at`, if there is one and it is intact. Records come with the offset of their
+/// payload from the start of the frame.
 pub(crate) fn decode(data: &Bytes, at: usize) -> Option<Frame> {
     let head = data.get(at..at + HEAD)?;
     let length = u32::from_le_bytes(head[0..4].try_into().ok()?) as usize;

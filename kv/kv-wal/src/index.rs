@@ -1,4 +1,4 @@
-//! Where each entry lies, shared between the writer and those who read.
+//! The index of entry positions, shared between the writer and readers.
 
 use std::{
     collections::VecDeque,
@@ -28,7 +28,7 @@ pub(crate) struct Index {
 }
 
 impl Index {
-    /// The number the next entry must have.
+    /// Returns the number the next entry must have.
     pub(crate) fn next(&self) -> u64 {
         self.first + self.entries.len() as u64
     }
@@ -49,7 +49,7 @@ impl Index {
     }
 }
 
-/// Reads entries, while the writer goes on.
+/// A handle that reads entries concurrently with the writer.
 #[derive(Clone, Default)]
 pub struct Reader {
     pub(crate) index: Arc<Mutex<Index>>,
@@ -60,26 +60,27 @@ impl Reader {
         self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The numbers of the entries there are.
+    /// Returns the range of entry numbers in the log.
     #[must_use]
     pub fn range(&self) -> Range<u64> {
         let index = self.lock();
         index.first..index.next()
     }
 
-    /// Bytes that are allocated after the last frame.
+    /// Returns the bytes that are allocated after the last frame.
     #[must_use]
     pub fn room(&self) -> u64 {
         self.lock().room
     }
 
-    /// Whether the disk refused more, so that [`Reader::room`] is all there is.
+    /// Returns whether the last allocation failed, so that only [`Reader::room`] is available.
     #[must_use]
     pub fn is_short_of_room(&self) -> bool {
         self.lock().is_short_of_room
     }
 
-    /// The bytes of all entries, and the number of the oldest of the newest that take no more than `max_bytes` together.
+    /// Returns the total size of all entries, and the number of the first entry of the longest suffix that fits into
+    /// `max_bytes`.
     #[must_use]
     pub fn tail(&self, max_bytes: u64) -> (u64, u64) {
         let index = self.lock();
@@ -93,10 +94,10 @@ impl Reader {
         (bytes, first)
     }
 
-    /// One entry's payload.
+    /// Reads one entry's payload.
     ///
     /// # Errors
-    /// When it is not there or cannot be read.
+    /// Fails if the entry is missing or cannot be read.
     pub fn read(&self, number: u64) -> Result<Bytes, WalError> {
         let found = {
             let index = self.lock();

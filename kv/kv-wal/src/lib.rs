@@ -1,15 +1,15 @@
 //! A write-ahead log for one consensus group: numbered entries, and a few slots (vote, committed, purged) that keep
 //! only their newest value. Synchronous; it starts no thread and knows nothing of consensus.
 //!
-//! [`Wal::write`] puts many records into one frame, writes it once and syncs it once. A frame is the unit of
-//! atomicity: it carries one checksum and a sequence number, and the next is only written when it is on disk. So on
-//! opening, a frame that does not check is a torn tail if nothing valid follows, and is cut; if a valid frame does
-//! follow, something that was safe got damaged, and the log refuses to open. After a failed write or sync the log
-//! refuses everything: what reached the disk is unknown then, and a second sync could lie. A full disk is no
-//! such failure: room is allocated before anything is written, so the write can be repeated.
+//! [`Wal::write`] puts many records into one frame, with one write and one sync. A frame is the unit of atomicity: it
+//! has one checksum and a sequence number, and is durable before the next frame is written. On opening, an invalid
+//! frame with no valid frame after it is therefore a torn write, and is discarded. If a valid frame follows, durable
+//! data was damaged, and the log refuses to open. After a failed write or sync, the log rejects all operations, because
+//! the disk's contents are unknown and a second sync could falsely succeed. A full disk is different: space is
+//! allocated before writing, so the write can be retried.
 //!
-//! What a process wrote but did not sync outlives the process, not the power. So opening writes the last frame once
-//! more and syncs it before a caller relies on it: there is never more than one that may not be on disk.
+//! Unsynced data survives a process crash but not a power loss. Opening therefore rewrites and syncs the last frame
+//! before a caller relies on it. No earlier frame can be unsynced.
 //!
 //! Room is allocated, and zeros are written ahead of the frames: the first write to a preallocated block changes
 //! the file's extents, and a sync then waits for the file system's journal. On ext4, 1500 synced frames of 1.1 KiB
@@ -29,7 +29,7 @@ pub use frame::Record;
 pub use index::Reader;
 pub use wal::{Options, Slots, Wal};
 
-/// Why the log could not do as asked.
+/// Why a log operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum WalError {
     #[error("could not {what} `{file}`")]

@@ -11,7 +11,7 @@ use crate::{
     wal::{MAGIC, name},
 };
 
-/// Compared with what follows the last frame, a page at a time.
+/// A page of zeros, for comparison with the bytes after the last frame.
 const ZEROS: [u8; 4096] = [0; 4096];
 
 pub(crate) struct Found {
@@ -29,7 +29,7 @@ pub(crate) struct Found {
 pub(crate) struct Segment {
     pub(crate) number: u64,
     pub(crate) file: Arc<dyn DiskFile>,
-    /// The highest entry ever written to it; 0 when none.
+    /// The highest entry number ever written to the segment, or 0 if there was none.
     pub(crate) highest: u64,
 }
 
@@ -120,7 +120,7 @@ fn read_segment(
     Ok(())
 }
 
-/// Whether an intact frame with a later number lies anywhere after `from`.
+/// Returns whether an intact frame with a later number lies anywhere after `from`.
 fn follows(data: &Bytes, from: usize, next: u64) -> bool {
     let aligned = from.next_multiple_of(8);
     (aligned..data.len().saturating_sub(HEAD)).step_by(8).any(|at| {
@@ -137,8 +137,8 @@ fn cut(segment: &Segment, from: u64, length: u64) -> Result<(), WalError> {
     segment.file.sync().map_err(io("sync", segment.number))
 }
 
-/// Makes the last frame safe: the process that wrote it may have ended before its sync, or because the sync failed. After
-/// a failed one the system takes its pages for written, so a sync alone would do nothing.
+/// Rewrites and syncs the last frame, because its writer may have exited before the sync or after a failed sync. The
+/// kernel marks pages as clean after a failed sync, so a sync alone would do nothing.
 fn settle(segment: &Segment, from: usize, frame: &[u8]) -> Result<(), WalError> {
     segment.file.write_at(frame, from as u64).map_err(io("write to", segment.number))?;
     segment.file.sync().map_err(io("sync", segment.number))

@@ -12,15 +12,15 @@ use crate::{Disk, DiskFile};
 /// What a crash leaves of writes that were not synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unsynced {
-    /// Nothing.
+    /// All unsynced writes are lost.
     Lost,
-    /// Everything.
+    /// All unsynced writes survive.
     Kept,
-    /// The first this many bytes of the last write, and everything before it.
+    /// The last write is truncated to this many bytes, and all earlier writes survive.
     Torn(usize),
 }
 
-/// What goes wrong.
+/// The faults that the disk simulates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Faults {
     /// This many bytes may still be written, then there is no space.
@@ -29,7 +29,7 @@ pub struct Faults {
     pub write_error: bool,
     /// Syncs fail.
     pub sync_error: bool,
-    /// Syncs claim success and do nothing: a planted lie, to prove that tests notice.
+    /// Whether syncs report success without doing anything. This planted bug proves that the tests detect data loss.
     pub sync_lies: bool,
 }
 
@@ -50,7 +50,7 @@ struct Inner {
     syncs: u64,
 }
 
-/// The disk. Clones are the same disk.
+/// A simulated disk. Clones refer to the same disk.
 #[derive(Clone, Default)]
 pub struct SimDisk {
     inner: Arc<Mutex<Inner>>,
@@ -61,18 +61,18 @@ impl SimDisk {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets things go wrong from now on.
+    /// Sets the faults to simulate from now on.
     pub fn set_faults(&self, faults: Faults) {
         self.lock().faults = faults;
     }
 
-    /// How often files were synced.
+    /// Returns how often files were synced.
     #[must_use]
     pub fn syncs(&self) -> u64 {
         self.lock().syncs
     }
 
-    /// Cuts the power; what is left is what opens next.
+    /// Simulates a power loss. The next open sees only the surviving data.
     pub fn crash(&self, unsynced: Unsynced) {
         let mut inner = self.lock();
         for (name, content) in std::mem::take(&mut inner.removed) {
@@ -92,12 +92,12 @@ impl SimDisk {
         inner.faults = Faults::default();
     }
 
-    /// The names of files are not safe any more, as if the process had ended before it synced the directory.
+    /// Marks all file names as not durable, as if the process had exited before syncing the directory.
     pub fn forget_names(&self) {
         self.lock().files.values_mut().for_each(|content| content.name_is_durable = false);
     }
 
-    /// Flips bits of a byte of a file, counted over what was written.
+    /// Flips the bits in `mask` of the byte at `offset` in a file.
     pub fn damage(&self, name: &str, offset: usize, mask: u8) {
         if let Some(content) = self.lock().files.get_mut(name)
             && let Some(byte) = content.now.get_mut(offset)
@@ -107,13 +107,13 @@ impl SimDisk {
         }
     }
 
-    /// The bytes of a file as a program would read them.
+    /// Returns the bytes of a file as a program would read them.
     #[must_use]
     pub fn content(&self, name: &str) -> Option<Vec<u8>> {
         self.lock().files.get(name).map(|content| content.now.clone())
     }
 
-    /// An independent copy.
+    /// Returns an independent copy of the disk.
     #[must_use]
     pub fn copy(&self) -> Self {
         let inner = self.lock();

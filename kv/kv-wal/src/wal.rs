@@ -13,12 +13,12 @@ use crate::{
 
 pub(crate) const MAGIC: &[u8; 8] = b"RKVWAL1\n";
 
-/// How far zeros are written ahead of the frames. Larger frames pay for their own blocks.
+/// How far zeros are written ahead of the frames. A larger frame initialises its own blocks.
 const ZEROS: u64 = 64 << 10;
 /// The smallest segment that is begun when the disk has no room for a usual one.
 const MIN_SEGMENT: u64 = 256 << 10;
 
-/// One part in so many of a segment is kept allocated ahead of the frames.
+/// The log keeps 1/`RESERVE_SHARE` of a segment allocated ahead of the frames.
 const RESERVE_SHARE: u64 = 8;
 
 pub(crate) fn name(segment: u64) -> String {
@@ -28,7 +28,7 @@ pub(crate) fn name(segment: u64) -> String {
 /// How the log lays out its files.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// A new segment begins when one holds this many bytes.
+    /// The segment size at which a new segment starts.
     pub segment_bytes: u64,
 }
 
@@ -45,7 +45,7 @@ pub struct Slots {
 }
 
 impl Slots {
-    /// The newest value, if there ever was one.
+    /// Returns a slot's newest value, if the slot was ever written.
     #[must_use]
     pub fn get(&self, slot: u8) -> Option<&Bytes> {
         self.values[usize::from(slot)].as_ref()
@@ -56,7 +56,7 @@ impl Slots {
     }
 }
 
-/// The log, held by the one who writes.
+/// The writer's handle to the write-ahead log.
 pub struct Wal {
     disk: Arc<dyn Disk>,
     options: Options,
@@ -65,9 +65,9 @@ pub struct Wal {
     segments: Vec<Segment>,
     next_frame: u64,
     end: u64,
-    /// What was allocated for the current segment.
+    /// The number of bytes allocated for the current segment.
     room: u64,
-    /// Up to where the current segment's blocks were written before.
+    /// The offset up to which the current segment's blocks have been initialised.
     zeroed: u64,
     purged: Option<u64>,
     poisoned: bool,
@@ -77,7 +77,7 @@ impl Wal {
     /// Opens the log in a directory, a new one if it is empty.
     ///
     /// # Errors
-    /// When the disk fails or the log is damaged in the middle.
+    /// Fails if the disk fails or the log is damaged in the middle.
     pub fn open(disk: Arc<dyn Disk>, options: Options) -> Result<Self, WalError> {
         let found = open::open(&*disk, &options)?;
         let reader = Reader::default();
@@ -104,29 +104,29 @@ impl Wal {
         Ok(wal)
     }
 
-    /// For reading entries, also while this writes.
+    /// Returns a reader, which may be used concurrently with writes.
     #[must_use]
     pub fn reader(&self) -> Reader {
         self.reader.clone()
     }
 
-    /// The newest values of the slots.
+    /// Returns the newest values of the slots.
     #[must_use]
     pub fn slots(&self) -> &Slots {
         &self.slots
     }
 
-    /// Bytes of all segments.
+    /// Returns the bytes of all segments.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.segments.len() as u64 * self.options.segment_bytes
     }
 
-    /// Writes the records as one, and returns when they are safe. All of them or none survive a crash.
+    /// Writes the records atomically, and returns when they are durable.
     ///
     /// # Errors
-    /// When an entry leaves a gap or the disk has no room (nothing is written then), or the disk fails (nothing is
-    /// certain then, see [`Wal::is_poisoned`]).
+    /// Fails without writing if an entry would leave a gap or the disk is full. After any other disk error, the log's
+    /// contents are uncertain (see [`Wal::is_poisoned`]).
     pub fn write(&mut self, records: &[Record]) -> Result<(), WalError> {
         if self.poisoned {
             return Err(WalError::Poisoned);
@@ -148,7 +148,7 @@ impl Wal {
         self.reserve()
     }
 
-    /// Whether a write failed so that the log takes no more.
+    /// Returns whether a failed write has made the log reject further writes.
     #[must_use]
     pub fn is_poisoned(&self) -> bool {
         self.poisoned
@@ -158,7 +158,7 @@ impl Wal {
     /// programs fill it. Every write does this; call it while [`Reader::is_short_of_room`].
     ///
     /// # Errors
-    /// When the disk fails.
+    /// Fails if the disk fails.
     pub fn reserve(&mut self) -> Result<(), WalError> {
         let reserve = self.options.segment_bytes / RESERVE_SHARE;
         let has_reserve = self.room - self.end >= reserve || self.extend(self.reserve_step())?;
@@ -168,12 +168,12 @@ impl Wal {
         Ok(())
     }
 
-    /// Half as much again as the reserve, so that allocating is rare.
+    /// Returns the size of one allocation. It is 1.5 times the reserve, which keeps allocations rare.
     fn reserve_step(&self) -> u64 {
         self.options.segment_bytes / RESERVE_SHARE * 3 / 2
     }
 
-    /// Allocates so many bytes after the last frame; false if the disk has no room.
+    /// Allocates `bytes` after the last frame. Returns false if the disk is full.
     fn extend(&mut self, bytes: u64) -> Result<bool, WalError> {
         let segment = self.segments.last().expect("begun in open");
         if self.end + bytes <= self.room {
@@ -191,7 +191,7 @@ impl Wal {
         Ok(true)
     }
 
-    /// Entries must follow each other: a hole would be taken for something that was never said.
+    /// Checks that entries are consecutive, because a gap would be misread later.
     fn check_order(&self, records: &[Record]) -> Result<(), WalError> {
         let (mut next, mut empty) = {
             let index = self.reader.lock();
@@ -259,7 +259,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Goes on in a new segment, or in the current one if the disk has no room for another.
+    /// Starts a new segment, or stays in the current segment if the disk has no room for another.
     fn next_segment(&mut self) -> Result<(), WalError> {
         let last = self.segments.last().expect("begun in open");
         let (previous, previous_end, number) = (last.file.clone(), self.end, last.number + 1);
@@ -279,7 +279,7 @@ impl Wal {
         previous.truncate(previous_end).map_err(io("cut", number - 1))
     }
 
-    /// An empty file, and how much is allocated for it.
+    /// Creates an empty segment file, and returns it with its allocated size.
     fn create_segment(&self, number: u64, bytes: u64) -> Result<(Arc<dyn DiskFile>, u64), WalError> {
         let file = self.disk.open(&name(number), true).map_err(io("create", number))?;
         file.truncate(0).map_err(io("cut", number))?;
@@ -287,7 +287,7 @@ impl Wal {
         Ok((file, room))
     }
 
-    /// Begins a segment with what must not be lost with older ones.
+    /// Starts a segment with the records that must survive the deletion of older segments.
     fn begin_segment(&mut self, number: u64, file: Arc<dyn DiskFile>, room: u64) -> Result<(), WalError> {
         self.room = room.max(MAGIC.len() as u64);
         file.write_at(MAGIC, 0).map_err(io("write to", number))?;
@@ -330,13 +330,13 @@ fn is_full(error: &std::io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
-/// How many zeros to write behind a frame of this size, when there is so much room.
+/// Returns how many zeros to write after a frame of this size, given the remaining `room`.
 fn zeros(frame: u64, room: u64) -> usize {
     if frame < ZEROS / 4 && room >= ZEROS { ZEROS as usize } else { 0 }
 }
 
-/// Reserves room for a segment; answers how much. On a disk that is almost full that is less than usual, and leaves as much
-/// to others.
+/// Allocates space for a segment and returns the size. On a nearly full disk it takes less than `usual`, and leaves an
+/// equal amount free.
 fn allocate(file: &dyn DiskFile, usual: u64) -> std::io::Result<u64> {
     let mut length = usual;
     loop {

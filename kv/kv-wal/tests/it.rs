@@ -1,4 +1,4 @@
-//! The log against a model, on a disk that crashes, tears, fills up and rots.
+//! Compares the log with a model, on a disk that simulates crashes, torn writes, lack of space and corruption.
 
 use std::sync::Arc;
 

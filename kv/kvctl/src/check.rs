@@ -55,7 +55,7 @@ pub(crate) struct Options {
     auto_defrag: bool,
 }
 
-/// Writes per second for a minute, and keys of a kilobyte; each by so many clients.
+/// Each load's names, writes per second (for one minute), number of one-kilobyte keys, and number of clients.
 const LOADS: [(&[&str], u32, u64, usize); 4] = [
     (&["s", "small"], 150, 10_000, 50),
     (&["m", "medium"], 1000, 100_000, 200),
@@ -63,7 +63,7 @@ const LOADS: [(&[&str], u32, u64, usize); 4] = [
     (&["xl", "xLarge"], 15_000, 3_000_000, 1000),
 ];
 const MINUTE: Duration = Duration::from_secs(60);
-/// Deleting millions of keys takes longer than other commands.
+/// The timeout for deleting the test's keys, of which there may be millions.
 const CLEAN_UP: Duration = Duration::from_secs(600);
 
 pub(crate) async fn check(session: &Session, command: Check) -> Result<ExitCode, CliError> {
@@ -123,7 +123,7 @@ async fn clean_up(session: &Session, options: &Options, prefix: &str) -> Result<
     Ok(())
 }
 
-/// What the first endpoint's process takes, in bytes.
+/// Returns the resident memory of the first endpoint's process, in bytes.
 async fn memory(session: &Session, when: &str) -> Result<f64, CliError> {
     let endpoint = &session.client.endpoints()[0];
     let scheme = if session.config.tls.is_some() { "https" } else { "http" };
@@ -148,7 +148,7 @@ enum Pace {
 
 struct Writes<'p> {
     prefix: &'p str,
-    /// Bytes of a key after the prefix, and of a value.
+    /// The length of a key after its prefix.
     key: usize,
     value: usize,
     clients: usize,
@@ -236,7 +236,7 @@ impl Report {
         }
     }
 
-    /// Prints the errors; answers whether there were none.
+    /// Prints the errors, and returns true if there were none.
     fn say_errors(&self) -> bool {
         if !self.errors.is_empty() {
             say!("FAIL: too many errors");
@@ -251,7 +251,7 @@ impl Report {
         (self.seconds.iter().map(|one| (one - mean).powi(2)).sum::<f64>() / count).sqrt()
     }
 
-    /// Prints what was measured against etcd's limits; answers whether all was good.
+    /// Prints the measurements against etcd's limits, and returns whether all passed.
     fn evaluate(&self, rate: u32) -> bool {
         let mut good = self.say_errors();
         let mut line = |passed: bool, well: String, badly: String| {

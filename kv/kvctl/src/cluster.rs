@@ -1,4 +1,4 @@
-//! member, endpoint, alarm, defrag, move-leader.
+//! The commands `member`, `endpoint`, `alarm`, `defrag` and `move-leader`.
 
 use std::{process::ExitCode, time::Instant};
 
@@ -39,7 +39,7 @@ fn urls(text: &str) -> Result<Vec<String>, CliError> {
     Ok(urls)
 }
 
-/// A reply to a change: its header, the member it is about if any, and all members.
+/// Formats the reply to a membership change as JSON: the header, the affected member if any, and all members.
 fn members_json(header: Option<&ResponseHeader>, one: Option<&Member>, all: &[Member]) -> String {
     json::object(&[
         ("header", json::header(header)),
@@ -111,7 +111,8 @@ pub(crate) async fn member(
     Ok(ExitCode::SUCCESS)
 }
 
-/// What the new member is to be started with. Members that have not been started have no name to list them by.
+/// Prints the environment for starting a new member. Other unstarted members are omitted, because they have no name
+/// yet.
 fn say_environment(name: &str, added: &Member, all: &[Member]) {
     let named = |member: &Member| {
         let name = if member.id == added.id { name.to_owned() } else { member.name.clone() };
@@ -161,7 +162,7 @@ fn list(out: Output, reply: &MemberListResponse) -> Result<(), CliError> {
     out.reply(reply, json, || rows.iter().for_each(|row| say!("{}", row.join(", "))), fields)
 }
 
-/// With ids as they are printed elsewhere. etcdctl writes `clientURLS` here.
+/// Formats the member list as JSON with hexadecimal IDs. etcdctl spells a field `clientURLS` in this format.
 fn hex_json(reply: &MemberListResponse) -> String {
     let hex = |id: u64| format!("\"{id:x}\"");
     let header = reply.header.unwrap_or_default();
@@ -181,7 +182,7 @@ fn hex_json(reply: &MemberListResponse) -> String {
     json::full(&[("header", header), ("members", json::list(reply.members.iter().map(member)))])
 }
 
-/// Each endpoint by itself: as given, or all that the cluster knows.
+/// Returns one client for each given endpoint, or with `all` for each endpoint of the cluster.
 async fn endpoints(session: &Session, all: bool) -> Result<Vec<Client>, CliError> {
     let mut config = session.config.clone();
     if all {
@@ -252,7 +253,8 @@ struct Health {
     error: String,
 }
 
-/// In etcdctl's words; empty if there are none, or if this client may not list them.
+/// Describes the active alarms as etcdctl does. The text is empty if there are none, or if this client may not list
+/// them.
 async fn active_alarms(client: &Client) -> String {
     let listed = MaintenanceClient::new(client.channel()).alarm(AlarmRequest::default()).await;
     let alarms = match listed {
@@ -419,7 +421,7 @@ fn status_json((endpoint, status): &(String, StatusResponse)) -> String {
     json::full(&[("Endpoint", json::text(endpoint)), ("Status", status)])
 }
 
-/// Bytes for people, as etcdctl writes them.
+/// Formats a byte count in human-readable units, as etcdctl does.
 pub(crate) fn size(bytes: i64) -> String {
     let (mut value, mut unit) = (bytes as f64, "B");
     for next in ["kB", "MB", "GB", "TB"] {

@@ -2,12 +2,12 @@
 
 use std::error::Error;
 
-/// Shown after `Error: `.
+/// A command's error, which is printed after `Error: `.
 #[derive(Debug)]
 pub(crate) struct CliError {
     pub(crate) code: u8,
     pub(crate) text: String,
-    /// What the text does not say.
+    /// Advice that is printed after the message.
     pub(crate) hint: Option<String>,
 }
 
@@ -20,12 +20,12 @@ impl CliError {
         Self::new(1, text)
     }
 
-    /// What is read from standard input makes no sense.
+    /// Creates the error for invalid data on standard input.
     pub(crate) fn input(text: impl Into<String>) -> Self {
         Self::new(3, text)
     }
 
-    /// A flag's value that is not supported.
+    /// Creates the error for an unsupported flag value.
     pub(crate) fn feature(text: impl Into<String>) -> Self {
         Self::new(4, text)
     }
@@ -34,7 +34,7 @@ impl CliError {
         Self::new(128, text)
     }
 
-    /// The same with another code.
+    /// Replaces the error's exit code.
     pub(crate) fn with_code(self, code: u8) -> Self {
         Self { code, ..self }
     }
@@ -60,7 +60,7 @@ impl<E: Error + 'static> From<E> for CliError {
     }
 }
 
-/// What Go says of text that is not a number.
+/// Returns Go's error message for text that is not a valid number.
 fn not_a_number(function: &str, text: &str, error: &std::num::ParseIntError) -> String {
     use std::num::IntErrorKind::{NegOverflow, PosOverflow};
     let what = match error.kind() {
@@ -70,12 +70,12 @@ fn not_a_number(function: &str, text: &str, error: &std::num::ParseIntError) -> 
     format!("strconv.{function}: parsing {text:?}: {what}")
 }
 
-/// A signed number in this base; Go's words if it is none.
+/// Parses a signed integer in this base, with Go's error messages.
 pub(crate) fn signed(text: &str, base: u32) -> Result<i64, String> {
     i64::from_str_radix(text, base).map_err(|error| not_a_number("ParseInt", text, &error))
 }
 
-/// The same without a sign.
+/// Parses an unsigned integer in this base, with Go's error messages.
 pub(crate) fn unsigned(text: &str, base: u32) -> Result<u64, String> {
     u64::from_str_radix(text, base).map_err(|error| not_a_number("ParseUint", text, &error))
 }

@@ -1,5 +1,5 @@
-//! Flags and commands, under etcdctl's names. Arguments beside flags are counted by the commands, which have
-//! etcdctl's words for too few and too many.
+//! The flags and commands, with etcdctl's names. Each command checks the number of its positional arguments, in order
+//! to use etcdctl's error messages.
 
 mod errors;
 mod session;
@@ -563,7 +563,7 @@ impl Args {
     }
 }
 
-/// Lets switches of a command, and of those below it, take a value. An empty variable counts as unset.
+/// Lets the boolean flags of a command and its subcommands take a value. An empty environment variable counts as unset.
 fn with_values(command: clap::Command) -> clap::Command {
     let switch = |arg: clap::Arg| match arg.get_action() {
         ArgAction::SetTrue => arg
@@ -587,7 +587,7 @@ pub(crate) fn parse<T: Parser>(words: Vec<impl Into<OsString> + Clone>) -> Resul
     T::from_arg_matches(&with_values(T::command()).try_get_matches_from(words)?)
 }
 
-/// A command's only argument.
+/// Returns a command's only argument.
 pub(crate) fn only(args: &[String], wrong: &str) -> Result<String, CliError> {
     match args {
         [one] => Ok(one.clone()),

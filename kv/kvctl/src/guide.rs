@@ -1,4 +1,4 @@
-//! What the help page says first, examples, and the words that people type for our commands.
+//! The help page's introduction, examples, and common synonyms of commands.
 
 use command_guide::Groups;
 
@@ -24,7 +24,7 @@ pub(crate) const GROUPS: Groups = &[
     ("More", &["version"]),
 ];
 
-/// Lines below the flags of a command.
+/// The examples shown below each command's flags.
 pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     (
         "put",

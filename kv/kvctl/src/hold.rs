@@ -1,4 +1,4 @@
-//! lock and elect: holding something until interrupted.
+//! The commands `lock` and `elect`, which hold a lock or leadership until they are interrupted.
 
 use std::{pin::pin, process::ExitCode, time::Duration};
 
@@ -8,7 +8,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{CliError, flags::Session, keys::print_range, output::Output};
 
-/// From this call on, SIGINT and SIGTERM no longer end the process. So a lock is held for as long as its command runs.
+/// Returns a future that waits for SIGINT or SIGTERM. These signals no longer end the process, so a lock is held as
+/// long as its command runs.
 fn interruption() -> std::io::Result<impl Future<Output = ()>> {
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     Ok(async move {

@@ -1,4 +1,4 @@
-//! JSON as Go's programs write it: fields in the order of the structure, what is empty left out. People cut it with
+//! Writes JSON as Go programs do, with fields in struct order and empty values omitted. Users parse this output with
 //! grep and sed.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -7,7 +7,7 @@ use kv_api::{
     mvccpb::KeyValue,
 };
 
-/// A text, escaped as Go does it.
+/// Encodes a JSON string with Go's escapes.
 pub(crate) fn text(text: &str) -> String {
     let plain = serde_json::Value::from(text).to_string();
     let escaped = [('<', "\\u003c"), ('>', "\\u003e"), ('&', "\\u0026")];
@@ -26,20 +26,20 @@ pub(crate) fn texts(items: &[String]) -> String {
     list(items.iter().map(|item| text(item)))
 }
 
-/// An object of these fields, whose values are JSON.
+/// Builds a JSON object from fields whose values are already encoded.
 pub(crate) fn full(fields: &[(&str, String)]) -> String {
     let field = |(name, value): &(&str, String)| format!("\"{name}\":{value}");
     format!("{{{}}}", fields.iter().map(field).collect::<Vec<_>>().join(","))
 }
 
-/// The same without fields that are empty.
+/// Builds a JSON object from encoded fields, omitting empty fields.
 pub(crate) fn object(fields: &[(&str, String)]) -> String {
     let is_empty = |value: &str| ["", "0", "false", "null", "\"\"", "[]"].contains(&value);
     let left: Vec<_> = fields.iter().filter(|(_, value)| !is_empty(value)).cloned().collect();
     full(&left)
 }
 
-/// The header's own fields, for replies that have no object of it.
+/// Returns the header's fields, for replies that inline them instead of nesting a header object.
 pub(crate) fn header_fields(header: Option<&ResponseHeader>) -> Vec<(&'static str, String)> {
     let Some(header) = header else { return Vec::new() };
     let fields = [
@@ -51,7 +51,7 @@ pub(crate) fn header_fields(header: Option<&ResponseHeader>) -> Vec<(&'static st
     fields.into_iter().filter(|(_, value)| value != "0").collect()
 }
 
-/// Nothing if there is none.
+/// Encodes the header as JSON, or returns an empty string if there is no header.
 pub(crate) fn header(header: Option<&ResponseHeader>) -> String {
     header.map_or_else(String::new, |header| full(&header_fields(Some(header))))
 }

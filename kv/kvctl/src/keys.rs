@@ -1,4 +1,4 @@
-//! put, get, del, compaction.
+//! The commands `put`, `get`, `del` and `compaction`.
 
 use std::{
     io::{IsTerminal as _, Read as _},
@@ -23,7 +23,7 @@ use crate::{
     output::{Format, Output, header_fields, pair_fields},
 };
 
-/// Start and end of what a command means.
+/// Returns the start and end of the key range that a command selects.
 pub(crate) fn range_of(keys: &flags::Keys) -> Result<(Bytes, Bytes), CliError> {
     let bytes = |at: usize| keys.args.get(at).map(|text| Bytes::from(text.clone().into_vec()));
     let (key, end) = (bytes(0).unwrap_or_default(), bytes(1));
@@ -51,7 +51,7 @@ pub(crate) async fn put(session: &Session, out: Output, command: flags::Put) -> 
     Ok(ExitCode::SUCCESS)
 }
 
-/// `input`: whether a value that is missing may be read from standard input.
+/// Builds a put request. If `input` is set, a missing value is read from standard input.
 pub(crate) fn put_request(command: flags::Put, input: bool) -> Result<PutRequest, CliError> {
     let wrong = || CliError::arguments("put command needs 1 argument and input from stdin or 2 arguments");
     let mut args = command.args.into_iter();

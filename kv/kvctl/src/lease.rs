@@ -1,4 +1,4 @@
-//! lease grant, revoke, timetolive, list, keep-alive.
+//! The `lease` commands: `grant`, `revoke`, `timetolive`, `list` and `keep-alive`.
 
 use std::{process::ExitCode, time::Duration};
 
@@ -23,12 +23,12 @@ fn id(args: &[String], wrong: &str) -> Result<i64, CliError> {
         .map_err(|why| CliError::arguments(format!("bad lease ID arg ({why}), expecting ID in Hex")))
 }
 
-/// An object that begins with the header's own fields; these are never left out.
+/// Builds a JSON object that starts with the header's fields, which are included even if empty.
 fn with_header(header: Option<&kv_api::etcdserverpb::ResponseHeader>, more: Vec<(&str, String)>) -> String {
     json::full(&[json::header_fields(header), more].concat())
 }
 
-/// A failure with what it kept from being done.
+/// Creates an error that names the failed operation.
 fn within(what: &str, status: tonic::Status) -> CliError {
     let failure = CliError::from(kv_client::Error::from(status));
     CliError { text: format!("{what} ({})", failure.text), ..failure }

@@ -1,8 +1,9 @@
 //! `kvctl`: etcdctl v3's commands and outputs, for `kvd` and for a real etcd. Started as `etcdctl` it is the same.
 //!
-//! `ETCDCTL_API=2` chooses the commands for the first API (`v2`).
+//! `ETCDCTL_API=2` selects the commands for the v2 API.
 //!
-//! One file per family of commands; `output` and `json` print replies, `error` is how the program ends without one.
+//! Each family of commands has its own module. `output` and `json` print replies, and `error` defines errors and exit
+//! codes.
 
 #[macro_use]
 extern crate quiet_stdout;
@@ -35,13 +36,13 @@ pub(crate) use error::CliError;
 use flags::{Args, Command, Snapshot};
 use output::{Format, Output};
 
-/// The command line, for help, man pages and completions.
+/// Returns the command line, for help, man pages and completions.
 #[must_use]
 pub fn command() -> clap::Command {
     command_guide::guided(Args::command(), guide::GROUPS, guide::EXAMPLES)
 }
 
-/// The program.
+/// Runs `kvctl` with these arguments.
 pub fn run(args: Vec<OsString>) -> ExitCode {
     if args.get(1).is_some_and(|first| first == command_guide::complete::COMMAND) {
         let words: Vec<String> = args[2..].iter().map(|word| word.to_string_lossy().into_owned()).collect();

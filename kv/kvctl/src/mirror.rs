@@ -21,7 +21,7 @@ use crate::{CliError, flags::Session, password};
 
 /// Keys read at a time.
 const PAGE: i64 = 1000;
-/// How often it is printed how much was copied.
+/// The interval between progress reports.
 const REPORT: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -127,7 +127,7 @@ async fn destination_client(
     Ok(client)
 }
 
-/// What a key is called at the destination.
+/// Maps source keys to destination keys.
 struct Names {
     prefix: Bytes,
     instead: Bytes,
@@ -157,7 +157,7 @@ struct Mirror {
     names: Names,
     from: Client,
     to: Client,
-    /// In one transaction.
+    /// The maximum number of operations in one transaction.
     max_txn_ops: usize,
     copied: Arc<AtomicU64>,
 }
@@ -168,7 +168,7 @@ impl Mirror {
         self.follow(next).await
     }
 
-    /// The keys to copy, as a range. Without a prefix that is everything.
+    /// Returns the keys to copy, as a range. Without a prefix that is everything.
     fn range(&self) -> (Bytes, Bytes) {
         let all = Bytes::from_static(&[0]);
         match self.names.prefix.is_empty() {
@@ -177,7 +177,7 @@ impl Mirror {
         }
     }
 
-    /// Copies what is there; answers of which revision it is.
+    /// Copies the existing keys, and returns the revision at which they were read.
     async fn copy_all(&self) -> Result<i64, CliError> {
         let (mut key, range_end) = self.range();
         let mut revision = 0;
@@ -207,7 +207,8 @@ impl Mirror {
         }
     }
 
-    /// Copies changes from this revision on. Those of one transaction stay together as far as they fit into one.
+    /// Copies changes starting at this revision. A transaction's changes stay together if they fit into one
+    /// transaction.
     async fn follow(&self, start_revision: i64) -> Result<Infallible, CliError> {
         let (key, range_end) = self.range();
         // With notifications, the watch of a quiet prefix can resume after a compaction.
@@ -251,7 +252,7 @@ impl Mirror {
     }
 }
 
-/// Waits out an outage: a mirror that is started again would miss the deletions.
+/// Retries a call until an outage is over, because a restarted mirror would miss deletions.
 async fn retry<T, F: Future<Output = kv_client::Result<T>>>(
     what: &str,
     call: impl Fn() -> F,

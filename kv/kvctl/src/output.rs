@@ -35,7 +35,7 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    /// Prints a reply in the format asked for; there are no tables of most.
+    /// Prints a reply in the selected format. Most replies have no table format.
     pub(crate) fn reply(
         self,
         reply: &impl Message,
@@ -53,7 +53,7 @@ impl Output {
         Ok(())
     }
 
-    /// Prints a reply that is only a header, or what was done.
+    /// Prints a reply that has only a header, or a confirmation message in its place.
     pub(crate) fn done(
         self,
         reply: &impl Message,
@@ -71,14 +71,14 @@ impl Output {
         ))
     }
 
-    /// A line of bytes as they are, or as hexadecimal numbers.
+    /// Prints bytes on one line, raw or in hexadecimal.
     pub(crate) fn line(self, bytes: &[u8]) {
         let mut line = if self.hex { self.text(bytes).into_bytes() } else { bytes.to_vec() };
         line.push(b'\n');
         quiet_stdout::write(&line);
     }
 
-    /// Bytes inside a sentence.
+    /// Formats bytes for use within a message.
     pub(crate) fn text(self, bytes: &[u8]) -> String {
         if self.hex {
             return bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect();
@@ -86,14 +86,14 @@ impl Output {
         String::from_utf8_lossy(bytes).into_owned()
     }
 
-    /// Key and value on a line each.
+    /// Prints a key and its value on separate lines.
     pub(crate) fn pair(self, pair: &KeyValue) {
         self.line(&pair.key);
         self.line(&pair.value);
     }
 }
 
-/// Text in quotes, as Go writes it.
+/// Quotes bytes as a Go string.
 pub(crate) fn quoted(bytes: &[u8]) -> String {
     let mut out = String::from("\"");
     for chunk in bytes.utf8_chunks() {
@@ -117,7 +117,7 @@ pub(crate) fn quoted(bytes: &[u8]) -> String {
     out + "\""
 }
 
-/// A pair, one field a line; `prefix` distinguishes old pairs from new ones.
+/// Prints a pair with one field per line. `prefix` distinguishes previous pairs from new pairs.
 pub(crate) fn pair_fields(prefix: &str, pair: &KeyValue) {
     say!("\"{prefix}Key\" : {}", quoted(&pair.key));
     say!("\"{prefix}CreateRevision\" : {}", pair.create_revision);
@@ -127,7 +127,7 @@ pub(crate) fn pair_fields(prefix: &str, pair: &KeyValue) {
     say!("\"{prefix}Lease\" : {}", pair.lease);
 }
 
-/// The header, one field a line.
+/// Prints the header with one field per line.
 pub(crate) fn header_fields(header: Option<&ResponseHeader>) {
     let header = header.copied().unwrap_or_default();
     say!("\"ClusterID\" : {}", header.cluster_id);
@@ -136,7 +136,7 @@ pub(crate) fn header_fields(header: Option<&ResponseHeader>) {
     say!("\"RaftTerm\" : {}", header.raft_term);
 }
 
-/// A table with a frame: names centred, cells to the right.
+/// Prints a bordered table with centred headings and right-aligned cells.
 pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) {
     say!("{}", table_text(head, rows));
 }

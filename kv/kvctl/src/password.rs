@@ -1,4 +1,4 @@
-//! Passwords, from a terminal without showing them, or from standard input.
+//! Reads passwords from a terminal without echo, or from standard input.
 
 use std::{
     io::{self, IsTerminal as _},
@@ -9,14 +9,14 @@ use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 
 use crate::CliError;
 
-/// Asks for one. What is typed at a terminal is not shown.
+/// Prompts for a password, without echo on a terminal.
 pub(crate) fn read_hidden(prompt: &str) -> Result<String, CliError> {
     let password = hidden(|| put!("{prompt}"));
     say!();
     password
 }
 
-/// A new one for a user: at a terminal asked for twice.
+/// Reads a user's new password. On a terminal, it prompts twice.
 pub(crate) fn new(user: &str, interactive: bool) -> Result<String, CliError> {
     if !interactive {
         return line();
@@ -29,7 +29,7 @@ pub(crate) fn new(user: &str, interactive: bool) -> Result<String, CliError> {
     }
 }
 
-/// A secret value, typed twice.
+/// Prompts twice for a secret value.
 pub(crate) fn secret(key: &str) -> Result<String, CliError> {
     let read = |prompt: &str| hidden(|| eprint!("{prompt}")).inspect(|_| eprintln!());
     let value = read(&format!("Value of {key} (one line, not shown): "))?;
@@ -39,7 +39,7 @@ pub(crate) fn secret(key: &str) -> Result<String, CliError> {
     Ok(value)
 }
 
-/// The prompt comes once echo is off, so that nothing typed after it is shown or dropped.
+/// Reads a line without echo. Echo is turned off before the prompt appears, so no input is shown or dropped.
 fn hidden(prompt: impl FnOnce()) -> Result<String, CliError> {
     let stdin = io::stdin();
     if !stdin.is_terminal() {

@@ -1,4 +1,5 @@
-//! snapshot save, status and restore. A file ends with the SHA-256 of all before, so that a broken one is noticed.
+//! The commands `snapshot save`, `status` and `restore`. A snapshot ends with the SHA-256 of its contents, which
+//! reveals corruption.
 
 mod restore;
 
@@ -27,7 +28,7 @@ use crate::{
 
 /// Bytes of the checksum at the end.
 const CHECKSUM: u64 = 32;
-/// What comes before it is made of these.
+/// The sector size. A snapshot without its checksum is a whole number of sectors.
 const SECTOR: u64 = 512;
 
 pub(crate) async fn save(session: &Session, args: &[String]) -> Result<ExitCode, CliError> {
@@ -54,7 +55,7 @@ pub(crate) async fn save(session: &Session, args: &[String]) -> Result<ExitCode,
     Ok(ExitCode::SUCCESS)
 }
 
-/// A member that is up to date if there is one. The snapshot of another may still be all that is left.
+/// Selects an up-to-date member if possible. Otherwise selects any member, whose data may be the only copy left.
 async fn source(client: &Client) -> Result<Channel, kv_client::Error> {
     if client.endpoints().len() > 1
         && let Ok(channel) = client.reach().await
@@ -64,7 +65,8 @@ async fn source(client: &Client) -> Result<Channel, kv_client::Error> {
     client.reach_any().await
 }
 
-/// Asks after the snapshot: a member may have noticed only meanwhile that it is cut off.
+/// Warns if the member has no leader. This runs after the snapshot, because the member may notice a partition only
+/// meanwhile.
 async fn warn_without_leader(client: &mut MaintenanceClient<Channel>) {
     let mut probe = tonic::Request::new(StatusRequest {});
     probe.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
@@ -88,7 +90,7 @@ fn open(file: &Path) -> Result<(File, u64), CliError> {
     Ok((opened, length))
 }
 
-/// Whether a file ends with a checksum; `member/snap/db` of an etcd's data directory does not.
+/// Returns whether a file ends with a checksum; `member/snap/db` of an etcd's data directory does not.
 fn has_checksum(length: u64) -> bool {
     length % SECTOR == CHECKSUM
 }
@@ -109,7 +111,7 @@ fn check(file: &Path) -> Result<(), CliError> {
     Err(CliError { hint: Some(hint), ..CliError::error(text.replacen("] got", "], got", 1)) })
 }
 
-/// What needs no cluster.
+/// Runs the snapshot commands that need no cluster.
 pub(crate) async fn offline(command: &Snapshot, out: Output) -> Result<ExitCode, CliError> {
     match command {
         Snapshot::Restore(restore) => restore::restore(restore).await,

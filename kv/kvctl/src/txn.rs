@@ -1,5 +1,5 @@
-//! txn: conditions, then what to do if they hold, then what if not, from standard input. Each part ends with a blank
-//! line, and each request takes the flags of its command.
+//! The `txn` command. It reads conditions, success requests and failure requests from standard input. Each part ends
+//! with a blank line, and each request takes the flags of its command.
 
 use std::{io::BufRead, process::ExitCode};
 
@@ -46,7 +46,7 @@ pub(crate) async fn txn(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Lines up to a blank one. Input that ends before it was cut off: nothing is done then.
+/// Reads lines up to a blank line. Fails if the input ends earlier, so that a truncated transaction never runs.
 fn read_part(input: &mut impl BufRead) -> Result<Vec<String>, CliError> {
     let mut lines = Vec::new();
     loop {
@@ -101,7 +101,7 @@ fn json_of(reply: &TxnResponse) -> String {
     ])
 }
 
-/// `value("key") = "value"`, `mod("key") > "0"` and so on.
+/// Parses a condition such as `value("key") = "value"` or `mod("key") > "0"`.
 fn compare(line: &str) -> Result<Compare, CliError> {
     let bad = |why: &str| CliError::input(format!("malformed comparison: {line}{why}"));
     let (target, rest) = line.split_once('(').ok_or_else(|| bad(""))?;
@@ -139,7 +139,7 @@ fn compare(line: &str) -> Result<Compare, CliError> {
     })
 }
 
-/// `put key value`, `get key [end]`, `del key [end]`, with the flags of these commands.
+/// Parses `put key value`, `get key [end]` or `del key [end]`, with the flags of these commands.
 fn request(line: &str) -> Result<RequestOp, CliError> {
     let words = split(line).map_err(|why| CliError::input(format!("invalid txn request: {line}: {why}")))?;
     if words.len() < 2 {

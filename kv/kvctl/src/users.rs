@@ -1,4 +1,4 @@
-//! auth, user, role.
+//! The commands `auth`, `user` and `role`.
 
 use std::{future::Future, process::ExitCode};
 
@@ -20,7 +20,7 @@ use crate::{
     password,
 };
 
-/// The end of a range that has none.
+/// The `range_end` of an unbounded range.
 const OPEN: &[u8] = &[0];
 
 async fn done<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Error> {
@@ -205,7 +205,7 @@ pub(crate) async fn role(session: &Session, out: Output, command: Role) -> Resul
     Ok(ExitCode::SUCCESS)
 }
 
-/// The keys of a permission; `wrong` is what is said when none is given.
+/// Returns a permission's key range. `wrong` is the error message for a missing key.
 fn keys_of(keys: &Keys, wrong: &str) -> Result<(Bytes, Bytes), CliError> {
     match (&keys.args[..], keys.prefix || keys.from_key) {
         ([_, _], true) => {

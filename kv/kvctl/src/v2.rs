@@ -1,4 +1,5 @@
-//! etcdctl's commands for the first API, which `ETCDCTL_API=2` asks for: keys in directories, users and roles of their own.
+//! etcdctl's commands for the v2 API, selected by `ETCDCTL_API=2`. This API has a tree of keys, and its own users and
+//! roles.
 //!
 //! `keys`, `users` and `members` are the commands; `client` speaks HTTP. Flags and outputs are etcdctl's, too.
 
@@ -18,7 +19,7 @@ use client::Client;
 pub(crate) struct CliError {
     code: u8,
     text: String,
-    /// The answer's own words, for those who read JSON.
+    /// The server's error response, printed if the output format is JSON.
     json: Option<String>,
 }
 
@@ -120,7 +121,7 @@ enum Command {
     Auth(users::Auth),
 }
 
-/// Go's flags may have one dash: `-ttl 60`.
+/// Rewrites Go-style flags such as `-ttl 60` with two dashes.
 fn with_two_dashes(mut args: Vec<OsString>) -> Vec<OsString> {
     let mut root = <Args as clap::CommandFactory>::command();
     // Only a built command knows its global flags everywhere.
@@ -137,7 +138,7 @@ fn with_two_dashes(mut args: Vec<OsString>) -> Vec<OsString> {
     args
 }
 
-/// The program, for who asks for the first API.
+/// Runs `kvctl` with the v2 commands.
 pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     let args = match crate::flags::parse::<Args>(with_two_dashes(args)) {
         Ok(args) => args,

@@ -32,7 +32,7 @@ pub(crate) async fn watch(
     }
 }
 
-/// Each line of standard input begins another watch.
+/// Starts a watch for each line of standard input.
 async fn interactive(session: &Session, out: Output) -> Result<ExitCode, CliError> {
     let (lines, mut reported) = tokio::sync::mpsc::channel(8);
     std::thread::spawn(move || {
@@ -70,7 +70,7 @@ async fn interactive(session: &Session, out: Output) -> Result<ExitCode, CliErro
     }
 }
 
-/// A key that is not given may be in the environment.
+/// Takes the key from the environment if the command line has none.
 fn with_environment(mut command: flags::Watch) -> Result<flags::Watch, CliError> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     let from_environment: Vec<OsString> = match variable(KEY) {
@@ -91,7 +91,7 @@ fn with_environment(mut command: flags::Watch) -> Result<flags::Watch, CliError>
     }
 }
 
-/// Prints events for as long as the server has them; answers why it has no more.
+/// Prints events until the watch ends, and returns the reason for its end.
 async fn follow(client: Client, out: Output, command: flags::Watch) -> CliError {
     match follow_on(client, out, command).await {
         Ok(never) => match never {},

@@ -2,7 +2,7 @@
 
 use std::{ffi::OsString, os::unix::ffi::OsStringExt as _};
 
-/// A quote counts only at the start of a word, so JSON needs none around it.
+/// Splits a line into words. A quote is special only at the start of a word, so JSON needs no quoting.
 pub(crate) fn split(line: &str) -> Result<Vec<OsString>, &'static str> {
     let (mut words, mut rest) = (Vec::new(), line.trim_ascii_start());
     while let Some(first) = rest.chars().next() {
@@ -20,7 +20,7 @@ pub(crate) fn split(line: &str) -> Result<Vec<OsString>, &'static str> {
     Ok(words)
 }
 
-/// A text that begins with one of Go's quoted strings: its bytes, and what comes after it.
+/// Parses a quoted Go string at the start of `text`. Returns its bytes and the remaining text.
 pub(crate) fn unquoted(text: &str) -> Option<(Vec<u8>, &str)> {
     let inner = text.strip_prefix('"')?;
     let (mut out, mut letters) = (Vec::new(), inner.char_indices());

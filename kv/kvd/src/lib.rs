@@ -15,7 +15,7 @@ use kv_server::{StopReason, terminated};
 pub use kv_config::{CertRules, CertRulesError, Config, ConfigError, Jwt, JwtError, ProtocolError, TlsFiles};
 pub use kv_server::{Server, ServerError};
 
-/// The program. `args[0]` is the name it was started under; `etcd` behaves the same.
+/// Runs `kvd`. `args[0]` is the program's name, and the name `etcd` does not change its behaviour.
 pub fn run(args: Vec<OsString>) -> ExitCode {
     connection_limit::raise_descriptor_limit();
     if args.get(1).is_some_and(|arg| arg == "gateway") {
@@ -69,13 +69,13 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Half of the cores, four at most. The log's thread, the state's and the kernel work beside them, and what a request
-/// passes through on its way costs more when each step wakes another worker.
+/// Returns the number of runtime workers: half of the cores, at most four. The log thread, the state thread and the
+/// kernel need CPU too, and a request costs more when each step wakes another worker.
 fn workers() -> usize {
     (std::thread::available_parallelism().map_or(2, usize::from) / 2).clamp(1, 4)
 }
 
-/// The command line, for help, man pages and completions.
+/// Returns the command line, for help, man pages and completions.
 #[must_use]
 pub fn command() -> clap::Command {
     flags::Flags::command()

@@ -34,7 +34,7 @@ const PACKAGES: [(&str, &[&str]); 10] = [
     ("wal", &["kv_wal"]),
 ];
 
-/// Filters name the whole program `kvd`. These are the libraries' targets behind each such name.
+/// Maps the `kvd` names in log filters to the tracing targets of the libraries.
 const LIBRARIES: [(&str, &str); 10] = [
     ("kvd", "kv_config"),
     ("kvd", "kv_member"),
@@ -197,7 +197,7 @@ struct Outputs {
 }
 
 impl Write for Outputs {
-    /// One that fails does not keep the line from the others.
+    /// Writes a line to every output, even if one output fails.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         for output in &mut self.outputs {
             let _ = output.write(line);

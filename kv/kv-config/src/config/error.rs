@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::{CertRulesError, JwtError, ProtocolError};
 
-/// Why a configuration makes no sense.
+/// Why a configuration is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     #[error("invalid value {url:?} for flag -{flag}: {reason}")]
@@ -74,12 +74,12 @@ pub enum ConfigError {
 }
 
 impl ConfigError {
-    /// How etcd would end: misuse of a flag itself is 2.
+    /// Returns the exit code that etcd uses for this error. An invalid flag gives 2.
     pub fn code(&self) -> u8 {
         if matches!(self, Self::Url { .. } | Self::ClusterState(_) | Self::Duration { .. }) { 2 } else { 1 }
     }
 
-    /// Whether it is about flags not going together, as etcd finds out after reading them.
+    /// Returns whether the error is a conflict between flags, which etcd detects after parsing them.
     pub fn is_about_flags(&self) -> bool {
         matches!(
             self,
@@ -97,7 +97,7 @@ impl ConfigError {
 }
 
 impl ConfigError {
-    /// `--initial-cluster` has the URLs `named` for this member, which advertises `ours`.
+    /// Creates the error for a member that advertises `ours` while `--initial-cluster` lists `named` for it.
     pub fn urls_differ(name: &str, named: &[String], ours: &[String]) -> Self {
         let listed = named.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",");
         Self::UrlsDiffer { listed, ours: ours.join(","), named: named.join(",") }

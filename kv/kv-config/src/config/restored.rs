@@ -9,7 +9,8 @@ use super::{Config, ConfigError, parse_cluster, urls};
 use crate::{etcd_dir, role};
 
 impl Config {
-    /// A data directory that `kvctl backup` made holds data alone: the flags say which cluster begins with it.
+    /// Uses the snapshot in a data directory that `kvctl backup` created. A backup holds only data, so the flags still
+    /// define the cluster.
     pub(super) fn take_backup(&mut self) {
         let file = seed::parent(&self.data_dir).map(|dir| kv_offline::backup_file(&dir));
         let Some(file) = file.filter(|file| file.exists()) else { return };
@@ -21,8 +22,8 @@ impl Config {
         }
     }
 
-    /// A data directory that `snapshot restore` made says which cluster begins with its data: as with etcd, the
-    /// flags about that do not count then. Returns whether it is one.
+    /// Returns whether `snapshot restore` created the data directory. If so, its cluster description overrides the
+    /// initial-cluster flags, as in etcd.
     pub(super) fn take_restored(&mut self) -> Result<bool, ConfigError> {
         let Some(dir) = seed::parent(&self.data_dir) else {
             let Some(restored) = etcd_dir::cluster(&self.data_dir) else { return Ok(false) };

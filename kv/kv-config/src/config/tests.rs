@@ -1,4 +1,4 @@
-//! Flags that do and do not go together.
+//! Tests of valid and invalid combinations of flags.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! `ETCD_*` variables: each says what the flag of its name says, and none may contradict the command line.
+//! The `ETCD_*` environment variables. Each sets the flag of the same name, and must not conflict with the command
+//! line.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,14 +10,14 @@ use super::Misuse;
 
 const PREFIX: &str = "ETCD_";
 
-/// The variables that are set to something, by name.
+/// The non-empty `ETCD_*` variables, by name.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Environment {
     variables: BTreeMap<String, String>,
 }
 
 impl Environment {
-    /// What this process was given.
+    /// Reads the variables from this process's environment.
     pub(super) fn of_process() -> Self {
         let text = |text: OsString| text.into_string().ok();
         Self::new(std::env::vars_os().filter_map(|(name, value)| Some((text(name)?, text(value)?))))
@@ -31,8 +32,8 @@ impl Environment {
         self.variables.get(name).map(String::as_str)
     }
 
-    /// The flags that the variables stand for, given the `known` flags and those of the command line; and the
-    /// variables that stand for none. A flag that is given both ways is refused: one of the two is a mistake.
+    /// Converts the variables to flags, and also returns the variables that match no `known` flag. Fails if the command
+    /// line sets one of the same flags, because one of the two settings is a mistake.
     pub(super) fn flags(
         &self,
         known: &BTreeSet<String>,
@@ -63,7 +64,7 @@ fn flag(variable: &str) -> String {
     variable.trim_start_matches(PREFIX).to_lowercase().replace('_', "-")
 }
 
-/// The variable of a flag.
+/// Returns the name of the environment variable for a flag.
 pub(super) fn variable(flag: &str) -> String {
     format!("{PREFIX}{}", flag.to_uppercase().replace('-', "_"))
 }

@@ -1,10 +1,10 @@
-//! A configuration file: etcd's YAML, whose keys are the flags' names, with a block each for the two sides' TLS.
+//! etcd's YAML configuration file. Its keys are the flags' names, with one block for client TLS and one for peer TLS.
 
 use yaml_rust2::{Yaml, YamlLoader, yaml::Hash};
 
 use super::Misuse;
 
-/// etcd's files give durations as nanoseconds; the keys that count milliseconds are the exception.
+/// Returns whether the key holds a duration in nanoseconds. Some of etcd's keys count milliseconds instead.
 pub(super) fn is_duration(key: &str) -> bool {
     let in_millis = key.starts_with("proxy-") || matches!(key, "heartbeat-interval" | "election-timeout");
     !in_millis && ["-interval", "-time", "-timeout", "-duration"].iter().any(|end| key.ends_with(end))
@@ -13,7 +13,7 @@ pub(super) fn is_duration(key: &str) -> bool {
 /// A flag's name and its value.
 type Setting = (String, String);
 
-/// What a file sets, by the names of the flags.
+/// Reads a file's settings as pairs of flag name and value.
 pub(super) fn settings(path: &str) -> Result<Vec<Setting>, Misuse> {
     let text = text_input::read(path).map_err(|error| {
         let reason = match error.kind() {
@@ -44,7 +44,7 @@ fn parse(text: &str) -> Result<Vec<Setting>, String> {
     Ok(settings)
 }
 
-/// A mapping with the entries that its `<<` adds.
+/// Expands the YAML merge key `<<` in a mapping.
 fn merged(entries: &Hash) -> Hash {
     let mut all = entries.clone();
     let sources = match all.remove(&Yaml::from_str("<<")) {
@@ -57,7 +57,7 @@ fn merged(entries: &Hash) -> Hash {
     all
 }
 
-/// etcd reads YAML 1.1, which has more words for true and false.
+/// Normalises the additional spellings of true and false in YAML 1.1, which etcd reads.
 pub(super) fn truth(value: &str) -> &str {
     match value.to_lowercase().as_str() {
         "y" | "yes" | "on" => "true",

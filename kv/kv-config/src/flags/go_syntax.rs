@@ -65,7 +65,7 @@ impl Kind {
     }
 }
 
-/// Each known flag that has a value becomes `--name=value`.
+/// Rewrites each known flag that has a value as `--name=value`.
 pub(super) fn normalise(args: Vec<OsString>, command: &clap::Command) -> Vec<OsString> {
     let mut normal = Vec::new();
     let mut args = args.into_iter().peekable();
@@ -91,7 +91,7 @@ pub(super) fn normalise(args: Vec<OsString>, command: &clap::Command) -> Vec<OsS
     normal
 }
 
-/// A switch's value.
+/// Parses the value of a boolean flag.
 pub(super) fn switch(text: &str) -> Result<bool, &'static str> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
@@ -100,7 +100,8 @@ pub(super) fn switch(text: &str) -> Result<bool, &'static str> {
     }
 }
 
-/// `0x10`, `0o20`, `0b1_0000`, `1_000`. A plain leading zero stays decimal, as it was in earlier releases.
+/// Parses a Go integer such as `0x10`, `0o20`, `0b1_0000` or `1_000`. A plain leading zero stays decimal, as in earlier
+/// releases.
 fn integer(text: &str) -> Option<i128> {
     let (sign, digits) = text.strip_prefix('-').map_or((1, text), |digits| (-1, digits));
     let digits = digits.to_ascii_lowercase();

@@ -1,4 +1,4 @@
-//! Groups of flags that one module each reads as they are: discovery, proxy mode, tuning, storage, tracing.
+//! Groups of flags that are each used unchanged by one module: discovery, proxy mode, tuning, storage and tracing.
 
 use std::time::Duration;
 
@@ -124,7 +124,7 @@ pub struct TuningFlags {
     pub enable_pprof: bool,
 }
 
-/// etcd raises shorter timeouts to this too.
+/// The minimum read or write timeout between members. Shorter values are raised to it, as in etcd.
 const MIN_RAFT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl TuningFlags {

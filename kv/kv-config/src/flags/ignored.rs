@@ -1,5 +1,5 @@
-//! etcd's flags that have no effect here, which are accepted and logged because users bring whole unit files, and
-//! those that changed their name between its releases.
+//! etcd flags that were renamed between its releases or have no effect here. They are accepted, because users bring
+//! whole unit files, and flags without effect are logged.
 
 use std::ffi::OsString;
 
@@ -10,9 +10,9 @@ use super::{
 };
 
 enum Handling {
-    /// Without effect, for this reason.
+    /// The flag has no effect, for the given reason.
     Ignored(&'static str),
-    /// Another name of this flag.
+    /// The flag is an alias of the given flag.
     Alias(&'static str),
 }
 use Handling::{Alias, Ignored};
@@ -86,7 +86,7 @@ const FLAGS: &[(&str, Kind, Handling)] = &[
     ("watch-progress-notify-interval", Time, Alias("experimental-watch-progress-notify-interval")),
 ];
 
-/// The flags' names.
+/// Returns the names of the ignored and renamed flags.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     FLAGS.iter().map(|(name, ..)| *name)
 }
@@ -102,7 +102,8 @@ pub(super) fn kind(name: &str) -> Option<Kind> {
     find(name).map(|(kind, _)| kind)
 }
 
-/// Why a feature gate has no effect: `LeaseCheckpoint` succeeds `--experimental-enable-lease-checkpoint`.
+/// Returns why a feature gate has no effect. A gate such as `LeaseCheckpoint` shares the reason of the flag it
+/// replaced, `--experimental-enable-lease-checkpoint`.
 pub(super) fn reason_for_gate(gate: &str) -> Option<&'static str> {
     FLAGS.iter().find_map(|(name, _, handling)| {
         let Ignored(reason) = handling else { return None };
@@ -111,7 +112,8 @@ pub(super) fn reason_for_gate(gate: &str) -> Option<&'static str> {
     })
 }
 
-/// Takes these flags out of a normalised command line; what is left, and a warning for each that has no effect.
+/// Removes ignored flags from a normalised command line. Returns the remaining arguments and a warning for each flag
+/// without effect.
 pub(super) fn take(
     args: Vec<OsString>,
     from_environment: &[OsString],

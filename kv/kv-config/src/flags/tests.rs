@@ -25,7 +25,7 @@ fn the_environment_counts_where_the_command_line_is_silent() {
     assert_eq!((wrong.to_string().as_str(), wrong.code), (expected, 1));
 }
 
-/// etcd's whole list, each as flag, as variable and as key of a file.
+/// Tries each of etcd's flags on the command line, in the environment and in a file.
 #[test]
 fn every_flag_of_etcd_is_known_wherever_it_is_set() {
     let file = tempfile::NamedTempFile::new().expect("a file");

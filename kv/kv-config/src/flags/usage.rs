@@ -1,4 +1,4 @@
-//! What is wrong with a command line, as etcd says it.
+//! Command-line errors, worded as etcd words them.
 
 use std::ffi::OsString;
 
@@ -6,13 +6,13 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use super::environment;
 
-/// A command line that cannot be obeyed, or one that asks for nothing but help.
+/// An invalid command line, or a request for help.
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
 pub struct Misuse {
     text: String,
     pub code: u8,
-    /// Help was asked for: the text is no error.
+    /// Whether the text is the requested help rather than an error.
     pub help: bool,
 }
 
@@ -33,17 +33,17 @@ const USAGE: &str = "Usage:
 ";
 
 impl Misuse {
-    /// Help was asked for.
+    /// Creates the response to a request for help.
     pub(super) fn help(command: &mut clap::Command) -> Self {
         Self { text: command.render_long_help().to_string(), code: 0, help: true }
     }
 
-    /// The command line makes no sense.
+    /// Creates the error for a malformed command line.
     pub(super) fn usage(text: String) -> Self {
         Self { text: format!("{text}\n{USAGE}"), code: 2, help: false }
     }
 
-    /// A variable says what a flag says too.
+    /// Creates the error for an environment variable that duplicates a flag.
     pub(super) fn shadowed(variable: &str) -> Self {
         let text = format!(
             "conflicting environment variable \"{variable}\" is shadowed by corresponding command-line flag (either \
@@ -52,13 +52,13 @@ impl Misuse {
         Self { text, code: 1, help: false }
     }
 
-    /// It makes sense, but not here.
+    /// Creates the error for a well-formed command line that cannot be used.
     pub(super) fn refused(text: String) -> Self {
         Self { text: format!("error verifying flags, {text}. See 'etcd --help'."), code: 1, help: false }
     }
 }
 
-/// `from_environment` are the flags that came from there.
+/// Converts a clap error. `from_environment` lists the flags that came from environment variables.
 pub(super) fn of(error: clap::Error, from_environment: &[OsString]) -> Misuse {
     let text = |kind: ContextKind| match error.get(kind) {
         Some(ContextValue::String(text)) => text.clone(),

@@ -10,7 +10,7 @@ use rustls::{
 
 use super::{AllowedNames, SelfSigned};
 
-/// TLS of one side: of clients, or of members.
+/// The TLS settings of either the client ports or the peer ports.
 #[derive(Debug, Clone, Default)]
 pub struct TlsFiles {
     pub cert: Option<PathBuf>,
@@ -18,21 +18,22 @@ pub struct TlsFiles {
     pub ca: Option<PathBuf>,
     /// The CA's list of revoked certificates.
     pub crl: Option<PathBuf>,
-    /// Certificate and key to call other members with, if not those above.
+    /// A separate certificate and key for outgoing connections to other members.
     pub client: Option<(PathBuf, PathBuf)>,
     pub require_client_cert: bool,
-    /// A certificate's common name is the user.
+    /// Whether a client certificate's common name identifies the user.
     pub by_certificate: bool,
-    /// Only for a port that confines them to their prefixes.
+    /// Whether application certificates are accepted. Set this only for a port that confines applications to their
+    /// prefixes.
     pub accepts_applications: bool,
     pub(crate) allowed: AllowedNames,
     pub protocol: Protocol,
-    /// Makes the certificate at the first start.
+    /// The settings for generating a self-signed certificate at the first start.
     pub self_signed: Option<SelfSigned>,
 }
 
 impl TlsFiles {
-    /// With a self-signed certificate, unless there is another.
+    /// Uses a self-signed certificate unless a certificate is configured.
     pub fn or_self_signed(mut self, own: SelfSigned) -> Self {
         if self.cert.is_none() && !own.hosts.is_empty() {
             (self.cert, self.key) = (Some(own.cert()), Some(own.key()));
@@ -42,7 +43,7 @@ impl TlsFiles {
     }
 }
 
-/// Why TLS versions and cipher suites make no sense.
+/// Why the configured TLS versions or cipher suites are invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum ProtocolError {
     #[error("unexpected TLS version {0:?}: use TLS1.2 or TLS1.3")]
@@ -71,7 +72,7 @@ impl Default for Protocol {
 }
 
 impl Protocol {
-    /// From the flags' values; empty ones leave the choice to us. Suites of TLS 1.3 are always on offer, as with Go.
+    /// Parses the flags' values. Empty values select the defaults. TLS 1.3 suites are always offered, as in Go.
     pub fn new(min: &str, max: &str, suites: &str) -> Result<Self, ProtocolError> {
         let version = |text: &str, default| match text {
             "" => Ok(default),
@@ -127,13 +128,13 @@ fn name(suite: &SupportedCipherSuite) -> String {
     format!("{:?}", suite.suite()).replace("TLS13_", "TLS_")
 }
 
-/// Go leaves out the hash of some.
+/// Returns whether `wanted` is Go's name for the suite. Some of Go's names omit the hash.
 fn is_named(suite: &SupportedCipherSuite, wanted: &str) -> bool {
     let name = name(suite);
     name == wanted || name.strip_suffix("_SHA256") == Some(wanted) && name.contains("CHACHA20")
 }
 
-/// Whether Go knows a suite of this name.
+/// Returns whether Go knows a suite of this name.
 fn is_suite(name: &str) -> bool {
     let Some((exchange, cipher)) = name.strip_prefix("TLS_").and_then(|name| name.split_once("WITH_")) else {
         return ["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"]

@@ -1,6 +1,6 @@
 //! Checks that a member's certificate names the address that it connects from.
 //!
-//! Clusters of earlier releases run with certificates that do not, so by default a mismatch is only logged.
+//! Clusters of earlier releases have certificates without the address, so by default a mismatch is only logged.
 
 use std::{
     net::IpAddr,
@@ -13,7 +13,7 @@ use x509_parser::extensions::GeneralName;
 
 use crate::config::{Config, host};
 
-/// A warning must not hold up a connection for longer.
+/// The longest that the check may delay a connection when a mismatch would only be logged.
 const WARNING_TIMEOUT: Duration = Duration::from_millis(20);
 
 pub struct PeerAddressCheck {
@@ -31,7 +31,8 @@ impl PeerAddressCheck {
         }
     }
 
-    /// A wildcard stands for the hosts of `peer_urls` that it covers.
+    /// Checks a peer's address against its certificate. A wildcard name represents the hosts in `peer_urls` that it
+    /// matches.
     pub async fn admits(
         &self,
         certificate: &CertificateDer<'_>,

@@ -1,5 +1,5 @@
-//! A self-signed certificate for a member that is given none. It encrypts; it proves nothing, so that who calls such a
-//! member must not check it.
+//! A self-signed certificate for a member without a configured certificate. It provides encryption but no
+//! authentication, so callers must skip verification.
 
 use std::{
     fs, io,
@@ -15,7 +15,7 @@ use time::{Duration, OffsetDateTime};
 
 use super::{TlsError, certificates};
 
-/// Where it is kept, and what for.
+/// The location and subject of a self-signed certificate.
 #[derive(Debug, Clone)]
 pub struct SelfSigned {
     pub dir: PathBuf,
@@ -33,7 +33,7 @@ impl SelfSigned {
         self.dir.join("key.pem")
     }
 
-    /// Makes certificate and key, unless there are good ones from an earlier start.
+    /// Creates the certificate and key, unless valid files exist from an earlier start.
     pub(super) fn prepare(&self) -> Result<(), TlsError> {
         if self.is_good() {
             return Ok(());
@@ -47,7 +47,7 @@ impl SelfSigned {
         Ok(())
     }
 
-    /// Whether both files are there and last at least another day.
+    /// Returns whether both files are there and last at least another day.
     fn is_good(&self) -> bool {
         let ends = certificates(&self.cert()).ok().and_then(|chain| {
             let (_, parsed) = x509_parser::parse_x509_certificate(&chain[0]).ok()?;
@@ -76,7 +76,7 @@ impl SelfSigned {
     }
 }
 
-/// For the owner's eyes only.
+/// Writes a file that only its owner can read.
 fn write(path: &Path, text: &str) -> io::Result<()> {
     replace_file::replace(path, text, 0o600, Durability::OldOrNew)
 }

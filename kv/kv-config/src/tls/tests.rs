@@ -58,7 +58,7 @@ fn client(ca: &str, (cert, key): &(String, String)) -> Arc<rustls::ClientConfig>
     Arc::new(builder.with_root_certificates(roots).with_client_auth_cert(chain, key).expect("an identity"))
 }
 
-/// The client's chain, when it is let in.
+/// Performs a handshake, and returns the client's certificate chain if the server accepts it.
 async fn meet(
     acceptor: &Acceptor,
     client: Arc<rustls::ClientConfig>,

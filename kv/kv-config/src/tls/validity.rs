@@ -1,12 +1,12 @@
-//! Certificates of this member that have expired or are not valid yet, for its health. The files are read each time,
-//! so a renewal shows at once.
+//! Detects this member's expired or not yet valid certificates for the health check. The files are read each time, so a
+//! renewal shows at once.
 
 use std::path::Path;
 
 use super::{TlsFiles, certificates};
 use crate::Config;
 
-/// The first file in use that others would refuse, and what helps.
+/// Describes the first certificate in use that peers or clients would reject, with a remedy.
 pub fn certificate_problem(config: &Config) -> Option<String> {
     let clients = [&config.listen_client[..], &config.listen_client_http].concat();
     let sides = [(&config.client_tls, &clients), (&config.peer_tls, &config.listen_peer)];
@@ -21,7 +21,7 @@ fn problem(files: &TlsFiles) -> Option<String> {
     own.find_map(|path| invalid(path, 1)).or_else(|| invalid(files.ca.as_ref()?, usize::MAX))
 }
 
-/// Why none of the first `count` certificates of a file is valid now.
+/// Returns why none of the first `count` certificates of a file is valid now.
 fn invalid(path: &Path, count: usize) -> Option<String> {
     let mut problem = None;
     for certificate in certificates(path).ok()?.iter().take(count) {

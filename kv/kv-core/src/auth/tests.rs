@@ -1,4 +1,4 @@
-//! Users, roles and tokens by the operations of the log, and what they may do then.
+//! Tests of operations on users, roles and tokens, and of the resulting permissions.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ impl Guarded {
         this
     }
 
-    /// Performs an operation for a user known now; anonymously if the name is empty.
+    /// Applies an operation as a freshly authenticated user, or anonymously if the name is empty.
     fn apply_as(&mut self, user: &str, op: Kind) -> Result<Answer, ErrorKind> {
         let auth_revision = self.state.view().auth().revision;
         self.apply_at(user, auth_revision, op)

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-/// A refusal, in v2's own numbers.
+/// An error with a v2 error code.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyError {
     pub code: u16,
@@ -41,7 +41,7 @@ impl KeyError {
         }
     }
 
-    /// The HTTP status that goes with the code.
+    /// Returns the HTTP status that goes with the code.
     #[must_use]
     pub fn status(&self) -> u16 {
         match self.code {
@@ -54,7 +54,7 @@ impl KeyError {
         }
     }
 
-    /// The body of the answer.
+    /// Returns the JSON body of the error response.
     #[must_use]
     pub fn to_json(&self, index: i64) -> String {
         #[derive(Serialize)]

@@ -8,17 +8,17 @@ use super::{
 };
 use crate::{Change, Space, View};
 
-/// What a watcher asked for.
+/// The parameters of a v2 watch.
 #[derive(Debug, Clone)]
 pub struct Watching {
     path: String,
     recursive: bool,
-    /// Changes after this one happen while it waits; those before are history.
+    /// The revision at which the watch began. Later changes are live, and earlier changes are history.
     since: i64,
 }
 
 impl Watching {
-    /// A watch of a path that begins when the newest revision is `since`.
+    /// Returns a watch of a path that begins when the newest revision is `since`.
     #[must_use]
     pub fn new(path: &str, recursive: bool, since: i64) -> Self {
         Self { path: clean(path), recursive, since }
@@ -43,10 +43,10 @@ impl Watching {
     }
 }
 
-/// What a watcher receives of a change, if it concerns it.
+/// Returns the JSON event for a change, if the change matches the watch.
 ///
 /// # Errors
-/// When the storage fails.
+/// Fails if the storage fails.
 pub fn watched(view: &View, change: &Change, watching: &Watching, now_ms: i64) -> io::Result<Option<String>> {
     let why = Cause::of(change.recorded());
     if change.space != Space::V2 || why.by_the_way || why.operation == Operation::Refresh {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::{Node, node::NodeJson};
 
-/// The answer to a read of `top`. Of `below`, sorted by path, nodes whose directory is missing are left out.
+/// Builds the response to a read of `top`. `below` is sorted by path, and nodes without a parent directory are omitted.
 pub(super) fn answer(top: &Node, below: &[Node], recursive: bool, now_ms: i64) -> String {
     let mut children = HashMap::<&str, Vec<&Node>>::new();
     for node in below {

@@ -19,7 +19,7 @@ const DIR: u8 = 1;
 const IMPLICIT: u8 = 2;
 const KEEPS_MODIFIED: u8 = 4;
 
-/// What a change is called.
+/// The action name of a v2 change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[repr(u8)]
 pub(crate) enum Operation {
@@ -62,8 +62,8 @@ impl Operation {
     }
 }
 
-/// Why a record was written: its action, and whether it was only by the way (a directory above what was set, a node
-/// below what was deleted).
+/// Why a record was written: the action, and whether it was a side effect, such as a created parent directory or a
+/// deleted child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Cause {
     pub(crate) operation: Operation,
@@ -75,13 +75,13 @@ impl Cause {
         (self.operation as u8) << 4 | if self.by_the_way { IMPLICIT } else { 0 }
     }
 
-    /// Of a record's value.
+    /// Decodes the cause from a record's value.
     pub(crate) fn of(value: &[u8]) -> Self {
         let flags = value.first().copied().unwrap_or(0);
         Self { operation: Operation::of(flags), by_the_way: flags & IMPLICIT != 0 }
     }
 
-    /// What a deletion is recorded with.
+    /// Encodes the value that is recorded for a deletion.
     pub(crate) fn deletion(self) -> Bytes {
         Bytes::copy_from_slice(&[self.flags()])
     }
@@ -93,14 +93,14 @@ pub struct Node {
     pub path: String,
     pub dir: bool,
     pub value: Bytes,
-    /// Milliseconds since 1970; 0: lives forever.
+    /// The expiry time in milliseconds since 1970. 0 means never.
     pub expires_ms: i64,
     pub created: i64,
     pub modified: i64,
 }
 
 impl Node {
-    /// The node, unless one on the way to it is missing or no directory.
+    /// Finds the node at `path`. Fails if an ancestor is missing or is not a directory.
     pub(crate) fn find(view: &View, path: &str) -> Result<(Self, Generation), Error> {
         for (slash, _) in path.match_indices('/').skip(1) {
             match Self::read(view, &path[..slash])? {
@@ -128,7 +128,7 @@ impl Node {
         Self { path: path.to_owned(), dir: flags & DIR != 0, value: rest, expires_ms, created, modified }
     }
 
-    /// As it is stored by a write at revision `now`.
+    /// Encodes the node for a write at revision `now`.
     pub(crate) fn encode(&self, why: Cause, now: i64) -> Bytes {
         let mut flags = why.flags();
         if self.dir {
@@ -152,7 +152,7 @@ impl Node {
         Self { path, dir: true, value: Bytes::new(), expires_ms: 0, created: 0, modified: 0 }
     }
 
-    /// The node as v2's JSON, without children.
+    /// Returns the node as v2's JSON, without children.
     #[must_use]
     pub fn to_json(&self, now_ms: i64) -> Map<String, Value> {
         match serde_json::to_value(self.shown(now_ms)) {
@@ -161,7 +161,7 @@ impl Node {
         }
     }
 
-    /// The node as it is reported, without children.
+    /// Returns the node as it is reported, without children.
     pub(crate) fn shown(&self, now_ms: i64) -> NodeJson {
         let is_root = self.path == "/";
         let expires = self.expires_ms != 0;

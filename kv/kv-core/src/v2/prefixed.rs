@@ -5,9 +5,9 @@
 //! PREFIX/003/k//1/dir/name    a value
 //! PREFIX/act                  the action of the change in this revision, for watchers
 //! ```
-//! An index is the revision less one. There are no times to live and no hidden nodes. A change is planned on a view
-//! and made by an ordinary transaction, which fails if anything that the plan has read is no longer so.
-//! So the log needs no operation that an older member lacks.
+//! A v2 index is the revision minus one. TTLs and hidden nodes are not supported. A change is planned on a view and
+//! applied by an ordinary transaction, which fails if anything that the plan read has changed. The log therefore needs
+//! no operation that an older member lacks.
 
 use std::io;
 
@@ -37,16 +37,16 @@ pub struct Prefixed {
 
 /// A change that is ready to be proposed.
 pub struct Plan {
-    /// If it does not succeed, the change must be planned anew.
+    /// The transaction that applies the change. If its conditions fail, the change must be planned again.
     pub txn: TxnRequest,
     action: &'static str,
     before: Option<Node>,
-    /// `None` for a deletion.
+    /// The node after the change, or `None` for a deletion.
     after: Option<Node>,
 }
 
 impl Plan {
-    /// The JSON of the change, once its transaction has succeeded at this revision.
+    /// Returns the JSON of the change, once its transaction has succeeded at this revision.
     #[must_use]
     pub fn answer(self, revision: i64) -> String {
         event(self.action, self.before, self.after, revision - 1).unwrap_or_default()
@@ -60,16 +60,16 @@ fn event(action: &str, before: Option<Node>, after: Option<Node>, index: i64) ->
 }
 
 impl Prefixed {
-    /// The tree below this prefix.
+    /// Returns the tree below this prefix.
     #[must_use]
     pub fn new(prefix: &str) -> Self {
         Self { prefix: prefix.to_owned() }
     }
 
-    /// As [`super::get`].
+    /// Reads a node of this tree, as [`super::get`] does for the native tree.
     ///
     /// # Errors
-    /// When there is no such node, or the storage fails.
+    /// Fails if there is no such node, or the storage fails.
     pub fn get(&self, view: &View, path: &str, recursive: bool) -> Result<String, Error> {
         let path = clean(path);
         let node = if path == "/" { Some(Node::root()) } else { Reading::new(self, view).node(&path)? };
@@ -88,7 +88,7 @@ impl Prefixed {
     }
 
     /// # Errors
-    /// When the tree refuses the change, or the storage fails.
+    /// Fails if the tree refuses the change, or the storage fails.
     pub fn plan(&self, view: &View, request: &V2Request) -> Result<Plan, Error> {
         check_depth(request)?;
         if request.ttl_seconds.is_some() || request.refresh {
@@ -123,10 +123,10 @@ impl Prefixed {
         })
     }
 
-    /// What a watcher receives of the changes of one revision. Those of v3 clients count too.
+    /// Returns the events that a watcher receives for one revision, including changes made by v3 clients.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// Fails if the storage fails.
     pub fn watched(&self, view: &View, changes: &[Change], watching: &Watching) -> io::Result<Vec<String>> {
         let pairs = changes.iter().filter(|change| change.space == Space::V3);
         let pairs = pairs.filter_map(|change| Some((change, change.event.kv.as_ref()?)));
@@ -169,13 +169,13 @@ impl Prefixed {
         )
     }
 
-    /// What the keys of all nodes that lie `depth` levels below a directory begin with.
+    /// Returns the key prefix of all nodes that are `depth` levels below a directory.
     fn level(&self, dir: &str, depth: usize) -> String {
         let dir = dir.trim_end_matches('/');
         format!("{}/{:03}/k//1{dir}/", self.prefix, dir.matches('/').count() + 1 + depth)
     }
 
-    /// `None` for a key that is not of the tree.
+    /// Decodes a pair into a node, or returns `None` if the key is outside the tree.
     fn node(&self, pair: &KeyValue) -> Option<Node> {
         let key = str::from_utf8(&pair.key).ok()?;
         let path = key.strip_prefix(&self.prefix)?.split_once("/k//1")?.1;
@@ -192,7 +192,7 @@ impl Prefixed {
     }
 }
 
-/// The name of the change, unless the node as it is forbids it.
+/// Returns the request's action name, or an error if the node's current state forbids the request.
 fn decide(request: &V2Request, path: &str, node: Option<&Node>) -> Result<&'static str, KeyError> {
     let compares = request.prev_value.is_some() || request.prev_index != 0;
     let action = match (request.action(), request.prev_exist) {
@@ -249,7 +249,7 @@ impl<'a> Reading<'a> {
         Ok(dir.or(value).and_then(|pair| self.tree.node(&pair)))
     }
 
-    /// The node and the parents that it lacks.
+    /// Returns the puts that write the node and its missing parents.
     fn puts(&mut self, node: &Node) -> Result<Vec<RequestOp>, Error> {
         let mut puts = Vec::new();
         for (slash, _) in node.path.match_indices('/').skip(1) {
@@ -264,7 +264,7 @@ impl<'a> Reading<'a> {
         Ok(puts)
     }
 
-    /// The node, and each level below it down to the first that is empty.
+    /// Returns the deletions of the node and of each level below it, down to the first empty level.
     fn deletions(&mut self, node: &Node, recursive: bool) -> Result<Vec<RequestOp>, Error> {
         let mut deletions = vec![delete(self.tree.key(&node.path, node.dir), Bytes::new())];
         loop {

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use http::uri::Authority;
 
-/// In the static table.
+/// The index of `:authority` in HPACK's static table.
 const AUTHORITY_INDEX: usize = 1;
 const HUFFMAN: u8 = 0x80;
 /// The Huffman code is canonical: these are its symbols with 1 to 15 bits, in order.
@@ -29,7 +29,7 @@ const SYMBOLS: [&[u8]; 15] = [
     b"<`{",
 ];
 
-/// Leaves a header block that it cannot read to the server.
+/// Overwrites an invalid `:authority`. A header block that cannot be parsed is left for the server to handle.
 pub(super) fn correct(block: &mut [u8]) {
     let Some(value) = (Reader { block, next: 0 }).find_authority() else { return };
     let Some(text) = value.decode(block) else { return };
@@ -39,7 +39,7 @@ pub(super) fn correct(block: &mut [u8]) {
     }
 }
 
-/// Where a string is in its block.
+/// The position of a string literal in its header block.
 struct Literal {
     head: usize,
     bytes: Range<usize>,

@@ -28,7 +28,7 @@ use crate::{
     callers::{Credentials, now_ms},
 };
 
-/// How often a password is looked at again because users or roles changed meanwhile.
+/// The maximum number of password checks when users or roles change during a login.
 const TRIES: usize = 5;
 
 pub(crate) struct Users {
@@ -36,7 +36,7 @@ pub(crate) struct Users {
 }
 
 impl Users {
-    /// Makes a change for who asks for it; answers the header of the reply.
+    /// Applies a change on behalf of the caller, and returns the response header.
     async fn change(
         &self,
         credentials: &Credentials,
@@ -46,7 +46,7 @@ impl Users {
         Ok(self.core.header_now())
     }
 
-    /// The state, for who may do everything.
+    /// Returns a view of the state if the caller has all permissions.
     async fn view(&self, credentials: &Credentials) -> Result<View, Status> {
         let view = self.core.view(false).await?;
         self.core.authorize(&view, credentials, |rights| rights.everything()).await?;

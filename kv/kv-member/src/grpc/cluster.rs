@@ -22,9 +22,9 @@ use tonic::{Request, Response, Status};
 use super::storage;
 use crate::{Core, callers::Credentials, metrics::Peers};
 
-/// How often it is checked whether members that were silent answer.
+/// The interval between checks of whether unresponsive members have recovered.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// How long a member may take to hear of a change that was made through it.
+/// How long a member waits to apply a change that was requested through it.
 const HEARD_WITHIN: Duration = Duration::from_secs(1);
 
 pub struct Members(pub Arc<Core>);
@@ -34,7 +34,7 @@ impl Members {
         &self.0
     }
 
-    /// etcd's replies about the cluster carry no revision.
+    /// Returns a response header without a revision, as etcd's Cluster service does.
     fn header(&self) -> Option<ResponseHeader> {
         Some(self.core().header(0))
     }
@@ -43,14 +43,15 @@ impl Members {
         self.core().node.view().members().map_err(storage)
     }
 
-    /// The members after a change that was made through this member, which may not have heard of it yet.
+    /// Lists the members after waiting for this member to apply a change that was requested through it.
     async fn list_after(&self) -> Result<Vec<Member>, Status> {
         // Without a quorum it hears nothing more: what it knows is an answer, too.
         let _ = tokio::time::timeout(HEARD_WITHIN, self.core().view(false)).await;
         self.list()
     }
 
-    /// Whether a quorum of the voters that would be there has started. A member has when it has published its name.
+    /// Checks that a quorum of the remaining voters has started. A member counts as started once it has published its
+    /// name.
     fn check_removal(&self, after: &[Member], removing: &Member) -> Result<(), Status> {
         if !self.core().config.strict_reconfig {
             return Ok(());
@@ -66,8 +67,9 @@ impl Members {
         }
     }
 
-    /// Whether the cluster can afford one more voter, which has not started yet: those that have must stay a quorum, and
-    /// the leader must be in touch with all. (One started member may become two: so a cluster grows, or is restored.)
+    /// Checks that the cluster can take another voter that has not started. The started voters must remain a quorum,
+    /// and the leader must reach them all. As an exception, a single member may add a second, so that a cluster can
+    /// grow or be restored.
     async fn check_addition(&self, before: &[Member]) -> Result<(), Status> {
         if !self.core().config.strict_reconfig {
             return Ok(());
@@ -93,7 +95,7 @@ impl Members {
         }
     }
 
-    /// Whom the leader is not in touch with.
+    /// Returns the members that the leader cannot reach.
     async fn away(&self) -> Result<Vec<u64>, Status> {
         let node = &self.core().node;
         if node.is_leader() {
@@ -104,8 +106,8 @@ impl Members {
         Ok(ids.map(u64::from_be_bytes).collect())
     }
 
-    /// Whether the voters that would be left and that the leader is in touch with are a quorum. To remove who is away
-    /// takes nothing from it.
+    /// Checks that the remaining voters that the leader can reach form a quorum. Removing an unreachable member never
+    /// harms the quorum.
     async fn check_quorum_without(&self, id: u64, voters: &[Member]) -> Result<(), Status> {
         if !self.core().config.strict_reconfig {
             return Ok(());
@@ -132,22 +134,22 @@ fn check_urls(urls: &[String]) -> Result<(), Status> {
     if !urls.is_empty() && urls.iter().all(good) { Ok(()) } else { Err(ErrorKind::MemberBadUrls.into()) }
 }
 
-/// Whether a learner is close enough to the leader to vote: at nine tenths of its log, as etcd says.
+/// Returns whether a learner may be promoted. As in etcd, it needs nine tenths of the leader's log.
 fn is_ready(node: &Node, id: u64) -> bool {
     let status = node.status();
     let matched = status.matched.get(&id).copied().unwrap_or(0);
     matched as f64 >= 0.9 * status.last_index as f64
 }
 
-/// Whom this leader is not in touch with. Before it has been silent for long, a member is missed when a call to it
-/// fails.
+/// Returns the members that this leader cannot reach, because they have long been silent or a call to them has failed.
 fn away(node: &Node, peers: &Peers) -> Vec<u64> {
     let mut away = node.out_of_touch();
     away.extend(peers.lost());
     away
 }
 
-/// Answers another member that asks about a learner, or, of none, whom the leader is not in touch with.
+/// Answers a peer's query about a learner. If the query names no learner, lists the members that the leader cannot
+/// reach.
 pub(crate) fn answer_about(node: &Node, peers: &Peers, payload: &[u8]) -> Result<Bytes, String> {
     if !node.is_leader() {
         return Err(ErrorKind::NotLeader.name().to_owned());

@@ -32,28 +32,28 @@ use tonic::{Request, Response, Status};
 use super::refused;
 use crate::{Core, callers::Credentials};
 
-/// A lease for who brings none, in seconds.
+/// The TTL in seconds of the lease that is granted to a client without a lease.
 const OWN_LEASE: i64 = 60;
 
-/// How often a key is tried to be deleted whose client gave up. Its lease ends in any case.
+/// The number of attempts to delete the key of a client that gave up. The key's lease expires in any case.
 const WITHDRAWALS: usize = 10;
 
-/// A key that waits for its turn.
+/// A key in the queue of a lock or an election.
 struct QueueEntry {
     key: Bytes,
     lease: i64,
-    /// When it was created.
+    /// The revision at which the key was created.
     rev: i64,
-    /// When it was asked for.
+    /// The revision at which this call joined the queue.
     enqueued: i64,
-    /// When this call wrote it. A later write shows that a retry has taken it over.
+    /// The revision at which this call wrote the key. A later write shows that a retry has taken the key over.
     written: i64,
-    /// It was not there before.
+    /// Whether this call created the key.
     is_new: bool,
     user: String,
 }
 
-/// A key that owns, with the headers of when it was asked for and of when it was got.
+/// The owner's key, with the response headers from joining the queue and from acquiring ownership.
 struct Acquired {
     leader: LeaderKey,
     enqueued: ResponseHeader,
@@ -193,7 +193,7 @@ impl Concurrency {
         }
     }
 
-    /// Deletes the key, unless another call may have told the client that it owns.
+    /// Deletes the key, unless another call may have reported to the client that it is the owner.
     async fn try_to_withdraw(&self, name: &Bytes, queue_entry: &QueueEntry) -> Result<(), Status> {
         let QueueEntry { key, written, .. } = queue_entry;
         let mut compare = vec![Compare {
@@ -217,7 +217,7 @@ impl Concurrency {
         Ok(())
     }
 
-    /// Writes a new value to a key that is still the one created then.
+    /// Writes a new value to the leader's key, if the key still has the same creation revision.
     async fn proclaim_value(
         &self,
         credentials: &Credentials,
@@ -240,7 +240,7 @@ impl Concurrency {
     }
 }
 
-/// etcd's service calls as a client does, and passes on errors without a code.
+/// Drops an error's code as etcd's service does, which calls the store as an ordinary client.
 fn client_error(status: Status) -> Status {
     match ErrorKind::of(&status) {
         Some(kind @ ErrorKind::LeaseNotFound) => Status::unknown(kind.text()),
@@ -262,7 +262,7 @@ fn oldest(view: &View, name: &Bytes) -> Result<Option<KeyValue>, Status> {
     Ok(view.range(&first(name)).map_err(refused)?.kvs.pop())
 }
 
-/// Asks for the oldest key below a name.
+/// Builds the request for the oldest key under a name.
 fn first(name: &Bytes) -> RangeRequest {
     let key = Bytes::from([name, &b"/"[..]].concat());
     RangeRequest {

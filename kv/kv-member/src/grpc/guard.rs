@@ -1,6 +1,5 @@
-//! What every call must pass before it reaches a service: a member that only learns serves few calls, and a client may
-//! ask for no answer at all from a member without a leader. Streams of such a client end when the leader is gone for
-//! long.
+//! Checks that every call passes before it reaches a service. A learner serves only a few calls. A client may require a
+//! leader, and its streams then end when the member has had no leader for long.
 
 use std::{
     future::Future,
@@ -19,12 +18,12 @@ use tonic::Status;
 
 use crate::Core;
 
-/// With this metadata a client says that it wants a member that has a leader.
+/// The metadata key with which a client requires a member that has a leader.
 const REQUIRES: &str = "hasleader";
-/// What a learner serves; of ranges only those that may be stale.
+/// The methods that a learner serves. Range requests must be serializable.
 const FOR_LEARNERS: [&str; 3] =
     ["/etcdserverpb.Maintenance/Status", "/etcdserverpb.Maintenance/Snapshot", "/etcdserverpb.KV/Range"];
-/// Elections without a leader after which streams end: they are expensive to open again.
+/// The number of election timeouts without a leader after which streams end. Streams are expensive to reopen.
 const MAX_ELECTIONS: u32 = 3;
 /// Election timeouts after a start in which a login waits for a leader.
 const FIRST_ELECTIONS: u32 = 10;
@@ -32,7 +31,7 @@ const FIRST_ELECTIONS: u32 = 10;
 /// Reports when there was no leader for long.
 pub(crate) struct Leaderless {
     times: watch::Sender<u64>,
-    /// How often it was for a full disk.
+    /// The number of times that a full disk has stalled this member for long.
     stalls: watch::Sender<u64>,
     started: Instant,
 }
@@ -44,12 +43,13 @@ impl Default for Leaderless {
 }
 
 impl Leaderless {
-    /// A body that ends when there is no leader for long.
+    /// Wraps a body so that it ends when the member has had no leader for long.
     pub(super) fn bind_to_leader<B>(&self, body: B) -> LeaderBound<B> {
         LeaderBound::new(body, self.times.subscribe(), ErrorKind::NoLeader)
     }
 
-    /// A body that ends when a full disk has kept this member behind for long. An etcd exits then, so its clients move on.
+    /// Wraps a body so that it ends when a full disk has stalled this member for long. etcd exits in that case, so its
+    /// clients fail over.
     pub(super) fn bind_to_disk<B>(&self, body: B) -> LeaderBound<B> {
         LeaderBound::new(body, self.stalls.subscribe(), ErrorKind::Unhealthy)
     }
@@ -64,7 +64,8 @@ pub(super) async fn delay_early_login(core: &Core, path: &str) {
     wait_for_leader(core, core.leaderless.started + core.config.election * FIRST_ELECTIONS).await;
 }
 
-/// A backup must hold every acknowledged write. Only a member without a leader gives what it has, which may be all that is left.
+/// Catches up with the cluster, because a backup must hold every acknowledged write. A member without a leader serves
+/// its local state, which may be the only copy left.
 pub(super) async fn catch_up_for_backup(core: &Core) -> Result<(), Status> {
     wait_for_leader(core, core.leaderless.started + core.config.election * 2).await;
     if core.node.has_leader() && core.node.linearizable().await.is_err() && core.node.has_leader() {
@@ -81,7 +82,7 @@ async fn wait_for_leader(core: &Core, deadline: Instant) {
     }
 }
 
-/// Refuses what this member must not serve now; answers whether the client wants a leader.
+/// Rejects calls that this member must not serve now. Returns whether the client requires a leader.
 pub(super) fn check(core: &Core, path: &str, headers: &HeaderMap) -> Result<bool, ErrorKind> {
     if !FOR_LEARNERS.contains(&path) && core.is_learner() {
         return Err(ErrorKind::NotSupportedForLearner);
@@ -90,12 +91,13 @@ pub(super) fn check(core: &Core, path: &str, headers: &HeaderMap) -> Result<bool
     if wants && !follows_leader(core) { Err(ErrorKind::NoLeader) } else { Ok(wants) }
 }
 
-/// Whether the caller is etcd's own client, before 3.6.
+/// Returns whether the caller is etcd's own client, before 3.6.
 pub(super) fn has_codes_of_3_5(request: &HeaderMap) -> bool {
     request.get("client-api-version").is_some_and(|version| version == "3.4" || version == "3.5")
 }
 
-/// etcd's client leaves a learner only if the refusal has the code of its own release.
+/// Gives a learner's rejection the status code of etcd 3.5. etcd's client fails over only on the code of its own
+/// release.
 pub(super) fn refuse_as_learner_of_3_5(response: &mut HeaderMap) {
     if Status::from_header_map(response)
         .is_some_and(|it| ErrorKind::of(&it) == Some(ErrorKind::NotSupportedForLearner))
@@ -104,7 +106,8 @@ pub(super) fn refuse_as_learner_of_3_5(response: &mut HeaderMap) {
     }
 }
 
-/// A member that cannot store what its leader sends is as stale as one without a leader.
+/// Returns whether this member has a leader and can store the leader's entries. A member that cannot is as stale as a
+/// member without a leader.
 fn follows_leader(core: &Core) -> bool {
     core.node.has_leader() && !core.node.is_stalled()
 }

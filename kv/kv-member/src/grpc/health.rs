@@ -1,4 +1,4 @@
-//! gRPC's health service. As etcd, it knows of the server as a whole only, which serves as long as it answers.
+//! The gRPC health service. As in etcd, it reports only on the whole server, which is healthy whenever it responds.
 
 use std::pin::Pin;
 
@@ -29,7 +29,7 @@ impl health_server::Health for Health {
 
     type WatchStream = Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send>>;
 
-    /// Nothing changes after the first answer.
+    /// Streams the health status, which never changes after the first response.
     async fn watch(
         &self,
         request: Request<HealthCheckRequest>,

@@ -39,8 +39,8 @@ impl Kv {
     }
 }
 
-/// A large read must not keep a worker from its other tasks. For a small one, handing them to another thread costs
-/// more than the read.
+/// Runs a read. A large read first moves the worker's other tasks to another thread. For a small read, that would cost
+/// more than the read itself.
 fn read<T>(is_small: bool, work: impl FnOnce() -> Result<T, OpError>) -> Result<T, Status> {
     if is_small { work() } else { tokio::task::block_in_place(work) }.map_err(refused)
 }

@@ -1,6 +1,6 @@
 //! The methods of etcd's services: the metrics count each, and the JSON gateway has a path for each.
 
-/// Path below the version, service and method.
+/// Each route's path after the version prefix, its service and its method.
 pub const ROUTES: &[(&str, &str, &str)] = &[
     ("kv/range", "etcdserverpb.KV", "Range"),
     ("kv/put", "etcdserverpb.KV", "Put"),

@@ -1,4 +1,4 @@
-//! The Watch service: passes what streams ask to the hub. The feeding is done there.
+//! The Watch service. It forwards requests to the hub, which delivers the events.
 
 use std::{
     pin::Pin,
@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::{Core, callers::Credentials, hub::HubRequest};
 
-/// Responses a slow client may be behind before it is fed from history.
+/// The number of responses queued for a slow client before its watches fall back to reading history.
 const QUEUE: usize = 256;
 
 pub(crate) struct Watches {
@@ -105,7 +105,7 @@ impl watch_server::Watch for Watches {
     }
 }
 
-/// The answer to who asks for a watch of what they may not read, with etcd's words for it.
+/// Builds etcd's response to a watch on keys that the caller may not read.
 fn forbidden(header: Option<ResponseHeader>, status: &Status) -> WatchResponse {
     let cancel_reason = format!("rpc error: code = {:?} desc = {}", status.code(), status.message());
     WatchResponse { header, watch_id: -1, created: true, canceled: true, cancel_reason, ..Default::default() }

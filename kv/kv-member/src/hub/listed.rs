@@ -1,4 +1,4 @@
-//! Which synced watches a key concerns: a few look-ups, not a walk over all watches. A fleet of a thousand machines
+//! An index that finds the synced watches for a key without scanning all watches. A fleet of a thousand machines
 //! watches three thousand prefixes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -8,13 +8,13 @@ use kv_api::{KeyRange, prefix_end};
 
 type Ids = HashMap<Bytes, BTreeSet<u64>>;
 
-/// Synced watches by what they watch.
+/// The synced watches, indexed by their keys.
 #[derive(Default)]
 pub(super) struct Listed {
     by_key: Ids,
-    /// By the length of the prefix, and the prefix.
+    /// The prefix watches, indexed by prefix length and then by prefix.
     by_prefix: BTreeMap<usize, Ids>,
-    /// Ranges that are no prefix.
+    /// The watches on ranges that are not prefixes.
     others: BTreeSet<u64>,
 }
 
@@ -45,7 +45,7 @@ impl Listed {
         }
     }
 
-    /// All watches that the key concerns, and those that must look for themselves.
+    /// Returns the watches that match the key, plus the watches on arbitrary ranges, which the caller must still check.
     pub(super) fn concerned<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a u64> {
         let prefixes = self.by_prefix.range(..=key.len());
         let prefixes = prefixes.filter_map(|(length, ids)| ids.get(&key[..*length]));
@@ -53,7 +53,7 @@ impl Listed {
     }
 }
 
-/// The prefix that a range stands for, if it is one.
+/// Returns the prefix that a range stands for, if it is one.
 fn prefix(keys: &KeyRange) -> Option<&Bytes> {
     match keys {
         KeyRange::Half(start, end) if prefix_end(start) == end => Some(start),

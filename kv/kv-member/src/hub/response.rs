@@ -1,4 +1,4 @@
-//! What a watch receives: events made of changes, and large responses cut into fragments for who asked for that.
+//! Builds watch events from changes, and splits large responses for clients that enabled fragmentation.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -27,7 +27,8 @@ pub(super) fn events(changes: &[&Change], prev_kv: bool, view: &View, before: &m
     changes.iter().map(with_previous).collect()
 }
 
-/// The response in pieces smaller than `max_bytes`, as far as single events are; all but the last say that more follows.
+/// Splits a response into fragments below `max_bytes`, unless a single event is larger. Every fragment but the last is
+/// marked as incomplete.
 pub(super) fn fragments(response: WatchResponse, max_bytes: usize) -> Vec<WatchResponse> {
     if response.encoded_len() < max_bytes || response.events.len() < 2 {
         return vec![response];

@@ -5,7 +5,7 @@
 //! request  0 u8 | id i64 ...     the first byte tells it from a single renewal, which is one id
 //! reply    ttl i64 ...           0: renew this one alone
 //! ```
-//! Leaders of 0.2.0 and earlier refuse such a request, and then get each renewal alone too.
+//! Leaders of 0.2.0 and earlier reject a batch, and are then sent each renewal separately.
 
 use bytes::Bytes;
 use kv_api::ErrorKind;
@@ -14,10 +14,10 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use super::number;
 
 const MARK: u8 = 0;
-/// Renewals in one call, and in the queue for the next.
+/// The maximum number of renewals in one call, and in the queue for the next call.
 const MAX_BATCH: usize = 4096;
 
-/// The lease's TTL; none if it must be renewed alone.
+/// The result of a batched renewal: the lease's TTL, or `None` if the lease must be renewed separately.
 type Outcome = Result<Option<i64>, ErrorKind>;
 type Waiting = (i64, oneshot::Sender<Outcome>);
 
@@ -60,7 +60,7 @@ impl Batcher {
     }
 }
 
-/// The leases of a request, if it is a batch.
+/// Returns the leases of a request, if it is a batch.
 pub(super) fn ids(request: &[u8]) -> Option<Vec<i64>> {
     request.strip_prefix(&[MARK])?.chunks(8).map(number).collect()
 }
@@ -77,7 +77,7 @@ mod tests {
 
     use super::*;
 
-    /// The outcomes for the leases 1 to 3, and the number of calls.
+    /// Renews leases 1 to 3, and returns their results and the number of calls made.
     async fn renew_three(leader: impl Fn(Vec<i64>) -> Result<Bytes, ErrorKind>) -> (Vec<Outcome>, usize) {
         let (batcher, calls) = (Batcher::default(), Cell::new(0));
         let send = |request: Bytes| {

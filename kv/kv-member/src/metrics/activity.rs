@@ -1,4 +1,4 @@
-//! Counters with more than one number: work that takes a while, health checks, and requests to the first API.
+//! Composite metrics for long-running work, health checks and v2 requests.
 
 use std::{
     collections::BTreeMap,
@@ -29,7 +29,7 @@ impl Default for Activity {
     }
 }
 
-/// It runs until this is dropped.
+/// A guard that counts an activity as running until it is dropped.
 pub(crate) struct Running<'a> {
     activity: &'a Activity,
     started: Instant,
@@ -53,7 +53,7 @@ impl Drop for Running<'_> {
     }
 }
 
-/// The checks of `/livez` and `/readyz` by name and endpoint: the last result, and how often it was bad and good.
+/// The last result and the failure and success counts of each `/livez` and `/readyz` check, by name and endpoint.
 #[derive(Default)]
 pub struct Checks {
     results: Mutex<BTreeMap<(&'static str, &'static str), (bool, [u64; 2])>>,
@@ -84,7 +84,7 @@ impl Checks {
     }
 }
 
-/// Requests to the keys of the first API, by method: the durations of those that succeeded, and failures by status.
+/// The metrics of v2 key requests by method: durations of successful requests, and failure counts by status.
 #[derive(Default)]
 pub struct HttpRequests {
     by_method: Mutex<BTreeMap<String, (Timing, BTreeMap<u16, u64>)>>,

@@ -1,5 +1,5 @@
-//! gRPC calls, counted as they pass under the names that gRPC servers' dashboards know: how many began, how each
-//! ended, how many messages and bytes went either way.
+//! The metrics of gRPC calls, under the standard names that dashboards use: calls started, their status codes, and
+//! messages and bytes in each direction.
 
 use std::{
     collections::BTreeMap,
@@ -40,13 +40,13 @@ const CODES: [&str; 17] = [
     "DataLoss",
     "Unauthenticated",
 ];
-/// Methods that the gateway has no way to.
+/// The methods that have no route in the JSON gateway.
 const WITHOUT_ROUTE: [(&str, &str); 2] =
     [("grpc.health.v1.Health", "Check"), ("grpc.health.v1.Health", "Watch")];
 /// Prometheus' default buckets, seconds.
 const BOUNDS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 const CANCELED: usize = 1;
-/// Versions of the API that are distinguished; clients may say what they like.
+/// The maximum number of API versions that are counted separately, because clients can claim any version.
 const MAX_VERSIONS: usize = 16;
 const UNKNOWN: &str = "unknown";
 
@@ -111,7 +111,7 @@ impl Default for Calls {
 }
 
 impl Calls {
-    /// A call begins; counts what goes either way. Nothing is counted of a method that there is not.
+    /// Counts the start of a call and returns its tracker, or `None` for an unknown method.
     pub(crate) fn begin(&self, path: &str, headers: &HeaderMap) -> Option<Call> {
         let method = self.methods.get(path)?.clone();
         method.started.fetch_add(1, Ordering::Relaxed);
@@ -190,7 +190,7 @@ impl Calls {
     }
 }
 
-/// A call on its way, its start if it is timed, and its span if it is traced.
+/// A call in progress, with its start time if it is timed and its span if it is traced.
 #[derive(Clone)]
 pub(crate) struct Call {
     method: Arc<Method>,
@@ -203,18 +203,18 @@ impl Call {
         Self { method: self.method, started: self.started, span: span.map(Arc::new) }
     }
 
-    /// Whether it is more than a question and its answer.
+    /// Returns whether this is a streaming call.
     pub(crate) fn streams(&self) -> bool {
         self.method.streams
     }
 
-    /// What the client sends, counted as it is read.
+    /// Wraps the request body so that it is counted as it is read.
     pub(crate) fn request<B>(&self, body: B) -> Counted<B> {
         Counted { body, call: self.clone(), messages: Messages::default(), way: Direction::In }
     }
 
-    /// What is answered, counted as it is sent. The call has ended when its status was sent, or when no client takes the
-    /// rest any more.
+    /// Wraps the response body so that it is counted as it is sent. The call ends when its status is sent or the client
+    /// abandons it.
     pub(crate) fn response<B>(&self, headers: &HeaderMap, body: B) -> Counted<B> {
         let way = Direction::Out { ended: self.end(headers) };
         Counted { body, call: self.clone(), messages: Messages::default(), way }
@@ -244,7 +244,7 @@ enum Direction {
     Out { ended: bool },
 }
 
-/// A body that is counted.
+/// A body whose messages and bytes are counted.
 pub(crate) struct Counted<B> {
     body: B,
     call: Call,
@@ -299,7 +299,7 @@ impl<B> Drop for Counted<B> {
     }
 }
 
-/// Where messages begin in a stream of bytes: each has a flag and its length before it.
+/// Finds message boundaries in a gRPC byte stream, where a flag and a length precede each message.
 #[derive(Default)]
 struct Messages {
     prefix: [u8; 5],
@@ -308,7 +308,7 @@ struct Messages {
 }
 
 impl Messages {
-    /// How many begin here.
+    /// Returns the number of messages that start in `data`.
     fn feed(&mut self, mut data: &[u8]) -> u64 {
         let mut prefixed = 0;
         while !data.is_empty() {

@@ -1,5 +1,5 @@
-//! How many keys there are. Nothing keeps count of them, so that they are counted for the page, and where that takes long
-//! not for each.
+//! The metric for the number of keys. The store keeps no count, so keys are counted during a scrape, and a slow count
+//! is cached.
 
 use std::{
     sync::{Mutex, PoisonError},
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use kv_api::etcdserverpb::RangeRequest;
 use kv_core::View;
 
-/// Counting takes at most one part in so many of the time.
+/// Counting keys may use at most 1/`SHARE` of the elapsed time.
 const SHARE: u32 = 50;
 
 #[derive(Default)]
@@ -26,7 +26,7 @@ struct Counted {
 }
 
 impl Count {
-    /// The number of keys, exact unless it was counted a moment ago and took long.
+    /// Returns the number of keys. Reuses a recent count if counting was slow.
     pub(super) fn of(&self, view: &View) -> i64 {
         let mut last = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(last) = &*last

@@ -1,4 +1,4 @@
-//! What passes between members, under etcd's names: bytes, failures, round trips, and who was heard of lately.
+//! The metrics of traffic between members, under etcd's names: bytes, failures, round-trip times and active peers.
 
 use std::{
     collections::BTreeMap,
@@ -19,35 +19,35 @@ const BOUNDS: [f64; 16] = [
     0.0001, 0.0002, 0.0004, 0.0008, 0.0016, 0.0032, 0.0064, 0.0128, 0.0256, 0.0512, 0.1024, 0.2048, 0.4096,
     0.8192, 1.6384, 3.2768,
 ];
-/// A member that was not heard of for longer is not active. Followers hear of the leader with every heartbeat.
+/// The silence after which a member counts as inactive. Followers hear from the leader with every heartbeat.
 const SILENT: Duration = Duration::from_secs(5);
-/// So many calls in a row may fail without a warning while a member is heard of.
+/// The number of consecutive calls to a member that may fail without a warning while messages still arrive from it.
 const ONE_WAY_FAILURES: u64 = 30;
 
-/// One other member.
+/// The counters of traffic with one other member.
 pub(crate) struct Traffic {
     sent: AtomicU64,
     received: AtomicU64,
     send_failures: AtomicU64,
     failures_in_a_row: AtomicU64,
     disconnects: AtomicU64,
-    /// Snapshots that were sent to it, and that failed to be.
+    /// The counts of snapshots sent to the member, by result.
     snapshots: [AtomicU64; 2],
     trips: Timing,
     appends: Appends,
-    /// Milliseconds since `epoch`, plus one; 0 for never.
+    /// The time of the last message from the member, in milliseconds since `epoch` plus one. 0 means never.
     heard: AtomicU64,
-    /// That nothing is heard of it was logged.
+    /// Whether the member's silence has been logged.
     is_missed: AtomicBool,
     epoch: Instant,
 }
 
-/// Entries given to a member, and what it was given by it.
+/// The statistics of appends sent to and received from a member.
 #[derive(Default)]
 struct Appends {
     received: AtomicU64,
     failed: AtomicU64,
-    /// The last one was not answered.
+    /// Whether the last append got no response.
     lost: AtomicBool,
     latency: Mutex<Latency>,
 }
@@ -109,8 +109,8 @@ impl Traffic {
         self.is_missed.store(false, Ordering::Relaxed);
     }
 
-    /// Answers whether that is worth a line of the log: one for each time that nothing is heard of the member,
-    /// or that it calls but cannot be called.
+    /// Counts a failed call and returns whether to log it. It is logged once each time that the member falls silent, or
+    /// can call but cannot be called.
     pub(crate) fn not_sent(&self) -> bool {
         self.send_failures.fetch_add(1, Ordering::Relaxed);
         let is_lost = !self.is_active() && !self.is_missed.swap(true, Ordering::Relaxed);
@@ -132,7 +132,7 @@ impl Traffic {
         self.trips.add(took);
     }
 
-    /// An append was answered after so long, or not at all.
+    /// Records the duration of an append. `None` means that it got no response.
     pub(crate) fn appended(&self, took: Option<Duration>) {
         self.appends.lost.store(took.is_none(), Ordering::Relaxed);
         match took {
@@ -181,20 +181,20 @@ impl Peers {
         self.members.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// How many appends came in, and how many went out.
+    /// Returns how many appends came in, and how many went out.
     pub(crate) fn appends(&self) -> (u64, u64) {
         self.all().values().fold((0, 0), |(received, sent), traffic| {
             (received + traffic.appends.received.load(Ordering::Relaxed), sent + traffic.latency().count)
         })
     }
 
-    /// Those to whom the last append got no answer.
+    /// Returns the members that did not respond to their last append.
     pub(crate) fn lost(&self) -> Vec<u64> {
         let all = self.all().into_iter();
         all.filter(|(_, traffic)| traffic.appends.lost.load(Ordering::Relaxed)).map(|(id, _)| id).collect()
     }
 
-    /// Those that were given entries, as v2's statistics of a leader report them.
+    /// Returns the followers that were sent entries, in the format of v2's leader statistics.
     pub fn followers(&self) -> Value {
         let reported = self.all().into_iter().map(|(id, traffic)| {
             let latency = traffic.latency();

@@ -25,7 +25,7 @@ impl Hints {
         self.urls.lock().unwrap_or_else(PoisonError::into_inner).get(&member).cloned()
     }
 
-    /// Only a failed call does this, so a healthy cluster never reads the file.
+    /// Reloads the hints. Only a failed call triggers this, so a healthy cluster never reads the file.
     pub(super) fn reload(&self) {
         let Some(file) = &self.file else { return };
         let urls = std::fs::read(file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));

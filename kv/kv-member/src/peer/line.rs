@@ -1,15 +1,15 @@
-//! The quick way between members: a connection on which one question at a time is asked and answered. Nothing stands
-//! between the caller and the socket, so an entry on its way to a follower wakes only the follower.
+//! Lines, the fast path between members. A line is a connection that carries one request and response at a time. The
+//! caller uses the socket directly, so sending an entry to a follower wakes only the follower.
 //!
 //! ```text
 //! first     RKVLINE1 | cluster u64 | to u64 | from u64
 //! question  length u32 | kind u8 | payload
 //! answer    length u32 | outcome u8 (0 good, 1 refused, 2 nothing is answered on this line) | payload or sentence
 //! ```
-//! Lines are opened as they are needed, on the port of other members' calls, and kept for the next question. One on
-//! which anything went wrong is closed: what it would answer next is not known.
+//! Lines are opened on demand on the peer port, and are reused. A line is closed after any error, because its next
+//! response would be unpredictable.
 //!
-//! Rare calls and whole states go over gRPC, on the same port.
+//! Rare calls and snapshots use gRPC on the same port.
 
 use std::{
     collections::HashMap,
@@ -30,13 +30,13 @@ use tokio::{
 
 use super::{MAX_MESSAGE, PeerService, call_error};
 
-/// Lines kept to one member.
+/// The maximum number of idle lines to one member.
 const MAX_IDLE: usize = 8;
-/// Lines being opened to one member; further calls fail at once.
+/// The maximum number of lines being opened to one member. Further calls fail at once.
 const MAX_OPENING: usize = 4;
-/// A line that was not used for so long is not used again.
+/// The idle time after which a line is no longer reused.
 const IDLE: Duration = Duration::from_secs(30);
-/// The other side waits longer, so that it does not close what is about to be used.
+/// The server's idle timeout. It exceeds the caller's, so that the server never closes a line that is about to be used.
 pub(super) const SILENCE: Duration = Duration::from_secs(90);
 
 /// The size of a frame's header: a 32-bit length and a one-byte tag.
@@ -46,7 +46,7 @@ const GOOD: u8 = 0;
 const REFUSED: u8 = 1;
 const CLOSED: u8 = 2;
 
-/// What goes on lines: frequent questions that few ask at a time.
+/// Returns whether this kind of call uses lines, which suit frequent calls with little concurrency.
 pub(super) fn takes(kind: Kind) -> bool {
     match kind {
         Kind::Append | Kind::Vote | Kind::PreVote | Kind::ReadIndex | Kind::Propose => true,
@@ -54,7 +54,7 @@ pub(super) fn takes(kind: Kind) -> bool {
     }
 }
 
-/// Who speaks with whom.
+/// The IDs of a line's cluster, receiver and sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Parties {
     pub(super) cluster: u64,
@@ -90,7 +90,8 @@ impl Lines {
         self.pools.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Asks, and waits for the answer; the inner error is the other's. `NotConnected` promises that nothing was sent.
+    /// Sends a request and waits for the response. The inner error comes from the peer. `NotConnected` guarantees that
+    /// nothing was sent.
     pub(super) async fn round_trip(
         &self,
         url: &str,
@@ -138,7 +139,7 @@ impl Lines {
         }
     }
 
-    /// Opens a line. Who asks may give up before it is open; it is kept for the next then.
+    /// Opens a line. If the caller gives up first, the line is kept for the next call.
     async fn open(&self, url: &str, parties: Parties) -> io::Result<Line> {
         {
             let mut pools = self.lock();
@@ -174,7 +175,7 @@ async fn greet(url: &str, config: &kv_client::Config, parties: Parties) -> io::R
 }
 
 impl Line {
-    /// Nothing may come before the next question is asked, not even an end.
+    /// Returns whether an idle line is still usable: neither data nor EOF has arrived on it.
     fn is_open(&mut self) -> bool {
         self.wire.read_buf(&mut self.read).now_or_never().is_none()
     }
@@ -210,7 +211,7 @@ async fn fill(
     }
 }
 
-/// The next frame; none when the other side has closed. Once it has begun, it may stall for `timeout`.
+/// Reads the next frame, or `None` if the peer has closed the line. `timeout` applies only once a frame has started.
 async fn read(
     wire: &mut (impl AsyncRead + Unpin),
     buffer: &mut BytesMut,
@@ -236,7 +237,7 @@ async fn read(
     Ok(Some((mark, buffer.split_to(length).freeze())))
 }
 
-/// Answers on a line whose greeting's first word was read, until the other side closes it.
+/// Serves requests on a line until the peer closes it. The first word of the greeting has already been read.
 pub(crate) async fn serve(
     answering: &PeerService,
     mut wire: impl AsyncRead + AsyncWrite + Unpin,

@@ -93,7 +93,7 @@ pub(super) struct Attribute {
     value: Option<Value>,
 }
 
-/// One of the two.
+/// An attribute's value. Exactly one of the two fields is set.
 #[derive(Message, Clone, PartialEq)]
 struct Value {
     #[prost(string, optional, tag = "1")]

@@ -20,14 +20,15 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Members {
     config: Config,
     client: RwLock<Client>,
-    /// The member that calls go to did not answer the last one, or none was looked for yet.
+    /// Whether a member must be selected, because none is selected yet or the selected member did not respond.
     is_lost: AtomicBool,
-    /// A member must have caught up with the cluster before calls go to it.
+    /// Whether a member must catch up with the cluster before it receives calls.
     is_ordered: bool,
 }
 
 impl Members {
-    /// The proxy's certificate must not name a user: all who come through the proxy would be that user.
+    /// Finds the members. The proxy's certificate must not name a user, or every client of the proxy would act as that
+    /// user.
     pub(super) async fn find(args: &Args) -> Result<Self, ProxyError> {
         let own = match (&args.cert, &args.key) {
             (Some(cert), Some(key)) => Some((cert.as_path(), key.as_path())),
@@ -67,7 +68,7 @@ impl Members {
         self.client.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The member that answered last, or another that answers.
+    /// Returns a channel to the member that responded last, or to another responsive member.
     pub(super) async fn channel(&self) -> Result<Channel, Status> {
         let client = self.client();
         if !self.is_lost.load(Ordering::Relaxed) {
@@ -116,7 +117,7 @@ impl Members {
         Ok(())
     }
 
-    /// Those of the first member that answers.
+    /// Fetches the metrics of the first member that responds.
     pub(super) async fn metrics(&self) -> Option<String> {
         let scheme = if self.config.tls.is_some() { "https" } else { "http" };
         for endpoint in self.client().endpoints() {

@@ -12,10 +12,10 @@ use tonic::{Status, body::Body};
 const HEADER: usize = 5;
 const MAX_MESSAGE: usize = 512 << 20;
 
-/// From one encoded message to another.
+/// A function that transforms one encoded message.
 pub(super) type Edit = Box<dyn Fn(Bytes) -> Result<Vec<u8>, Status> + Send>;
 
-/// An edit of messages of one type.
+/// Returns an edit of messages of one type.
 pub(super) fn edit<M: Message + Default>(change: impl Fn(&mut M) + Send + 'static) -> Edit {
     Box::new(move |bytes| {
         let mut message = M::decode(bytes).map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -24,7 +24,8 @@ pub(super) fn edit<M: Message + Default>(change: impl Fn(&mut M) + Send + 'stati
     })
 }
 
-/// The same edit, which also refuses a message of more than `max` bytes, unless that is 0. `doing` begins the error.
+/// Extends an edit to reject messages larger than `max` bytes, unless `max` is 0. The error message starts with
+/// `doing`.
 pub(super) fn limited(edit: Option<Edit>, max: usize, doing: &'static str) -> Option<Edit> {
     if max == 0 {
         return edit;
@@ -38,7 +39,8 @@ pub(super) fn limited(edit: Option<Edit>, max: usize, doing: &'static str) -> Op
     }))
 }
 
-/// A client's body, edited. An error only cancels the call at the member, so it is kept in `refusal` for the client.
+/// Applies an edit to a request body. An error only cancels the call at the member, so it is saved in `refusal` for the
+/// client.
 pub(super) fn request(
     body: hyper::body::Incoming,
     edit: Option<Edit>,
@@ -47,7 +49,7 @@ pub(super) fn request(
     Body::new(edited(Body::new(body), edit).map_err(move |status| refusal.get_or_init(|| status).clone()))
 }
 
-/// A member's body, edited. An error becomes the status of the call.
+/// Applies an edit to a response body. An error becomes the status of the call.
 pub(super) fn response(body: Body, edit: Option<Edit>) -> Body {
     if edit.is_none() || http_body::Body::is_end_stream(&body) {
         return body;
@@ -60,7 +62,7 @@ pub(super) fn response(body: Body, edit: Option<Edit>) -> Body {
     })))
 }
 
-/// The body with each message edited; trailers pass unchanged.
+/// Returns the body with each message edited; trailers pass unchanged.
 fn edited(body: Body, edit: Option<Edit>) -> Body {
     // An error is headers alone, and must stay so.
     if http_body::Body::is_end_stream(&body) {

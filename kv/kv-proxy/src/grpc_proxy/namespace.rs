@@ -20,7 +20,7 @@ impl Namespace {
         (!prefix.is_empty()).then(|| Self { prefix: prefix.to_owned().into() })
     }
 
-    /// The edits of a method's requests and responses.
+    /// Returns the edits of a method's requests and responses.
     pub(super) fn edits(&self, path: &str) -> (Option<Edit>, Option<Edit>) {
         match path.rsplit('.').next().unwrap_or(path) {
             "KV/Range" => (
@@ -70,7 +70,7 @@ impl Namespace {
         [&self.prefix, key].concat().into()
     }
 
-    /// An empty key stays empty, for the member to reject.
+    /// Adds the prefix to a key. An empty key stays empty, so that the member rejects it.
     fn add(&self, key: &mut Bytes) {
         if !key.is_empty() {
             *key = self.prefixed(key);
@@ -137,7 +137,7 @@ impl Namespace {
         );
     }
 
-    /// Leases are shared, so one may hold keys of other namespaces.
+    /// Strips the prefix from a lease's keys. Leases are shared, so a lease may also hold keys of other namespaces.
     fn strip_lease(&self, lease: &mut pb::LeaseTimeToLiveResponse) {
         lease.keys.retain(|key| key.starts_with(&self.prefix));
         lease.keys.iter_mut().for_each(|key| self.strip(key));

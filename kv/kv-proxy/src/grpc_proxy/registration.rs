@@ -1,4 +1,5 @@
-//! Proxies in place of members: clients that refresh their endpoints from `member list` must not bypass the proxy.
+//! Advertises proxies instead of members, so that clients that refresh their endpoints from `member list` do not bypass
+//! the proxy.
 //!
 //! With `--resolver-prefix` each proxy keeps a leased key in the format of etcd's gRPC resolver, and lists all others.
 
@@ -27,7 +28,7 @@ pub(super) struct Registration {
 struct Endpoint {
     op: u8,
     addr: String,
-    /// [`Metadata`], as JSON inside the JSON.
+    /// The [`Metadata`], encoded as a nested JSON string.
     metadata: String,
 }
 
@@ -37,7 +38,7 @@ struct Metadata {
 }
 
 impl Registration {
-    /// `None` if clients are to see the real members.
+    /// Creates the registration, or returns `None` if clients should see the real members.
     pub(super) fn new(args: &Args, members: &Arc<Members>) -> Result<Option<Self>, ProxyError> {
         let prefix = (!args.resolver_prefix.is_empty())
             .then(|| format!("{}{}/", args.namespace, args.resolver_prefix));
@@ -81,7 +82,7 @@ impl Registration {
         Err(lease.lost().await.into())
     }
 
-    /// The edit that puts the proxies into a list of members.
+    /// Returns the edit that puts the proxies into a list of members.
     pub(super) async fn member_list(&self) -> Result<Edit, Status> {
         let endpoints = match &self.prefix {
             None => vec![self.own.clone()],

@@ -13,7 +13,7 @@ use kv_server::ServerError;
 use rand::seq::SliceRandom as _;
 use serde::{Deserialize, Serialize};
 
-/// Between refreshes while some member has not published its client URLs.
+/// The interval between refreshes while any member has not published its client URLs.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) struct Members {
@@ -33,7 +33,7 @@ struct Known {
 }
 
 impl Members {
-    /// From the data directory, else from the flags.
+    /// Loads the members from the data directory, or else from the flags.
     pub(super) async fn load(config: &Config, client: kv_client::Config) -> Result<Self, ServerError> {
         let file = proxy_file(config);
         let failed = |source| ServerError::DataDir { path: file.clone(), source };

@@ -46,7 +46,7 @@ fn now() -> Duration {
     turmoil::sim_elapsed().unwrap_or_default()
 }
 
-/// One frame each way on a connection of its own.
+/// Sends one frame on a new connection and reads one frame in reply.
 async fn send_request(to: u64, kind: u8, payload: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect((host(to), PORT))
         .await
@@ -138,7 +138,7 @@ async fn install(node: &Node, mut payload: Bytes) -> Result<Bytes, String> {
     node.install_image(head, collected).await
 }
 
-/// How much of what was meant to happen did.
+/// The counts of planned events that actually happened.
 #[derive(Debug, Default, Clone, Copy)]
 struct Counts {
     crashes: u64,
@@ -147,7 +147,7 @@ struct Counts {
     left: u64,
 }
 
-/// What outlives members' power.
+/// The data that survives a member's power loss.
 #[derive(Clone, Default)]
 struct Stored {
     disk: SimDisk,
@@ -224,7 +224,7 @@ fn options() -> Options {
     }
 }
 
-/// One life of a member: until its power goes.
+/// Runs a member until it loses power.
 async fn live(world: Arc<World>, id: u64) -> Result<(), Box<dyn std::error::Error>> {
     let Stored { disk, store } = world.stored[&id].clone();
     let wal = Wal::open(Arc::new(disk), kv_wal::Options { segment_bytes: 16 << 10 })?;
@@ -310,7 +310,7 @@ struct Chaos<'s> {
     world: Arc<World>,
     rng: Rng,
     down: BTreeSet<u64>,
-    /// Who may be asked to join, and to leave.
+    /// The members that may be added to and removed from the cluster.
     spares: Vec<u64>,
     members: BTreeSet<u64>,
 }
@@ -423,7 +423,7 @@ impl Chaos<'_> {
         }
     }
 
-    /// The power of all goes at the same moment; they come back one after the other, this one first.
+    /// Cuts all members' power at once, then restarts them one by one, beginning with `first`.
     fn cut_all(&mut self, first: u64) {
         for id in self.all().into_iter().filter(|id| !self.down.contains(id)).collect::<Vec<_>>() {
             self.crash(id);
@@ -435,7 +435,7 @@ impl Chaos<'_> {
         }
     }
 
-    /// Everything repaired; a view that all members agree on.
+    /// Repairs all faults, and returns a view that all members agree on.
     fn settle(&mut self) -> Result<View, String> {
         self.heal();
         self.world.syncs.lock().expect("no panics inside").clear();
@@ -483,7 +483,7 @@ impl Chaos<'_> {
     }
 }
 
-/// Runs one seed; how many answers were checked, and what happened.
+/// Runs one seed. Returns the number of checked responses and the event counts.
 fn run_seed(seed: u64) -> Result<(usize, Counts), String> {
     let mut chaos = Chaos::new(seed);
     chaos.pass(Duration::from_millis(1500))?;
@@ -499,11 +499,12 @@ fn run_seed(seed: u64) -> Result<(usize, Counts), String> {
     Ok((records.len(), counts))
 }
 
-/// These run first: each adds and removes members, which few seeds do, and together they have every kind of fault.
+/// The seeds that run first. Each adds and removes members, which few seeds do, and together they cover every kind of
+/// fault.
 const VARIED_SEEDS: [u64; 7] = [4, 5, 6, 35, 48, 53, 54];
 
-/// Every fourth seed, so that four tests share the machine. By default it stops once a crash, a snapshot transfer and
-/// the removal of a member have been checked.
+/// Runs every fourth seed, so that four tests share the work. By default, stops once a crash, a snapshot transfer and a
+/// member removal have been checked.
 fn run_seeds(first: u64) {
     let from_env = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let requested =

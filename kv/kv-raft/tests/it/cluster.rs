@@ -24,7 +24,7 @@ use tokio::task::AbortHandle;
 
 use crate::history::Writes;
 
-/// A small generator of its own, so that a seed means the same everywhere.
+/// A small random number generator, so that a seed gives the same sequence everywhere.
 #[derive(Clone)]
 pub(crate) struct Rng {
     state: u64,
@@ -50,9 +50,9 @@ struct Network {
     cut: BTreeSet<(u64, u64)>,
     /// Pairs (from, to) whose calls are dropped, while answers pass.
     firewall: BTreeSet<(u64, u64)>,
-    /// Lost messages in a thousand.
+    /// The number of lost messages per thousand.
     loss: u64,
-    /// What each message takes at least.
+    /// The minimum latency of a message.
     latency: Duration,
     votes: Votes,
 }
@@ -92,7 +92,7 @@ struct Wire {
 }
 
 impl Wire {
-    /// One way of a message: its delay, or nothing when it is lost.
+    /// Returns a message's one-way delay, or `None` if the message is lost.
     fn pass(&self, from: u64, to: u64) -> Option<Duration> {
         let mut network = self.network.lock().expect("no panics inside");
         let lost = network.loss;
@@ -167,7 +167,7 @@ impl Transport for Wire {
     }
 }
 
-/// What of a member survives it.
+/// The data that survives a member's crash.
 #[derive(Clone, Default)]
 struct Stored {
     disk: SimDisk,
@@ -176,7 +176,7 @@ struct Stored {
     sync_micros: Arc<AtomicU64>,
 }
 
-/// The cluster, and the hand that breaks it.
+/// A simulated cluster with methods that inject faults.
 pub(crate) struct Cluster {
     network: Arc<Mutex<Network>>,
     stored: BTreeMap<u64, Stored>,
@@ -224,12 +224,12 @@ impl Cluster {
         node.bootstrap(self.peers()).await.expect("bootstraps");
     }
 
-    /// The power of a member goes.
+    /// Cuts a member's power.
     pub(crate) async fn crash(&mut self, id: u64) {
         self.crash_all(&[id]).await;
     }
 
-    /// The power of these members goes at the same moment.
+    /// Cuts the power of these members at the same moment.
     pub(crate) async fn crash_all(&mut self, ids: &[u64]) {
         let mut gone = Vec::new();
         for id in ids {
@@ -250,7 +250,7 @@ impl Cluster {
         self.stored[&id].sync_micros.store(sync.as_micros() as u64, Ordering::Relaxed);
     }
 
-    /// A member's process ends: unlike a machine without power, it closes its connections.
+    /// Ends a member's process. Unlike a power loss, this closes its connections.
     pub(crate) async fn kill(&mut self, id: u64) {
         self.crash(id).await;
         for node in self.nodes() {
@@ -258,19 +258,19 @@ impl Cluster {
         }
     }
 
-    /// What is wrong with the votes that were given so far.
+    /// Describes any violation of the voting rules so far.
     pub(crate) fn broken_votes(&self) -> Option<String> {
         self.network.lock().expect("no panics inside").votes.broken.clone()
     }
 
-    /// The vote a member has on its disk.
+    /// Returns the vote a member has on its disk.
     pub(crate) fn stored_vote(&self, id: u64) -> Option<Bytes> {
         let disk = self.stored[&id].disk.copy();
         let wal = Wal::open(Arc::new(disk), kv_wal::Options { segment_bytes: 32 << 10 }).expect("whole");
         wal.slots().get(0).cloned()
     }
 
-    /// A planted bug: the member's vote was never written since then.
+    /// Plants a bug by resetting the member's stored vote to `before`.
     pub(crate) fn forget_vote(&self, id: u64, before: Bytes) {
         let disk = self.stored[&id].disk.clone();
         let mut wal = Wal::open(Arc::new(disk), kv_wal::Options { segment_bytes: 32 << 10 }).expect("whole");
@@ -294,7 +294,7 @@ impl Cluster {
         leaders.max_by_key(|node| node.status().term)
     }
 
-    /// From now on nothing passes between these and the rest; `one_way` lets the rest still speak to them.
+    /// Partitions these members from the rest. With `one_way`, the rest can still send to them.
     pub(crate) fn isolate(&self, ids: &[u64], one_way: bool) {
         let mut network = self.network.lock().expect("no panics inside");
         for a in self.stored.keys().filter(|id| ids.contains(id)) {
@@ -319,7 +319,7 @@ impl Cluster {
         network.latency = Duration::ZERO;
     }
 
-    /// From now on a call and its answer take this long together.
+    /// Sets the round-trip time of calls.
     pub(crate) fn delay(&self, round_trip: Duration) {
         self.network.lock().expect("no panics inside").latency = round_trip / 2;
     }
@@ -329,7 +329,7 @@ impl Cluster {
     }
 }
 
-/// The history that a state holds.
+/// Returns the history that a state holds.
 pub(crate) fn written(last: &View) -> Result<Writes, String> {
     let (changes, _) = last.changes(2, usize::MAX).map_err(|error| error.to_string())?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

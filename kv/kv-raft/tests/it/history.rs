@@ -14,7 +14,7 @@ pub(crate) enum Observation {
 
 #[derive(Debug, Clone)]
 pub(crate) struct Record {
-    /// On one clock for all clients.
+    /// The operation's start time, on a clock that all clients share.
     pub(crate) began: Duration,
     pub(crate) ended: Duration,
     pub(crate) revision: i64,
@@ -24,7 +24,7 @@ pub(crate) struct Record {
 /// Values by key and revision.
 pub(crate) type Writes = BTreeMap<String, BTreeMap<i64, String>>;
 
-/// Says what is wrong, if something is. `writes` is the history that the store ended with.
+/// Checks that the records are linearizable. `writes` is the store's final history.
 pub(crate) fn check(records: &[Record], writes: &Writes) -> Result<(), String> {
     let nothing = BTreeMap::new();
     for record in records {

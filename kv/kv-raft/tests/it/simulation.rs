@@ -116,7 +116,7 @@ fn clients(
     clients
 }
 
-/// All members up and connected; returns a view that all members agree on.
+/// Starts and reconnects all members, and returns a view that they agree on.
 async fn settle(cluster: &mut Cluster, size: u64) -> Result<View, String> {
     cluster.heal();
     for id in 1..=size {
@@ -232,8 +232,8 @@ pub(crate) async fn ready(cluster: &Cluster) -> Node {
     }
 }
 
-/// With etcd, who hears nothing of a leader waits for one election at least and two at most. Here it is one
-/// and a half; more is for two that stand at once.
+/// etcd's followers wait one to two election timeouts for a silent leader. Ours wait at most one and a half, and the
+/// test allows more for a split vote.
 #[test]
 fn a_lost_leader_is_replaced_sooner_than_etcds() {
     let mut took = Vec::new();
@@ -352,7 +352,7 @@ fn a_planted_read_without_quorum_is_noticed() {
 
 type Vote = openraft::alias::VoteOf<TypeConfig>;
 
-/// Whether a member gives its vote when asked by a call of our own.
+/// Sends a member a vote request, and returns whether the vote is granted.
 async fn gives_vote(cluster: &Cluster, member: u64, term: u64, candidate: u64) -> bool {
     let node = cluster.nodes().into_iter().find(|node| node.id() == member).expect("up");
     let send_request = async |term: u64, last_log_id| {

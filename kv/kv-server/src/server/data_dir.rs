@@ -1,4 +1,4 @@
-//! The data directory: made, locked, and refused when what lies there is not ours to open.
+//! Creates and locks the data directory, and rejects a directory with foreign data.
 
 use std::{
     fs::{self, DirBuilder, File, Permissions},
@@ -14,7 +14,7 @@ use super::ServerError;
 
 const PRIVATE: u32 = 0o700;
 
-/// Makes the data directory, locks it, and checks that its format is one we know. Answers the lock.
+/// Creates and locks the data directory, and checks that its format is supported. Returns the lock.
 pub(super) fn prepare(data_dir: &Path, member_dir: &Path) -> Result<File, ServerError> {
     let failed = |source| ServerError::DataDir { path: data_dir.into(), source };
     let format = member_dir.join("format");
@@ -58,7 +58,7 @@ pub(super) fn prepare(data_dir: &Path, member_dir: &Path) -> Result<File, Server
     Ok(lock)
 }
 
-/// Whether an etcd keeps its data there: a database below `snap`, or a log whose files have two numbers.
+/// Returns whether the directory holds etcd's data: a database in `snap`, or log files with two numbers in their names.
 fn is_etcds(member_dir: &Path) -> bool {
     let has_its_log = |dir: PathBuf| {
         fs::read_dir(dir).is_ok_and(|entries| {
@@ -72,7 +72,8 @@ fn is_etcds(member_dir: &Path) -> bool {
     member_dir.join("snap").join("db").exists() || has_its_log(member_dir.join("wal"))
 }
 
-/// The directory may be shared, so its mode stays; only `member` is made private.
+/// Warns if other users can access the data directory. It may be shared, so its mode is kept and only `member` is made
+/// private.
 fn warn_of_others(data_dir: &Path, mode: u32) {
     if mode & 0o077 != 0 {
         tracing::warn!(

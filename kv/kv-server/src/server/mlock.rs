@@ -12,7 +12,7 @@ use std::{
 /// How often the file is checked for growth or replacement.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs until it is cancelled.
+/// Keeps the file locked in memory until the task is cancelled.
 pub(super) async fn run(path: PathBuf) {
     let (mut seen, mut locked) = (None, None);
     loop {

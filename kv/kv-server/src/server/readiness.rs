@@ -1,5 +1,5 @@
-//! Reporting readiness: by the log lines that programs which start an etcd wait for, and to
-//! systemd by `READY=1`, which units of the type `notify` wait for.
+//! Reports readiness with the log lines that etcd's launchers wait for, and with `READY=1` for systemd's `notify`
+//! units.
 
 use std::{
     ffi::OsStr,
@@ -23,7 +23,8 @@ use super::Core;
 
 const READY: &[u8] = b"READY=1\n";
 const RETRY_DELAY: Duration = Duration::from_millis(10);
-/// A member that cannot write, as on a full disk, still serves reads.
+/// How long readiness waits for the client URLs to be published. A member that cannot write, as on a full disk, still
+/// serves reads.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Waits until this member has caught up and the cluster lists its client URLs, and reports that it is ready.
@@ -45,7 +46,8 @@ pub(super) async fn report(core: Arc<Core>) {
     notify_ready();
 }
 
-/// A rolling restart stops the next member as soon as this one is ready. One with a full disk cannot catch up, but must run.
+/// Waits until this member has caught up, because a rolling restart stops the next member once this one is ready. A
+/// member with a full disk is exempt: it cannot catch up, but must run.
 async fn catch_up(core: &Core) {
     let node = &core.node;
     while !(node.has_leader() && (node.is_disk_full() || node.linearizable().await.is_ok())) {
@@ -63,7 +65,7 @@ pub fn notify_ready() {
     }
 }
 
-/// The address is one of sd_notify(3): a path, `@` and an abstract name, or `vsock:CID:PORT`.
+/// Sends the notification to an sd_notify(3) address: a path, `@` and an abstract name, or `vsock:CID:PORT`.
 fn notify(address: &OsStr) -> io::Result<()> {
     if let Some((kinds, to)) = address.to_str().and_then(vsock) {
         let send = |kind| {
@@ -80,7 +82,7 @@ fn notify(address: &OsStr) -> io::Result<()> {
     UnixDatagram::unbound()?.send_to_addr(READY, &to).map(drop)
 }
 
-/// The types of socket to try, and the address.
+/// Parses a vsock address, and returns it with the socket types to try.
 fn vsock(address: &str) -> Option<(&'static [SockType], VsockAddr)> {
     let (scheme, rest) = address.split_once(':')?;
     let kinds: &[SockType] = match scheme {

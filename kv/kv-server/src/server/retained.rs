@@ -9,7 +9,7 @@ pub(super) struct Retaining {
     pub(super) disk: Arc<dyn Disk>,
     /// The directory of `disk`.
     pub(super) dir: PathBuf,
-    /// Of all segments together, unless more are needed; 0: no limit.
+    /// The maximum number of live and purged segments together, unless the log needs more. 0 means no limit.
     pub(super) max_files: usize,
 }
 
@@ -31,7 +31,7 @@ impl Retaining {
     }
 }
 
-/// Retention is for operators: its failure must not stop the log.
+/// Logs a retention error. Retained segments are only for operators, so an error must not stop the log.
 fn warn(outcome: io::Result<()>) {
     if let Err(error) = outcome {
         tracing::warn!(%error, "could not apply --max-wals");

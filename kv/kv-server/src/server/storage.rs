@@ -10,18 +10,19 @@ use kv_wal::{Disk, RealDisk};
 
 use super::{ServerError, retained::Retaining, unsynced::Unsynced};
 
-/// What the state keeps in memory of its file at most: enough for the tree's inner pages. The kernel caches the rest.
+/// The maximum size of the state file's cache. It holds the tree's inner pages, and the kernel caches the rest.
 const CACHE_BYTES: usize = 24 << 20;
-/// An idle cluster writes about once a second, and storing that costs more than the write.
+/// The interval between stores of a nearly idle cluster. Such a cluster writes about once a second, and a store costs
+/// more than the write.
 const QUIET_INTERVAL: Duration = Duration::from_secs(5);
-/// Entries that are being applied must not be purged.
+/// The minimum number of retained log entries, which protects the entries being applied from a purge.
 const MIN_KEPT_ENTRIES: u64 = 100;
 
 fn positive<T: Default + PartialOrd>(value: Option<T>) -> Option<T> {
     value.filter(|value| *value > T::default())
 }
 
-/// Where the log is written.
+/// Returns the disk for the log, configured by the storage flags.
 pub(super) fn disk(flags: &StorageFlags, dir: &Path) -> io::Result<Arc<dyn Disk>> {
     let mut disk: Arc<dyn Disk> = Arc::new(RealDisk::new(dir)?);
     if flags.unsafe_no_fsync {
@@ -56,7 +57,7 @@ pub(super) fn open_state(dir: &Path, log: &LogStore) -> Result<(Arc<RedbStore>, 
     Ok((store, machine))
 }
 
-/// For a member with an empty log. One that has peers is refused by them.
+/// Fails if a member with an empty log has lost that log. If the member has peers, they reject it instead.
 pub(super) fn refuse_lost_log(view: &View, wal_dir: &Path) -> Result<(), ServerError> {
     if view.members().map_err(ServerError::StateContent)?.len() != 1 {
         return Ok(());

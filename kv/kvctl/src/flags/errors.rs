@@ -1,11 +1,10 @@
-//! What etcdctl says to a command line that makes no sense, and how it ends.
+//! etcdctl's messages and exit codes for invalid command lines.
 
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 
-/// Commands whose arguments clap counts, as they stand behind the program's name, and what etcdctl says of another
-/// number of them.
+/// The commands whose arguments clap counts, each with etcdctl's message for a wrong number of arguments.
 const COUNTED: [(&str, &str); 17] = [
     (" auth enable", "auth enable command does not accept any arguments"),
     (" auth disable", "auth disable command does not accept any arguments"),

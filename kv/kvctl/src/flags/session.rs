@@ -14,13 +14,13 @@ use crate::{CliError, password};
 /// How long an endpoint has to answer before the next is tried too.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// The connection, and what else commands need of the flags.
+/// The client connection and the global settings that commands need.
 pub(crate) struct Session {
     pub(crate) client: Client,
     pub(crate) config: Config,
 }
 
-/// A client that begins with a voter that is up to date. A machine that is off would take all of a command's time.
+/// Creates a client that starts at an up-to-date voter. An endpoint that is down would use up the command's timeout.
 async fn connect(mut config: Config) -> Result<Client, ConfigError> {
     let client = Client::new(config.clone())?;
     if config.endpoints.len() == 1 {
@@ -58,7 +58,7 @@ async fn first_voter(client: &Client) -> Option<usize> {
 
 impl Args {
     /// # Errors
-    /// With code 2 when the server does not let us in, as etcdctl.
+    /// Opens the session. As in etcdctl, a rejected login gives exit code 2.
     pub(crate) async fn session(&self) -> Result<Session, CliError> {
         let endpoints = self.find_endpoints().await?;
         let mut config = Config::new(endpoints.iter().map(|endpoint| endpoint.trim()));

@@ -1,5 +1,5 @@
-//! snapshot restore: makes a data directory that a kvd begins a new cluster with. It holds the snapshot as it is, and
-//! which cluster that is; kvd takes it in at its first start.
+//! `snapshot restore` creates the data directory for a new cluster. The directory holds the unchanged snapshot and a
+//! cluster description, which kvd imports at its first start.
 
 use std::{
     fs::{self, File},
@@ -58,7 +58,7 @@ pub(super) async fn restore(command: &flags::Restore) -> Result<ExitCode, CliErr
     Ok(ExitCode::SUCCESS)
 }
 
-/// The new cluster, which must have this member at these URLs.
+/// Returns the new cluster, which must have this member at these URLs.
 async fn cluster(command: &flags::Restore) -> Result<Restored, CliError> {
     let members: Vec<(&str, &str)> = command
         .initial_cluster
@@ -119,7 +119,7 @@ fn is_free(dir: &Path) -> bool {
     }
 }
 
-/// The description comes last: without it kvd refuses the directory.
+/// Writes the snapshot and then the cluster description. kvd rejects a directory without the description.
 fn write(dir: &Path, mut snapshot: impl Read, restored: &mut Restored, bump: i64) -> io::Result<()> {
     kv_offline::seed::create(dir)?;
     let (mut out, mut digest) = (File::create(Restored::snapshot(dir))?, Sha256::new());

@@ -17,17 +17,17 @@ use super::{Args, CliError};
 use crate::password;
 
 const DEFAULT: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
-/// Polls end by themselves after some minutes.
+/// The client's timeout for a long poll. The server ends polls after some minutes.
 const MAX_POLL: Duration = Duration::from_secs(3600);
 
-/// What is sent along.
+/// The body of a request.
 pub(super) enum Body {
     Nothing,
     Form(Vec<(&'static str, String)>),
     Json(Value),
 }
 
-/// An answer, whatever its status.
+/// An HTTP response with any status.
 pub(super) struct Answer {
     pub(super) status: u16,
     pub(super) headers: HeaderMap,
@@ -39,7 +39,7 @@ impl Answer {
         serde_json::from_str(&self.text).unwrap_or_default()
     }
 
-    /// The answer's JSON, if the status is one of success; else what went wrong.
+    /// Returns the response's JSON, or an error if the status is not a success.
     pub(super) fn good(&self) -> Result<Value, CliError> {
         let json = self.json();
         if (200..300).contains(&self.status) {
@@ -107,7 +107,7 @@ impl Client {
         Ok(Self { endpoints, tls, authorization, timeout: args.timeout, total: args.total_timeout })
     }
 
-    /// A client of the URLs that the members publish.
+    /// Switches the client to the URLs that the members publish.
     pub(super) async fn synced(self) -> Result<Self, CliError> {
         let members = self.call(Method::GET, "/v2/members", Body::Nothing).await;
         let members = members.map_err(|failure| CliError { code: CliError::CONNECTION, ..failure })?.json();
@@ -121,7 +121,7 @@ impl Client {
         Ok(Self { endpoints, ..self })
     }
 
-    /// Asks one member after the other until one answers.
+    /// Sends a request to each member in turn until one responds.
     pub(super) async fn call(&self, method: Method, path: &str, body: Body) -> Result<Answer, CliError> {
         let requested = self.request_any(&method, path, &body, self.timeout);
         match tokio::time::timeout(self.total, requested).await {
@@ -130,7 +130,7 @@ impl Client {
         }
     }
 
-    /// The same for an answer that may take long.
+    /// Sends a long-poll request to each member in turn until one responds.
     pub(super) async fn wait(&self, path: &str) -> Result<Answer, CliError> {
         self.request_any(&Method::GET, path, &Body::Nothing, MAX_POLL).await
     }
@@ -156,7 +156,7 @@ impl Client {
         Err(CliError::new(CliError::SERVER, format!("{text}{}", errors.collect::<String>())))
     }
 
-    /// Asks at one URL.
+    /// Sends a request to one URL.
     pub(super) async fn send_request(
         &self,
         method: &Method,
@@ -186,13 +186,13 @@ impl Client {
     }
 }
 
-/// Fields as they stand in a form or after a question mark.
+/// URL-encodes fields for a form or a query string.
 pub(super) fn form(fields: &[(&'static str, String)]) -> String {
     let fields = fields.iter().map(|(name, value)| format!("{name}={}", escaped(value, "")));
     fields.collect::<Vec<_>>().join("&")
 }
 
-/// Text as it stands in a URL; letters of `kept` stay as they are.
+/// Percent-encodes text, except for the characters in `kept`.
 pub(super) fn escaped(text: &str, kept: &str) -> String {
     let plain =
         |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) || kept.as_bytes().contains(&byte);

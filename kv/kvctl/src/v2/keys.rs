@@ -146,7 +146,7 @@ fn needed(key: Option<String>) -> Result<String, CliError> {
     key.ok_or_else(|| CliError::arguments("key required"))
 }
 
-/// Key and value; a value that is missing is read from standard input.
+/// Returns the key and value arguments. A missing value is read from standard input.
 fn pair(args: Vec<String>) -> Result<(String, String), CliError> {
     let mut args = args.into_iter();
     let key = needed(args.next())?;
@@ -161,7 +161,7 @@ fn pair(args: Vec<String>) -> Result<(String, String), CliError> {
     }
 }
 
-/// In its shortest form, since the server redirects any other.
+/// Returns a key's URL path in canonical form, since the server redirects any other form.
 fn path(key: &str) -> String {
     let mut parts = Vec::new();
     for part in key.split('/') {
@@ -174,7 +174,7 @@ fn path(key: &str) -> String {
     format!("/v2/keys/{}", escaped(&parts.join("/"), "/"))
 }
 
-/// What a write is to do, as fields of its form.
+/// The form fields of a request.
 #[derive(Default)]
 struct Fields {
     pairs: Vec<(&'static str, String)>,
@@ -317,7 +317,7 @@ async fn remove(client: &Client, format: Format, key: &str, fields: Fields) -> O
     print_change(format, &answer, is_dir)
 }
 
-/// Changes, one after the other. Those of directories themselves are left out.
+/// A sequence of changes to keys. Changes to directories themselves are skipped.
 struct Watch<'c> {
     client: &'c Client,
     path: String,
@@ -353,7 +353,7 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// Prints a change; in simple form nothing of a directory.
+/// Prints a change. The simple format prints nothing for a directory.
 fn print_change(format: Format, answer: &Answer, is_dir: bool) -> Outcome {
     let json = answer.good()?;
     if !is_dir || format != Format::Simple {

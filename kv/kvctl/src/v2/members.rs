@@ -1,4 +1,4 @@
-//! Members of the cluster, and how they are.
+//! The v2 commands for cluster membership and health.
 
 use std::{io::Write as _, time::Duration};
 
@@ -105,7 +105,7 @@ pub(super) async fn perform(client: &Client, command: Command) -> Outcome {
     }
 }
 
-/// Asks each member how it is.
+/// Checks the health of each member.
 pub(super) async fn health(client: &Client, forever: bool) -> Outcome {
     let members = match all(client).await {
         Ok(members) => members,

@@ -1,4 +1,4 @@
-//! Users and roles of the first API.
+//! The v2 commands for users and roles.
 
 use clap::{Args, Subcommand};
 use http::Method;

@@ -11,16 +11,16 @@ use flate2::{Compression, write::GzEncoder};
 use jiff::{SignedDuration, Timestamp, civil::DateTime, tz::TimeZone};
 use serde_json::{Map, Value};
 
-/// In the name of an old file: `etcd-2026-01-31T12-00-00.000.log`.
+/// The timestamp format in a rotated file's name, such as `etcd-2026-01-31T12-00-00.000.log`.
 const STAMP: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 
-/// When a new file is begun, and what becomes of the old ones.
+/// The settings for rotating a log file and retaining old files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Rotation {
     pub(super) bytes: u64,
-    /// 0: no limit.
+    /// The maximum number of rotated files. 0 means no limit.
     backups: usize,
-    /// 0: no limit.
+    /// The maximum age of rotated files in days. 0 means no limit.
     days: u64,
     local_time: bool,
     compress: bool,
@@ -46,7 +46,7 @@ impl Rotation {
         Ok(Self { bytes: if rotation.bytes == 0 { 100 << 20 } else { rotation.bytes }, ..rotation })
     }
 
-    /// Renames a full log. Compressing takes seconds, so a thread of its own sees to the old files.
+    /// Renames a full log file. A separate thread processes the old files, because compression takes seconds.
     pub(super) fn set_aside(self, path: &Path) -> io::Result<()> {
         let (stem, ending) = name_parts(path);
         let stamp = self.now().strftime(STAMP);
@@ -90,7 +90,7 @@ impl Rotation {
     }
 }
 
-/// What stands before and after the stamp in the name of an old file.
+/// Returns the parts of a rotated file's name before and after the timestamp.
 fn name_parts(path: &Path) -> (String, String) {
     let stem = path.file_stem().unwrap_or_default().display();
     (format!("{stem}-"), path.extension().map(|ending| format!(".{}", ending.display())).unwrap_or_default())

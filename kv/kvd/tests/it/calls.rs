@@ -27,7 +27,7 @@ use crate::{
 
 const CALLS: &str = include_str!("calls.txt");
 
-/// Messages by their descriptors.
+/// A codec for messages that are known only by their descriptors.
 #[derive(Clone)]
 struct Dynamic {
     descriptor: MessageDescriptor,
@@ -202,7 +202,7 @@ fn message(descriptor: &MessageDescriptor, text: &str) -> DynamicMessage {
     DynamicMessage::deserialize(descriptor.clone(), value).expect("a message of the method")
 }
 
-/// A reply as JSON, without what is of this cluster alone.
+/// Formats a reply as JSON, without values that are specific to this cluster.
 fn show(message: &DynamicMessage, layout: &Layout) -> String {
     let options = SerializeOptions::new().use_proto_field_name(true);
     let mut value = message.serialize_with_options(serde_json::value::Serializer, &options).expect("JSON");
@@ -235,7 +235,7 @@ fn sorted(value: Value) -> Value {
     }
 }
 
-/// Rewrites every text that stands for bytes.
+/// Rewrites every JSON string that represents a bytes field.
 fn bytes(value: &mut Value, descriptor: &MessageDescriptor, rewrite: &dyn Fn(&str) -> String) {
     let Value::Object(fields) = value else { return };
     for (name, value) in fields {

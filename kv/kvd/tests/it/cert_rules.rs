@@ -1,5 +1,5 @@
-//! What a worker's certificate may do in the store, by the rules that rmachine's clusters have: asked by etcdctl, by
-//! JSON, and at the members' port.
+//! Tests a worker certificate's access under the rules of rmachine's clusters, through etcdctl, the JSON gateway and
+//! the peer port.
 
 mod applications;
 
@@ -33,7 +33,7 @@ impl Identity {
         Self { ca: authority.dir().join("ca.pem"), cert, key }
     }
 
-    /// Runs etcdctl: what it said if it did it, else why it did not.
+    /// Runs etcdctl, and returns its output or its error message.
     fn etcdctl(&self, endpoint: &str, command: &str, input: &str) -> Result<String, String> {
         use std::io::Write as _;
         let mut child = Command::new("timeout")
@@ -65,12 +65,12 @@ impl Identity {
     }
 }
 
-/// A member with TLS everywhere and these rules; a worker, and a manager.
+/// Starts a member with TLS on all ports and the rules. Also returns a worker's and a manager's identity.
 fn start(dir: &Path) -> (Member, Layout, Identity, Identity) {
     start_trusting(dir, "")
 }
 
-/// The same with further CAs, in PEM.
+/// Starts a member with TLS and the rules that also trusts the PEM-encoded CAs in `others`.
 fn start_trusting(dir: &Path, others: &str) -> (Member, Layout, Identity, Identity) {
     let authority = Authority::new(dir, "ca");
     let own = std::fs::read_to_string(dir.join("ca.pem")).expect("read");
@@ -103,7 +103,7 @@ const SECRETS: &str = "may not read `/_rmachine/secrets/*`";
 const SECRETS_TOO: &str = "may not write `/_rmachine/secrets/*`";
 const CLUSTER: &str = "may not administer the cluster";
 
-/// Command, what it reads, and the rule that refuses it; none: it is allowed.
+/// Each case's command, its standard input, and the rule that denies it. An empty rule means that it is allowed.
 const TABLE: &[(&str, &str, &str)] = &[
     // What units and users do on any machine.
     ("put /services/web/1 up", "", ""),

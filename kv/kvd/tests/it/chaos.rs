@@ -1,7 +1,7 @@
 //! Real processes in real networks, in trouble: kill -9, SIGSTOP, partitions both ways and one way, a member replaced, a
 //! rolling restart. Clients record what they see; afterwards the whole history is checked.
 //!
-//! `KV_CHAOS_SECS=n` goes on making random trouble for that long after the fixed story.
+//! `KV_CHAOS_SECS=n` injects random faults for that many seconds after the fixed scenario.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,7 +23,7 @@ use crate::{
 };
 
 const KEYS: &str = "chaos/";
-/// For what takes a second or two on a machine with nothing else to do.
+/// The timeout for steps that take a second or two on an idle machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Process {
@@ -65,7 +65,7 @@ impl Drop for Process {
     }
 }
 
-/// The cluster, and what was seen of it.
+/// The cluster under test, and its clients' observations.
 struct Chaos {
     network: Network,
     dir: tempfile::TempDir,
@@ -169,7 +169,7 @@ impl Chaos {
         }
     }
 
-    /// Waits until every member answers reads of its own.
+    /// Waits until every member serves reads.
     async fn healthy(&self) {
         for at in self.all() {
             let client = self.client(&[at], Duration::from_secs(3));
@@ -181,7 +181,7 @@ impl Chaos {
         }
     }
 
-    /// Everything a story of trouble needs once.
+    /// Injects each kind of fault once.
     async fn story(&mut self) {
         let pause = |millis| sleep(Duration::from_millis(millis));
         pause(1000).await;
@@ -292,7 +292,7 @@ fn revision(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |pair| pair.mod_revision)
 }
 
-/// What a watcher received all along must be the history: all of it, in order, once, each with what was before.
+/// Checks that a watcher received the whole history, in order and once, with each event's previous value.
 fn check_watch(reported: &[Event], history: &[Event]) -> Result<(), String> {
     let mut before: BTreeMap<Vec<u8>, (i64, Vec<u8>)> = BTreeMap::new();
     for event in reported {

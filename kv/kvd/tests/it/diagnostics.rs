@@ -13,7 +13,7 @@ use crate::{
     sandbox::block_on,
 };
 
-/// An address that takes gRPC calls on one connection, and each call's path and body.
+/// Starts a fake collector for one gRPC connection. Returns its address and a channel with each call's path and body.
 fn collector() -> (String, mpsc::Receiver<String>) {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let (address, (sender, calls)) = (listener.local_addr().expect("bound").to_string(), mpsc::channel());

@@ -1,4 +1,4 @@
-//! File systems of a test's own, in image files: to lose what was not synced, or to be full.
+//! Private file systems in image files, with which tests lose unsynced data or fill a disk.
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,7 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// None when no loop device can be mounted here.
+    /// Creates and mounts a disk, or returns `None` if loop devices are unavailable.
     pub(crate) fn new(dir: &Path, name: &str, bytes: u64) -> Option<Self> {
         let disk = Self { images: dir.join(format!("{name}.images")), generation: 0, at: dir.join(name) };
         std::fs::create_dir(&disk.images).expect("made");
@@ -29,12 +29,12 @@ impl Disk {
         self.images.join(self.generation.to_string())
     }
 
-    /// Nothing but syncs may write to the image, so the journal's own clock hardly ticks.
+    /// Mounts the image with a long journal commit interval, so that only syncs write to it.
     fn mount(&self) -> bool {
         run("mount", &["-o", "loop,commit=300", &self.image().to_string_lossy(), &self.at.to_string_lossy()])
     }
 
-    /// A copy of the image as it is now.
+    /// Copies the image in its current state.
     pub(crate) fn copy(&mut self) {
         let old = self.image();
         self.generation += 1;
@@ -42,7 +42,7 @@ impl Disk {
         assert!(run("cp", &["--sparse=always", &from, &to.to_string_lossy()]), "the image is copied");
     }
 
-    /// Goes on with the copy.
+    /// Replaces the image with its copy.
     pub(crate) fn replace(&self) {
         assert!(run("umount", &[&self.at.to_string_lossy()]), "the old file system is left");
         std::fs::remove_file(self.images.join((self.generation - 1).to_string()))

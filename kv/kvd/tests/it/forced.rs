@@ -1,4 +1,4 @@
-//! `--force-new-cluster`: what is left of a cluster goes on alone, and grows again.
+//! Tests `--force-new-cluster`: a surviving member continues alone, and the cluster grows again.
 
 use std::time::Duration;
 
@@ -82,7 +82,7 @@ fn a_member_that_joins_a_restored_cluster_gets_what_the_snapshot_held() {
     assert_eq!(text(&second.client, &["get", "k", "--consistency=s"]), "k\nv\n");
 }
 
-/// The revision went from 2 to 1002, the key is as it was, and a watch from before must list again.
+/// Asserts that the revision rose from 2 to 1002, the key is unchanged, and an earlier watch must list again.
 fn assert_bumped(member: &Member) {
     serves(&member.client);
     let pair = text(&member.client, &["get", "k", "-w", "fields"]);

@@ -1,4 +1,4 @@
-//! A disk that is full: reads go on, writes are refused, and when there is room again they go on too.
+//! Tests a full disk: reads continue, and writes are rejected until there is room again.
 
 use std::{path::Path, time::Duration};
 
@@ -64,7 +64,7 @@ fn mount_small(at: &Path, size: &str) {
     assert!(run("mount", &["-t", "tmpfs", "-o", &format!("size={size}"), "none", &at.to_string_lossy()]));
 }
 
-/// Takes the last byte, as another program would. Answers how many there were.
+/// Fills the disk as another program would, and returns the number of bytes that were free.
 fn fill(disk: &Path) -> u64 {
     let mut rest = std::fs::File::options().create(true).append(true).open(disk.join("rest")).expect("made");
     let before = rest.metadata().expect("open").len();

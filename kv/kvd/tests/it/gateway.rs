@@ -1,4 +1,4 @@
-//! The JSON gateway beyond one message a request: streams, WebSockets and headers. And which calls need no token.
+//! Tests the JSON gateway's streams, WebSockets and headers, and which calls need no token.
 
 use std::{
     io::{BufRead as _, BufReader, Read as _, Write as _},
@@ -14,7 +14,7 @@ use crate::{
 
 const WATCH: &str = r#"{"create_request":{"key":"YQ=="}}"#;
 
-/// Sends a request's head and what follows it; answers the connection after the response's head, and that head.
+/// Sends a request and reads the response's headers. Returns the connection and these headers.
 fn open(member: &Member, request: &str, headers: &str, body: &str) -> (BufReader<TcpStream>, String) {
     let address = member.client.trim_start_matches("http://");
     let mut stream = TcpStream::connect(address).expect("it listens");
@@ -38,7 +38,7 @@ fn websocket(member: &Member, headers: &str) -> (BufReader<TcpStream>, String) {
     open(member, "GET /v3/watch", &format!("{handshake}{headers}"), "")
 }
 
-/// Sends a short frame, and answers the first byte and the text of the next that comes.
+/// Sends a short frame, and returns the first byte and the text of the next received frame.
 fn exchange(socket: &mut BufReader<TcpStream>, first: u8, text: &str) -> (u8, String) {
     let mask = [1, 2, 3, 4];
     let masked = text.bytes().zip(mask.iter().cycle()).map(|(byte, mask)| byte ^ mask);

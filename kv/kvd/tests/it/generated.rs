@@ -163,7 +163,7 @@ fn a_member_survives_any_request_to_its_gateway() {
     serves(&member.client);
 }
 
-/// Panics where a key ends in `!`.
+/// A backend that panics on keys that end in `!`.
 struct Faulty;
 
 impl Backend for Faulty {

@@ -8,18 +8,18 @@ use std::path::{Path, PathBuf};
 
 use crate::process::{KVD, Layout, has};
 
-/// What a script answered, line by line.
+/// One line of a script and its output.
 pub(crate) struct Block {
     pub(crate) line: String,
     pub(crate) answer: String,
 }
 
-/// The lines of a script that do something.
+/// Returns the lines of a script that do something.
 pub(crate) fn lines(script: &str) -> impl Iterator<Item = &str> {
     script.lines().map(str::trim_end).filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
 
-/// A line without the mark that says that it is not compared.
+/// Strips the marker that excludes a line from the comparison.
 pub(crate) fn command(line: &str) -> &str {
     line.strip_prefix("~ ").unwrap_or(line)
 }
@@ -28,8 +28,8 @@ fn recorded(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it").join(name)
 }
 
-/// How many lines etcd answered to each line of a script, so that a test can wait for them. Zero while answers are
-/// being recorded, and for lines that are not compared.
+/// Returns how many lines etcd answered to each line of a script, so that a test can wait for them. Zero while answers
+/// are being recorded, and for lines that are not compared.
 pub(crate) fn answer_lengths(name: &str) -> impl Iterator<Item = usize> {
     let is_recording = std::env::var_os("KV_RECORD").is_some();
     let text = if is_recording { None } else { std::fs::read_to_string(recorded(name)).ok() };
@@ -84,7 +84,7 @@ fn blocks(text: &str) -> Vec<String> {
     format!("\n{text}").split("\n$ ").skip(1).map(|block| block.trim_end().to_owned()).collect()
 }
 
-/// A table's columns are as wide as what is in them, and one member's id in sixteen has a digit less.
+/// Normalises a table's column widths, which vary because one member ID in sixteen is a digit shorter.
 fn shape(line: &str) -> String {
     if !line.starts_with("+-") && !line.starts_with("| ") {
         return line.to_owned();
@@ -93,7 +93,7 @@ fn shape(line: &str) -> String {
     line.chars().filter(|&c| std::mem::replace(&mut last, c) != c || !"- ".contains(c)).collect()
 }
 
-/// Replaces what differs between two clusters by what it is.
+/// Replaces cluster-specific values with placeholders.
 pub(crate) fn normalise(text: &str, layout: &Layout) -> String {
     let text = text.replace(&layout.client, "CLIENT").replace(&layout.peer, "PEER");
     let text = text.replace(layout.client.trim_start_matches("http://"), "CLIENT");

@@ -12,7 +12,7 @@ use test_kit::equal;
 
 use crate::process::{KVD, Layout, Member, eventually, has, serves};
 
-/// Nothing where it is not built.
+/// Returns the path of kvctl, or `None` if it is not built.
 pub(crate) fn program() -> Option<PathBuf> {
     let program = Path::new(KVD).with_file_name("kvctl");
     if !program.is_file() {
@@ -26,7 +26,7 @@ pub(crate) fn program() -> Option<PathBuf> {
 struct Kvctl {
     program: PathBuf,
     endpoint: String,
-    /// Of the API, as in ETCDCTL_API.
+    /// The API version, as in `ETCDCTL_API`.
     version: &'static str,
 }
 
@@ -37,7 +37,7 @@ impl Kvctl {
         command
     }
 
-    /// What a command prints, and its errors.
+    /// Returns what a command prints, and its errors.
     fn text(&self, args: &[&str]) -> String {
         shown(&mut self.command(args))
     }

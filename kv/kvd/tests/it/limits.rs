@@ -14,7 +14,7 @@ use crate::{
     sandbox::{self, block_on, run},
 };
 
-/// So many transactions in one another, with these operations innermost.
+/// Builds `depth` nested transactions, with these operations innermost.
 pub(crate) fn nested(depth: usize, ops: Vec<RequestOp>) -> TxnRequest {
     (1..depth).fold(TxnRequest { success: ops, ..Default::default() }, |inner, _| TxnRequest {
         success: vec![RequestOp { request: Some(Request::RequestTxn(inner)) }],
@@ -57,8 +57,8 @@ fn deep_requests_succeed_or_are_refused_on_every_member() {
     }
 }
 
-/// The archive has a v2 key of 400 levels, a transaction 49 deep that put `deep`, and one 50 deep that would put `DEEP`
-/// and ended that release at every start.
+/// The archive has a v2 key of 400 levels and two nested transactions. The transaction of depth 49 put `deep`. The
+/// transaction of depth 50 would put `DEEP`, and crashed that release at every start.
 #[test]
 fn what_an_earlier_release_accepted_opens() {
     if !has("etcdctl") {

@@ -1,4 +1,4 @@
-//! Clients with a password outlast their tokens, and restarts of the store.
+//! Tests that clients with a password survive token expiry and restarts of the store.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `/metrics` beside etcd's: the same series, and they move with the same requests.
+//! Compares `/metrics` with etcd's: the same series exist, and the same requests change them.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ const ABSENT: [&str; 13] = [
     "etcd_snap_fsync_",
     "etcd_snap_db_fsync_",
 ];
-/// These move with the load of the computer, or when it suits the program.
+/// The series that change with machine load or background work.
 const UNSTEADY: [&str; 5] = [
     "process_",
     "os_fd_used",
@@ -33,7 +33,7 @@ const UNSTEADY: [&str; 5] = [
     "etcd_debugging_mvcc_slow_",
 ];
 
-/// The sum of each series over its labels; of a histogram, its count.
+/// Returns each series' sum over its labels. For a histogram, uses its count.
 fn series(member: &Member) -> BTreeMap<String, f64> {
     let mut sums = BTreeMap::new();
     for line in curl(&member.client, "/metrics", &[]).lines().filter(|line| !line.starts_with('#')) {

@@ -8,7 +8,7 @@ use std::{
 
 use nix::sched::{CloneFlags, setns};
 
-/// The network, named by the process so that tests side by side do not meet.
+/// A test network, named after the process so that concurrent tests do not collide.
 pub(crate) struct Network {
     tag: String,
     members: usize,
@@ -22,7 +22,7 @@ fn run(command: &str) -> bool {
 }
 
 impl Network {
-    /// Makes the network, or says why a test must do without.
+    /// Creates the network. Prints the reason and returns `None` if that is not possible.
     pub(crate) fn new(members: usize) -> Option<Self> {
         let network = Self { tag: format!("kvt{}", std::process::id()), members };
         let hub = network.hub();
@@ -60,7 +60,7 @@ impl Network {
         format!("{}h", self.tag)
     }
 
-    /// The namespace of a member.
+    /// Returns the namespace of a member.
     pub(crate) fn space(&self, at: usize) -> String {
         format!("{}m{at}", self.tag)
     }
@@ -76,7 +76,7 @@ impl Network {
         assert!(done, "member {at} could not be cut off or joined again");
     }
 
-    /// Lets a member hear, but not be heard; or ends that.
+    /// Blocks or unblocks a member's outgoing traffic.
     pub(crate) fn mute(&self, at: usize, muted: bool) {
         let space = self.space(at);
         let nft = |rule: &str| {
@@ -91,7 +91,7 @@ impl Network {
         }
     }
 
-    /// From now on this thread speaks from the hub.
+    /// Moves this thread into the hub's network namespace.
     pub(crate) fn enter(&self) {
         let space = File::open(format!("/run/netns/{}", self.hub())).expect("made before");
         setns(space, CloneFlags::CLONE_NEWNET).expect("we are root");

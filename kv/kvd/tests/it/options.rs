@@ -1,4 +1,4 @@
-//! Command lines that make no sense: ours must say to them what etcd says.
+//! Tests that invalid command lines give the same messages as in etcd.
 
 use std::process::{Command, Stdio};
 
@@ -7,7 +7,7 @@ use crate::{
     process::has,
 };
 
-/// The first sentence, without where and when etcd's logger says it was said.
+/// Returns the first message, without the time and source location that etcd's logger adds.
 fn first_sentence(text: &str) -> String {
     let line =
         text.lines().find(|line| !line.starts_with("[WARNING]") && !line.contains(" I | ")).unwrap_or("");

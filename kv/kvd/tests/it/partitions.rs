@@ -28,7 +28,7 @@ fn three(program: &str, dir: &std::path::Path) -> Vec<Member> {
     members
 }
 
-/// The id of the member with this name, as `member list` prints it.
+/// Returns the id of the member with this name, as `member list` prints it.
 fn id(endpoint: &str, name: &str) -> String {
     let list = text(endpoint, &["member", "list"]);
     let line = list.lines().find(|line| line.split(", ").nth(2) == Some(name));
@@ -147,7 +147,7 @@ async fn is_left_alone(program: &str) {
     timeout(TIMEOUT, back).await.expect("two are a quorum");
 }
 
-/// Which of them leads.
+/// Returns the index of the leader in `members`.
 async fn leader_of(members: &[Member]) -> usize {
     for (at, member) in members.iter().enumerate() {
         let client = Client::new(Config::new([member.client.clone()])).expect("a URL");
@@ -163,7 +163,8 @@ fn kill_all_but(left: usize, members: &mut [Member]) {
     members.iter_mut().enumerate().filter(|(at, _)| *at != left).for_each(|(_, member)| member.kill());
 }
 
-/// A leader that is cut off may have a successor, by whom the lease ends when its owner still counts on it.
+/// Checks that a partitioned leader renews no lease. Its successor could expire the lease while the owner still relies
+/// on it.
 async fn renews_nothing_alone(program: &str) {
     let dir = tempfile::tempdir().expect("temporary directory");
     let mut members = tokio::task::block_in_place(|| three(program, dir.path()));
@@ -186,8 +187,8 @@ async fn renews_nothing_alone(program: &str) {
     assert!(!matches!(answer, Ok(Ok(Some(_)))), "{answer:?}");
 }
 
-/// A member that is cut off would keep a write until the client's time is over. Another cluster stands for the side
-/// that goes on.
+/// Checks that a client leaves a partitioned member, which would hold a write until the timeout. A second cluster
+/// represents the majority side.
 async fn is_left_for_another(program: &str) {
     let dir = tempfile::tempdir().expect("temporary directory");
     let mut members = tokio::task::block_in_place(|| three(program, dir.path()));
@@ -210,7 +211,7 @@ async fn is_left_for_another(program: &str) {
     timeout(quick, alone.reach_any()).await.expect("soon").expect("found");
 }
 
-/// Values so large that what a watch receives of them does not fit into one message.
+/// Checks watch responses that are too large for one message.
 async fn cuts_what_is_large(program: &str) {
     const LIMIT: usize = 2 << 20;
     let dir = tempfile::tempdir().expect("temporary directory");

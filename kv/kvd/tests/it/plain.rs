@@ -61,7 +61,7 @@ impl Session {
         }
     }
 
-    /// `Index=+N` is counted from where the script began.
+    /// Resolves `Index=+N` relative to the index at which the script began.
     fn absolute(&self, line: &str) -> String {
         let mut parts = line.split("Index=+");
         let mut out = parts.next().unwrap_or("").to_owned();
@@ -106,7 +106,7 @@ fn relative(index: i64, base: i64) -> String {
     if index == 0 { "none".to_owned() } else { format!("+{}", index - base) }
 }
 
-/// JSON without what differs between two clusters, fields in order.
+/// Removes cluster-specific values from JSON, and sorts its fields.
 fn steady(value: Value, base: i64) -> Value {
     match value {
         Value::Object(fields) => {
@@ -151,7 +151,7 @@ fn field(name: &str, value: Value, base: i64) -> Value {
     }
 }
 
-/// One request on a connection of its own, read to its end or until a stream falls silent.
+/// Sends one request on a new connection, and reads until the response ends or its stream falls silent.
 fn send_request(layout: &Layout, line: &str) -> Answer {
     let mut words = line.splitn(3, ' ');
     let (method, path) = (words.next().unwrap_or(""), words.next().unwrap_or("/"));

@@ -22,7 +22,7 @@ use crate::{
 const MEMBERS: usize = 3;
 const DISK_BYTES: u64 = 192 << 20;
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// So many writes at least are acknowledged between two cuts.
+/// The minimum number of acknowledged writes between two power cuts.
 const UNDER_LOAD: usize = 20;
 
 fn client(urls: impl IntoIterator<Item = String>, limit: Duration) -> Client {
@@ -51,7 +51,7 @@ async fn write(client: Client, number: usize, epoch: Instant, records: Arc<Mutex
     }
 }
 
-/// The history that a member has, up to a revision, and its hash there.
+/// Returns the history that a member has, up to a revision, and its hash there.
 async fn history(url: &str, end: i64) -> (Writes, u32) {
     let client = client([url.to_owned()], Duration::from_secs(10));
     let deadline = Instant::now() + TIMEOUT;
@@ -78,7 +78,7 @@ async fn history(url: &str, end: i64) -> (Writes, u32) {
     (writes, reply.into_inner().hash)
 }
 
-/// A small generator: which order, which pause.
+/// A small random number generator for restart orders and pauses.
 struct Rng {
     state: u64,
 }
@@ -91,7 +91,7 @@ impl Rng {
     }
 }
 
-/// Waits for so many more acknowledged writes.
+/// Waits for `more` additional acknowledged writes.
 async fn under_load(records: &Mutex<Vec<Record>>, more: usize) {
     let acknowledged = || records.lock().expect("no panics inside").len();
     let (before, began) = (acknowledged(), Instant::now());

@@ -19,7 +19,7 @@ pub(crate) struct Member {
     child: Option<Daemon>,
 }
 
-/// Where a member of a cluster will be.
+/// The addresses and data directory of a member.
 #[derive(Clone)]
 pub(crate) struct Layout {
     pub(crate) name: String,
@@ -40,7 +40,7 @@ impl Layout {
 }
 
 impl Member {
-    /// Starts `program` (kvd or etcd) there, with further flags.
+    /// Starts `program` (kvd or etcd) with this layout and additional flags.
     pub(crate) fn start(program: &str, layout: &Layout, more: &[&str]) -> Self {
         let data = layout.data.to_string_lossy().into_owned();
         let pairs = [
@@ -66,7 +66,7 @@ impl Member {
         self.child = Some(child.expect("the program starts"));
     }
 
-    /// Starts it where it must not run: answers what it said before it ended.
+    /// Returns the output of a member that is expected to fail at its start.
     pub(crate) fn error_output(&mut self) -> String {
         self.kill();
         let mut child = Daemon::spawn(Command::new(&self.program).args(&self.args)).expect("it starts");
@@ -75,13 +75,13 @@ impl Member {
         child.log()
     }
 
-    /// The text of its `/proc/PID/status`.
+    /// Reads the member's `/proc/PID/status`.
     pub(crate) fn status(&self) -> String {
         let pid = self.child.as_ref().expect("it runs").id();
         std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs")
     }
 
-    /// Starts it again with these soft and hard limits of open files.
+    /// Restarts the member with these soft and hard limits on open files.
     pub(crate) fn restart_with_files(&mut self, limits: &str) {
         self.kill();
         let mut command = Command::new("prlimit");
@@ -97,21 +97,21 @@ impl Member {
         self.child.as_mut()?.try_wait().ok()??.code()
     }
 
-    /// Sends SIGKILL and does not wait for the end: for several at the same moment.
+    /// Sends SIGKILL without waiting, so that several members can be killed at once.
     pub(crate) fn send_kill(&mut self) {
         if let Some(child) = &mut self.child {
             let _ = child.kill();
         }
     }
 
-    /// Asks it to end, and does not wait for that.
+    /// Sends SIGTERM without waiting for the exit.
     pub(crate) fn terminate(&self) {
         if let Some(child) = &self.child {
             let _ = Command::new("kill").arg(child.id().to_string()).status();
         }
     }
 
-    /// kill -9.
+    /// Kills the member with SIGKILL.
     pub(crate) fn kill(&mut self) {
         self.child = None;
     }

@@ -15,7 +15,7 @@ use crate::{
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The body, and the status after it.
+/// Runs curl, and returns the response body followed by the status.
 pub(crate) fn curl(base: &str, path: &str, more: &[&str]) -> String {
     let flags = ["-s", "--noproxy", "*", "--max-time", "30", "-w", "%{http_code}"];
     shown(Command::new("curl").args(flags).args(more).arg(format!("{base}{path}")))

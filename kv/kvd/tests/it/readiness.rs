@@ -1,4 +1,4 @@
-//! What a service manager receives.
+//! Tests the readiness notifications that a service manager receives.
 
 use std::{os::unix::net::UnixDatagram, process::Command, time::Duration};
 

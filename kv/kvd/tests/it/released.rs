@@ -1,5 +1,5 @@
-//! Data that releases stored must open whole. `tests/released/` holds it, by the commit of the release, and beside each
-//! archive what was to be read from it then. The archives never change; a later release gets a directory of its own.
+//! Tests that data written by earlier releases opens completely. `tests/released/` has a directory for each release's
+//! commit, with archives and their expected contents. The archives never change.
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
@@ -29,7 +29,7 @@ fn expected(name: &str) -> Value {
     serde_json::from_slice(&text).expect("JSON")
 }
 
-/// Unpacks an archive; answers the directory.
+/// Unpacks an archive into a temporary directory.
 fn unpack(name: &str) -> tempfile::TempDir {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (archive, to) = (file(&format!("{name}.tar.zst")), dir.path().to_string_lossy().into_owned());
@@ -37,7 +37,7 @@ fn unpack(name: &str) -> tempfile::TempDir {
     dir
 }
 
-/// Where the members were: on ports that a network namespace has for this test alone.
+/// Returns a member's original layout. Its ports are free because the test has its own network namespace.
 fn layout(name: &str, ports: [u16; 2], data: PathBuf) -> Layout {
     let [client, peer] = ports.map(|port| format!("http://127.0.0.1:{port}"));
     Layout { name: name.to_owned(), client, peer, data }
@@ -61,7 +61,7 @@ fn client(url: &str) -> Client {
     Client::new(config).expect("a plain URL")
 }
 
-/// Bytes as the expectations have them.
+/// Formats bytes as in the files of expected contents.
 fn text(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) if text.len() < 250 => text.to_owned(),
@@ -154,7 +154,7 @@ fn keys(pairs: Vec<KeyValue>) -> Value {
     seen.collect::<Map<_, _>>().into()
 }
 
-/// Everything that an expectation speaks of, as the member has it now.
+/// Reads the member's current value of everything that the expectation lists.
 async fn look(url: &str, look: &Value, wanted: &Value) -> Value {
     let client = client(url);
     let (revision, now) = pairs(&client, 0).await;
@@ -198,7 +198,7 @@ fn compare(archive: &str, found: &Value, wanted: &Value) {
     }
 }
 
-/// The store goes on where it ended, also after one more restart.
+/// Checks that the store continues from `revision`, including after another restart.
 fn goes_on(member: &mut Member, revision: i64) {
     for next in 1..=2 {
         let put = async { client(&member.client).put("/after", "the release").await.expect("written") };
@@ -297,7 +297,7 @@ fn a_cluster_opens_whole() {
     });
 }
 
-/// The token of a login, or none if it is refused.
+/// Logs in and returns the client, or `None` if the login is rejected.
 async fn log_in(url: &str, login: &str) -> Option<Client> {
     let (user, password) = login.split_once(':').expect("NAME:PASSWORD");
     let token = client(url).log_in(user, password).await.ok()?;

@@ -1,5 +1,5 @@
-//! Members whose disk was replaced. They acknowledged what they do not have any more, so they must not vote as if they were
-//! new: they refuse to run, and say how to replace them.
+//! Tests members whose disk was replaced. They have lost acknowledged writes, so they must not vote as new members.
+//! They refuse to run, and explain how to replace them.
 
 use std::{fs, time::Duration};
 
@@ -24,7 +24,7 @@ fn is_refused(member: &mut Member) {
     );
 }
 
-/// Waits until the members know of a member that it has started.
+/// Waits until the member list shows that a member has started.
 fn is_published(endpoint: &str, name: &str) {
     eventually("it is published", Duration::from_secs(30), || {
         let listed = text(endpoint, &["member", "list"]);

@@ -2,7 +2,8 @@
 
 use std::process::Command;
 
-/// Does the work in a thread that has both, as have the processes it starts. Without the rights for it the test is skipped.
+/// Runs `work` on a thread with private mount and network namespaces, which its child processes inherit. Skips the test
+/// without the necessary privileges.
 pub(crate) fn alone(work: impl FnOnce() + Send + 'static) {
     // Namespaces belong to threads.
     let thread = std::thread::spawn(move || {
@@ -15,12 +16,12 @@ pub(crate) fn alone(work: impl FnOnce() + Send + 'static) {
     }
 }
 
-/// Runs a program, and answers whether it succeeded.
+/// Runs a program and returns whether it succeeded.
 pub(crate) fn run(program: &str, args: &[&str]) -> bool {
     Command::new(program).args(args).status().is_ok_and(|status| status.success())
 }
 
-/// Runs asynchronous work on this thread, whose namespaces count.
+/// Runs a future on this thread, so that it uses this thread's namespaces.
 pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(work)

@@ -1,4 +1,4 @@
-//! Snapshots as etcd's: its tools read them, and a new cluster of either kind begins with them.
+//! Tests that etcd's tools read our snapshots, and that both kvd and etcd bootstrap from them.
 
 use crate::process::{KVD, Layout, Member, etcdctl, has, serves};
 

@@ -1,4 +1,4 @@
-//! Clients that ask much before they read, and what /metrics reports clients.
+//! Tests clients that send many requests before reading, and the client metrics in /metrics.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -21,7 +21,7 @@ use crate::{
 
 const COMMANDS: &str = include_str!("commands.txt");
 
-/// A command that hangs is an answer too, and must not hold up the rest.
+/// The timeout of a command. A hang counts as the command's result, and must not block the rest of the script.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A command and the files it prints to.
@@ -32,14 +32,14 @@ struct Running {
 }
 
 impl Running {
-    /// Its output so far, then its errors.
+    /// Returns the command's stdout so far, followed by its stderr.
     fn output(&self) -> String {
         let [stdout, stderr] = [&self.stdout, &self.stderr]
             .map(|file| String::from_utf8_lossy(&std::fs::read(file).expect("read")).into_owned());
         stdout + &stderr.lines().filter(|line| line.starts_with("Error")).collect::<Vec<_>>().join("\n")
     }
 
-    /// Returns when it has ended, the condition holds, or the time is over.
+    /// Waits until the command exits, the condition holds, or `limit` passes.
     fn wait(&mut self, limit: Duration, until: impl Fn(&Self) -> bool) {
         let deadline = Instant::now() + limit;
         while self.is_running() && Instant::now() < deadline && !until(self) {
@@ -200,15 +200,15 @@ fn etcdctl_of_3_5_sees_no_difference() {
     }
 }
 
-/// What concerns users and roles. Elsewhere ours has a help of its own, and its own words for a wrong command line.
+/// Selects the lines about users and roles. For other commands, kvctl has its own help and usage errors.
 fn is_about_users(line: &str) -> bool {
     let subcommands = ["auth ", "user ", "role ", "get own --user ann:wrong", "get own --user nobody:a"];
     // A reply's header counts what other lines have done.
     subcommands.iter().any(|start| line.starts_with(start)) && !line.contains("-w json")
 }
 
-/// Chooses the lines before the first watch, which are about replies in all formats. Left out is where kvctl has a help
-/// of its own, and what makes etcdctl crash.
+/// Selects the lines before the first watch, which cover replies in all formats. Omits lines for which kvctl has its
+/// own help, and lines that crash etcdctl.
 fn about_replies() -> impl Fn(&str) -> bool {
     let before = COMMANDS.split(" |||").next().unwrap_or_default();
     let (last, at) = (lines(before).count() - 1, Cell::new(0));

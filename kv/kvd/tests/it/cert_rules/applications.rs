@@ -1,4 +1,4 @@
-//! What the certificate of an application opens, over gRPC and as JSON.
+//! Tests an application certificate's access over gRPC and JSON.
 
 use std::{
     path::Path,
@@ -17,7 +17,7 @@ use crate::process::has;
 const DENIED: &str = "a certificate that is limited to the prefix `/app/` may not";
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// A CA's certificate, and the CA.
+/// Returns a CA's certificate, and the CA.
 fn authority() -> (String, Issuer<'static, KeyPair>) {
     let (mut params, key) = (CertificateParams::default(), KeyPair::generate().expect("a key"));
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
