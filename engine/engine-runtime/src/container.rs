@@ -223,7 +223,7 @@ impl Container {
         self.inner.cgroup.usage()
     }
 
-    /// All processes of the container, in the host's PID namespace.
+    /// Returns all processes of the container, in the host's PID namespace.
     pub fn pids(&self) -> Result<Vec<i32>, RuntimeError> {
         self.inner.cgroup.pids()
     }
@@ -239,7 +239,7 @@ impl Container {
         status::memory_shortages(&self.inner.spec.cgroup)
     }
 
-    /// The container's file system as it sees it, volumes included.
+    /// Returns the container's file system as it sees it, volumes included.
     pub fn root(&self) -> Result<SafeRoot, RuntimeError> {
         let path = format!("/proc/{}/root", self.inner.pid);
         let root = SafeRoot::open(Path::new(&path)).at("open", &path)?;

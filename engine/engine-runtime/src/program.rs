@@ -44,7 +44,7 @@ impl SealedProgram {
         Ok(Self { file, memory })
     }
 
-    /// A path to execute, valid in this process and at the exec of its children.
+    /// Returns a path to execute, valid in this process and at the exec of its children.
     pub(crate) fn path(&self) -> io::Result<PathBuf> {
         let memory = match self.memory.get() {
             Some(memory) => memory,

@@ -195,7 +195,7 @@ impl Runtime {
         Ok(container)
     }
 
-    /// The containers with a state directory, in no order.
+    /// Returns the containers with a state directory, in no order.
     pub fn list(&self) -> Result<Vec<String>, RuntimeError> {
         let dir = &self.config.state_dir;
         let entries = std::fs::read_dir(dir).at("list", dir)?;

@@ -55,7 +55,7 @@ pub(crate) fn hierarchy_root<'a>(dir: &'a Path, path: &str) -> Option<&'a Path> 
     dir.ancestors().nth(depth)
 }
 
-/// The directory in the unified hierarchy that the text of `/proc/PID/cgroup` names.
+/// Returns the directory in the unified hierarchy that the text of `/proc/PID/cgroup` names.
 fn listed_directory(cgroup: &Cgroup, listing: &str) -> Option<PathBuf> {
     let path = listing.lines().find_map(|line| line.strip_prefix("0::/"))?;
     Some(hierarchy_root(cgroup.v2.as_ref()?, &cgroup.path)?.join(path))

@@ -310,7 +310,7 @@ pub(crate) fn await_go(socket: &OwnedFd) -> Result<(), Failure> {
     }
 }
 
-/// Where the root is mounted while it is built.
+/// Returns where the root is mounted while it is built.
 pub(crate) fn default_mount_point(state: &Path) -> std::path::PathBuf {
     state.to_owned()
 }

@@ -104,7 +104,7 @@ impl Connection {
         }
     }
 
-    /// The next whole message. A malformed one breaks the connection.
+    /// Returns the next whole message. A malformed one breaks the connection.
     pub(crate) fn next_message(&mut self) -> Option<(Kind, Vec<u8>)> {
         let head: [u8; HEADER] = self.input.get(..HEADER)?.try_into().ok()?;
         let Ok((kind, length)) = wire::parse_header(head) else {

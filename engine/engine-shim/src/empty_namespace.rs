@@ -55,7 +55,7 @@ pub(crate) fn take_inherited(null: &OwnedFd) -> io::Result<Option<OwnedFd>> {
     Ok(Some(namespace))
 }
 
-/// Whether the root can be built without the host's tree, from [`rootfs::Sources`] and [`rootfs::Base`] alone.
+/// Returns whether the root can be built without the host's tree, from [`rootfs::Sources`] and [`rootfs::Base`] alone.
 pub(crate) fn suits(spec: &Spec, pod: Option<&PodOptions>) -> bool {
     let standard = &spec.standard_mounts;
     spec.namespaces.user.is_none()
@@ -65,7 +65,7 @@ pub(crate) fn suits(spec: &Spec, pod: Option<&PodOptions>) -> bool {
         && !pod.is_some_and(|pod| pod.sandbox)
 }
 
-/// Whether a start that failed like this may succeed from a copy of the host's namespace.
+/// Returns whether a start that failed like this may succeed from a copy of the host's namespace.
 ///
 /// A bind of `/` or `/run` can include mount namespaces that are pinned to files, such as snapd's. The kernel refuses to
 /// attach those with `ELOOP`, but leaves them out when it copies a namespace.

@@ -13,7 +13,7 @@ use crate::sys;
 /// The kernel's limit on symbolic links in one path. A target with more links fails when it is mounted.
 const MAX_LINKS: u32 = 40;
 
-/// The indices of `mounts`, in the order in which to mount them into `root`.
+/// Returns the indices of `mounts`, in the order in which to mount them into `root`.
 pub fn mount_order(root: &SafeRoot, mounts: &[Mount]) -> Vec<usize> {
     let mut order: Vec<usize> = (0..mounts.len()).collect();
     let has_link = |mount: &Mount| {

@@ -445,7 +445,7 @@ fn sysctl_path(key: &str) -> String {
     key.chars().map(swap).collect()
 }
 
-/// The null device of the finished root, for standard streams.
+/// Returns the null device of the finished root, for standard streams.
 pub(crate) fn open_null(root: &SafeRoot, flags: i32) -> io::Result<OwnedFd> {
     let fd = root.open_file("dev/null", flags | libc::O_NOCTTY | libc::O_NONBLOCK, 0)?;
     let stat = sys::fstat(fd.as_fd())?;

@@ -53,7 +53,7 @@ impl SafeRoot {
         self.open_file(path, libc::O_PATH, 0)
     }
 
-    /// A handle to `path` itself, even when it is a symbolic link.
+    /// Returns a handle to `path` itself, even when it is a symbolic link.
     pub fn handle_nofollow(&self, path: impl AsRef<Path>) -> io::Result<OwnedFd> {
         self.open_file(path, libc::O_PATH | libc::O_NOFOLLOW, 0)
     }
@@ -90,7 +90,7 @@ impl SafeRoot {
         self.make(path.as_ref(), Entry::File, &mut 0)
     }
 
-    /// A handle on which `source` can be mounted, created if it is missing.
+    /// Returns a handle on which `source` can be mounted, created if it is missing.
     ///
     /// Links are followed, unless one of the network's files in `/etc` is a link itself. Such a link usually leads into
     /// `/run`, where a later mount would hide the file, and a build would leave a mount point in its layer.

@@ -174,7 +174,7 @@ impl Server {
         Ok(())
     }
 
-    /// The timeout of `poll` in milliseconds; -1 for none.
+    /// Returns the timeout of `poll` in milliseconds; -1 for none.
     fn poll_timeout(&self) -> i32 {
         let settling =
             self.linger_until.is_some() || self.sessions.iter().any(|s| !s.is_running() && s.exit.is_none());

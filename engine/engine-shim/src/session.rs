@@ -78,7 +78,7 @@ impl Session {
         }
     }
 
-    /// The descriptors to read from now.
+    /// Returns the descriptors to read from now.
     pub(crate) fn outputs(&self) -> impl Iterator<Item = (Stream, &OwnedFd)> {
         let first = self.ends.master.as_ref().or(self.ends.stdout.as_ref()).map(|fd| (Stream::Stdout, fd));
         let second = self.ends.stderr.as_ref().map(|fd| (Stream::Stderr, fd));

@@ -47,7 +47,7 @@ pub fn start_of(pid: i32) -> Option<u64> {
     rest.split(' ').nth(19)?.parse().ok()
 }
 
-/// Whether the kernel killed a process of this cgroup for lack of memory.
+/// Returns whether the kernel killed a process of this cgroup for lack of memory.
 #[doc(hidden)]
 #[deprecated(note = "use `memory_shortages`")]
 pub fn was_out_of_memory(cgroup: &Cgroup) -> bool {
@@ -68,7 +68,7 @@ pub fn memory_shortages(cgroup: &Cgroup) -> u64 {
     v1.chain(cgroup.v2.iter().map(|dir| count(dir.join("memory.events")))).sum()
 }
 
-/// The sum of these keys in a cgroup file of `KEY NUMBER` lines.
+/// Returns the sum of these keys in a cgroup file of `KEY NUMBER` lines.
 fn counter(path: &std::path::Path, keys: &[&str]) -> u64 {
     let text = std::fs::read_to_string(path).unwrap_or_default();
     let pairs = text.lines().filter_map(|line| line.split_once(' '));

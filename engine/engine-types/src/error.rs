@@ -70,7 +70,7 @@ impl From<std::io::Error> for Error {
     }
 }
 
-/// An error's message followed by those of its causes.
+/// Returns an error's message followed by those of its causes.
 pub fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

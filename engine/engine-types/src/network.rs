@@ -107,7 +107,7 @@ pub struct Openings {
 }
 
 impl Openings {
-    /// Whether nothing is opened.
+    /// Returns whether nothing is opened.
     pub fn is_empty(&self) -> bool {
         self.ports.is_empty() && self.links.is_empty()
     }

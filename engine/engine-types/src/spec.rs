@@ -68,7 +68,7 @@ pub struct Process {
     /// A classic BPF program, one instruction per number:
     /// `code << 48 | jt << 40 | jf << 32 | k`. Empty means unconfined.
     pub seccomp: Vec<u64>,
-    /// The name of an AppArmor profile.
+    /// The name of an AppArmor profile. The shim does not apply it.
     pub apparmor: Option<String>,
 }
 

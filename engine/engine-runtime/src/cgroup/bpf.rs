@@ -33,7 +33,7 @@ fn op(code: u8, destination: u8, source: u8, offset: i16, immediate: i32) -> Ins
     Instruction { code, registers: source << 4 | destination, offset, immediate }
 }
 
-/// The rules every container has.
+/// Returns the rules every container has.
 fn standard() -> Vec<DeviceRule> {
     let any = |kind| DeviceRule { kind, major: None, minor: None, access: "m".into() };
     let node = |major, minor| DeviceRule { kind: 'c', major: Some(major), minor, access: "rwm".into() };

@@ -68,7 +68,8 @@ fn has_cpus(dir: &Path) -> bool {
     is_set("cpuset.cpus") && is_set("cpuset.mems")
 }
 
-/// A new v1 cpuset is empty, and no process can join it. Copies the parent's value, and returns it.
+/// Copies the parent's value into a new v1 cpuset, and returns the value. A new cpuset is empty, so no process could
+/// join it.
 fn inherit(dir: &Path, file: &str) -> Result<String, RuntimeError> {
     let parent = dir.parent().unwrap_or(dir);
     let mut value = fs::read_to_string(parent.join(file)).at("read", parent.join(file))?;

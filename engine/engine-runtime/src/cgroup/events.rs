@@ -15,11 +15,11 @@ impl EventFile {
     #[expect(unsafe_code, reason = "tokio asks for a promise about the descriptor")]
     pub(super) fn open(directory: Option<&Path>, name: &str) -> Self {
         let file = directory.and_then(|directory| File::open(directory.join(name)).ok());
-        // SAFETY: the file is owned by the result and closed after it.
-        Self {
-            file: file
-                .and_then(|file| unsafe { AsyncFd::register_with_interest(file, Interest::PRIORITY) }.ok()),
-        }
+        let file = file.and_then(|file| {
+            // SAFETY: the file is owned by the result and closed after it.
+            unsafe { AsyncFd::register_with_interest(file, Interest::PRIORITY) }.ok()
+        });
+        Self { file }
     }
 
     /// Waits until the file may have changed since the last call. Returns at once on the first call, or if the host

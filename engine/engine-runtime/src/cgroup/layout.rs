@@ -89,7 +89,7 @@ impl Layout {
     }
 }
 
-/// A container's directory in the v1 hierarchy of a controller.
+/// Returns a container's directory in the v1 hierarchy of a controller.
 pub(super) fn v1_dir<'a>(spec: &'a Cgroup, controller: &str) -> Option<&'a PathBuf> {
     spec.v1.iter().find(|dir| {
         let dir = dir.to_string_lossy();

@@ -129,7 +129,7 @@ fn weight_of_shares(shares: u64) -> u64 {
     }
 }
 
-/// An error of cgroups-rs with the file's path and the kernel's reason.
+/// Returns an error of cgroups-rs with the file's path and the kernel's reason.
 pub(super) fn explain(dir: &Path, error: &Error) -> RuntimeError {
     let path = match error.kind() {
         ErrorKind::WriteFailed(file, _) | ErrorKind::ReadFailed(file) => dir.join(file),

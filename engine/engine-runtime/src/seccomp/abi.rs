@@ -32,7 +32,7 @@ impl Abi {
     /// The ABI that this program was compiled for.
     pub(super) const NATIVE: Abi = if cfg!(target_arch = "aarch64") { Abi::Aarch64 } else { Abi::X86_64 };
 
-    /// The 32-bit interface that the same kernel serves.
+    /// Returns the 32-bit interface that the same kernel serves.
     pub(super) fn compat(self) -> Abi {
         match self {
             Abi::X86_64 | Abi::I386 => Abi::I386,
@@ -63,8 +63,8 @@ mod tests {
 
     use super::*;
 
-    /// The locked release of `linux-raw-sys`, which is generated from the kernel's headers. It compiles only the
-    /// target's module, so the test reads its source.
+    /// Returns the locked release of `linux-raw-sys`, which is generated from the kernel's headers. It compiles only
+    /// the target's module, so the test reads its source.
     fn kernel_headers() -> Option<PathBuf> {
         let lock = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../Cargo.lock")).ok()?;
         let version = lock.rsplit_once("name = \"linux-raw-sys\"")?.1.split('"').nth(1)?;

@@ -102,7 +102,7 @@ mod tests {
         caps::mask(&capabilities.iter().map(ToString::to_string).collect::<Vec<_>>())
     }
 
-    /// The filter of the kernel that serves `abi`.
+    /// Returns the filter of the kernel that serves `abi`.
     fn program(abi: Abi, capabilities: &[&str]) -> Vec<Instruction> {
         let native = if abi.compat() == Abi::Arm { Abi::Aarch64 } else { Abi::X86_64 };
         compile(&[native, native.compat()].map(|abi| policy::table(abi, mask(capabilities))))

@@ -164,7 +164,7 @@ mod tests {
 
     use serde_json::{Value, json};
 
-    /// An allow list, for a process with CAP_KILL on Linux 6.1.
+    /// Returns an allow list, for a process with CAP_KILL on Linux 6.1.
     fn allowing(mut rule: Value) -> Vec<Instruction> {
         rule["names"] = json!(["no_such_call", "kill"]);
         rule["action"] = "SCMP_ACT_ALLOW".into();

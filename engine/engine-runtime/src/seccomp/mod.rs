@@ -16,8 +16,8 @@ use engine_shim::caps;
 use abi::Abi;
 pub use profile::{Profile, ProfileError};
 
-/// The filter for a container with these capabilities, packed as
-/// [`engine_shim::spec::Process::seccomp`] wants it.
+/// Returns the filter for a container with these capabilities, packed as [`engine_shim::spec::Process::seccomp`] wants
+/// it.
 #[must_use]
 pub fn default_filter(capabilities: &[String]) -> Vec<u64> {
     let mask = caps::mask(capabilities);

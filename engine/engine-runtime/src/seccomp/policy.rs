@@ -143,7 +143,7 @@ const PRIVATE: [&str; 3] = ["breakpoint", "cacheflush", "set_tls"];
 /// The number of `mseal`, the newest known call. Later calls fail with `ENOSYS`.
 const NEWEST: u32 = 462;
 
-/// The filter's table for a container with these capabilities.
+/// Returns the filter's table for a container with these capabilities.
 pub(super) fn table(abi: Abi, capabilities: u64) -> Table {
     let number = |name| abi.number(name).expect("every architecture has this call");
     let mut conditional = vec![

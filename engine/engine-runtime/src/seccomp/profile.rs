@@ -117,7 +117,7 @@ impl Profile {
         Ok(profile)
     }
 
-    /// Whether 32-bit Arm programs may run on aarch64.
+    /// Returns whether 32-bit Arm programs may run on aarch64.
     pub(super) fn lists_arm(&self) -> bool {
         const ARM: &str = "SCMP_ARCH_ARM";
         let mapped = self.arch_map.iter().flatten().filter(|it| it["architecture"] == "SCMP_ARCH_AARCH64");

@@ -77,7 +77,7 @@ pub fn close_from(first: u32) {
     unsafe { libc::syscall(libc::SYS_close_range, first, u32::MAX, 0) };
 }
 
-/// A memory file with these contents, which no process can change or shorten.
+/// Returns a memory file with these contents, which no process can change or shorten.
 pub fn sealed_memory(name: &str, bytes: &[u8]) -> io::Result<OwnedFd> {
     let memory = rustix::fs::memfd_create(name, MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
     let mut rest = bytes;

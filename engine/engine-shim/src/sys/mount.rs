@@ -36,7 +36,7 @@ pub fn fsmount(fs: &OwnedFd, attributes: u64) -> io::Result<OwnedFd> {
     Ok(rustix::mount::fsmount(fs, FsMountFlags::FSMOUNT_CLOEXEC, attributes)?)
 }
 
-/// A detached mount of a new file system with `key=value` or `flag` options.
+/// Returns a detached mount of a new file system with `key=value` or `flag` options.
 pub fn new_mount(kind: &str, options: &str, attributes: u64) -> io::Result<OwnedFd> {
     let fs = fsopen(kind)?;
     for option in options.split(',').filter(|option| !option.is_empty()) {
@@ -62,7 +62,7 @@ pub fn clone_tree_of(namespace: &Path, path: &str) -> io::Result<OwnedFd> {
     tree
 }
 
-/// A detached copy of the mount at `path` (of `dir` itself when empty).
+/// Returns a detached copy of the mount at `path` (of `dir` itself when empty).
 pub fn clone_tree(dir: BorrowedFd<'_>, path: impl AsRef<Path>, recursive: bool) -> io::Result<OwnedFd> {
     let path = path.as_ref();
     let mut flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;

@@ -12,7 +12,7 @@ use rustix::net::{
 /// The size of a control buffer that holds one descriptor.
 const CONTROL_BYTES: usize = rustix::cmsg_space!(ScmRights(1));
 
-/// A connected pair of sequenced-packet sockets.
+/// Returns a connected pair of sequenced-packet sockets.
 pub fn packet_pair() -> io::Result<(OwnedFd, OwnedFd)> {
     Ok(rustix::net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?)
 }

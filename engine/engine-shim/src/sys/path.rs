@@ -83,7 +83,7 @@ pub fn fstat(fd: BorrowedFd<'_>) -> io::Result<libc::stat> {
     Ok(stat)
 }
 
-/// The magic number of the file system `fd` lives on.
+/// Returns the magic number of the file system `fd` lives on.
 pub fn file_system_magic(fd: BorrowedFd<'_>) -> io::Result<i64> {
     Ok(rustix::fs::fstatfs(fd)?.f_type)
 }

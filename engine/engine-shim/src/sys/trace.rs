@@ -20,7 +20,7 @@ pub(crate) fn run_to_system_call(pid: i32, signal: i32) -> io::Result<()> {
     check(unsafe { libc::ptrace(libc::PTRACE_SYSCALL, pid, 0_usize, c_long::from(signal)) }).map(drop)
 }
 
-/// The signal that has stopped a tracee since the last call. Never reaps.
+/// Returns the signal that has stopped a tracee since the last call. Never reaps.
 pub(crate) fn stop_signal(pid: i32) -> io::Result<Option<i32>> {
     let flags = libc::WSTOPPED | libc::WNOHANG;
     // SAFETY: zeroes are a valid siginfo_t, and waitid either fills in the two fields or leaves them.

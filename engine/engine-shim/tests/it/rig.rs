@@ -66,8 +66,7 @@ impl Rig {
         self.dir.path().join(name)
     }
 
-    /// A spec as engined would make it for `docker run busybox ARGS`, with an
-    /// overlay of its own.
+    /// Returns a spec as engined would make it for `docker run busybox ARGS`, with an overlay of its own.
     pub(crate) fn spec(&self, args: &[&str]) -> Spec {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let id = format!("{number:064x}");
