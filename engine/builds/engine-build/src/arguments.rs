@@ -1,8 +1,8 @@
-//! `ARG`: which build arguments exist where, and what they are worth.
+//! `ARG`: the scope and the value of each build argument.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Usable without an `ARG`, and no part of the cache.
+/// The variables that are usable without an `ARG` and are not part of cache keys.
 pub(crate) const PROXY_VARIABLES: [&str; 10] = [
     "HTTP_PROXY",
     "http_proxy",
@@ -22,7 +22,7 @@ type Values = BTreeMap<String, Option<String>>;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Arguments {
     given: Values,
-    /// `TARGETARCH` and its relatives.
+    /// The predefined platform arguments, such as `TARGETARCH`.
     predefined: Values,
     meta: Values,
     stage: Values,
@@ -39,17 +39,17 @@ impl Arguments {
         self.meta.extend(self.predefined.clone());
     }
 
-    /// A new `FROM`: earlier stages' arguments are unknown again.
+    /// Forgets the arguments of earlier stages at a new `FROM`.
     pub(crate) fn begin_stage(&mut self) {
         self.stage.clear();
     }
 
-    /// Those that another stage has declared.
+    /// Marks the arguments that another stage has declared as used.
     pub(crate) fn mention_all_of(&mut self, other: &Self) {
         self.referenced.extend(other.referenced.iter().cloned());
     }
 
-    /// An `ARG` of a stage that may not be built.
+    /// Marks an argument as used, for an `ARG` in a stage that might not be built.
     pub(crate) fn mention(&mut self, name: &str) {
         self.referenced.insert(name.to_owned());
     }
@@ -64,12 +64,12 @@ impl Arguments {
         self.meta.insert(name.to_owned(), value);
     }
 
-    /// For `FROM` lines: `NAME=value`.
+    /// Returns the variables that `FROM` lines can use, as `NAME=value`.
     pub(crate) fn meta_environment(&self) -> Vec<String> {
         self.all(&self.meta)
     }
 
-    /// What the stage may use and its environment does not set already, `NAME=value`, sorted.
+    /// Returns the stage's arguments that `set` does not already define, as sorted `NAME=value` pairs.
     pub(crate) fn environment(&self, set: &[String]) -> Vec<String> {
         let is_set = |name: &str| set.iter().any(|pair| pair.split('=').next() == Some(name));
         let mut environment = self.all(&self.stage);
@@ -77,7 +77,7 @@ impl Arguments {
         environment
     }
 
-    /// Those of an environment that count for the cache.
+    /// Returns the variables of `environment` that are part of the cache key.
     pub(crate) fn cached(&self, environment: &[String]) -> Vec<String> {
         let counts = |name: &str| self.stage.contains_key(name) || !PROXY_VARIABLES.contains(&name);
         environment
@@ -87,7 +87,7 @@ impl Arguments {
             .collect()
     }
 
-    /// Arguments given that no `ARG` requested.
+    /// Returns the arguments that the client passed but no `ARG` declared.
     pub(crate) fn unused(&self) -> Vec<String> {
         let given = self.given.keys();
         given

@@ -1,4 +1,4 @@
-//! One classic build: each step of the needed stages from the cache, by copying, or in a container of the host's.
+//! One classic build. Each step of the needed stages comes from the cache, copies files, or runs in a container.
 //!
 //! Runs on blocking threads; only running a step and pulling wait on async work. Nothing outlives a build but
 //! finished images: step layers are held by guards.
@@ -23,29 +23,29 @@ use crate::schedule::{Line, Schedule};
 
 pub(crate) const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Everything one build knows. Each stage works on a copy.
+/// The state of one build. Each stage works on a copy.
 #[derive(Clone)]
 pub(crate) struct Builder {
     pub store: Store,
     pub host: Arc<dyn Host>,
     pub options: Arc<BuildOptions>,
     pub schedule: Arc<Schedule>,
-    /// The needed stage whose output this is.
+    /// The index of the stage under which this builder's output is reported.
     pub lane: usize,
     pub context: Arc<Context>,
-    /// Its last stage is the target.
+    /// The Dockerfile, truncated so that its last stage is the target.
     pub document: Arc<Document>,
     pub runtime: Handle,
     pub cancelled: watch::Receiver<bool>,
     pub escape: char,
     pub arguments: Arguments,
-    /// Of `--cache-from`: the images that alone are cache.
+    /// The `--cache-from` images. If they are given, no other image serves as cache.
     pub cache_sources: Option<Vec<Arc<engine_image::Image>>>,
-    /// A step was not in the cache, so none after it is.
+    /// Whether a step has missed the cache, in which case all later steps miss it too.
     pub cache_missed: bool,
-    /// Stages that are being built within that of `lane`.
+    /// The number of stages that are being built on demand inside the stage `lane`.
     pub nested: usize,
-    /// For the steps that the solver performs; made for the first of them.
+    /// The runner for steps that the solver performs, created on first use.
     pub runner: Arc<OnceLock<Arc<crate::solve::Runner>>>,
     pub stage: Current,
 }
@@ -54,20 +54,20 @@ pub(crate) struct Builder {
 #[derive(Clone, Default)]
 pub(crate) struct Current {
     pub index: usize,
-    /// None until something was made from scratch.
+    /// The stage's latest image. `None` until the first step of a stage `FROM scratch`.
     pub image: Option<ImageId>,
-    /// What it was begun with.
+    /// The stage's base image.
     pub base: Option<ImageId>,
     pub config: RunConfig,
     pub maintainer: String,
-    /// `CMD` was given in this Dockerfile, so that `ENTRYPOINT` leaves it.
+    /// Whether this Dockerfile has set `CMD`, in which case `ENTRYPOINT` does not reset it.
     pub cmd_set: bool,
-    /// As requested, if it was.
+    /// The platform that was requested for the stage, if any.
     pub platform: Option<Platform>,
 }
 
 impl Current {
-    /// What a first image from scratch says of itself.
+    /// Returns the initial image configuration of a stage `FROM scratch`.
     pub(crate) fn scratch(&self) -> engine_image::ImageConfig {
         let here = || Platform { variant: String::new(), ..Platform::here() };
         let Platform { os, architecture, variant } = self.platform.clone().unwrap_or_else(here);
@@ -108,7 +108,7 @@ impl Builder {
         Self { lane, stage: Current::default(), ..self.clone() }
     }
 
-    /// A stage before the current one, by name or number.
+    /// Finds a stage before the current stage, by name or number.
     pub(crate) fn earlier_stage(&self, name: &str) -> Option<usize> {
         crate::stages::earlier(&self.document, name, self.stage.index)
     }
@@ -178,7 +178,7 @@ impl Builder {
         self.run_triggers()
     }
 
-    /// What `ONBUILD` of the base image left to do.
+    /// Runs the `ONBUILD` triggers of the base image.
     fn run_triggers(&mut self) -> Result<(), BuildError> {
         let triggers = self.stage.config.on_build.take().unwrap_or_default();
         if triggers.is_empty() {
@@ -193,7 +193,7 @@ impl Builder {
         Ok(())
     }
 
-    /// An image by name, pulled if it is not here or is for another platform.
+    /// Finds an image by name. Pulls the image if it is missing locally or is for another platform.
     pub(crate) fn get_image(&mut self, name: &str, platform: &str) -> Result<ImageId, BuildError> {
         let here = if self.options.pull { None } else { self.store.lookup(name).ok() };
         let Some(here) = here else { return self.pull_image(name, platform) };
@@ -246,7 +246,7 @@ impl Builder {
         }
     }
 
-    /// A step finds the volumes that were declared before it, also where the image has no such directory.
+    /// Creates the directories of the volumes declared so far, so that a step finds them even if the image lacks them.
     fn make_volume_directories(&self, writable: &Writable, config: &RunConfig) -> Result<(), BuildError> {
         let Some(volumes) = config.volumes.as_ref().filter(|volumes| !volumes.is_empty()) else {
             return Ok(());
@@ -259,7 +259,7 @@ impl Builder {
         Ok(())
     }
 
-    /// Runs a command on a new writable layer; the layer afterwards, if the command went well.
+    /// Runs a command on a new writable layer, and returns the layer if the command succeeds.
     pub(crate) fn run_step(&mut self, id: &str, config: &RunConfig) -> Result<StepLayer, BuildError> {
         let writable = self.store.create_writable(id, self.stage.image.as_ref(), false)?;
         let layer = StepLayer { store: self.store.clone(), writable: Some(writable.clone()) };
@@ -370,7 +370,7 @@ pub(crate) fn cut_to_target(document: &mut Document, options: &BuildOptions) -> 
     Ok(())
 }
 
-/// The arguments before the first `ARG`, and the variables that `FROM` lines will see after the last.
+/// Returns the initial build arguments, and the variables that `FROM` lines see after all global `ARG`s.
 pub(crate) fn first_arguments(document: &Document, options: &BuildOptions) -> (Arguments, Vec<String>) {
     let target = Platform::parse(&options.platform).unwrap_or_else(|_| Platform::here());
     let last = document.stages.last().map_or("", |stage| &stage.name);
@@ -394,7 +394,7 @@ fn meta_argument(arguments: &mut Arguments, statement: &Statement, escape: char)
     Ok(())
 }
 
-/// For a container or a vertex.
+/// Generates an ID for a container or a progress vertex.
 pub(crate) fn random_id() -> engine_image::Digest {
     let mut random = [0; 32];
     if ring::rand::SecureRandom::fill(&ring::rand::SystemRandom::new(), &mut random).is_err() {
@@ -405,7 +405,7 @@ pub(crate) fn random_id() -> engine_image::Digest {
     engine_image::Digest::from_bytes(random)
 }
 
-/// A step's writable layer; goes with the guard unless it was taken.
+/// A guard that removes a step's writable layer on drop, unless the layer was taken out of it.
 pub(crate) struct StepLayer {
     store: Store,
     writable: Option<Arc<Writable>>,
@@ -425,7 +425,7 @@ impl Drop for StepLayer {
     }
 }
 
-/// Docker shows what a step writes to stderr in red.
+/// Colours text red, as Docker does with a step's stderr.
 fn in_red(text: &str) -> String {
     format!("\u{1b}[91m{text}\u{1b}[0m")
 }

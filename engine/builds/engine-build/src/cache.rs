@@ -1,13 +1,13 @@
-//! The build cache: an image made here from the same parent by the same step.
+//! The classic build cache, which finds a local image that was built from the same parent by the same step.
 //!
-//! With `--cache-from` only what the named images are made of counts: those made here by their parents, pulled
-//! ones by their history.
+//! With `--cache-from`, only the steps of the named images count. Locally built images are matched by their parents,
+//! and pulled images by their history.
 
 use std::sync::Arc;
 
 use engine_image::{DiffId, History, Image, ImageId, RunConfig, Store};
 
-/// Finds the newest image whose step equals this one; `parent` none = from scratch.
+/// Finds the newest image that `step` produced from `parent`. A `parent` of `None` means `scratch`.
 pub(crate) fn probe(store: &Store, parent: Option<&ImageId>, step: &RunConfig) -> Option<Arc<Image>> {
     let images = store.images().into_iter().filter(|image| image.parent.as_ref() == parent);
     let same =
@@ -15,7 +15,7 @@ pub(crate) fn probe(store: &Store, parent: Option<&ImageId>, step: &RunConfig) -
     same.max_by(|a, b| a.config.created.cmp(&b.config.created))
 }
 
-/// The same, but only out of what `sources` are made of.
+/// Finds the result of a step among the ancestors and the histories of the images in `sources`.
 pub(crate) fn probe_in(
     store: &Store,
     sources: &[Arc<Image>],
@@ -55,10 +55,10 @@ pub(crate) fn probe_in(
     Some(Hit::Step { next, layer })
 }
 
-/// What the cache has.
+/// The result of a successful cache lookup.
 pub(crate) enum Hit {
     Image(ImageId),
-    /// A step of an image that came from elsewhere: an image of its own is to be made of it.
+    /// A step in the history of a pulled image. The caller must create an intermediate image for it.
     Step {
         next: History,
         layer: Option<DiffId>,
@@ -76,7 +76,8 @@ fn descends(store: &Store, source: &Arc<Image>, ancestor: ImageId) -> bool {
     false
 }
 
-/// The fields Docker compares, and `--network none`; host names, working directory and the like do not count.
+/// Compares two steps by the fields that Docker compares, and by `--network none`. Host names, the working directory
+/// and similar fields are ignored.
 fn equal(a: &RunConfig, b: &RunConfig) -> bool {
     let no_stdin = !a.open_stdin && !b.open_stdin;
     no_stdin

@@ -33,7 +33,7 @@ pub fn apply_changes(config: &mut RunConfig, changes: &[String]) -> Result<(), B
     Ok(())
 }
 
-/// The instructions that Docker lets change a configuration.
+/// The instructions that Docker allows in `--change`.
 const CHANGES: [&str; 10] =
     ["cmd", "entrypoint", "env", "expose", "healthcheck", "label", "onbuild", "user", "volume", "workdir"];
 

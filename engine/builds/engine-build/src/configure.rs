@@ -94,7 +94,7 @@ fn assignments(pairs: &[(String, String)]) -> String {
     pairs.iter().flat_map(|(name, value)| [" ", name, "=", value]).collect()
 }
 
-/// A variable that exists keeps its position.
+/// Sets an environment variable. An existing variable keeps its position.
 fn set_env(config: &mut RunConfig, name: &str, value: &str) {
     let env = config.env.get_or_insert_default();
     match env.iter_mut().find(|pair| pair.split('=').next() == Some(name)) {
@@ -103,7 +103,7 @@ fn set_env(config: &mut RunConfig, name: &str, value: &str) {
     }
 }
 
-/// An absolute path stays as it was written.
+/// Applies `WORKDIR`. An absolute path is stored as written.
 fn workdir(config: &mut RunConfig, path: String, rules: Rules) -> Result<String, BuildError> {
     if path.is_empty() && rules == Rules::Classic {
         return Err(BuildError::failed("cannot normalize nothing"));

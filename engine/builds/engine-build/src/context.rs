@@ -1,4 +1,4 @@
-//! The build context: an archive from the client, unpacked into a directory that goes when the build ends.
+//! The build context: an archive from the client, unpacked into a directory that is deleted when the build ends.
 
 use std::io::{BufRead, Read};
 use std::os::fd::{AsFd, OwnedFd};
@@ -16,7 +16,7 @@ const LARGEST_DOCKERFILE: u64 = 8 << 20;
 pub(crate) struct Context {
     directory: PathBuf,
     root: OwnedFd,
-    /// A Dockerfile and nothing else, whatever name the client has for it.
+    /// Whether the client sent only a Dockerfile, which is then used regardless of the requested file name.
     lone: bool,
 }
 
@@ -48,7 +48,7 @@ impl Context {
         Ok(context)
     }
 
-    /// Takes the files of a directory on the store's file system.
+    /// Creates a context by taking over a directory on the store's file system.
     pub(crate) fn adopt(store: &Store, files: &Path) -> std::io::Result<Self> {
         let (root, directory) = (overlay::open_directory(files)?, store.scratch());
         std::fs::rename(files, &directory)?;
@@ -67,8 +67,8 @@ impl Context {
         self.lone
     }
 
-    /// The Dockerfile's text; it and `.dockerignore` leave the context if that says so. So does all that
-    /// `NAME.dockerignore` excludes, which classic clients do not read.
+    /// Reads the Dockerfile. Removes the Dockerfile and `.dockerignore` from the context if `.dockerignore` excludes
+    /// them. Also removes the files that `NAME.dockerignore` excludes, because classic clients do not read that file.
     pub(crate) fn dockerfile(&self, name: &str) -> Result<String, BuildError> {
         let name = if self.lone { "Dockerfile" } else { name };
         let text = self.read_dockerfile(name)?;
@@ -157,7 +157,7 @@ impl Context {
     }
 }
 
-/// A tar's first block has NUL bytes, a Dockerfile has none.
+/// Distinguishes a tar from a Dockerfile: only a tar has NUL bytes in its first block.
 fn looks_like_tar(start: &[u8]) -> bool {
     start.contains(&0)
 }

@@ -15,13 +15,13 @@ use crate::{files, golang};
 
 const BUFFER: usize = 256 * 1024;
 
-/// One thing to copy.
+/// A file or directory to copy.
 pub(crate) struct Source {
-    /// Below the source's root, links not yet followed.
+    /// The path relative to the source's root, with symbolic links unresolved.
     pub path: PathBuf,
-    /// `file:HEX` or `dir:HEX`.
+    /// The digest of the content, as `file:HEX` or `dir:HEX`.
     pub digest: String,
-    /// From a URL: never unpacked.
+    /// Whether the file came from a URL. Such a file is never unpacked.
     pub downloaded: bool,
 }
 
@@ -34,7 +34,8 @@ impl Source {
     }
 }
 
-/// Finds what one source word means below a root; `from_context` chooses the words of errors.
+/// Finds the files below `root` that one source argument matches. `instruction` and `from_context` determine the
+/// wording of errors.
 pub(crate) fn find(
     root: BorrowedFd<'_>,
     instruction: &str,
@@ -56,7 +57,7 @@ pub(crate) fn find(
     found.iter().map(|path| examine(root, path, instruction, word, from_context)).collect()
 }
 
-/// A file that was fetched.
+/// Returns the source for a downloaded file.
 pub(crate) fn downloaded(root: BorrowedFd<'_>, name: &str) -> Result<Source, BuildError> {
     let source = examine(root, Path::new(name), "COPY", name, true)?;
     Ok(Source { downloaded: true, ..source })
@@ -133,7 +134,7 @@ fn examine(
     Ok(Source { path: path.to_owned(), digest, downloaded: false })
 }
 
-/// What of an entry counts for the cache: all but its times, as in Docker.
+/// Hashes the metadata of an entry for the cache key. As in Docker, timestamps are left out.
 fn hash_stat(stat: &rustix::fs::Stat, hasher: &mut Hasher) {
     let kind = FileType::from_raw_mode(stat.st_mode);
     let size = if kind == FileType::RegularFile { stat.st_size } else { 0 };

@@ -240,7 +240,7 @@ impl Builder {
         self.get_image(from, &platform).map_err(|error| invalid(&error.to_string()))
     }
 
-    /// Absolute, the slash at the end kept.
+    /// Makes a destination path absolute, preserving a trailing slash.
     fn destination(&self, written: &str) -> String {
         let clean = op::absolute(&self.stage.config.working_dir, written);
         let is_directory = written.ends_with('/') || written == "." || written.ends_with("/.");
@@ -257,7 +257,7 @@ impl Builder {
         self.store.layer_from(&lowers, |root| fill(root).map_err(Box::new))?.map_err(|error| *error)
     }
 
-    /// A step that only changes the configuration.
+    /// Commits a step that only changes the configuration.
     fn commit_comment(&mut self, comment: &str) -> Result<(), BuildError> {
         let step = self.comment_step(&["#(nop) ", comment]);
         if self.probe_cache(&step) {
@@ -268,7 +268,7 @@ impl Builder {
         self.finish_container(&id, &step, None)
     }
 
-    /// Makes the image of a step and moves the stage on to it.
+    /// Creates the image of a step and makes it the stage's current image.
     pub(crate) fn commit(
         &mut self,
         container: Option<&str>,
@@ -314,7 +314,7 @@ impl Builder {
         Ok(())
     }
 
-    /// True if the step was made before; the stage is there then.
+    /// Looks a step up in the cache. On a hit, advances the stage to the cached image and returns true.
     pub(crate) fn probe_cache(&mut self, step: &RunConfig) -> bool {
         if self.options.no_cache || self.cache_missed {
             return false;
@@ -344,7 +344,7 @@ impl Builder {
         true
     }
 
-    /// An image of the step of one that came from elsewhere. What cannot be made is built again.
+    /// Creates an intermediate image for a step in the history of a pulled image. On `None`, the step is built again.
     fn restore(&self, step: &RunConfig, next: History, layer: Option<DiffId>) -> Option<ImageId> {
         let parent = self.stage.image.and_then(|image| self.store.image(&image));
         let mut config =
@@ -375,7 +375,7 @@ impl Builder {
         id
     }
 
-    /// The container of a step whose image is made goes, or stays on that image.
+    /// Removes the container of a committed step, or keeps it on top of the new image.
     fn finish_container(
         &self,
         id: &str,
@@ -391,7 +391,7 @@ impl Builder {
         self.keep(id, config, exit_code)
     }
 
-    /// The stage's configuration as a new container of it would have it.
+    /// Returns the configuration that a new container of the stage would have.
     fn stage_config(&self) -> RunConfig {
         let image = self.stage.image.map(|image| image.to_string()).unwrap_or_default();
         RunConfig { image, ..self.stage.config.clone() }

@@ -1,4 +1,4 @@
-//! `ADD URL`: what is fetched lies in a directory of its own until the build step has copied it.
+//! `ADD URL`: downloads a file into a temporary directory, where it stays until the build step has copied it.
 
 use std::fs::{File, FileTimes, OpenOptions, create_dir};
 use std::os::fd::{AsFd, OwnedFd};
@@ -12,16 +12,16 @@ use crate::builder::Builder;
 use crate::copy::{self, Source};
 use crate::error::BuildError;
 
-/// What the host reports of a file it has fetched.
+/// The metadata of a file that the host has downloaded.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Fetched {
-    /// From the URL or the server; may be empty.
+    /// The file name, taken from the URL or from the server. May be empty.
     pub name: String,
-    /// Seconds since 1970.
+    /// The modification time, in seconds since 1970.
     pub modified: Option<i64>,
 }
 
-/// One fetched file; the directory goes with it.
+/// A downloaded file. Dropping it deletes its directory.
 pub(crate) struct Downloaded {
     directory: PathBuf,
     root: OwnedFd,
@@ -42,7 +42,7 @@ impl Drop for Downloaded {
     }
 }
 
-/// Goes when fetching fails halfway.
+/// A guard that deletes the directory if the download fails.
 struct Directory {
     path: Option<PathBuf>,
 }
@@ -57,7 +57,8 @@ impl Drop for Directory {
 }
 
 const PARTIAL: &str = "partial";
-/// What a file without a name of its own is called; it only goes to a destination that names it.
+/// The placeholder name of a download without a file name. The destination of such a download must provide the real
+/// name.
 const UNNAMED: &str = "file";
 
 impl Builder {
@@ -91,12 +92,13 @@ impl Builder {
     }
 }
 
-/// For root alone, as Docker keeps downloads in the image.
+/// Creates a file that only root can access, which is the mode that Docker gives downloads in an image.
 pub(crate) fn new_file(path: &std::path::Path) -> std::io::Result<File> {
     OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
 }
 
-/// A server that gives no date gets 1970, so that the layer does not change with the day.
+/// Sets a download's modification time. The default is 1970, so that the layer does not depend on the date of the
+/// build.
 pub(crate) fn set_time(file: &File, modified: Option<i64>) -> std::io::Result<()> {
     let seconds = modified.and_then(|s| u64::try_from(s).ok()).unwrap_or(0);
     let time = SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);

@@ -12,7 +12,7 @@ pub enum BuildError {
     Command { command: String, code: i64 },
     #[error("{}", .0.report())]
     Image(#[from] ImageError),
-    /// A sentence for the user; `bad_request` for what the client got wrong.
+    /// A message for the user. `bad_request` is set if the client is at fault.
     #[error("{message}")]
     Message { message: String, bad_request: bool },
     #[error("Build cancelled")]
@@ -28,7 +28,7 @@ impl BuildError {
         Self::Message { message: message.into(), bad_request: true }
     }
 
-    /// For an answer of which nothing was sent yet.
+    /// Returns the HTTP status to send if the response has not started yet.
     pub fn status(&self) -> u16 {
         match self {
             Self::Parse(_) | Self::Message { bad_request: true, .. } => 400,
@@ -37,7 +37,7 @@ impl BuildError {
         }
     }
 
-    /// For a stream that has begun.
+    /// Returns the event to send if the response stream has already started.
     pub fn event(&self) -> Event {
         let code = match self {
             Self::Command { code, .. } => i32::try_from(*code).ok(),

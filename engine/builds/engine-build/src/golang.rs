@@ -1,10 +1,10 @@
-//! Forms that Go's standard library gives texts, which Docker's outputs and file rules carry.
+//! Reproduces the text formats of Go's standard library that Docker's output and file patterns depend on.
 
 use std::fmt::Write;
 
 pub(crate) use go_glob::matches_leniently as matches;
 
-/// `%q` of a string.
+/// Formats a string as Go's `%q` does.
 pub(crate) fn quote(text: &str) -> String {
     let mut quoted = String::from("\"");
     for c in text.chars() {
@@ -24,13 +24,13 @@ pub(crate) fn quote(text: &str) -> String {
     quoted
 }
 
-/// `%q` of a list of strings: `["a" "b"]`.
+/// Formats a list of strings as Go's `%q` does: `["a" "b"]`.
 pub(crate) fn quote_list(list: &[String]) -> String {
     let quoted: Vec<String> = list.iter().map(|text| quote(text)).collect();
     format!("[{}]", quoted.join(" "))
 }
 
-/// `%q` of a small number, which Go takes for a character.
+/// Formats a small number as Go's `%q` does, which treats it as a character.
 pub(crate) fn quote_number(number: i64) -> String {
     match u8::try_from(number) {
         Ok(byte) if byte.is_ascii_graphic() || byte == b' ' => format!("'{}'", byte as char),

@@ -1,4 +1,4 @@
-//! What the builder needs of the engine around it.
+//! The interface that the classic builder needs from the engine.
 
 use std::sync::Arc;
 
@@ -16,31 +16,32 @@ pub enum StepStream {
 /// Receives what a step prints, in order, from any thread. Each call becomes one message.
 pub type StepOutput = Arc<dyn Fn(StepStream, &[u8]) + Send + Sync>;
 
-/// A `RUN`: one command in a container on a writable layer of the builder's.
+/// A `RUN` step: one command in a container, on a writable layer that the builder owns.
 pub struct RunStep {
-    /// Container ID, 64 hex digits; the builder has shown its beginning already.
+    /// The container ID, 64 hex digits. The builder has already printed its short form.
     pub id: String,
-    /// The layer to run on. It stays the builder's: the host mounts it, and has it unmounted when `run` is over.
+    /// The layer to run on, which the builder owns. The host mounts it, and must unmount it before `run` returns.
     pub layer: Arc<Writable>,
-    /// Environment, user, working directory, labels; `entrypoint` is empty, `cmd` the whole command.
+    /// The environment, user, working directory and labels. `entrypoint` is empty, and `cmd` is the whole command.
     pub config: RunConfig,
-    /// `networkmode`, `memory`, `shmsize`, `ulimits` … as the client sent them.
+    /// The client's options, which provide `networkmode`, `memory`, `shmsize`, `ulimits` and other limits.
     pub limits: Arc<super::BuildOptions>,
 }
 
-/// A step's container that stays for `docker ps -a`: the step failed, or the client wants to keep them all.
+/// A step's container that remains visible in `docker ps -a`, because the step failed or the client keeps all
+/// containers.
 pub struct KeptStep {
     pub id: String,
     pub config: RunConfig,
     pub limits: Arc<super::BuildOptions>,
-    /// None for a step that ran nothing.
+    /// The command's exit code. `None` for a step that ran no command.
     pub exit_code: Option<i64>,
 }
 
-/// The engine as the builder sees it. Errors are sentences for the user.
+/// The engine as the builder sees it. Errors are messages for the user.
 pub trait Host: Send + Sync {
-    /// Runs the step to its end; the exit code, or why it could not run (`OCI runtime create failed: …`).
-    /// Dropping the future must kill the step and unmount its layer before anything else touches it.
+    /// Runs a step to completion. Returns its exit code, or the reason why it could not run (`OCI runtime create
+    /// failed: …`). Dropping the future must kill the step and unmount its layer before anything else uses the layer.
     fn run(&self, step: RunStep, output: StepOutput) -> BoxFuture<'_, Result<i64, String>>;
 
     /// Takes over a step's container. The store has its writable layer already, under the same ID.
@@ -54,7 +55,8 @@ pub trait Host: Send + Sync {
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, Result<(), String>>;
 
-    /// As [`Host::pull`], for a host that may leave the image without its name. `None` if the name finds it.
+    /// Pulls a base image like [`Host::pull`], but may leave it untagged. Returns `None` if the image can be looked up
+    /// by name.
     fn pull_base<'a>(
         &'a self,
         reference: &'a Reference,
@@ -72,17 +74,17 @@ pub trait Host: Send + Sync {
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, Result<crate::Fetched, String>>;
 
-    /// What performs the steps with mounts, here-documents or BuildKit's flags. Without it they fail.
+    /// Returns the solver for steps with mounts, here-documents or BuildKit's flags. Without a solver, such steps fail.
     fn solver(&self) -> Option<crate::solve::Solver> {
         None
     }
 
-    /// An image was made, tagged or untagged: for the event stream.
+    /// Reports to the event stream that an image was created, tagged or untagged.
     fn image_event(&self, action: &str, image: &engine_image::ImageId, name: &str) {
         let _ = (action, image, name);
     }
 
-    /// A step's container was made, or is gone: for the event stream.
+    /// Reports to the event stream that a step's container was created or removed.
     fn container_event(&self, action: &str, id: &str, config: &RunConfig) {
         let _ = (action, id, config);
     }

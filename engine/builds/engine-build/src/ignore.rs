@@ -1,4 +1,5 @@
-//! `.dockerignore`: which paths of a context are left out. Later lines win; `!` takes back; `**` crosses directories.
+//! `.dockerignore`: the paths to exclude from a context. Later lines win, `!` includes a path again, and `**` crosses
+//! directories.
 
 use std::path::Path;
 
@@ -12,7 +13,7 @@ pub struct Ignore {
 
 #[derive(Debug, Clone)]
 struct Pattern {
-    /// Cleaned, without its `!`.
+    /// The normalised pattern, without a leading `!`.
     text: String,
     path: Regex,
     taken_back: bool,
@@ -36,7 +37,7 @@ impl Ignore {
         )
     }
 
-    /// Reads the file's text; a malformed pattern is named.
+    /// Parses the text of an ignore file. The error names the malformed pattern.
     pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let mut patterns = Vec::new();
@@ -77,7 +78,7 @@ impl Ignore {
         self.patterns.iter().any(|pattern| pattern.taken_back)
     }
 
-    /// True if the path (relative, slashes) is left out, itself or with a directory above it.
+    /// Whether a relative, slash-separated path or one of its parent directories is excluded.
     pub fn excludes(&self, path: &str) -> bool {
         let path = path.trim_matches('/');
         let directories = || path.match_indices('/').map(|(at, _)| &path[..at]).chain([path]);
@@ -93,7 +94,7 @@ impl Ignore {
     }
 }
 
-/// A pattern as a regular expression; none if it is malformed.
+/// Translates a pattern into a regular expression. Returns `None` if the pattern is malformed.
 fn expression(pattern: &str) -> Option<String> {
     let mut expression = String::from("(?s)^");
     let mut chars = pattern.chars().peekable();
@@ -115,7 +116,7 @@ fn expression(pattern: &str) -> Option<String> {
     Some(expression)
 }
 
-/// `[a-z]` or `[^a-z]`, from behind the bracket.
+/// Translates a character class such as `[a-z]` or `[^a-z]`. `chars` starts after the opening bracket.
 fn class(chars: &mut impl Iterator<Item = char>) -> Option<String> {
     let mut class = String::from("[");
     let mut first = true;

@@ -1,9 +1,9 @@
-//! Builds images from Dockerfiles, in two ways that read one dialect.
+//! Builds images from Dockerfiles, with two builders that share one parser.
 //!
-//! [`build`] is the classic builder behind `POST /build`: a context in, Docker's lines and an image per instruction out.
-//! [`solve`] is the builder behind BuildKit's protocol, with a cache of its own; the classic
-//! builder hands it the steps that use mounts, here-documents or BuildKit's flags. Both work on the image store
-//! directly, and leave running containers and pulling images to the engine around them.
+//! [`build`] is the classic builder behind `POST /build`. It takes a context, prints Docker's output and creates an
+//! image per instruction. [`solve`] is the builder behind BuildKit's protocol, and has its own cache. The classic
+//! builder delegates steps with mounts, here-documents or BuildKit's flags to the solver. Both builders use the image
+//! store directly, and rely on the engine to run containers and pull images.
 
 mod arguments;
 mod builder;
@@ -55,8 +55,8 @@ enum Rules {
     Commit,
 }
 
-/// Builds. Events go to `sink`; an error that comes before the first event is meant for the answer's status,
-/// a later one for the stream ([`BuildError::event`]). Dropping the future cancels the build and leaves nothing.
+/// Builds an image and sends events to `sink`. An error before the first event belongs in the response's status, and a
+/// later error in the stream ([`BuildError::event`]). Dropping the future cancels the build and cleans up.
 ///
 /// `context` is read on a blocking thread (see `engine_image::pipe`).
 pub async fn build(

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use engine_api::query::is_true;
 
-/// What a client requests of a build.
+/// The client's options for a build.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BuildOptions {
-    /// `t`, as typed.
+    /// The values of the `t` parameter, unparsed.
     pub tags: Vec<String>,
-    /// Path in the context.
+    /// The path of the Dockerfile within the context.
     pub dockerfile: String,
     pub build_args: BTreeMap<String, Option<String>>,
     pub labels: BTreeMap<String, String>,
@@ -17,11 +17,11 @@ pub struct BuildOptions {
     pub platform: String,
     pub no_cache: bool,
     pub pull: bool,
-    /// Remove the containers of steps that worked (clients send true).
+    /// Whether to remove the containers of successful steps. Clients send true.
     pub remove: bool,
-    /// Remove also those of steps that failed.
+    /// Whether to remove the containers of failed steps too.
     pub force_remove: bool,
-    /// Only the image ID at the end.
+    /// Whether to print only the final image ID.
     pub quiet: bool,
     pub cache_from: Vec<String>,
     /// URL of a context or Dockerfile, or `client-session`.
@@ -37,10 +37,10 @@ pub struct BuildOptions {
     pub cpuset_mems: String,
     pub cgroup_parent: String,
     pub shm_size: i64,
-    /// JSON as sent: `[{"Name":…,"Soft":…,"Hard":…}]`.
+    /// The ulimits as the client sent them: `[{"Name":…,"Soft":…,"Hard":…}]`.
     pub ulimits: Option<serde_json::Value>,
     pub security_opt: Vec<String>,
-    /// Make one layer of all that the build adds.
+    /// Whether to merge all layers that the build adds into one.
     pub squash: bool,
 }
 
@@ -100,8 +100,8 @@ impl Default for BuildOptions {
 }
 
 impl BuildOptions {
-    /// Reads the decoded query, in order. Of a name that comes twice, the first counts: docker-py sends a
-    /// Dockerfile from outside the context as a second `dockerfile`.
+    /// Parses the decoded query. If a name is repeated, the first value wins, because docker-py sends a Dockerfile from
+    /// outside the context as a second `dockerfile`.
     pub fn from_query<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, OptionError> {
         let mut options = Self::default();
         let mut seen = BTreeSet::new();
@@ -183,7 +183,7 @@ impl BuildOptions {
     }
 }
 
-/// A value that is JSON, to be read as an `Option`: Docker's Go client sends `null` for what it was not given.
+/// Prepares a JSON parameter for parsing as an `Option`. Docker's Go client sends `null` for unset options.
 fn json(value: &str) -> &str {
     if value.is_empty() { "null" } else { value }
 }

@@ -1,6 +1,6 @@
-//! `EXPOSE`: `80`, `80/udp`, `90-92/tcp` as the set's keys.
+//! `EXPOSE`: turns `80`, `80/udp` or `90-92/tcp` into keys of `ExposedPorts`.
 
-/// The ports a word means, each with its protocol.
+/// Expands a port or range into single ports, each with its protocol.
 pub(crate) fn expand(word: &str) -> Result<Vec<String>, String> {
     let (range, protocol) = word.split_once('/').unwrap_or((word, "tcp"));
     let protocol = protocol.to_lowercase();

@@ -1,7 +1,7 @@
-//! Lets the stages of a classic build run in parallel, while the client reads them one after the other.
+//! Runs the stages of a classic build in parallel, but sends their output to the client in order.
 //!
-//! The first unfinished stage has the turn: its output goes to the client, and that of later stages is held back.
-//! A failure cancels the later stages only. So output and error are those of a build that runs in order.
+//! Only the output of the first unfinished stage goes to the client. The output of later stages is buffered. A failure
+//! cancels only later stages, so the output and the error equal those of a sequential build.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use engine_image::{Event, ImageId, Sink};
 use tokio::sync::watch;
 
-/// Bytes of a stage's output that wait for its turn.
+/// The maximum bytes of output that are buffered for one stage.
 const MAX_HELD: usize = 16 << 20;
 
-/// What a stage has to tell.
+/// A piece of a stage's output.
 pub(crate) enum Line {
     Event(Event),
     /// The text of an instruction, which gets its number when it is sent.
@@ -21,10 +21,10 @@ pub(crate) enum Line {
     MoreSteps(usize),
 }
 
-/// How far the stages are. Stages are named by their index in the Dockerfile.
+/// The progress of the stages, which are identified by their index in the Dockerfile.
 #[derive(Default)]
 pub(crate) struct Progress {
-    /// The needed stages that have not succeeded yet, with their finished steps, `FROM` included.
+    /// The number of finished steps, including `FROM`, of each needed stage that has not succeeded yet.
     unfinished: BTreeMap<usize, usize>,
     first_failure: Option<usize>,
     images: BTreeMap<usize, ImageId>,
@@ -44,7 +44,7 @@ impl Progress {
     }
 }
 
-/// What the threads of one build share.
+/// The state that the threads of one build share.
 pub(crate) struct Schedule {
     pub needed: BTreeSet<usize>,
     pub progress: watch::Sender<Progress>,
@@ -96,7 +96,7 @@ impl Schedule {
 
 struct Transcript {
     sink: Arc<dyn Sink>,
-    /// The stages whose output is not complete at the client; the first has the turn.
+    /// The stages whose output has not been sent completely. Only the first stage may send.
     held: BTreeMap<usize, Held>,
     steps_done: usize,
     steps: usize,

@@ -1,4 +1,4 @@
-//! `STOPSIGNAL`: which words are signals on Linux.
+//! `STOPSIGNAL`: validates Linux signal names.
 
 const NAMES: [&str; 33] = [
     "ABRT", "ALRM", "BUS", "CHLD", "CLD", "CONT", "FPE", "HUP", "ILL", "INT", "IO", "IOT", "KILL", "PIPE",
@@ -6,7 +6,7 @@ const NAMES: [&str; 33] = [
     "UNUSED", "URG", "USR1", "USR2", "VTALRM", "WINCH",
 ];
 
-/// A number, a name with or without `SIG`, or a real-time signal.
+/// Whether a word is a signal number, a signal name with or without `SIG`, or a real-time signal.
 pub(crate) fn is_signal(word: &str) -> bool {
     if let Ok(number) = word.parse::<i32>() {
         return number != 0;

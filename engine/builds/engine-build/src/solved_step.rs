@@ -1,5 +1,5 @@
-//! A step of a classic build that uses mounts, here-documents or BuildKit's flags: the solver makes its layer.
-//! The solver also fetches a classic build's git repositories.
+//! Delegates classic build steps with mounts, here-documents or BuildKit's flags to the solver. The solver also fetches
+//! a classic build's git repositories.
 
 use std::sync::Arc;
 
@@ -125,7 +125,7 @@ pub(crate) async fn git_context(
         .map_err(|error| BuildError::failed(format!("could not store {address}: {error}")))
 }
 
-/// A classic client sends its context and nothing else.
+/// The client of a classic build, which provides nothing but its context.
 struct NoSession;
 
 const NO_SESSION: &str = "the classic builder has no session with its client";

@@ -1,4 +1,4 @@
-//! `--squash`: the layers that a build has added become one. The image with all of them stays, as cache.
+//! `--squash`: merges the layers that a build has added into one. The unsquashed image remains as cache.
 
 use std::fs::{self, File, FileTimes};
 use std::io;
@@ -12,7 +12,7 @@ use crate::error::BuildError;
 
 const OPAQUE: &str = "trusted.overlay.opaque";
 
-/// Makes the image again with one layer above those of `base`. `id` names the work in progress.
+/// Recreates the image with a single layer on top of the layers of `base`. `id` names the work in progress.
 pub(crate) fn squash(
     store: &Store,
     id: &str,
@@ -99,7 +99,7 @@ fn is_opaque(dir: &Path) -> bool {
     rustix::fs::lgetxattr(dir, OPAQUE, &mut value).is_ok_and(|length| value[..length] == *b"y")
 }
 
-/// Owner, mode, attributes and times of a directory, once all is in it.
+/// Copies the owner, mode, attributes and times of a directory. Call it after the directory has been filled.
 fn copy_attributes(from: &Path, to: &Path) -> io::Result<()> {
     let facts = from.symlink_metadata()?;
     chown(to, Some(facts.uid()), Some(facts.gid()))?;

@@ -15,7 +15,8 @@ use crate::schedule::{Line, Progress};
 const MAX_AT_ONCE: usize = 8;
 const MAX_NESTED: usize = 20;
 
-/// The target and what it reaches by `FROM`, `--from` and `from=`, as far as that is known before it runs.
+/// Returns the target and the stages that it needs through `FROM`, `--from` and `from=`, as far as they are known
+/// before the build.
 pub(crate) fn needed(document: &Document, environment: &[String]) -> BTreeSet<usize> {
     let expander = Expander { escape: document.escape, environment };
     let mut needed = BTreeSet::from_iter(document.stages.len().checked_sub(1));
@@ -32,20 +33,20 @@ pub(crate) fn needed(document: &Document, environment: &[String]) -> BTreeSet<us
     needed
 }
 
-/// A stage before the one at `index`, by name or number.
+/// Finds a stage before the stage at `index`, by name or number.
 pub(crate) fn earlier(document: &Document, name: &str, index: usize) -> Option<usize> {
     document.named(name, index).or_else(|| name.parse().ok().filter(|number| *number < index))
 }
 
-/// How many steps two stages begin with alike, `FROM` included.
+/// Counts the identical steps at the start of two stages, including `FROM`.
 fn common_steps(one: &Stage, other: &Stage) -> usize {
     let pairs = one.statements.iter().zip(&other.statements);
     if one.from == other.from { 1 + pairs.take_while(|(a, b)| a.text == b.text).count() } else { 0 }
 }
 
 impl Builder {
-    /// Builds the needed stages, and takes over the state of the last. Each waits for earlier ones only, and they
-    /// begin in order, so a few threads suffice.
+    /// Builds the needed stages, and adopts the state of the last. Stages start in order and wait only for earlier
+    /// stages, so a few threads suffice.
     pub(crate) fn build_stages(&mut self) -> Result<(), BuildError> {
         let needed = &self.schedule.needed;
         // The containers of a cancelled stage would stay, although its output never names them.
@@ -89,7 +90,7 @@ impl Builder {
         self.build_stage(self.lane)
     }
 
-    /// The image of an earlier stage. One that only a variable or a trigger names is built now.
+    /// Returns the image of an earlier stage. A stage that only a variable or a trigger names is built now.
     pub(crate) fn stage_image(&mut self, index: usize) -> Result<Option<ImageId>, BuildError> {
         if self.schedule.needed.contains(&index) {
             self.wait_until(|progress| progress.has_done(index, usize::MAX))?;

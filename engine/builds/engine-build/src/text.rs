@@ -1,9 +1,9 @@
-//! Dockerfiles and `.dockerignore` as people save them.
+//! Decodes Dockerfiles and `.dockerignore` files from the encodings that editors use.
 
 use text_input::DecodeError;
 
-/// The file's text. Bytes of an old code page pass as unknown characters: they stand in comments and names of
-/// maintainers, and Docker does not look at them either.
+/// Decodes a file's text. Bytes of a legacy code page become replacement characters. They occur in comments and
+/// maintainer names, where Docker ignores them too.
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
     match text_input::decode(bytes) {
         Ok(text) => Ok(text.into_owned()),

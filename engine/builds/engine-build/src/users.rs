@@ -1,4 +1,4 @@
-//! `--chown`: users and groups by the names that the image itself knows.
+//! `--chown`: resolves user and group names against the image's accounts.
 
 use std::io::Read;
 use std::os::fd::BorrowedFd;
@@ -6,7 +6,7 @@ use std::path::Path;
 
 use engine_image::dirfd;
 
-/// The user and group meant by `user[:group]`; one name alone means both.
+/// Resolves `user[:group]` to IDs. A single name is used for both the user and the group.
 pub(crate) fn owner(spec: &str, root: BorrowedFd<'_>) -> Result<(u32, u32), String> {
     let (user, group) = spec.split_once(':').unwrap_or((spec, spec));
     let uid = match user.parse() {
@@ -22,8 +22,8 @@ pub(crate) fn owner(spec: &str, root: BorrowedFd<'_>) -> Result<(u32, u32), Stri
     Ok((uid, gid))
 }
 
-/// The same by BuildKit's rules: a name alone means that user's own group, and a name that the image does not list
-/// means root, which many Dockerfiles depend on. `None` if `spec` is empty.
+/// Resolves `user[:group]` by BuildKit's rules. A single name implies that user's primary group. An unknown name means
+/// root, which many Dockerfiles depend on. Returns `None` if `spec` is empty.
 pub(crate) fn chown(spec: &str, root: BorrowedFd<'_>) -> Result<Option<(u32, u32)>, String> {
     let table = |file: &str, name: &str| {
         read(root, file)

@@ -12,10 +12,10 @@ use engine_build::{
 use engine_image::archive::{Entry, Kind, PackMode, Writer, pack};
 use engine_image::{Event, ImageId, ImportOptions, Reference, Sink, Store};
 
-/// Runs steps with chroot(8); knows no registry.
+/// A host that runs steps with chroot(8) and has no registry.
 struct Chroot {
     store: Store,
-    /// Exit codes of the containers that were to stay.
+    /// The exit codes of the containers that the builder kept.
     kept: Arc<Mutex<Vec<Option<i64>>>>,
 }
 
@@ -175,7 +175,7 @@ impl Fixture {
     }
 }
 
-/// Replaces what differs from build to build: twelve hexadecimal digits.
+/// Replaces the twelve-digit hexadecimal IDs, which differ between builds.
 fn normal(text: &str) -> String {
     let line = |line: &str| {
         let words = line.split(' ').map(|word| {

@@ -14,7 +14,7 @@ use engine_grpc::{self as grpc, Call, Code, Status};
 
 /// The release of BuildKit that the engine is compared with.
 const VERSION: &str = "v0.13.2+rmachine";
-/// Bytes of a tunnelled session that are on their way, in each direction.
+/// The buffer size of a tunnelled session, in bytes per direction.
 const TUNNEL_BUFFER: usize = 256 * 1024;
 
 pub(crate) async fn handle(buildkit: &BuildKit, method: &str, call: &mut Call) -> Result<(), Status> {
@@ -61,8 +61,9 @@ pub(crate) async fn handle(buildkit: &BuildKit, method: &str, call: &mut Call) -
     }
 }
 
-/// Only with a label for a snapshotter does buildx pass on several platforms. It then also leaves pushing to the engine,
-/// and no longer refuses the outputs and cache exports that the engine lacks.
+/// Describes the engine's worker. buildx requests several platforms only if the worker has a snapshotter label. With
+/// that label, buildx also leaves pushing to the engine, and stops rejecting the outputs and cache exports that the
+/// engine lacks.
 pub(crate) fn worker(buildkit: &BuildKit) -> Worker {
     let gateways: Vec<String> = buildkit.engine.host_gateways().iter().map(ToString::to_string).collect();
     let labels = [("snapshotter", "overlayfs".to_owned()), ("moby.host-gateway-ip", gateways.join(","))];

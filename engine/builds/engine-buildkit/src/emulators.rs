@@ -3,7 +3,8 @@
 use std::fs;
 
 const HANDLERS: &str = "/proc/sys/fs/binfmt_misc";
-/// By the first six bytes of an ELF file, which say its word size and byte order, and by its `e_machine`.
+/// The platforms for each kind of ELF file, keyed by its first six bytes (word size and byte order) and its
+/// `e_machine`.
 const PLATFORMS: [(&str, &str, &[&str]); 8] = [
     ("7f454c460201", "3e00", &["linux/amd64"]),
     ("7f454c460101", "0300", &["linux/386"]),
@@ -15,7 +16,7 @@ const PLATFORMS: [(&str, &str, &[&str]); 8] = [
     ("7f454c460201", "0201", &["linux/loong64"]),
 ];
 
-/// Read each time: a container may register one at any moment.
+/// Lists the emulated platforms. The list is not cached, because a container may register an emulator at any time.
 pub(crate) fn platforms() -> Vec<&'static str> {
     let handlers = fs::read_dir(HANDLERS).into_iter().flatten().flatten();
     let texts = handlers.filter_map(|handler| fs::read_to_string(handler.path()).ok());
@@ -24,7 +25,8 @@ pub(crate) fn platforms() -> Vec<&'static str> {
     platforms
 }
 
-/// Without the flag `F` the kernel looks for the emulator inside the container, where it is not.
+/// Returns the platforms that a binfmt handler emulates. The handler needs the flag `F`, or the kernel would look for
+/// the emulator inside the container.
 fn served_by(handler: &str) -> &'static [&'static str] {
     let field = |name: &str| handler.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
     let magic = field("magic ");

@@ -30,12 +30,12 @@ pub(crate) struct Exports {
 pub(crate) struct Stored {
     pub(crate) id: ImageId,
     names: Vec<String>,
-    /// Of the manifest or index.
+    /// The digest of the pushed manifest or index.
     pushed: Option<String>,
 }
 
 impl Stored {
-    /// What `--metadata-file` and `--iidfile` are written from.
+    /// Returns the metadata from which the client writes `--metadata-file` and `--iidfile`.
     pub(crate) fn response(&self) -> BTreeMap<String, String> {
         let digest = self.pushed.clone().unwrap_or_else(|| self.id.to_string());
         let ids = [("containerimage.digest", digest), ("containerimage.config.digest", self.id.to_string())];
@@ -133,7 +133,7 @@ fn pushes(exporter: &Typed) -> bool {
     matches!(value.as_deref(), Some("true" | "t" | "1"))
 }
 
-/// Returns the digest of the manifest or index.
+/// Pushes an image, and returns the digest of its manifest or index.
 async fn push(
     engine: &dyn Engine,
     reference: Reference,
@@ -171,7 +171,8 @@ fn names(exporter: &Typed) -> Result<Vec<Reference>, String> {
     names.split(',').filter(|name| !name.is_empty()).map(parse).collect()
 }
 
-/// Sends the result's files to the client's output at this position; of several platforms, each in a directory.
+/// Sends the result's files to the client's output with the given index. In a multi-platform build, each platform gets
+/// a directory.
 async fn send(
     solved: &Arc<Solved>,
     client: &SessionClient,
@@ -194,7 +195,8 @@ async fn send(
     Ok(())
 }
 
-/// Sorted by the name of its directory, which is empty for a lone platform. Blocks.
+/// Opens the root of each platform's result, sorted by output directory name. The name is empty in a single-platform
+/// build. Blocks.
 fn roots(solved: &Solved) -> Result<Vec<(String, OwnedFd)>, Status> {
     let is_alone = solved.platforms().count() == 1;
     let mut roots = Vec::new();
@@ -206,7 +208,7 @@ fn roots(solved: &Solved) -> Result<Vec<(String, OwnedFd)>, Status> {
     Ok(roots)
 }
 
-/// Returns the bytes sent.
+/// Sends the result as an archive, and returns the number of bytes sent.
 async fn send_archive(
     roots: Vec<(String, OwnedFd)>,
     sender: &Sender,

@@ -33,7 +33,7 @@ pub(crate) struct Invocation {
     pub(crate) frontend: String,
     pub(crate) options: BTreeMap<String, String>,
     pub(crate) cache_imports: Vec<Typed>,
-    /// What `input:NAME` stands for.
+    /// The sources that `input:NAME` refers to, by name.
     pub(crate) inputs: BTreeMap<String, Source>,
 }
 
@@ -63,12 +63,13 @@ impl Invocation {
         Ok(request)
     }
 
-    /// The directories that sessions other than the build's own serve, with the IDs of those.
+    /// Maps each directory that another session serves to the ID of that session.
     pub(crate) fn shared_sessions(&self) -> BTreeMap<String, String> {
         self.with_prefix("local-sessionid:").map(|(name, id)| (name.to_owned(), id.to_owned())).collect()
     }
 
-    /// The directories of named contexts, each with a key for its place on the client. From older clients it is empty.
+    /// Maps the directory of each named context to a key for its location on the client. With older clients the key is
+    /// empty.
     pub(crate) fn directory_keys(&self) -> BTreeMap<String, String> {
         let keyed = |(name, address): (&str, &str)| {
             let key = self.get(&format!("sharedkey:localdir:{name}")).unwrap_or_default();
@@ -77,7 +78,7 @@ impl Invocation {
         self.with_prefix("context:").filter_map(keyed).collect()
     }
 
-    /// The kinds of `--cache-from` that the build has to do without.
+    /// Returns the requested `--cache-from` types that the engine does not support.
     pub(crate) fn unsupported_cache_imports(&self) -> impl Iterator<Item = &str> {
         self.cache_imports.iter().map(|import| import.kind.as_str()).filter(|kind| *kind != "registry")
     }
@@ -153,7 +154,7 @@ impl Invocation {
         }
     }
 
-    /// Absent and empty are the same.
+    /// Returns an option. An empty value counts as absent.
     fn get(&self, name: &str) -> Option<&str> {
         self.options.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
@@ -169,7 +170,7 @@ impl Invocation {
     }
 }
 
-/// `nofile=1024:2048`, in the form of the HTTP API.
+/// Converts a ulimit such as `nofile=1024:2048` to the JSON of the HTTP API.
 fn ulimit(text: &str) -> Result<Value, String> {
     let parsed = text.split_once('=').and_then(|(name, limits)| {
         let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));

@@ -131,8 +131,8 @@ fn result_id(definition: &Definition) -> Option<String> {
     lone_source(definition)?.identifier.strip_prefix(RESULT_SCHEME).map(str::to_owned)
 }
 
-/// Before it builds from a URL, buildx looks there for a policy file, and fails if it cannot. Policies are not enforced
-/// here, so the download is skipped and `StatFile` finds none.
+/// Answers the LLB request with which buildx looks for a policy file before it builds from a URL. buildx fails if the
+/// request does. Policies are not enforced here, so the download is skipped and `StatFile` finds no file.
 fn solve_llb(definition: &Definition) -> Result<SolveResponse, Status> {
     let source = lone_source(definition).unwrap_or_default();
     let is_archive = source.attributes.get("http.filename").is_some_and(|name| name == "context");
@@ -143,7 +143,8 @@ fn solve_llb(definition: &Definition) -> Result<SolveResponse, Status> {
     Ok(SolveResponse { result: Some(Outcome { reference, ..Outcome::default() }) })
 }
 
-/// The source of a definition that at most unpacks it, before the operation that ends every definition.
+/// Returns the source of a definition that consists only of that source, an optional unpacking step and the terminal
+/// operation.
 fn lone_source(definition: &Definition) -> Option<gateway::Source> {
     let ([first, _] | [first, _, _]) = &definition.operations[..] else { return None };
     Operation::decode(&first[..]).ok()?.source

@@ -1,4 +1,4 @@
-//! `POST /build?version=2`: the way in for Docker's client up to 20.10 and for libraries such as dockerode.
+//! `POST /build?version=2`: the entry point for Docker's client up to 20.10 and for libraries such as dockerode.
 
 use std::io::BufRead;
 use std::sync::Arc;
@@ -19,8 +19,9 @@ use crate::progress::{self, Reporter};
 use crate::session::SessionClient;
 use engine_grpc::Status;
 
-/// A request with its context in the body can do without its session. dockerode's never works over TLS, where Node
-/// refuses HTTP/2 without ALPN; its credentials come in a header too.
+/// How long to wait for the session of a request that has its context in the body, and so can build without a session.
+/// The session of dockerode never works over TLS, because Node refuses HTTP/2 without ALPN. dockerode also sends its
+/// credentials in a header.
 const OPTIONAL_SESSION_WAIT: Duration = Duration::from_secs(3);
 
 /// An archive with a context, read on a blocking thread.
@@ -30,20 +31,20 @@ pub type Archive = Box<dyn BufRead + Send>;
 #[derive(Default)]
 #[non_exhaustive]
 pub struct HttpBuild {
-    /// `remote` is empty, a URL, `client-session` or `upload-request`.
+    /// The build options, whose `remote` is empty, a URL, `client-session` or `upload-request`.
     pub options: BuildOptions,
     /// The context, if `remote` is empty.
     pub body: Option<Archive>,
-    /// The ID by which it is canceled and its context is uploaded; may be empty.
+    /// The ID that other requests use to cancel the build or upload its context. May be empty.
     pub id: String,
-    /// May be empty.
+    /// The ID of the client's session. May be empty.
     pub session: String,
-    /// JSON: `[{"Type":…,"Attrs":{…}}]`. If empty, the image is stored.
+    /// The outputs as JSON: `[{"Type":…,"Attrs":{…}}]`. If empty, the image is stored.
     pub outputs: String,
     pub auths: AuthConfigs,
 }
 
-/// How other requests reach a running build.
+/// The handle through which other requests reach a running build.
 pub(crate) struct Handle {
     canceled: Notify,
     uploads: mpsc::Sender<Result<Directory, Status>>,
@@ -85,7 +86,7 @@ impl BuildKit {
         handle.uploads.try_send(context).map_err(|_| format!("build {id:?} does not wait for a context"))
     }
 
-    /// Does nothing if no such build runs.
+    /// Cancels the build with this ID, if it is running.
     pub fn cancel(&self, id: &str) {
         if let Ok(handle) = self.state.http_builds.get(id) {
             handle.canceled.notify_one();

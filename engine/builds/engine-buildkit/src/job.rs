@@ -22,21 +22,21 @@ const NO_POLICIES: &str = "build policies are not supported by this engine: pass
 /// The progress of a job, until `Control/Status` takes it.
 pub(crate) type Feed = Mutex<Option<Updates>>;
 
-/// What the gateway's calls share with their `Control/Solve`.
+/// The state that gateway calls share with their `Control/Solve` call.
 pub(crate) struct Job {
     session: String,
-    /// Why nothing will be built. It is reported through the gateway: if `Control/Solve` failed at once, the
-    /// client would wait 15 s for the gateway of a job that is gone.
+    /// The reason why the job was rejected. It is reported through the gateway, because if `Control/Solve` failed at
+    /// once, the client would wait 15 s for the gateway.
     refusal: Option<String>,
     allow_host_network: bool,
-    /// Clients offer to check a policy also when there is none.
+    /// Whether the client offered to check a policy. Clients do so even without a policy.
     may_have_policy: bool,
     cache_imports: Vec<Typed>,
     reporter: Reporter,
     pub(crate) returned: mpsc::Sender<ReturnRequest>,
-    /// Other jobs may build on these for as long as this one runs.
+    /// The job's results, which other jobs may build on while this job runs.
     pub(crate) results: Mutex<Vec<Registration<Solved>>>,
-    /// Its sender is dropped when `Control/Solve` ends.
+    /// A channel that closes when `Control/Solve` ends.
     running: watch::Receiver<()>,
 }
 
@@ -169,7 +169,7 @@ fn exporters(request: &SolveRequest) -> Vec<Typed> {
     request.exporters.clone()
 }
 
-/// Ends the progress of a job however the job ends.
+/// A guard that closes a job's progress stream, however the job ends.
 struct Ending {
     state: Arc<State>,
     reporter: Reporter,

@@ -8,7 +8,8 @@
 //!    and `Control/Status`, which streams its progress;
 //! 3. the gateway's `Solve` with the options of the Dockerfile frontend, and its `Return` with what to export.
 //!
-//! These begin at the same time and in any order. The crate listens on no socket: engined hands it connections.
+//! The calls of a build start concurrently and arrive in any order. This crate does not listen on a socket: engined
+//! passes connections to it.
 
 mod control;
 mod emulators;
@@ -43,11 +44,11 @@ pub use http_build::{Archive, HttpBuild};
 pub use session::SessionHead;
 pub use usage::{PruneOptions, RecordFilter};
 
-/// What the protocol needs of the engine around it.
+/// The interface that the BuildKit protocol needs from the engine.
 pub trait Engine: Send + Sync {
     fn solver(&self) -> Solver;
 
-    /// What `host-gateway` stands for in `--add-host`.
+    /// Returns the addresses that `host-gateway` resolves to in `--add-host`.
     fn host_gateways(&self) -> Vec<IpAddr>;
 
     /// Pushes a tag, as `POST /images/NAME/push` does.
@@ -58,11 +59,11 @@ pub trait Engine: Send + Sync {
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'_, Result<(), String>>;
 
-    /// A build has ended: for the metrics.
+    /// Counts a finished build in the metrics.
     fn count_build(&self, succeeded: bool);
 }
 
-/// What the connections of one engine share.
+/// The state that all connections to one engine share.
 pub struct State {
     sessions: Rendezvous<session::Session>,
     jobs: Rendezvous<job::Job>,
@@ -73,7 +74,8 @@ pub struct State {
 }
 
 impl State {
-    /// Contexts are kept in `directory`, which is created when needed. What it has now is deleted.
+    /// Creates the state. Contexts are kept in `directory`, which is created on demand. Its current contents are
+    /// deleted.
     pub fn new(directory: PathBuf) -> Arc<State> {
         Arc::new(State {
             sessions: Rendezvous::new("session"),
@@ -98,7 +100,7 @@ impl BuildKit {
         BuildKit { state, engine }
     }
 
-    /// Serves a control connection to its end, which cancels its builds.
+    /// Serves a control connection until it closes, which cancels its builds.
     pub async fn serve_control(&self, transport: impl Transport) {
         grpc::serve(transport, |call| self.clone().route(call)).await;
     }

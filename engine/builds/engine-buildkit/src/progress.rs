@@ -1,4 +1,4 @@
-//! Progress on its way from a build to its client, and errors with the lines of the Dockerfile.
+//! Sends a build's progress to its client, and attaches Dockerfile lines to errors.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -18,7 +18,7 @@ use crate::messages::progress::{
 };
 use engine_grpc::{Any, Status};
 
-/// The output of steps is dropped while the client is this far behind. Steps never wait for it.
+/// The number of unsent bytes above which the output of steps is dropped. Steps never wait for the client.
 const MAX_BACKLOG: usize = 8 << 20;
 const CLIPPED: &[u8] = b"\n[output clipped: the client is more than 8 MiB behind]\n";
 
@@ -34,10 +34,10 @@ struct Backlog {
     clipping: AtomicBool,
 }
 
-/// The build's end of the channel.
+/// The sending end of a build's progress channel.
 #[derive(Clone)]
 pub(crate) struct Reporter {
-    /// `None` ends the stream, whoever still holds a clone.
+    /// The queue of updates. Sending `None` ends the stream even if clones of the sender remain.
     sender: mpsc::UnboundedSender<Option<StatusResponse>>,
     backlog: Arc<Backlog>,
 }
@@ -53,7 +53,7 @@ impl Reporter {
         let _ = self.sender.send(None);
     }
 
-    /// Begins a step that is not the solver's.
+    /// Starts reporting a step that runs outside the solver.
     pub(crate) fn step(&self, name: &str) -> Step<'_> {
         let vertex = solve::Vertex {
             digest: Digest::of(engine_host::random::id().as_bytes()),
@@ -149,14 +149,14 @@ impl Step<'_> {
     }
 }
 
-/// The client's end of the channel.
+/// The receiving end of a build's progress channel.
 pub(crate) struct Updates {
     receiver: mpsc::UnboundedReceiver<Option<StatusResponse>>,
     backlog: Arc<Backlog>,
 }
 
 impl Updates {
-    /// `None` at the end of the build.
+    /// Returns the next update, or `None` at the end of the build.
     pub(crate) async fn next(&mut self) -> Option<StatusResponse> {
         let update = self.receiver.recv().await??;
         self.backlog.bytes.fetch_sub(update.encoded_len(), Ordering::Relaxed);
@@ -209,9 +209,10 @@ fn to_message(progress: Progress) -> StatusResponse {
     update
 }
 
-/// Clients print the lines of the Dockerfile from this detail, which is JSON although it is in an `Any`.
+/// Converts an error to a gRPC status, with the detail from which clients print the Dockerfile lines. The detail is
+/// JSON, although it is wrapped in an `Any`.
 pub(crate) fn status_of(error: SolveError) -> Status {
-    /// A larger excerpt would not fit into the trailers.
+    /// The maximum size of the Dockerfile excerpt, which must fit into the trailers.
     const MAX_SOURCE: usize = 1 << 20;
     let source = |at: Location| {
         let ranges: Vec<_> =

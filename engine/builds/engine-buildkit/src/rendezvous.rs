@@ -1,4 +1,4 @@
-//! Things that one call provides and others wait for: the calls of a build arrive in any order.
+//! Lets a call wait for a value that another call provides, because the calls of a build arrive in any order.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use engine_grpc::{Code, Status};
 /// How long a call waits for its counterpart. Over ssh each connection has to log in first.
 pub(crate) const WAIT: Duration = Duration::from_secs(60);
 
-/// Values by the ID that their client chose.
+/// A registry of values, keyed by IDs that clients choose.
 pub(crate) struct Rendezvous<T> {
     /// What the values are called in errors.
     noun: &'static str,

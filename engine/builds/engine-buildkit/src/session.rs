@@ -13,10 +13,10 @@ use crate::messages::session::{Credentials, Data, Name};
 use crate::{State, files};
 use engine_grpc::{self as grpc, Channel, Code, Status, Transport};
 
-/// The address of an archive that the client streams, followed by its ID.
+/// The URL prefix of an archive that the client streams. The archive's ID follows it.
 pub(crate) const UPLOAD_PREFIX: &str = "http://buildkit-session/";
 
-/// How a client introduces its session.
+/// The headers with which a client opens its session.
 #[derive(Debug)]
 pub struct SessionHead {
     id: String,
@@ -24,7 +24,7 @@ pub struct SessionHead {
 }
 
 impl SessionHead {
-    /// `None` without a session ID.
+    /// Parses a session's headers. Returns `None` if the session ID is missing.
     pub fn from_headers(headers: &HeaderMap) -> Option<SessionHead> {
         let text =
             |name| headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
@@ -36,7 +36,7 @@ impl SessionHead {
 }
 
 pub(crate) struct Session {
-    /// The same for all builds of one directory by one client. May be empty.
+    /// A key that is equal for all builds of one directory by one client. May be empty.
     shared_key: String,
     pub(crate) channel: Channel,
 }
@@ -55,9 +55,9 @@ pub(crate) async fn serve(state: &State, head: SessionHead, transport: impl Tran
 pub(crate) struct SessionClient {
     pub(crate) state: Arc<State>,
     pub(crate) session: Option<Arc<Session>>,
-    /// Directories that another session serves, with its ID.
+    /// The session ID for each directory that another session serves.
     pub(crate) shared_sessions: BTreeMap<String, String>,
-    /// For directories that the session's shared key does not identify.
+    /// The keys of directories that the session's shared key does not identify.
     pub(crate) directory_keys: BTreeMap<String, String>,
     /// Credentials that came with the request.
     pub(crate) auths: AuthConfigs,
@@ -102,7 +102,7 @@ impl SessionClient {
         }
     }
 
-    /// `None` if the client does not have the service, or nothing of that name.
+    /// Requests a named item from the client. Returns `None` if the client lacks the service or the item.
     async fn look_up<M: prost::Message + Default>(
         &self,
         method: &str,

@@ -25,16 +25,16 @@ impl From<&Record> for UsageRecord {
     }
 }
 
-/// What to remove. The default is everything that is neither in use nor part of an image.
+/// Selects the records to prune. The default selects everything that is neither in use nor part of an image.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct PruneOptions {
     pub filter: RecordFilter,
-    /// Records that images share too.
+    /// Whether to also remove records that are shared with images.
     pub all: bool,
-    /// Keeps what was used within this time.
+    /// The time for which a record is kept after its last use.
     pub keep_duration: Duration,
-    /// Stops once the cache is within it.
+    /// The size limit at which pruning stops.
     pub space: Space,
 }
 
@@ -90,8 +90,8 @@ struct Condition {
 }
 
 impl RecordFilter {
-    /// Each text is an alternative: conditions such as `type==regular`, `id!=x`, `description~=RUN` or `shared`,
-    /// separated by commas.
+    /// Parses a filter. Each text is one alternative, made of comma-separated conditions such as `type==regular`,
+    /// `id!=x`, `description~=RUN` or `shared`.
     pub fn parse(texts: &[String]) -> Result<RecordFilter, String> {
         let alternative = |text: &String| {
             text.split(',').filter(|part| !part.is_empty()).map(condition).collect::<Result<Vec<_>, _>>()
@@ -145,7 +145,8 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    /// Of 100 bytes each, on a disk with 1,000 free; `a` was used 5 hours ago and `e` one.
+    /// Returns the records that `options` prunes. Each has 100 bytes, and the disk has 1,000 free. `a` was used five
+    /// hours ago and `e` one hour ago.
     fn chosen(options: PruneOptions) -> String {
         let now = SystemTime::UNIX_EPOCH + 100 * HOUR;
         let record = |(id, hours): (&str, u32)| {

@@ -16,7 +16,7 @@ pub fn is_repository(text: &str) -> bool {
     }
 }
 
-/// The same for a remote context, which may leave out the scheme before `github.com`.
+/// Whether a remote context is a repository. A context may omit the scheme before `github.com`.
 pub fn is_context(text: &str) -> bool {
     is_repository(text) || text.starts_with("github.com/")
 }
@@ -25,21 +25,21 @@ pub fn is_context(text: &str) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Address {
     pub(crate) remote: Remote,
-    /// Empty for the default branch.
+    /// The branch, tag or commit. Empty for the default branch.
     pub(crate) reference: String,
     subdirectory: String,
-    /// The commit's or annotated tag's ID begins with this.
+    /// The required prefix of the ID of the commit or annotated tag.
     pub(crate) checksum: String,
     keep_git_dir: Option<bool>,
     pub(crate) submodules: bool,
-    /// `mtime=commit`
+    /// Whether files get the commit's time (`mtime=commit`).
     pub(crate) commit_times: bool,
-    /// The checksum names the commit, wherever the ref points now.
+    /// Whether to fetch the commit that the checksum names, regardless of where the ref points now.
     pub(crate) fetch_by_commit: bool,
 }
 
 impl Address {
-    /// An unknown query parameter is an error.
+    /// Parses a git URL. An unknown query parameter is an error.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (text, fragment) = text.split_once('#').unwrap_or((text, ""));
         let (remote, query) = text.split_once('?').unwrap_or((text, ""));
@@ -102,7 +102,7 @@ impl Address {
         set_once(&mut self.checksum, &checksum.to_lowercase(), "checksum")
     }
 
-    /// Whether the checkout has a `.git`. Fails if the URL says the opposite.
+    /// Sets whether the checkout keeps its `.git`. Fails if the URL requests the opposite.
     pub fn keep_git_dir(&mut self, keep: bool) -> Result<(), String> {
         if *self.keep_git_dir.get_or_insert(keep) != keep {
             return Err("keep-git-dir conflicts with the value in the URL".into());
@@ -110,7 +110,7 @@ impl Address {
         Ok(())
     }
 
-    /// All that decides the files of a checkout, for a cache key.
+    /// Returns everything that determines the files of a checkout, for use in a cache key.
     pub fn identity(&self, revision: &Revision) -> String {
         let Self { remote, submodules, commit_times, subdirectory, .. } = self;
         let name = if self.has_git_dir() { revision.name.as_deref().unwrap_or("HEAD") } else { "" };
@@ -121,7 +121,7 @@ impl Address {
         self.keep_git_dir == Some(true) && self.subdirectory().as_os_str().is_empty()
     }
 
-    /// Relative and clean: `..` stops at the root.
+    /// Returns the subdirectory as a relative, normalised path. `..` stops at the root.
     pub(crate) fn subdirectory(&self) -> PathBuf {
         let mut clean = PathBuf::new();
         for component in Path::new(&self.subdirectory).components() {

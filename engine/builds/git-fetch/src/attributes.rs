@@ -23,7 +23,7 @@ pub(crate) struct Attributes {
 }
 
 impl Attributes {
-    /// Adds a directory's file. As in git, invalid lines are skipped.
+    /// Adds the rules of a directory's `.gitattributes`. As in git, invalid lines are skipped.
     pub(crate) fn enter(&mut self, directory: &Path, file: &[u8]) {
         for (kind, assignments, _) in gix_attributes::parse(file).flatten() {
             let values = self.expand(assignments.flatten());
@@ -60,7 +60,7 @@ impl Attributes {
         values
     }
 
-    /// The content of the blob `id` as the file `path`.
+    /// Converts the content of the blob `id` according to the attributes of `path`.
     pub(crate) fn convert(&self, path: &Path, id: ObjectId, mut content: Vec<u8>) -> io::Result<Vec<u8>> {
         if self.value(path, "ident") == "set" {
             content = content.replace("$Id$", format!("$Id: {id} $"));
@@ -89,7 +89,7 @@ impl Attributes {
     }
 }
 
-/// Git's guess for `text=auto`.
+/// Whether content is text with Unix line ends, by git's heuristic for `text=auto`.
 fn is_unix_text(content: &[u8]) -> bool {
     let is_unprintable = |byte: &&u8| byte.is_ascii_control() && !b"\x08\t\n\x0c\x1b".contains(byte);
     let unprintable = content.iter().filter(is_unprintable).count();

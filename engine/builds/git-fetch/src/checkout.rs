@@ -1,6 +1,6 @@
 //! Writes the files of a commit and of its submodules.
 //!
-//! Every entry is created new, in a directory that was created new. So no tree can write through a link of its own.
+//! Every entry and its directory are newly created, so a tree cannot write through one of its own symbolic links.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};
@@ -25,7 +25,7 @@ use crate::{Address, Revision, with_causes};
 const MAX_ENTRIES: usize = 1_000_000;
 const DEEPEST: usize = 256;
 
-/// Returns the directory below `scratch` that the address means.
+/// Checks out a revision below `scratch`, and returns the directory that the address selects.
 pub(crate) fn run(
     session: &Session<'_>,
     address: &Address,
@@ -58,10 +58,10 @@ struct Checkout<'a> {
     session: &'a Session<'a>,
     address: &'a Address,
     scratch: &'a Path,
-    /// Only the directories on the way to it are written, and what is below it.
+    /// The selected subdirectory. Only its contents and its parent directories are written.
     wanted: PathBuf,
     entries: usize,
-    /// Submodules, with their commits and directories.
+    /// The submodules that remain to be checked out, with their commits and directories.
     pending: Vec<(Remote, ObjectId, PathBuf)>,
 }
 

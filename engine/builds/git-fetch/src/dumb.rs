@@ -16,7 +16,7 @@ pub(crate) struct Dumb<'a> {
 }
 
 impl<'a> Dumb<'a> {
-    /// `listing` is the file `info/refs`.
+    /// Starts the dumb protocol. `listing` is the content of `info/refs`.
     pub(crate) fn begin(http: Http<'a>, listing: Stream<'_>) -> io::Result<Self> {
         let mut listed = Vec::new();
         read_text(listing)?.lines().try_for_each(|line| references::add_line(&mut listed, line))?;
@@ -66,7 +66,7 @@ impl<'a> Dumb<'a> {
         Ok(None)
     }
 
-    /// Empty if the file is missing.
+    /// Downloads a text file of the repository. Returns an empty string if the file is missing.
     fn text(&self, path: &str) -> io::Result<String> {
         self.http.get(path)?.map_or(Ok(String::new()), read_text)
     }

@@ -10,12 +10,12 @@ use gix_hash::ObjectId;
 use crate::remote::Remote;
 use crate::{Revision, with_causes};
 
-/// What a checkout records for its `.git`.
+/// The data from which a checkout's `.git` is written.
 #[derive(Default)]
 pub(crate) struct GitDir {
-    /// In the order of the trees, which is that of an index.
+    /// The checked-out files in tree order, which is also the order of a git index.
     pub files: Vec<IndexEntry>,
-    /// By name.
+    /// The name and remote of each submodule.
     pub submodules: Vec<(String, Remote)>,
 }
 
@@ -26,7 +26,7 @@ pub(crate) struct IndexEntry {
 }
 
 impl GitDir {
-    /// Completes a directory that has the objects.
+    /// Writes the rest of a `.git` directory that already contains the objects.
     pub(crate) fn write(
         &self,
         directory: &Path,
@@ -65,7 +65,8 @@ impl GitDir {
         text
     }
 
-    /// Version 2. Times, inodes, owners and sizes are zero: a copy changes them anyway, and git then compares content.
+    /// Encodes a version 2 index. Times, inodes, owners and sizes are zero, because a copy changes them anyway, and git
+    /// then compares content.
     fn index(&self, hash: gix_hash::Kind) -> io::Result<Vec<u8>> {
         let mut index = [*b"DIRC", 2u32.to_be_bytes(), (self.files.len() as u32).to_be_bytes()].concat();
         for IndexEntry { path, mode, id } in &self.files {
@@ -82,7 +83,7 @@ impl GitDir {
     }
 }
 
-/// A new file of mode 644, whatever the umask, with the directories above it.
+/// Creates a file with mode 644 regardless of the umask, along with its parent directories.
 pub(crate) fn create_file(path: &Path) -> io::Result<File> {
     path.parent().map_or(Ok(()), create_directories)?;
     let file = File::create_new(path)?;
@@ -95,7 +96,7 @@ pub(crate) fn create_directories(path: &Path) -> io::Result<()> {
     missing.into_iter().rev().try_for_each(create_directory)
 }
 
-/// Fails if anything is there.
+/// Creates a directory. Fails if the path already exists.
 pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
     fs::create_dir(path)?;
     fs::set_permissions(path, Permissions::from_mode(0o755))

@@ -30,7 +30,7 @@ pub use reqwest::Client as HttpClient;
 use session::Session;
 use transport::Server;
 
-/// What a fetch needs of its caller.
+/// The interface that a fetch needs from its caller.
 pub trait Environment {
     /// A client with the proxies and CAs for `host[:port]`. It should not follow redirects.
     fn http_client(&self, host: &str) -> Result<HttpClient, String>;
@@ -41,17 +41,17 @@ pub trait Environment {
     /// A new connection to the user's ssh agent.
     fn agent(&self) -> Option<tokio::net::UnixStream>;
 
-    /// Takes the number of bytes received so far.
+    /// Reports the number of bytes received so far.
     fn progress(&self, bytes: u64);
 
     /// How many bytes may be received and checked out, together.
     fn room(&self) -> u64;
 
-    /// The fetch fails soon after this is set.
+    /// Returns the cancellation flag. The fetch fails soon after the flag is set.
     fn cancelled(&self) -> &AtomicBool;
 }
 
-/// Finds what the address means now, and verifies its checksum. A commit's ID needs no request.
+/// Resolves an address to its current revision, and verifies its checksum. A commit ID is resolved without a request.
 pub fn resolve(address: &Address, environment: &dyn Environment) -> Result<Revision, String> {
     let resolve = || {
         let reference = match references::pinned(address)? {
@@ -83,7 +83,7 @@ fn report(address: &Address, error: &io::Error) -> String {
     format!("failed to fetch {}: {error}", address.remote)
 }
 
-/// An error of a library, with its causes in the message.
+/// Converts a library's error to an I/O error whose message includes the causes.
 fn with_causes(error: impl std::error::Error) -> io::Error {
     io::Error::other(error_causes::with_causes(&error))
 }

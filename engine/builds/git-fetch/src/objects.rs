@@ -15,14 +15,14 @@ use crate::session::Session;
 use crate::transport::Server;
 use crate::{git_dir, with_causes};
 
-/// An object is unpacked in memory. GitHub takes files up to 100 MiB.
+/// The maximum size of an object, since objects are unpacked in memory. GitHub accepts files up to 100 MiB.
 const LARGEST_OBJECT: usize = 512 << 20;
 const MAX_NESTED_TAGS: usize = 16;
 
 pub(crate) struct Objects<'a> {
     git_dir: PathBuf,
     packs: Vec<Bundle>,
-    /// Provides objects as they are needed.
+    /// The dumb-protocol server, from which objects are fetched on demand.
     dumb: Option<Box<Dumb<'a>>>,
 }
 
@@ -46,7 +46,7 @@ impl<'a> Objects<'a> {
         Ok(objects)
     }
 
-    /// The commit that `id` is or tags.
+    /// Follows tags from `id` until it reaches a commit.
     pub(crate) fn peel(&mut self, mut id: ObjectId) -> io::Result<ObjectId> {
         for _ in 0..MAX_NESTED_TAGS {
             let (Kind::Tag, tag) = self.find(id)? else { break };

@@ -9,7 +9,7 @@ pub(crate) fn encode(text: &str) -> String {
     format!("{:04x}{text}", text.len() + 4)
 }
 
-/// `None` at the end of a section. An `ERR` packet is an error.
+/// Reads one packet. Returns `None` at the end of a section, and an error for an `ERR` packet.
 fn read(from: &mut dyn Read) -> io::Result<Option<Vec<u8>>> {
     let mut fill = |buffer: &mut [u8]| {
         from.read_exact(buffer).map_err(|error| match error.kind() {
@@ -30,7 +30,7 @@ fn read(from: &mut dyn Read) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// A packet of text, without its line end.
+/// Reads a text packet and removes its line end.
 pub(crate) fn read_line(from: &mut dyn Read) -> io::Result<Option<String>> {
     Ok(read(from)?.map(|packet| String::from_utf8_lossy(packet.trim_ascii_end()).into_owned()))
 }
@@ -39,7 +39,8 @@ pub(crate) fn remote_error(message: &[u8]) -> io::Error {
     io::Error::other(format!("remote: {}", String::from_utf8_lossy(message).trim()))
 }
 
-/// A pack that comes in packets. Their first byte is 1 for data, 2 for progress and 3 for an error.
+/// A reader for a pack that arrives in side-band packets. A packet's first byte is 1 for data, 2 for progress and 3 for
+/// an error.
 pub(crate) struct SideBand<'a> {
     from: &'a mut dyn Read,
     data: io::Cursor<Vec<u8>>,

@@ -1,4 +1,4 @@
-//! A server's list of refs, and which of them a name means. Pure.
+//! Parses a server's list of refs, and resolves names against it. Pure.
 
 use std::io;
 
@@ -6,12 +6,12 @@ use gix_hash::ObjectId;
 
 use crate::Address;
 
-/// What an address meant when it was resolved.
+/// The object that an address resolved to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Revision {
     /// A commit or an annotated tag.
     pub(crate) id: ObjectId,
-    /// A valid name below `refs/`.
+    /// The ref's full name, which is a valid name below `refs/`.
     pub(crate) name: Option<String>,
 }
 
@@ -21,7 +21,7 @@ pub(crate) struct Reference {
     pub id: ObjectId,
     /// The commit of an annotated tag.
     peeled: Option<ObjectId>,
-    /// The branch of `HEAD`.
+    /// The branch that `HEAD` points to.
     pub target: Option<String>,
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn add_line(listed: &mut Vec<Reference>, line: &str) -> io::Result<()
     Ok(())
 }
 
-/// What an address means without asking the server, if it has a commit's full ID.
+/// Resolves an address that contains a full commit ID, without contacting the server.
 pub(crate) fn pinned(address: &Address) -> io::Result<Option<Reference>> {
     let pinned = |id, name| Some(Reference { name, id, peeled: None, target: None });
     match (full_id(&address.reference), full_id(&address.checksum)) {

@@ -1,14 +1,15 @@
-//! Where a repository is. Only servers count: no URL names a path of the engine's own disk. Pure.
+//! Parses the URL of a remote repository. URLs that name a path on the engine's disk are rejected. Pure.
 
 use std::fmt;
 
 use url::Url;
 
-/// Displayed without credentials.
+/// The URL of a repository. It is displayed without credentials.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Remote {
     pub url: Url,
-    /// Written as `user@host:path`, so the first slash of the URL's path is no part of it.
+    /// Whether the remote was written as `user@host:path`, in which case the URL's leading slash is not part of the
+    /// path.
     is_scp: bool,
 }
 
@@ -33,7 +34,7 @@ impl Remote {
         Ok(joined)
     }
 
-    /// Without the brackets of an IPv6 address.
+    /// Returns the host, without the brackets of an IPv6 address.
     pub(crate) fn host(&self) -> &str {
         self.url.host_str().unwrap_or_default().trim_matches(['[', ']'])
     }
@@ -63,7 +64,7 @@ impl fmt::Debug for Remote {
     }
 }
 
-/// `user@host` and the path.
+/// Splits an scp-style address into `user@host` and the path.
 pub(crate) fn split_scp(text: &str) -> Option<(&str, &str)> {
     let is_name = |name: &str| {
         !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))

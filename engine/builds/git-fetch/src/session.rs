@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use crate::Environment;
 use crate::remote::Remote;
 
-/// Servers send keep-alive packets while they prepare a pack.
+/// The timeout for a silent server. Servers send keep-alive packets while they prepare a pack.
 const LONGEST_SILENCE: Duration = Duration::from_secs(120);
 const CANCELLATION_CHECK: Duration = Duration::from_millis(100);
 
@@ -25,7 +25,7 @@ impl<'a> Session<'a> {
         Self { environment, main, received: Cell::new(0), room: Cell::new(environment.room()) }
     }
 
-    /// Waits for one step on the network.
+    /// Blocks until one network operation completes.
     pub(crate) fn wait<T>(&self, step: impl Future<Output = T>) -> io::Result<T> {
         tokio::runtime::Handle::current().block_on(async {
             let (mut step, started) = (std::pin::pin!(step), Instant::now());

@@ -1,8 +1,8 @@
 //! The conversation with `git-upload-pack`.
 //!
-//! In version 2 of the protocol the server greets with its capabilities, and lists refs on request. In version 0, which
-//! most ssh servers speak, it greets with all refs, the first with the capabilities behind it. In both, the client then
-//! names what it wants and how deep, and receives a pack.
+//! In version 2 of the protocol, the server greets with its capabilities and lists refs on request. In version 0, which
+//! most ssh servers use, the greeting lists all refs, and the capabilities follow the first ref. In both versions, the
+//! client then requests objects and a depth, and receives a pack.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -16,7 +16,7 @@ use crate::transport::{LARGEST_LISTING, Stream};
 pub(crate) struct Smart<'a> {
     stream: Stream<'a>,
     capabilities: Vec<String>,
-    /// `None` in version 2.
+    /// The refs from the server's greeting. `None` in protocol version 2.
     advertised: Option<Vec<Reference>>,
 }
 
@@ -44,7 +44,7 @@ impl<'a> Smart<'a> {
         Ok(Self { stream, capabilities, advertised: Some(listed) })
     }
 
-    /// At least those of these refs that exist.
+    /// Lists the server's refs that match `names`. The result may include other refs.
     pub(crate) fn references(mut self, names: &[String]) -> io::Result<Vec<Reference>> {
         if let Some(listed) = self.advertised {
             return Ok(listed);
@@ -59,7 +59,7 @@ impl<'a> Smart<'a> {
         Ok(listed)
     }
 
-    /// A pack with this commit or tag; without history, if the server allows that.
+    /// Requests a pack with this commit or tag, without history if the server allows that.
     pub(crate) fn pack(&mut self, id: ObjectId) -> io::Result<SideBand<'_>> {
         let request = match &self.advertised {
             Some(listed) => self.request_of_version_0(listed, id)?,
@@ -97,7 +97,7 @@ impl<'a> Smart<'a> {
         Ok(format!("{request}{FLUSH}{}", encode("done\n")))
     }
 
-    /// A request of version 2.
+    /// Encodes a request in protocol version 2.
     fn command(&self, name: &str, arguments: &[String]) -> String {
         let line = |text: &str| encode(&format!("{text}\n"));
         let format = self.object_format().map(line).unwrap_or_default();

@@ -5,7 +5,7 @@ pub(crate) struct Submodule {
     pub name: String,
     pub path: String,
     pub url: String,
-    /// `update = none`
+    /// Whether the submodule has `update = none`.
     pub is_skipped: bool,
 }
 
@@ -31,7 +31,7 @@ pub(crate) fn parse(text: &str) -> Vec<Submodule> {
     modules
 }
 
-/// A section may appear more than once.
+/// Returns the index of a submodule, adding it if it is new. A section may appear more than once.
 fn position(modules: &mut Vec<Submodule>, name: &str) -> usize {
     modules.iter().position(|module| module.name == name).unwrap_or_else(|| {
         modules.push(Submodule { name: name.to_owned(), ..Submodule::default() });

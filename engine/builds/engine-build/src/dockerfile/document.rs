@@ -17,7 +17,7 @@ pub(crate) struct Document {
 
 pub(crate) struct Stage {
     pub from: String,
-    /// Lower-case, empty without `AS`.
+    /// The stage's name in lower case. Empty without `AS`.
     pub name: String,
     pub platform: String,
     pub text: String,
@@ -29,14 +29,14 @@ pub(crate) struct Stage {
 #[derive(Debug, Clone)]
 pub(crate) struct Statement {
     pub command: Command,
-    /// Continuations joined, without here-documents.
+    /// The instruction's text with continuation lines joined, without here-documents.
     pub text: String,
     pub lines: RangeInclusive<usize>,
     pub heredocs: Vec<Heredoc>,
     flags: GivenFlags,
 }
 
-/// A [`ParseError`] with its place, if it has one.
+/// A [`ParseError`] with its location, if known.
 #[derive(Debug)]
 pub(crate) struct SyntaxError {
     pub error: ParseError,
@@ -81,7 +81,7 @@ impl Document {
         Ok(())
     }
 
-    /// The last stage with this name among the first `count`.
+    /// Finds the last stage with this name among the first `count` stages.
     pub(crate) fn named(&self, name: &str, count: usize) -> Option<usize> {
         let lower = name.to_lowercase();
         self.stages.iter().take(count).rposition(|stage| !stage.name.is_empty() && stage.name == lower)
@@ -104,7 +104,7 @@ impl Statement {
         Ok(Self { command, text, lines: block.lines, heredocs: block.heredocs, flags })
     }
 
-    /// An instruction that `ONBUILD` left in an image, as if it stood on these lines.
+    /// Parses an `ONBUILD` trigger of an image, and attributes it to the given lines.
     pub(crate) fn of_trigger(
         text: &str,
         lines: &RangeInclusive<usize>,
@@ -116,7 +116,7 @@ impl Statement {
         Ok(Self { lines: lines.clone(), ..Self::of(block, escape)? })
     }
 
-    /// An instruction that the client's options add.
+    /// Creates an instruction that comes from the client's options instead of the Dockerfile.
     pub(crate) fn added(command: Command, text: String) -> Self {
         Self { command, text, lines: 0..=0, heredocs: Vec::new(), flags: Vec::new() }
     }
@@ -127,17 +127,17 @@ impl Statement {
         given.map(|(_, value)| words::unquoted(value.as_deref().unwrap_or_default()))
     }
 
-    /// The value of a flag that is given at most once; empty if it is not.
+    /// Returns the value of a flag that occurs at most once, or an empty string if the flag is absent.
     pub(crate) fn value(&self, name: &str) -> String {
         self.values(name).next().unwrap_or_default()
     }
 
-    /// A flag that is on unless it says `=false`.
+    /// Reads a boolean flag, which is true unless its value is `false`.
     pub(crate) fn switch(&self, name: &str) -> Option<bool> {
         self.values(name).next().map(|value| !value.eq_ignore_ascii_case("false"))
     }
 
-    /// Whether it uses anything that Docker's classic builder lacks.
+    /// Whether the instruction uses a feature that Docker's classic builder lacks.
     pub(crate) fn needs_solver(&self) -> bool {
         match &self.command {
             Command::Run { buildkit_flag, .. } | Command::Copy { buildkit_flag, .. } => {
@@ -147,7 +147,7 @@ impl Statement {
         }
     }
 
-    /// What its `--from` and its mounts' `from=` name, as written.
+    /// Returns the unexpanded values of `--from` and of each mount's `from=`.
     pub(crate) fn sources(&self) -> Vec<String> {
         let mounts: Vec<String> = self.values("mount").collect();
         let fields =

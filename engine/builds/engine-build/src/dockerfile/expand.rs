@@ -4,37 +4,37 @@ use super::pattern::Pattern;
 
 /// How deep substitutions may be nested.
 const DEEPEST: usize = 100;
-/// How many bytes of values one word may take in. The kernel passes no longer variable to a program.
+/// The maximum bytes that substitutions may add to one word. The kernel does not pass larger variables to a program.
 const LARGEST: usize = 128 << 10;
 
-/// Expands words with an environment of `NAME=value`; of doubled names the first counts.
+/// Expands words using a list of `NAME=value` pairs. If a name is repeated, the first value wins.
 pub struct Expander<'a> {
     pub escape: char,
     pub environment: &'a [String],
 }
 
 impl Expander<'_> {
-    /// One word: quotes go, variables become values, white space stays.
+    /// Expands one word: removes quotes, substitutes variables and preserves white space.
     pub fn word(&self, text: &str) -> Result<String, String> {
         let mut scan = Scan::new(text, self);
         let result = scan.until(None).map_err(|reason| format!("failed to process {text:?}: {reason}"))?;
         Ok(result)
     }
 
-    /// As [`Expander::word`], then split at white space that came from outside quotes.
+    /// Expands text like [`Expander::word`], then splits it at unquoted white space.
     pub fn words(&self, text: &str) -> Result<Vec<String>, String> {
         let mut scan = Scan::new(text, self);
         scan.until(None).map_err(|reason| format!("failed to process {text:?}: {reason}"))?;
         Ok(scan.words.finish())
     }
 
-    /// The body of a here-document: variables become values, quotes stay.
+    /// Expands the body of a here-document: substitutes variables and preserves quotes.
     pub(crate) fn document(&self, text: &str) -> Result<String, String> {
         let mut scan = Scan { keeps_quotes: true, ..Scan::new(text, self) };
         scan.until(None).map_err(|reason| format!("failed to process {text:?}: {reason}"))
     }
 
-    /// For display: `$NAME` and `${NAME}` become their values if they have one; all else stays.
+    /// Expands text for display: substitutes `$NAME` and `${NAME}` if the variable is set, and changes nothing else.
     pub(crate) fn shown(&self, text: &str) -> String {
         let mut pieces = text.split('$');
         let mut shown = pieces.next().unwrap_or_default().to_owned();
@@ -89,7 +89,7 @@ struct Scan<'a, 'b> {
     rest: &'a str,
     expander: &'b Expander<'b>,
     words: Words,
-    /// In patterns, escapes stay for the pattern to read.
+    /// Whether escapes are preserved, which is needed inside a pattern.
     keeps_escapes: bool,
     keeps_quotes: bool,
     depth: usize,
@@ -252,7 +252,8 @@ impl<'a, 'b> Scan<'a, 'b> {
         }
     }
 
-    /// `${name:-word}` and its kin; the word may hold variables again. With a colon, empty is as good as unset.
+    /// Expands `${name:-word}` and similar forms. The word may contain variables. With the colon, an empty variable
+    /// counts as unset.
     fn modified(
         &mut self,
         name: &str,
@@ -286,7 +287,7 @@ impl<'a, 'b> Scan<'a, 'b> {
         }
     }
 
-    /// `${name/pattern/replacement}`, with two slashes for all occurrences.
+    /// Expands `${name/pattern/replacement}`. Two slashes after the name replace all occurrences.
     fn replaced(&mut self, value: &str) -> Result<String, String> {
         let all = self.peek() == Some('/');
         if all {
@@ -301,7 +302,7 @@ impl<'a, 'b> Scan<'a, 'b> {
         Ok(pattern.replace(value, &replacement, all))
     }
 
-    /// A part of a substitution. Its words are no words of the line.
+    /// Reads one part of a substitution up to `end`, without adding its words to the words of the line.
     fn part(&mut self, end: char, keeps_escapes: bool) -> Result<String, String> {
         let words = std::mem::take(&mut self.words);
         let outer = std::mem::replace(&mut self.keeps_escapes, keeps_escapes);
@@ -315,7 +316,7 @@ impl<'a, 'b> Scan<'a, 'b> {
         part
     }
 
-    /// A name, a number, or one of the shell's special parameters.
+    /// Reads a variable's name, a number, or one of the shell's special parameters.
     fn name(&mut self) -> String {
         let take = |text: &str, fits: fn(char) -> bool| text.find(|c| !fits(c)).unwrap_or(text.len());
         let length = match self.peek() {

@@ -6,18 +6,18 @@ use super::words;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Heredoc {
     pub name: String,
-    /// As written, each line with its newline.
+    /// The text as written, including the newline of each line.
     pub body: String,
-    /// The name is not quoted, so variables are expanded.
+    /// Whether variables are expanded, which is the case if the name is not quoted.
     pub expands: bool,
-    /// `<<-`: tabs at the start of lines do not count.
+    /// Whether leading tabs are stripped from each line (`<<-`).
     strips_tabs: bool,
-    /// Written `<< NAME`, which may as well be a shift in shell arithmetic.
+    /// Whether the marker was written `<< NAME`, which could also be a shift in shell arithmetic.
     pub(super) spaced: bool,
 }
 
 impl Heredoc {
-    /// What one word announces, if anything.
+    /// Parses a word such as `<<NAME`. Returns `None` if the word does not start a here-document.
     pub(crate) fn of_word(word: &str) -> Option<Self> {
         let rest = word.trim_start_matches(|c: char| c.is_ascii_digit()).strip_prefix("<<")?;
         let (strips_tabs, rest) = rest.strip_prefix('-').map_or((false, rest), |rest| (true, rest));
@@ -33,7 +33,8 @@ impl Heredoc {
         })
     }
 
-    /// Takes its lines; how many, with the last. `None` if the text ends first.
+    /// Reads the body from `lines`. Returns the number of lines including the terminator, or `None` if the terminator
+    /// is missing.
     pub(super) fn read<'a>(&mut self, lines: &mut impl Iterator<Item = &'a str>) -> Option<usize> {
         for (line, count) in lines.zip(1..) {
             if self.stripped(line) == self.name {
@@ -54,7 +55,7 @@ impl Heredoc {
     }
 }
 
-/// The here-documents that an instruction announces, still empty.
+/// Returns the here-documents that an instruction starts, with their bodies still empty.
 pub(super) fn announced(text: &str) -> Vec<Heredoc> {
     if !text.contains("<<") {
         return Vec::new();
@@ -71,7 +72,7 @@ pub(super) fn announced(text: &str) -> Vec<Heredoc> {
     }
 }
 
-/// Makes one word of `<<` and a name that follows after a space.
+/// Joins `<<` and the name that follows it into one word.
 pub(crate) fn joined(words: Vec<String>) -> Vec<String> {
     let mut joined: Vec<String> = Vec::new();
     for word in words {

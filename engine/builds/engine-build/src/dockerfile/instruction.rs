@@ -1,4 +1,4 @@
-//! Each instruction's arguments.
+//! Parses the arguments of each instruction.
 
 use engine_image::Healthcheck;
 
@@ -19,7 +19,7 @@ pub enum RunForm {
     Shell(String),
 }
 
-/// What to do. Words are as written; variables are expanded when it is done.
+/// A parsed instruction. Variables in its words are not expanded until it is executed.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Command {
     From {
@@ -29,7 +29,7 @@ pub enum Command {
     },
     Arg(Vec<(String, Option<String>)>),
     Env(Vec<(String, String)>),
-    /// `literal`: from the client's `--label`, not expanded.
+    /// `LABEL`. `literal` is set for the client's `--label`, whose value is not expanded.
     Label {
         pairs: Vec<(String, String)>,
         literal: bool,
@@ -46,7 +46,7 @@ pub enum Command {
         add: bool,
         from: String,
         chown: String,
-        /// The first flag that came with BuildKit.
+        /// The first of the instruction's flags that only BuildKit supports.
         buildkit_flag: Option<&'static str>,
         sources: Vec<String>,
         destination: String,
@@ -60,7 +60,7 @@ pub enum Command {
     OnBuild(String),
 }
 
-/// Reads one line.
+/// Parses one logical line as an instruction.
 pub fn parse_instruction(text: &str, line: usize, escape: char) -> Result<Instruction, ParseError> {
     parse_with_flags(text, line, escape).map(|(instruction, _)| instruction)
 }
@@ -68,7 +68,7 @@ pub fn parse_instruction(text: &str, line: usize, escape: char) -> Result<Instru
 /// Flags by name, without their dashes, in order.
 pub(super) type GivenFlags = Vec<(String, Option<String>)>;
 
-/// Reads one line, and returns its flags as well: [`Command`] has no place for most of them.
+/// Parses one logical line, and also returns its flags, most of which [`Command`] has no field for.
 pub(super) fn parse_with_flags(
     text: &str,
     line: usize,
@@ -126,7 +126,7 @@ impl Parser<'_> {
         Ok(split)
     }
 
-    /// A flag that is there or not; `=true` and `=false` may say it too.
+    /// Reads a boolean flag, given alone or with `=true` or `=false`.
     fn switch(&self, flags: &mut Flags, name: &str) -> Result<bool, ParseError> {
         match flags.take(name) {
             None => Ok(false),
@@ -260,7 +260,7 @@ impl Parser<'_> {
         Ok(Command::Copy { add, from, chown, buildkit_flag, sources, destination })
     }
 
-    /// The first flag that came with BuildKit.
+    /// Returns the first flag of a `COPY` or `ADD` that only BuildKit supports.
     fn buildkit_copy_flag(&self, flags: &mut Flags, add: bool) -> Result<Option<&'static str>, ParseError> {
         let mut given = None;
         if !self.value(flags, "chmod")?.is_empty() {

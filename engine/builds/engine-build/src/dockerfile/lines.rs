@@ -9,16 +9,16 @@ use super::heredoc::{self, Heredoc};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line {
     pub text: String,
-    /// First physical line, from 1.
+    /// The number of the first physical line, starting at 1.
     pub number: usize,
 }
 
-/// What a Dockerfile's text says before its instructions are understood.
+/// A Dockerfile split into logical lines, before its instructions are parsed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lines {
     pub lines: Vec<Line>,
     pub escape: char,
-    /// For the user, complete lines.
+    /// Warnings for the user, each a complete line.
     pub warnings: Vec<String>,
 }
 
@@ -35,10 +35,11 @@ pub fn split(text: &str) -> Result<Lines, ParseError> {
 /// One instruction with its here-documents.
 pub(super) struct Block {
     pub text: String,
-    /// Physical lines, from 1.
+    /// The range of physical lines, starting at 1.
     pub lines: RangeInclusive<usize>,
     pub heredocs: Vec<Heredoc>,
-    /// It announces a here-document that never ends, and was read as if it announced none.
+    /// Whether the instruction starts a here-document that never ends. The instruction is then parsed without
+    /// here-documents.
     unterminated: bool,
 }
 
@@ -103,7 +104,8 @@ pub(super) fn blocks(text: &str) -> Result<Blocks, ParseError> {
     Ok(Blocks { blocks, escape: directives.escape, warnings })
 }
 
-/// The lines of the first instruction whose here-document does not end. Only the classic builder runs such a one.
+/// Returns the lines of the first instruction with an unterminated here-document. Only the classic builder accepts such
+/// an instruction.
 pub(crate) fn unterminated(text: &str) -> Option<RangeInclusive<usize>> {
     blocks(text).ok()?.blocks.into_iter().find(|block| block.unterminated).map(|block| block.lines)
 }
@@ -133,14 +135,14 @@ fn continued(line: &str, escape: char) -> (String, bool) {
     }
 }
 
-/// Those that may stand above a Dockerfile; any other comment ends them. `check` configures BuildKit's linter and
-/// has no effect here.
+/// The parser directives allowed at the top of a Dockerfile, before any other comment. `check` configures BuildKit's
+/// linter and has no effect here.
 const DIRECTIVES: [&str; 3] = ["syntax", "escape", "check"];
 
 struct Directives {
     escape: char,
     seen: Vec<String>,
-    /// Only at the very top, before anything else.
+    /// Whether directives are still accepted, which is the case only at the very top of the file.
     open: bool,
 }
 
@@ -175,7 +177,7 @@ impl Directives {
     }
 }
 
-/// `# name = value`
+/// Parses a line of the form `# name = value`.
 fn directive(line: &str) -> Option<(String, &str)> {
     let (name, value) = line.trim().strip_prefix('#')?.split_once('=')?;
     let (name, value) = (name.trim(), value.trim());

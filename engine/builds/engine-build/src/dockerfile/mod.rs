@@ -1,4 +1,4 @@
-//! Dockerfiles: from text to stages of instructions. Pure; knows no image and no file.
+//! Parses Dockerfiles into stages of instructions. Pure: it reads no images and no files.
 
 pub(crate) mod document;
 pub mod expand;
@@ -11,7 +11,7 @@ mod words;
 
 pub use instruction::{Command, Instruction, RunForm, parse_instruction};
 
-/// A Dockerfile understood.
+/// A parsed Dockerfile.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Dockerfile {
     /// `ARG`s before the first `FROM`, with their texts.
@@ -25,10 +25,10 @@ pub struct Dockerfile {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Stage {
     pub from: String,
-    /// Lower-case, empty without `AS`.
+    /// The stage's name in lower case. Empty without `AS`.
     pub name: String,
     pub platform: String,
-    /// The line as printed.
+    /// The `FROM` line as it is printed.
     pub text: String,
     pub commands: Vec<Instruction>,
 }

@@ -1,12 +1,12 @@
-//! Patterns in `${name#pattern}` and its kin: `*` and `?`, which an escape makes plain.
+//! Patterns in `${name#pattern}` and similar forms. `*` and `?` are wildcards unless they are escaped.
 
 use regex::{NoExpand, Regex};
 
-/// A pattern that was understood.
+/// A compiled pattern.
 pub(super) struct Pattern {
-    /// For a whole text.
+    /// The expression that matches a whole text.
     whole: Regex,
-    /// Anywhere in a text, as long as can be.
+    /// The expression that matches greedily anywhere in a text.
     part: Regex,
 }
 
@@ -56,7 +56,7 @@ impl Pattern {
     }
 }
 
-/// Where a text can be cut.
+/// Returns the byte offsets at which `value` can be split.
 fn ends(value: &str) -> impl DoubleEndedIterator<Item = usize> {
     value.char_indices().map(|(at, _)| at).chain([value.len()])
 }

@@ -5,7 +5,7 @@ const INSTRUCTIONS: &str = "ADD ARG CMD COPY ENTRYPOINT ENV EXPOSE FROM HEALTHCH
 const FLAGS: &str = "checksum chmod chown exclude from interval keep-git-dir link mount network parents platform \
     retries security start-interval start-period timeout unpack";
 
-/// ` (did you mean X?)` if one of the words in `known` is close, else nothing.
+/// Returns ` (did you mean X?)` if a word in `known` is similar to `word`, and otherwise an empty string.
 pub(crate) fn suggestion(word: &str, known: &str) -> String {
     let known = known.split([' ', ',']).filter(|it| !it.is_empty());
     match known.map(|it| (strsim::levenshtein(word, it), it)).min() {
@@ -14,7 +14,7 @@ pub(crate) fn suggestion(word: &str, known: &str) -> String {
     }
 }
 
-/// The parser's reasons are the classic builder's, which suggests nothing.
+/// Adds a suggestion to a parser message. The parser uses the classic builder's messages, which have no suggestions.
 pub(crate) fn with_suggestion(reason: String) -> String {
     match reason.split_once(": ") {
         Some(("unknown instruction", word)) => format!("{reason}{}", suggestion(word, INSTRUCTIONS)),

@@ -1,4 +1,4 @@
-//! Whole Dockerfiles, and the sentences for broken ones, as Docker 20.10 says them.
+//! Tests of whole Dockerfiles, and of the error messages, which match those of Docker 20.10.
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! The argument forms of instructions: flags, JSON lists, words, name-value pairs.
 
-/// Flags before the arguments, and the rest.
+/// Splits an instruction's arguments into the leading flags and the remaining text.
 pub(super) fn flags(text: &str) -> (Vec<String>, &str) {
     let mut flags = Vec::new();
     let mut rest = text.trim_start();
@@ -16,7 +16,7 @@ pub(super) fn flags(text: &str) -> (Vec<String>, &str) {
     (flags, rest)
 }
 
-/// The first white space outside quotes. A quote that is never closed protects nothing.
+/// Finds the first white space outside quotes. An unclosed quote is ignored.
 fn flag_end(text: &str) -> usize {
     let mut quote = None;
     for (at, c) in text.char_indices() {
@@ -46,7 +46,8 @@ pub(super) fn unquoted(text: &str) -> String {
     plain
 }
 
-/// A JSON list of strings; none if the text is anything else. An error if a list holds something else.
+/// Parses a JSON list of strings. Returns `None` if the text is not a JSON list, and an error if an element is not a
+/// string.
 pub(super) fn json(text: &str) -> Result<Option<Vec<String>>, String> {
     if !text.starts_with('[') {
         return Ok(None);
@@ -59,12 +60,12 @@ pub(super) fn json(text: &str) -> Result<Option<Vec<String>>, String> {
     strings.collect::<Result<_, _>>().map(Some)
 }
 
-/// JSON, or else words at white space.
+/// Parses a JSON list, or else splits the text at white space.
 pub(super) fn list(text: &str) -> Result<Vec<String>, String> {
     Ok(json(text)?.unwrap_or_else(|| text.split_whitespace().map(str::to_owned).collect()))
 }
 
-/// Words with their quotes and escapes left in.
+/// Splits text into words, preserving their quotes and escapes.
 pub(super) fn quoted_words(text: &str, escape: char) -> Vec<String> {
     let mut words = Vec::new();
     let mut word = String::new();
@@ -95,7 +96,7 @@ pub(super) fn quoted_words(text: &str, escape: char) -> Vec<String> {
     words
 }
 
-/// `a=b c="d e"`, or the old `a everything else`.
+/// Parses `a=b c="d e"`, or the legacy form `name rest of the line`.
 pub(super) fn pairs(text: &str, escape: char, instruction: &str) -> Result<Vec<(String, String)>, String> {
     let words = quoted_words(text, escape);
     let Some(first) = words.first() else { return Ok(Vec::new()) };

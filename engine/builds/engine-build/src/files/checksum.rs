@@ -13,9 +13,9 @@ use rustix::fs::{FileType, Stat};
 
 use super::{Entry, Selected, children, locate};
 
-/// The digests of one tree's files and directories, as far as they were needed.
+/// A cache of the digests of one tree's files and directories, filled on demand.
 ///
-/// They are trusted without a look at the disk: whoever changes the tree calls [`Checksums::invalidate`].
+/// Cached digests are not checked against the disk. Code that changes the tree must call [`Checksums::invalidate`].
 #[derive(Default)]
 pub struct Checksums {
     by_path: Mutex<BTreeMap<Box<[u8]>, Digest>>,
@@ -69,7 +69,8 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// `path` counts from the root, `filtered` is the same as `--exclude` sees it.
+    /// Computes the digest of an entry. `path` is relative to the root, and `filtered` is the path that `--exclude` is
+    /// matched against.
     fn entry(&mut self, entry: &Entry<'_>, path: &Path, filtered: &Path) -> io::Result<Digest> {
         // A directory of which a part is left out has no digest that holds for others.
         let is_whole = self.selected.exclude.is_empty() || entry.kind() != FileType::Directory;

@@ -20,23 +20,24 @@ use crate::plan::mode::Chmod;
 /// Files up to this size are copied by one read and one write.
 const SMALL: usize = 128 << 10;
 
-/// One instruction's copy.
+/// The state of one `COPY` or `ADD` while it copies.
 pub(crate) struct Copier<'a> {
     root: BorrowedFd<'a>,
-    /// Absolute; a slash at the end means a directory.
+    /// The absolute destination. A trailing slash means a directory.
     destination: &'a str,
     pub rules: Rules,
-    /// `--chown`
+    /// The UID and GID from `--chown`.
     pub owner: Option<(u32, u32)>,
     pub chmod: Option<&'a Chmod>,
-    /// `--link` and classic builds: as between layers, a directory replaces a file or link, and the reverse.
+    /// Whether a directory may replace a file or link, and the reverse, as between layers. Set for `--link` and in
+    /// classic builds.
     pub replaces: bool,
-    /// The current source's owners mean nothing here: without `--chown`, its files go to root.
+    /// Whether the owners of the current source's files are ignored. Without `--chown`, root then owns the copies.
     pub drops_owners: bool,
     /// How many bytes an archive may unpack to.
     pub room: u64,
     pub is_cancelled: &'a dyn Fn() -> bool,
-    /// Where files with several names went, by device and inode.
+    /// The destinations of hard-linked files that were already copied, by device and inode.
     links: HashMap<(u64, u64), PathBuf>,
     buffer: Vec<u8>,
 }
@@ -58,7 +59,7 @@ impl<'a> Copier<'a> {
         }
     }
 
-    /// Copies each match; with `unpack`, the content of those that are archives.
+    /// Copies each match. With `unpack`, archives are extracted instead.
     pub(crate) fn copy(&mut self, from: BorrowedFd<'_>, selected: &Selected, unpack: bool) -> io::Result<()> {
         if selected.keeps_parents && selected.matches.is_empty() {
             self.make_directories(Path::new(self.destination))?;
@@ -234,7 +235,8 @@ impl<'a> Copier<'a> {
         self.set_metadata(to.as_fd(), from.as_fd(), stat)
     }
 
-    /// The owner comes first, since changing it clears the setuid bit and capabilities. An ACL changes the mode.
+    /// Copies a file's metadata. The order matters: changing the owner clears the setuid bit and capabilities, and an
+    /// ACL changes the mode.
     fn set_metadata(&self, file: BorrowedFd<'_>, from: BorrowedFd<'_>, source: &Stat) -> io::Result<()> {
         let (uid, gid) = self.owner_of(source);
         // Each change goes through the file system's journal, which costs more than this look.
@@ -267,7 +269,7 @@ impl<'a> Copier<'a> {
         Mode::from_raw_mode(self.chmod.map_or(mode, |chmod| chmod.apply(mode, is_directory)))
     }
 
-    /// BuildKit keeps nanoseconds, which `make` compares in later steps.
+    /// Returns the timestamps for a copy. BuildKit preserves nanoseconds, which `make` compares in later steps.
     fn times_of(&self, source: &Stat) -> Timestamps {
         let time = match self.rules {
             Rules::Classic => Timespec { tv_sec: source.st_mtime.max(0), tv_nsec: 0 },
@@ -276,7 +278,7 @@ impl<'a> Copier<'a> {
         Timestamps { last_access: time, last_modification: time }
     }
 
-    /// False if the file is not an archive.
+    /// Extracts an archive into the destination. Returns false if the file is not an archive.
     fn unpack(&self, source: &Entry<'_>) -> io::Result<bool> {
         let Some(mut tar) = open_archive(|| source.open().map(File::from))? else { return Ok(false) };
         // The classic builder does not apply `--chown` to an archive.
@@ -288,7 +290,7 @@ impl<'a> Copier<'a> {
     }
 }
 
-/// False if something is there already.
+/// Creates a directory. Returns false if the name already exists.
 fn make_directory(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<bool> {
     match rustix::fs::mkdirat(parent, name, Mode::RWXU) {
         Err(Errno::EXIST) => Ok(false),
@@ -296,7 +298,7 @@ fn make_directory(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<bool> {
     }
 }
 
-/// Creates an entry in the place of whatever is there, except a directory.
+/// Creates an entry, replacing any existing entry that is not a directory.
 fn replacing<T>(
     parent: BorrowedFd<'_>,
     name: &OsStr,

@@ -1,6 +1,6 @@
-//! File trees that steps read and fill: which entries a source means, their digest, and copying them.
+//! Selects, hashes and copies the files that build steps read.
 //!
-//! Everything here blocks, and works below a root descriptor that no link leads out of.
+//! All functions here block. They work below a root descriptor, which symbolic links cannot escape.
 
 mod checksum;
 mod copier;
@@ -20,13 +20,14 @@ use engine_image::{LayerHold, Store, dirfd};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 pub(crate) use select::Selected;
 
-/// Links followed in one path, as the kernel counts them.
+/// The maximum number of symbolic links followed in one path, as in the kernel.
 const LINKS: usize = 40;
-/// How deep directories may be nested. The classic builder takes all that a layer can hold.
+/// The maximum depth of directories. The classic builder accepts any depth that a layer can hold.
 const DEEPEST: usize = 256;
 const DEEPEST_CLASSIC: usize = 512;
 
-/// What a path means after all its links, relative to the root. What does not exist is taken as written.
+/// Resolves all symbolic links in a path, and returns it relative to the root. Components that do not exist are kept as
+/// written.
 pub(crate) fn resolve(root: BorrowedFd<'_>, path: &Path) -> io::Result<PathBuf> {
     let parts = |path: &Path| path.iter().rev().map(OsStr::to_owned).collect::<Vec<_>>();
     let (mut ahead, mut resolved, mut links) = (parts(path), PathBuf::new(), 0);
@@ -79,20 +80,21 @@ impl<'a> Entry<'a> {
         FileType::from_raw_mode(self.stat.st_mode)
     }
 
-    /// For files and directories.
+    /// Opens the entry, which must be a file or a directory.
     fn open(&self) -> io::Result<OwnedFd> {
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         Ok(rustix::fs::openat(self.parent, self.name, flags, Mode::empty())?)
     }
 }
 
-/// The directory that holds a resolved path, and its name there. The root is `.` in itself.
+/// Opens the parent directory of a resolved path, and returns it with the last component. For the root, returns the
+/// root and `.`.
 fn locate<'a>(root: BorrowedFd<'_>, path: &'a Path) -> io::Result<(OwnedFd, &'a OsStr)> {
     let parent = dirfd::open_directory_in(root, path.parent().unwrap_or(Path::new("")))?;
     Ok((parent, path.file_name().unwrap_or(OsStr::new("."))))
 }
 
-/// The names in a directory that is at `path`.
+/// Lists the names in an open directory whose path is `path`.
 fn children(directory: BorrowedFd<'_>, path: &Path) -> io::Result<Vec<OsString>> {
     children_within(directory, path, DEEPEST)
 }
@@ -104,14 +106,14 @@ fn children_within(directory: BorrowedFd<'_>, path: &Path, depth: usize) -> io::
     dirfd::entries(directory)
 }
 
-/// A directory below the store's temporary one, deleted with this value.
+/// A directory below the store's temporary directory, deleted on drop.
 pub(crate) struct Scratch {
     store: Store,
     pub path: PathBuf,
 }
 
 impl Scratch {
-    /// With mode 755.
+    /// Creates the directory with mode 755.
     pub(crate) fn new(store: &Store) -> io::Result<Self> {
         let scratch = Self { store: store.clone(), path: store.scratch() };
         std::fs::create_dir(&scratch.path)?;
@@ -119,7 +121,7 @@ impl Scratch {
         Ok(scratch)
     }
 
-    /// Makes it a layer.
+    /// Turns the directory into a layer of the store.
     pub(crate) fn into_layer(mut self) -> Result<LayerHold, String> {
         self.store.adopt_directory(&std::mem::take(&mut self.path)).map_err(|error| error.report())
     }

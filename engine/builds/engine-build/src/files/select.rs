@@ -1,4 +1,4 @@
-//! The entries that a [`Selection`] means in a tree: wildcards, links, `--parents` and `--exclude`.
+//! Finds the entries of a tree that a [`Selection`] matches, handling wildcards, links, `--parents` and `--exclude`.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,25 +12,26 @@ use super::{Entry, children, locate, resolve};
 use crate::plan::op::Selection;
 use crate::{Ignore, copy, golang};
 
-/// The result of a selection. The digest and the copy both go by it, so that they agree.
+/// The result of a selection. Hashing and copying both use it, so that they see the same files.
 pub(crate) struct Selected {
     pub(super) matches: Vec<Match>,
-    /// `--parents`
+    /// Whether `--parents` was given.
     pub(super) keeps_parents: bool,
     pub(super) exclude: Ignore,
 }
 
 pub(super) struct Match {
-    /// As matched, relative to the pivot if there is one.
+    /// The path as it was matched, relative to the pivot if there is one.
     pub name: PathBuf,
-    /// Where it is. A final link is followed, except with `--parents`.
+    /// The resolved path. A final symbolic link is followed, except with `--parents`.
     pub path: PathBuf,
     /// With `--parents`: the directory that `name` starts at.
     pivot: Option<PathBuf>,
 }
 
 impl Match {
-    /// With `--parents`: the directories between the pivot and the match, outermost first, by name and open.
+    /// Returns the name and descriptor of each directory between the pivot and the match, outermost first. Used for
+    /// `--parents`.
     pub(super) fn parents(&self, root: BorrowedFd<'_>) -> io::Result<Vec<(&Path, OwnedFd)>> {
         let Some(pivot) = &self.pivot else { return Ok(Vec::new()) };
         let names: Vec<&Path> =
@@ -41,7 +42,7 @@ impl Match {
 }
 
 impl Selected {
-    /// A path without wildcards must exist; a pattern may match nothing.
+    /// Finds the matches of a selection. A path without wildcards must exist, but a pattern may match nothing.
     pub(crate) fn find(root: BorrowedFd<'_>, selection: &Selection) -> io::Result<Self> {
         let exclude = Ignore::parse(&selection.exclude.join("\n"))
             .map_err(|reason| io::Error::other(format!("invalid --exclude: {reason}")))?;
@@ -66,13 +67,13 @@ impl Selected {
         Ok(selected)
     }
 
-    /// A path that is known to exist, taken literally.
+    /// Selects one path that is known to exist, without expanding wildcards.
     pub(crate) fn one(root: BorrowedFd<'_>, path: &Path) -> io::Result<Self> {
         let found = Match { name: path.to_owned(), path: resolve(root, path)?, pivot: None };
         Ok(Self { matches: vec![found], keeps_parents: false, exclude: Ignore::default() })
     }
 
-    /// The path by which `--exclude` sees a match. Patterns count from a copied directory itself.
+    /// Returns the path that `--exclude` is matched against. Patterns are relative to the copied directory.
     pub(super) fn filtered_as<'a>(&self, found: &'a Match, entry: &Entry<'_>) -> &'a Path {
         match (self.keeps_parents, entry.kind()) {
             (true, _) => &found.name,
@@ -81,7 +82,7 @@ impl Selected {
         }
     }
 
-    /// An excluded directory still counts if an exception includes something below it.
+    /// Whether an entry passes `--exclude`. An excluded directory passes if an exception includes something below it.
     pub(super) fn includes(&self, entry: &Entry<'_>, path: &Path) -> io::Result<bool> {
         if self.exclude.is_empty()
             || path.as_os_str().is_empty()
@@ -135,7 +136,7 @@ fn find_below(
 struct Glob<'a> {
     root: BorrowedFd<'a>,
     start: &'a Path,
-    /// `**` stands for any number of directories.
+    /// Whether `**` matches any number of directories.
     recursive: bool,
 }
 

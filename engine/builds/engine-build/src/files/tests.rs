@@ -1,4 +1,4 @@
-//! Digests against copies, under random edits: what has one digest must give one result.
+//! Checks under random edits that selections with equal digests produce equal copies.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -53,16 +53,16 @@ struct Planner<'a> {
     /// The arguments before the first `FROM`, as `NAME=value`.
     globals: Vec<String>,
     stages: Vec<StagePlan>,
-    /// The final state of each of `stages`.
+    /// The final state of each entry in `stages`.
     states: Vec<State>,
-    /// From a stage's index in the Dockerfile to that in `stages`.
+    /// A map from a stage's index in the Dockerfile to its index in `stages`.
     planned: BTreeMap<usize, usize>,
     missing: BTreeMap<ImageName, RangeInclusive<usize>>,
 }
 
 /// Why a stage is not planned yet.
 enum Blocked {
-    /// This stage of the Dockerfile comes first.
+    /// The stage with this index in the Dockerfile must be planned first.
     Needs(usize),
     Invalid(PlanError),
 }
@@ -127,7 +127,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Without recursion, since a chain of stages may be long.
+    /// Plans a stage after the stages that it needs. Does not recurse, because a chain of stages may be long.
     fn plan_with_dependencies(&mut self, target: usize) -> Result<(), PlanError> {
         let mut path = vec![target];
         while let Some(index) = path.last() {
@@ -195,7 +195,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// What a stage's `FROM` means.
+    /// Resolves a stage's `FROM` to its root and initial state.
     fn begin(&mut self, index: usize, stage: &Stage) -> Result<(Root, State), Blocked> {
         let at = PlanError::at(&stage.lines);
         let name = self.expand(&stage.from).map_err(&at)?;
@@ -235,7 +235,7 @@ impl Planner<'_> {
         Ok(Some(Step { op: op.into(), inputs, name, lines: statement.lines.clone() }))
     }
 
-    /// What `--from` or `from=` means.
+    /// Resolves the value of `--from` or `from=`.
     fn input(&mut self, name: &str, lines: &RangeInclusive<usize>) -> Result<Root, Blocked> {
         let platform = self.settings.options.platform.clone();
         match self.document.stage(name) {
@@ -248,7 +248,7 @@ impl Planner<'_> {
         }
     }
 
-    /// A stage, or the context that replaces it.
+    /// Returns the root for a stage, or for the named context that replaces the stage.
     fn stage_root(
         &mut self,
         index: usize,
@@ -279,7 +279,8 @@ impl Planner<'_> {
         Root::Image(image)
     }
 
-    /// Names are compared as references: `alpine` is `docker.io/library/alpine:latest`.
+    /// Finds a named context. Names are compared as image references, so `alpine` equals
+    /// `docker.io/library/alpine:latest`.
     fn context(&self, name: &str) -> Option<(String, ContextKind)> {
         let canonical = |name: &str| {
             let lower = name.to_lowercase();
@@ -299,7 +300,7 @@ impl Planner<'_> {
     }
 }
 
-/// `FROM` a directory: its files become the first layer.
+/// Returns the step that copies a context into the first layer, for a `FROM` that names a directory.
 fn copy_of_context(context: Root, stage: &Stage, state: &mut State) -> Step {
     state.record(format!("{} # buildkit", stage.text), true);
     let sources = vec![CopySource::Files { selection: Selection::default(), unpack: false }];

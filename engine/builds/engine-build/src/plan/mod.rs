@@ -1,7 +1,7 @@
 //! Planning: from a Dockerfile to the stages that its target needs, each a list of operations and a configuration.
 //!
-//! Pure: it reads no file and no clock. The configurations of base images are an argument; while one is missing,
-//! the result is the list of those to look up.
+//! Planning is pure: it reads no file and no clock. The caller passes in the configurations of base images. If any are
+//! missing, the result lists the images to look up.
 //!
 //! Nothing is compiled to LLB: clients send options and files, and the solver runs these operations.
 
@@ -38,9 +38,9 @@ pub(crate) struct Settings<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ContextKind {
     Files,
-    /// Layers and a configuration.
+    /// An image, with layers and a configuration.
     Image,
-    /// `docker-image://scratch`
+    /// An empty context, given as `docker-image://scratch`.
     Empty,
 }
 
@@ -49,7 +49,7 @@ pub(crate) enum ContextKind {
 pub(crate) struct ImageName {
     /// A reference, or the name of a context.
     pub name: String,
-    /// Empty for the engine's own.
+    /// The requested platform. Empty for the engine's platform.
     pub platform: String,
 }
 
@@ -64,7 +64,7 @@ pub(crate) enum Root {
     Context(String),
 }
 
-/// Each stage comes after those that it needs; the last is the target.
+/// The stages of a build in dependency order. The last stage is the target.
 pub(crate) struct Plan {
     pub stages: Vec<StagePlan>,
     /// `SOURCE_DATE_EPOCH`, in nanoseconds.
@@ -74,10 +74,11 @@ pub(crate) struct Plan {
 pub(crate) struct StagePlan {
     pub name: String,
     pub base: Root,
-    /// What to show before the base image's name: `[build 1/4] `.
+    /// The label shown before the base image's name, such as `[build 1/4] `.
     pub base_label: String,
     pub steps: Vec<Step>,
-    /// The history has an entry with a layer for each step, here and in the stages below. New entries have no time.
+    /// The resulting image configuration. Its history has an entry with a layer for each step of this stage and its
+    /// base stages. New entries have no time.
     pub image: ImageConfig,
     pub ignores_cache: bool,
 }
@@ -85,7 +86,7 @@ pub(crate) struct StagePlan {
 pub(crate) struct Step {
     pub op: Arc<Op>,
     pub inputs: Vec<Root>,
-    /// `[build 2/4] RUN make`
+    /// The step's display name, such as `[build 2/4] RUN make`.
     pub name: String,
     pub lines: RangeInclusive<usize>,
 }
@@ -93,7 +94,7 @@ pub(crate) struct Step {
 /// Why there is no plan yet.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Unplanned {
-    /// With the lines that name them.
+    /// These images must be looked up first. Each comes with the Dockerfile lines that name it.
     NeedsImages(BTreeMap<ImageName, RangeInclusive<usize>>),
     Invalid(PlanError),
 }
@@ -111,7 +112,7 @@ impl PlanError {
 }
 
 impl Plan {
-    /// What to call a root in a message.
+    /// Returns the name of a root for use in messages.
     pub(crate) fn name_of<'a>(&'a self, root: &'a Root) -> &'a str {
         match root {
             Root::Scratch => "scratch",
@@ -121,7 +122,8 @@ impl Plan {
         }
     }
 
-    /// The contexts of files that steps read, each with the paths to request; no path means all of it.
+    /// Returns the file contexts that steps read, each with the paths to request. An empty list means the whole
+    /// context.
     pub(crate) fn contexts(&self) -> BTreeMap<String, Vec<String>> {
         let mut contexts: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for step in self.stages.iter().flat_map(|stage| &stage.steps) {
@@ -156,7 +158,7 @@ pub(crate) fn platform_arguments(host: &Platform, target: &Platform, stage: &str
     of("BUILD", host).into_iter().chain(of("TARGET", target)).chain([stage]).collect()
 }
 
-/// `arm64/v8` is written `arm64`.
+/// Normalises a platform, so that `arm64/v8` becomes `arm64`.
 fn normalized(mut platform: Platform) -> Platform {
     if platform.architecture == "arm64" && platform.variant == "v8" {
         platform.variant.clear();

@@ -25,7 +25,7 @@ impl Chmod {
         })
     }
 
-    /// The permission bits of an entry that had `mode`.
+    /// Returns the new permission bits for an entry whose current bits are `mode`.
     pub(crate) fn apply(&self, mode: u32, is_directory: bool) -> u32 {
         match self {
             Self::Octal(mode) => *mode,

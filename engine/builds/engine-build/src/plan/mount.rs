@@ -104,7 +104,7 @@ fn secret(fields: &mut Fields, target: &mut String) -> Result<MountKind, String>
     Ok(MountKind::Secret { id, variable, required, access: fields.access(0o400)? })
 }
 
-/// `64m`, `1GiB`, `4096`: powers of 1024.
+/// Parses a size such as `64m`, `1GiB` or `4096`. Units are powers of 1024.
 fn bytes(text: &str) -> Result<u64, String> {
     let lower = text.to_lowercase();
     let (number, unit) = lower.split_at(lower.find(char::is_alphabetic).unwrap_or(lower.len()));
@@ -115,7 +115,7 @@ fn bytes(text: &str) -> Result<u64, String> {
     }
 }
 
-/// Expanded values by the keys' main names.
+/// The expanded options of a mount, by their canonical names.
 struct Fields {
     values: BTreeMap<String, String>,
 }
@@ -144,7 +144,7 @@ impl Fields {
         Ok(Self { values: fields })
     }
 
-    /// An empty value is no value.
+    /// Removes and returns an option. An empty value counts as absent.
     fn take(&mut self, key: &str) -> Option<String> {
         self.values.remove(key).filter(|value| !value.is_empty())
     }

@@ -14,14 +14,15 @@ use serde::Serialize;
 
 use super::mode::Chmod;
 
-/// Part of every key. Change it when an operation gets another result, so that no cache serves the old one.
+/// A version that is part of every cache key. Change it when the result of an operation changes, to invalidate cached
+/// results.
 const RULES: &str = "step.v2";
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) enum Op {
     Run(Run),
     Copy(Copy),
-    /// `WORKDIR`: the directories that are missing, owned by this user.
+    /// `WORKDIR`: creates the missing directories, owned by the given user.
     MakeDirectory {
         path: String,
         user: String,
@@ -37,7 +38,7 @@ pub(crate) struct Run {
     pub directory: String,
     pub user: String,
     pub hostname: String,
-    /// `none`, `host`, or empty for the build's own.
+    /// The network mode: `none`, `host`, or empty for the build's network.
     pub network: String,
     pub sandbox: Sandbox,
     pub mounts: Vec<Mount>,
@@ -46,18 +47,18 @@ pub(crate) struct Run {
 /// The options of the build that a command can observe.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Sandbox {
-    /// Empty for the default one, and if the step names its own.
+    /// The build's network. Empty for the default network, and for a step that names its own.
     pub network: String,
     /// The names of `--add-host`. As in BuildKit, their addresses may change between builds.
     pub hosts: BTreeSet<String>,
     pub shm_size: i64,
-    /// As JSON; clients send them in any order.
+    /// The ulimits, each as JSON. They form a set because clients send them in any order.
     pub ulimits: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Mount {
-    /// Absolute. Empty for a secret that is only a variable.
+    /// The absolute mount point. Empty for a secret that is passed only as a variable.
     pub target: String,
     pub kind: MountKind,
 }
@@ -71,7 +72,7 @@ pub(crate) enum MountKind {
     Cache {
         id: String,
         sharing: Sharing,
-        /// `None` for that of the seed.
+        /// The owner and mode of the cache directory. `None` copies them from the seed.
         access: Option<Access>,
         seed: Option<Selection>,
         /// The part of the cache to mount; empty for all of it.
@@ -89,7 +90,7 @@ pub(crate) enum MountKind {
         required: bool,
         access: Access,
     },
-    /// `size` in bytes; 0 for the kernel's default.
+    /// A tmpfs of `size` bytes. A size of 0 selects the kernel's default.
     Tmpfs {
         size: u64,
     },
@@ -117,11 +118,11 @@ pub(crate) struct Access {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Copy {
     pub sources: Vec<CopySource>,
-    /// Absolute; a slash at the end means a directory.
+    /// The absolute destination. A trailing slash means a directory.
     pub destination: String,
     pub chown: String,
     pub chmod: Option<Chmod>,
-    /// `--link`
+    /// Whether `--link` was given.
     pub link: bool,
 }
 
@@ -140,7 +141,7 @@ pub(crate) enum CopySource {
         checksum: Option<Digest>,
         unpack: bool,
     },
-    /// The address counts for the key by what it resolves to.
+    /// A git repository. The cache key uses the revision that the address resolves to.
     Git {
         #[serde(skip)]
         address: Arc<Address>,
@@ -152,10 +153,11 @@ pub(crate) enum CopySource {
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub(crate) struct Selection {
     pub input: usize,
-    /// Relative and clean; empty for everything.
+    /// The relative, normalised path. Empty selects everything.
     pub path: String,
     pub wildcards: bool,
-    /// `--parents`: `path` starts at the directories that match this, and those below them are kept.
+    /// For `--parents`, the pattern of the directories that `path` is relative to. Directories below the pivot are
+    /// preserved in the copy.
     pub pivot: Option<String>,
     pub exclude: Vec<String>,
 }
@@ -168,7 +170,7 @@ pub(crate) enum Dependency<'a> {
 }
 
 impl Dependency<'_> {
-    /// Which of the step's inputs it reads.
+    /// Returns the index of the step's input that this dependency reads.
     pub(crate) fn input(&self) -> Option<usize> {
         match self {
             Self::Files(selection) => Some(selection.input),
@@ -224,7 +226,7 @@ impl CopySource {
 }
 
 impl Selection {
-    /// One path, taken literally.
+    /// Selects one path of an input, without expanding wildcards.
     pub(crate) fn of(input: usize, path: &str) -> Self {
         Self { input, path: relative(path), ..Self::default() }
     }
@@ -238,12 +240,12 @@ impl Selection {
     }
 }
 
-/// Clean, and without a leading slash. `..` stops at the root.
+/// Normalises a path and removes its leading slash. `..` stops at the root.
 pub(crate) fn relative(path: &str) -> String {
     dirfd::clean(Path::new(path)).to_string_lossy().into_owned()
 }
 
-/// Clean, counted from `directory` unless it is absolute.
+/// Normalises a path, resolving it against `directory` if it is relative.
 pub(crate) fn absolute(directory: &str, path: &str) -> String {
     format!("/{}", dirfd::clean(&Path::new(directory).join(path)).display())
 }

@@ -11,22 +11,22 @@ use crate::dockerfile::document::Statement;
 use crate::dockerfile::expand::Expander;
 use crate::{BuildOptions, Rules, configure};
 
-/// A stage after some of its instructions.
+/// The state of a stage after the instructions applied so far.
 #[derive(Clone)]
 pub(super) struct State {
     pub config: RunConfig,
-    /// All but `config`.
+    /// The image's metadata, except for the part that is in `config`.
     image: ImageConfig,
-    /// Of `ENV` and `ARG` alike; the later one wins.
+    /// The variables set by `ENV` and `ARG`. The later definition wins.
     variables: Vec<String>,
     /// The names that `ARG` declared.
     arguments: Vec<String>,
-    /// This stage has a `CMD`, which an `ENTRYPOINT` then leaves.
+    /// Whether this stage has set `CMD`, in which case `ENTRYPOINT` does not reset it.
     has_cmd: bool,
 }
 
 impl State {
-    /// Takes over what an OCI image has; not what describes the container that it was committed from.
+    /// Copies the OCI fields of a base image, omitting those that describe the container that it was committed from.
     pub(super) fn of_image(base: &ImageConfig) -> Self {
         let old = base.config.clone().unwrap_or_default();
         let mut env = old.env.unwrap_or_default();
@@ -64,13 +64,14 @@ impl State {
         Self { config, image, variables, arguments: Vec::new(), has_cmd: false }
     }
 
-    /// As a stage from scratch begins.
+    /// Sets the working directory to the root, as at the start of a stage `FROM scratch`.
     pub(super) fn in_root_directory(mut self) -> Self {
         self.config.working_dir = "/".into();
         self
     }
 
-    /// The start of a stage that is built on this one. There, `ENV` wins over any inherited `ARG`.
+    /// Returns the initial state of a stage that is based on this stage. In the new stage, `ENV` overrides inherited
+    /// `ARG`s.
     pub(super) fn child(&self) -> Self {
         let mut child = Self { has_cmd: false, ..self.clone() };
         for pair in self.config.env.iter().flatten() {
@@ -84,7 +85,7 @@ impl State {
         ImageConfig { config: Some(self.config.clone()), ..self.image.clone() }
     }
 
-    /// An instruction as the name of its step.
+    /// Formats an instruction as the display name of its step.
     pub(super) fn shown(&self, statement: &Statement, op: &Op, escape: char) -> String {
         let mut variables = self.variables.clone();
         if let Op::Run(run) = op {
@@ -109,7 +110,7 @@ impl State {
         format!("{} {rest}{summary}", keyword.to_uppercase())
     }
 
-    /// Applies an instruction. One that changes files returns its operation and the names of its inputs.
+    /// Applies an instruction. If the instruction changes files, returns its operation and the names of its inputs.
     pub(super) fn apply(
         &mut self,
         statement: &Statement,

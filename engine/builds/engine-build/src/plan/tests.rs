@@ -1,4 +1,4 @@
-//! Plans of whole Dockerfiles. What their results are is compared with BuildKit in engined's tests.
+//! Tests the plans of whole Dockerfiles. The tests of engined compare the resulting images with BuildKit's.
 
 use super::*;
 use crate::dockerfile::document::Document;

@@ -1,4 +1,4 @@
-//! From a `RUN`, `COPY` or `ADD` to its [`Op`]. Both builders use it.
+//! Translates a `RUN`, `COPY` or `ADD` into its [`Op`], for both builders.
 
 use engine_image::{Digest, Reference};
 
@@ -11,24 +11,25 @@ use crate::dockerfile::expand::Expander;
 use crate::dockerfile::heredoc::{self, Heredoc};
 use crate::dockerfile::{Command, RunForm};
 
-/// The stage as an instruction finds it.
+/// The state of the stage in which an instruction is translated.
 pub(crate) struct Scope<'a> {
     pub expander: Expander<'a>,
-    /// Variables that a command gets but that are no part of its cache key.
+    /// Variables that are passed to a command but are not part of its cache key.
     pub proxy_env: Vec<String>,
     pub directory: &'a str,
     pub user: &'a str,
     pub shell: Vec<String>,
     pub hostname: &'a str,
-    /// `BUILDKIT_CACHE_MOUNT_NS`.
+    /// The value of `BUILDKIT_CACHE_MOUNT_NS`.
     pub cache_namespace: &'a str,
     pub options: &'a BuildOptions,
-    /// Filled with what the instruction reads from: names of stages, images or contexts; empty for the main context.
+    /// The names of the stages, images and contexts that the instruction reads, collected during translation. An empty
+    /// name is the main context.
     pub inputs: Vec<String>,
 }
 
 impl Scope<'_> {
-    /// The operation of an instruction that runs or copies.
+    /// Translates a `RUN`, `COPY` or `ADD` into its operation.
     pub(crate) fn translate(&mut self, statement: &Statement) -> Result<Op, String> {
         match &statement.command {
             Command::Run { form, .. } => self.run(statement, form).map(Op::Run),
@@ -210,7 +211,8 @@ fn repository(statement: &Statement, url: &str, checksum: &str) -> Result<git_fe
     Ok(address)
 }
 
-/// What the shell gets. A here-document alone is the script itself, or a program if it begins with `#!`.
+/// Returns the script for the shell. If the command is only a here-document, its body is the script, or runs as a
+/// program if it begins with `#!`.
 fn script(text: &str, heredocs: &[Heredoc], mounts: &mut Vec<Mount>) -> Result<String, String> {
     match heredocs {
         [only] if Heredoc::of_word(text).is_some() => {
@@ -246,14 +248,14 @@ pub(crate) fn unknown_context(url: &str) -> String {
     )
 }
 
-/// A URL for messages.
+/// Hides the credentials in a URL, for use in messages.
 pub(crate) fn without_credentials(url: &str) -> String {
     let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
     let authority = rest.split('/').next().unwrap_or_default();
     authority.rfind('@').map_or_else(|| url.to_owned(), |at| format!("{scheme}://{}", &rest[at + 1..]))
 }
 
-/// The same for each word of an instruction.
+/// Hides the credentials in every URL of an instruction.
 pub(crate) fn without_any_credentials(text: &str) -> String {
     text.split(' ').map(without_credentials).collect::<Vec<_>>().join(" ")
 }

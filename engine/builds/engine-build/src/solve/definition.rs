@@ -1,4 +1,4 @@
-//! The first requests of a build: its Dockerfile, its ignore file and its contexts.
+//! Fetches the inputs of a build: its Dockerfile, its ignore file and its contexts.
 
 use std::io::{self, Read};
 use std::os::fd::AsFd;
@@ -23,7 +23,7 @@ const IGNORE_FILE: &str = ".dockerignore";
 pub(super) struct Definition {
     pub document: Document,
     pub file: SourceFile,
-    /// The main context; a URL has been downloaded.
+    /// The main context. If it was given as a URL, it has already been downloaded.
     pub context: Source,
     /// `NAME.dockerignore`, which replaces the context's ignore file.
     pub own_ignore: Option<Vec<u8>>,
@@ -129,7 +129,7 @@ fn narrowed(context: Source, subdirectory: &str) -> Result<Source, String> {
     }
 }
 
-/// Brings the paths of a context here that its ignore file leaves. `name` is empty for the main context.
+/// Fetches the paths of a context that its ignore file does not exclude. `name` is empty for the main context.
 pub(super) async fn fetch_context(
     runner: &Runner,
     name: &str,
@@ -166,7 +166,7 @@ pub(super) async fn fetch_context(
     running.finish(fetched).map(Tree::Directory)
 }
 
-/// Small files of a context, as the work of one vertex.
+/// Reads small files of a context, reporting progress as one vertex.
 async fn read(
     runner: &Runner,
     source: &Source,
@@ -202,7 +202,7 @@ fn read_here(directory: &Directory, paths: &[String]) -> io::Result<Vec<Option<V
     paths.iter().map(read).collect()
 }
 
-/// A git repository, or an archive or a Dockerfile from a web server.
+/// Downloads a git repository, or an archive or Dockerfile from a web server.
 async fn download(
     runner: &Runner,
     url: &str,

@@ -71,7 +71,7 @@ impl Runner {
         repository.files.get_or_init(|| self.with_git(events, check_out)).await.clone()
     }
 
-    /// Dropping the future cancels the work.
+    /// Runs a git operation. Dropping the future cancels the operation.
     async fn with_git<T: Send + 'static>(
         &self,
         events: &Arc<dyn Sink>,

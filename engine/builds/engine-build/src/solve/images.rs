@@ -1,4 +1,4 @@
-//! Images that a build names: its bases, and those of `--cache-from`.
+//! Resolves the base images and the `--cache-from` images of a build.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,12 +10,12 @@ use super::report::Running;
 use super::{Progress, ProgressSink, Purpose, Request, Runner, Snapshot, Source};
 use crate::plan::ImageName;
 
-/// What a stage starts from.
+/// The base image of a stage.
 #[derive(Clone)]
 pub(super) struct Base {
     pub config: ImageConfig,
     pub snapshot: Snapshot,
-    /// For the `FROM` line of the progress.
+    /// The name shown in the `FROM` line of the progress output.
     pub shown: String,
 }
 
@@ -67,7 +67,7 @@ pub(super) async fn resolve(
     Ok(Base { config: image.config.with_full_history(), snapshot, shown })
 }
 
-/// The local image if it is for this platform; else, or with `pull`, the registry's.
+/// Returns the local image if it matches the platform. Otherwise, or if `pull` is set, pulls the image.
 async fn find(
     runner: &Runner,
     images: &Lease,
@@ -105,7 +105,7 @@ async fn find(
     }
 }
 
-/// What an image with inline cache carries in its configuration: its steps, by their definition keys.
+/// The inline cache in an image's configuration: the image's steps by their definition keys.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct InlineCache {
     #[serde(default, rename = "rmachine.build.cache.v1")]
@@ -114,14 +114,14 @@ pub(super) struct InlineCache {
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct InlineStep {
-    /// The key of the snapshot that it ran on.
+    /// The key of the snapshot that the step ran on.
     pub parent: Digest,
     pub layer: DiffId,
-    /// Nanoseconds since 1970.
+    /// The creation time, in nanoseconds since 1970.
     pub created: u64,
 }
 
-/// The steps of the `--cache-from` images. One that cannot be had is reported and left out.
+/// Imports the steps of the `--cache-from` images. An unavailable image is reported and skipped.
 pub(super) async fn import(runner: &Runner, progress: &ProgressSink) -> Vec<(Digest, InlineStep)> {
     let options = &runner.options;
     if options.no_cache {

@@ -10,23 +10,24 @@ use engine_image::registry::Auth;
 use super::{Directory, Solved};
 use crate::{BoxFuture, BuildOptions, StepStream};
 
-/// What to build.
+/// A request to build a Dockerfile.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Request {
-    /// The solver reads `dockerfile`, `build_args`, `labels`, `target`, `platform`, `no_cache`, `pull`,
-    /// `cache_from`, and the network and the limits of steps. Tags are the caller's.
+    /// The build options. The solver reads `dockerfile`, `build_args`, `labels`, `target`, `platform`, `no_cache`,
+    /// `pull`, `cache_from`, the network and the resource limits. The caller applies the tags.
     pub options: BuildOptions,
-    /// With two or more, the target is built for each, and `options.platform` is not read.
+    /// The platforms to build for. With two or more, the target is built for each, and `options.platform` is ignored.
     pub platforms: Vec<String>,
     /// Stages that ignore the cache although `options.no_cache` is not set.
     pub no_cache_stages: BTreeSet<String>,
     pub context: Source,
-    /// The part of a remote context that steps see. The Dockerfile's path still counts from the top.
+    /// The subdirectory of a remote context that steps see. The Dockerfile's path stays relative to the context's root.
     pub context_subdirectory: String,
     /// The client's directory that has the Dockerfile; `None` if it is in the context.
     pub dockerfile_directory: Option<String>,
-    /// These replace the stage or image of the same name. With several platforms, `NAME::PLATFORM` does for one.
+    /// Contexts that replace the stage or image of the same name. In a multi-platform build, `NAME::PLATFORM` applies
+    /// to one platform only.
     pub named_contexts: BTreeMap<String, Source>,
     /// The entitlement `network.host`, which `RUN --network=host` needs.
     pub allow_host_network: bool,
@@ -53,7 +54,7 @@ impl Default for Request {
 pub enum Source {
     /// A directory of the client, by the name that [`Client`] is called with.
     Local(String),
-    /// Files that are here already, such as an [unpacked](Directory::unpack) archive.
+    /// Files that are already on the engine's disk, such as an [unpacked](Directory::unpack) archive.
     Directory(Directory),
     /// An image reference, without `docker-image://`.
     Image(String),
@@ -69,25 +70,26 @@ pub enum Source {
 pub struct Filter {
     /// The patterns of the ignore file, in order, with their `!`.
     pub exclude: Vec<String>,
-    /// Paths, with wildcards, and what links among them lead to. Empty means everything.
+    /// The paths to include, along with the targets of any links among them. Wildcards are allowed. An empty list
+    /// includes everything.
     pub follow: Vec<String>,
 }
 
 /// A connection that a step made to the socket of its ssh mount.
 pub type AgentConnection = tokio::net::UnixStream;
 
-/// The client of a build. Errors are sentences for the user.
+/// The client of a build. Errors are messages for the user.
 pub trait Client: Send + Sync {
-    /// Small files of a directory, in the order of `paths`; `None` for one that does not exist.
+    /// Reads small files of a directory, in the order of `paths`. A missing file gives `None`.
     fn read_files<'a>(
         &'a self,
         directory: &'a str,
         paths: &'a [String],
     ) -> BoxFuture<'a, Result<Vec<Option<Vec<u8>>>, String>>;
 
-    /// Brings a directory to this disk. It may hold more than `filter.follow` asks for, but nothing that
-    /// `filter.exclude` excludes, and must not change until the last clone of the result is dropped.
-    /// `transferred` takes the number of bytes so far.
+    /// Copies a client's directory to the engine's disk. The copy may hold more than `filter.follow` requests, but
+    /// nothing that `filter.exclude` excludes. It must not change until the last clone of the result is dropped.
+    /// `transferred` is called with the number of bytes so far.
     fn fetch<'a>(
         &'a self,
         directory: &'a str,
@@ -95,27 +97,28 @@ pub trait Client: Send + Sync {
         transferred: &'a (dyn Fn(u64) + Send + Sync),
     ) -> BoxFuture<'a, Result<Directory, String>>;
 
-    /// `None` if the client has no such secret.
+    /// Fetches a secret. Returns `None` if the client has no such secret.
     fn secret<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<Vec<u8>>, String>>;
 
     /// Whether the client forwards an ssh agent by this name.
     fn has_agent<'a>(&'a self, id: &'a str) -> BoxFuture<'a, bool>;
 
-    /// Relays one connection of a step to that agent, until either side closes it.
+    /// Relays one connection from a step to the client's ssh agent, until either side closes it.
     fn forward_agent<'a>(
         &'a self,
         id: &'a str,
         connection: AgentConnection,
     ) -> BoxFuture<'a, Result<(), String>>;
 
-    /// Credentials for a registry, named as `Reference::domain` names it; anonymous if there are none.
+    /// Returns the credentials for a registry, or anonymous access if there are none. `domain` comes from
+    /// `Reference::domain`.
     fn credentials<'a>(&'a self, domain: &'a str) -> BoxFuture<'a, Auth>;
 }
 
 /// One message about a running build.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Progress {
-    /// Sent in full whenever it changes.
+    /// The state of a step, sent in full whenever it changes.
     Vertex(Vertex),
     Status(Status),
     Log {
@@ -149,10 +152,10 @@ pub struct Vertex {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Status {
     pub vertex: Digest,
-    /// The text shown, which also identifies it.
+    /// The displayed text, which also identifies the transfer.
     pub id: String,
     pub current: u64,
-    /// 0 if unknown.
+    /// The total size, or 0 if it is unknown.
     pub total: u64,
     pub started: SystemTime,
     pub completed: Option<SystemTime>,
@@ -162,9 +165,9 @@ pub struct Status {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Location {
     pub filename: String,
-    /// The whole file.
+    /// The text of the whole Dockerfile.
     pub text: Arc<str>,
-    /// From 1.
+    /// The range of lines, starting at 1.
     pub lines: std::ops::RangeInclusive<usize>,
 }
 

@@ -1,8 +1,8 @@
 //! One build: resolves its images, then builds each needed stage once, taking steps from the cache where it can.
 //!
-//! A step has two keys. Its *content key* covers the snapshot below it and the files it reads, and finds it in the
-//! local cache. Its *definition key* covers other stages by their own definition keys instead, so it is known before
-//! they are built; it finds the step in an image of `--cache-from`, which does not have those stages' layers.
+//! A step has two keys. The *content key* covers the parent snapshot and the files that the step reads, and is used for
+//! the local cache. The *definition key* covers the definition keys of other stages instead of their files, so it is
+//! known before those stages are built. It is used for `--cache-from` images, which lack the layers of other stages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ pub(super) async fn solve(
     job.run().await
 }
 
-/// Plans until no image is missing; an image's `ONBUILD` may name further ones.
+/// Repeats planning until no image is missing, because an image's `ONBUILD` may name further images.
 async fn make_plan(
     runner: &Runner,
     request: &Request,
@@ -94,15 +94,15 @@ struct Job<'a> {
     definition: Definition,
     plan: Plan,
     bases: BTreeMap<ImageName, Base>,
-    /// With the paths to request.
+    /// The contexts by name, each with the paths to request and, once fetched, its tree.
     contexts: BTreeMap<String, (Vec<String>, OnceCell<Result<Tree, String>>)>,
     stages: Vec<Slot>,
-    /// Of each step of each stage.
+    /// The definition key of each step of each stage.
     definition_keys: OnceCell<Result<Vec<Vec<Digest>>, SolveError>>,
     imported: Vec<(Digest, InlineStep)>,
 }
 
-/// Each stage has a future of its own, which waits until another needs it.
+/// The shared state of one stage, whose future waits until another stage needs the result.
 #[derive(Default)]
 struct Slot {
     needed: Notify,
@@ -113,7 +113,7 @@ struct Slot {
 #[derive(Clone)]
 struct Built {
     snapshot: Snapshot,
-    /// Its own steps and those of the stages below it, with the indexes of stage and step.
+    /// The steps of this stage and of its base stages, each with its stage index and step index.
     steps: Vec<((usize, usize), InlineStep)>,
 }
 
@@ -237,7 +237,7 @@ impl Job<'_> {
         running.finish(performed).map_err(|message| self.definition.file.error(message, Some(&step.lines)))
     }
 
-    /// The digest of what a step depends on. A failure is shown as the step's.
+    /// Computes the digest of a step's dependency. An error is reported as a failure of the step.
     async fn digest(
         &self,
         step: &Step,
@@ -273,7 +273,7 @@ impl Job<'_> {
         })
     }
 
-    /// What the images of `--cache-from` offer for a step.
+    /// Returns the cached results that the `--cache-from` images offer for a step.
     async fn imports(&self, stage: usize, number: usize) -> Result<Vec<InlineStep>, SolveError> {
         let plan = &self.plan.stages[stage];
         if self.imported.is_empty()

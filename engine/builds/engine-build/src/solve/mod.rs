@@ -37,13 +37,14 @@ use crate::{BoxFuture, BuildOptions, Fetched, StepOutput};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Purpose {
-    /// The Dockerfile names it.
+    /// The Dockerfile names the image.
     Base,
-    /// `--cache-from`. It must get no name: `docker push --all-tags` would publish the old release again.
+    /// `--cache-from` names the image. It must stay untagged, or `docker push --all-tags` would publish the old release
+    /// again.
     Cache,
 }
 
-/// What the solver needs of the engine around it. Errors are sentences for the user.
+/// The interface that the solver needs from the engine. Errors are messages for the user.
 pub trait Engine: Send + Sync {
     /// Runs a command in a container, and kills it when `stop` completes. Returns the exit code once the container
     /// and its mounts are gone.
@@ -62,7 +63,7 @@ pub trait Engine: Send + Sync {
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, Result<ImageId, String>>;
 
-    /// As [`Engine::pull`], and the lease keeps the image from the moment that it is stored.
+    /// Pulls an image like [`Engine::pull`], and protects it with the lease as soon as it is stored.
     fn pull_leased<'a>(
         &'a self,
         _lease: &'a Lease,
@@ -94,15 +95,15 @@ pub trait Engine: Send + Sync {
 /// One command to run.
 #[non_exhaustive]
 pub struct Execution {
-    /// 64 hex digits.
+    /// The container ID, 64 hex digits.
     pub id: String,
     pub rootfs: engine_types::spec::Rootfs,
     /// Command, environment, user, working directory and host name.
     pub config: RunConfig,
-    /// Further variables, which must not be stored.
+    /// Additional variables that contain secrets and must not be stored.
     pub secret_env: Vec<String>,
     pub mounts: Vec<engine_types::spec::Mount>,
-    /// Network and limits.
+    /// The build options, which provide the network and the resource limits.
     pub limits: Arc<BuildOptions>,
 }
 
@@ -115,7 +116,7 @@ pub struct Solver {
 }
 
 impl Solver {
-    /// Each step with mounts gets a tmpfs below `run_directory`; see [`remove_leftover_mounts`].
+    /// Creates a solver. Each step with mounts gets a tmpfs below `run_directory`; see [`remove_leftover_mounts`].
     pub fn new(cache: Arc<Cache>, engine: Arc<dyn Engine>, run_directory: PathBuf) -> Self {
         Self { cache, engine, run_directory }
     }
@@ -143,13 +144,13 @@ impl Solver {
         self.cache.usage()
     }
 
-    /// Removes those of these records that no build uses, and returns them. Blocks.
+    /// Removes the given records unless a build uses them, and returns the removed records. Blocks.
     pub fn prune(&self, ids: &BTreeSet<String>) -> Vec<CacheRecord> {
         self.cache.prune(ids)
     }
 }
 
-/// Accepts the images of Docker's own Dockerfile frontend, which stand for the built-in one.
+/// Accepts only the images of Docker's own Dockerfile frontend, which the built-in frontend replaces.
 pub fn check_frontend(image: &str) -> Result<(), SolveError> {
     Ok(crate::plan::translate::check_frontend(image)?)
 }
@@ -161,7 +162,7 @@ pub fn remove_leftover_mounts(run_directory: &Path) {
     }
 }
 
-/// Runs disk work on a blocking thread. It goes on if the future is dropped.
+/// Runs disk work on a blocking thread. The work continues if the future is dropped.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {

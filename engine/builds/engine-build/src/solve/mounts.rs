@@ -1,6 +1,6 @@
 //! The mounts of one `RUN`, from before its container starts until its layer is made.
 //!
-//! Secrets, agent sockets, scripts and the overlays of bind mounts lie on one tmpfs, so that none touches the disk
+//! Secrets, agent sockets, scripts and the overlays of bind mounts are on one tmpfs, so that they never reach the disk
 //! and one unmount removes them all.
 
 use std::fs::{self, Permissions};
@@ -26,9 +26,9 @@ use crate::plan::op::{Access, Mount, MountKind, Run};
 
 /// The files that the engine mounts into every step.
 pub(super) const ENGINE_FILES: [&str; 2] = ["etc/hosts", "etc/resolv.conf"];
-/// As BuildKit's clients limit it.
+/// The maximum size of a secret, as in BuildKit's clients.
 const LARGEST_SECRET: usize = 500 << 10;
-/// The kernel takes 128 KiB for a variable with its name.
+/// The maximum size of a secret in a variable. The kernel allows 128 KiB, including the variable's name.
 const LARGEST_VARIABLE: usize = 127 << 10;
 
 #[derive(Default)]
@@ -36,11 +36,11 @@ pub(super) struct Mounts {
     specs: Vec<spec::Mount>,
     secret_env: Vec<String>,
     first_agent: Option<String>,
-    /// Paths that the runtime will create to mount on, each before its parent.
+    /// The mount points that the runtime will have to create, children before their parents.
     missing: Vec<PathBuf>,
     agents: JoinSet<()>,
     _tmpfs: Option<Tmpfs>,
-    /// What the mounts show; dropped after the tmpfs.
+    /// The temporary directories behind the mounts. They must be dropped after the tmpfs.
     scratch: Vec<Scratch>,
     caches: Vec<CacheMount>,
     trees: Vec<Tree>,
@@ -93,7 +93,7 @@ impl Mounts {
         .await
     }
 
-    /// `mount_point` is free on the tmpfs.
+    /// Prepares one mount. `mount_point` is an unused path on the tmpfs.
     fn add(
         &mut self,
         mount: &Mount,
@@ -148,7 +148,7 @@ impl Mounts {
         Ok(())
     }
 
-    /// The path that shows `source` of an input. Writes go to a directory that is thrown away.
+    /// Returns a path at which `source` of an input is visible. Writes go to a directory that is discarded.
     fn bind(
         &mut self,
         input: usize,
@@ -183,7 +183,7 @@ impl Mounts {
         Ok(())
     }
 
-    /// `SSH_AUTH_SOCK`, unless the stage sets it.
+    /// Returns the `SSH_AUTH_SOCK` variable to add, unless the stage already sets it.
     pub(super) fn agent_variable(&self, run: &Run) -> Option<String> {
         let is_set = run.env.iter().any(|pair| pair.starts_with("SSH_AUTH_SOCK="));
         if is_set {
@@ -197,7 +197,7 @@ impl Mounts {
         (std::mem::take(&mut self.specs), std::mem::take(&mut self.secret_env))
     }
 
-    /// Removes the mount points from the step's changes, as far as they are still empty.
+    /// Removes the mount points that are still empty from the step's changes.
     pub(super) fn finish(self, upper: BorrowedFd<'_>) {
         for path in ENGINE_FILES.iter().map(Path::new).chain(self.missing.iter().map(PathBuf::as_path)) {
             let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { continue };
@@ -247,7 +247,8 @@ async fn from_client(client: &dyn Client, kind: &MountKind) -> Result<Supply, St
     }
 }
 
-/// The path that shows a subdirectory of a cache. If it is missing, it is created like the cache itself.
+/// Returns a path at which a subdirectory of a cache is visible. A missing subdirectory is created like the cache
+/// itself.
 fn part_of_cache(cache: PathBuf, subdirectory: &str, mount_point: &Path) -> io::Result<PathBuf> {
     if subdirectory.is_empty() {
         return Ok(cache);
@@ -267,7 +268,7 @@ fn set_access(path: &Path, access: &Access) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(access.mode & 0o777))
 }
 
-/// By way of the directory's descriptor, since the whole path may be too long for a socket.
+/// Binds a Unix socket through its directory's descriptor, because the full path may be too long for a socket.
 fn listen(path: &Path) -> io::Result<tokio::net::UnixListener> {
     let directory = overlay::open_directory(path.parent().unwrap_or(path))?;
     let short = PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd()));
@@ -275,7 +276,7 @@ fn listen(path: &Path) -> io::Result<tokio::net::UnixListener> {
 }
 
 async fn serve_agent(listener: tokio::net::UnixListener, id: String, client: Arc<dyn Client>) {
-    /// Further connections wait in the socket's backlog.
+    /// The maximum number of concurrent agent connections. Further connections wait in the socket's backlog.
     const MAX_CONNECTIONS: usize = 64;
     let mut open = FuturesUnordered::new();
     loop {
@@ -320,7 +321,7 @@ impl Drop for Tmpfs {
     }
 }
 
-/// Unmounts it with all that is mounted below it.
+/// Unmounts a step's tmpfs and everything mounted below it.
 pub(super) fn remove_tmpfs(mount_point: &Path) {
     // If it is not mounted, the directory is all there is.
     let _ = rustix::mount::unmount(mount_point, UnmountFlags::DETACH);

@@ -31,7 +31,7 @@ pub(super) async fn solve(
     Ok(first)
 }
 
-/// Each platform once. The one that suits `here` best is first, since that image is the one that a name finds.
+/// Removes duplicate platforms and puts the best match for `here` first, because a name resolves to the first image.
 fn in_order(texts: &[String], here: &Platform) -> Result<Vec<String>, String> {
     if texts.len() > MAX_PLATFORMS {
         return Err(format!("a build has at most {MAX_PLATFORMS} platforms"));

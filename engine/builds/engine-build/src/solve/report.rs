@@ -52,7 +52,7 @@ impl Running {
         Arc::new(move |stream, bytes| sink(Progress::Log { vertex, stream, bytes: bytes.to_vec() }))
     }
 
-    /// A line with a count of bytes below the vertex.
+    /// Starts a progress line with a byte count below the vertex.
     pub(super) fn transfer(&self, text: &str) -> Transfer {
         Transfer::start(&self.sink, self.vertex.digest, text)
     }
@@ -111,10 +111,10 @@ fn vertex(name: String) -> Vertex {
     Vertex { digest, inputs: Vec::new(), name, cached: false, started, completed: None, error: None }
 }
 
-/// Complete when it is dropped.
+/// The progress line of a transfer. Dropping it marks the transfer as complete.
 pub(super) struct Transfer {
     sink: ProgressSink,
-    /// With the time of its last report.
+    /// The transfer's status and the time when it was last reported.
     status: Mutex<(Status, SystemTime)>,
 }
 

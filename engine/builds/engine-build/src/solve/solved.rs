@@ -18,18 +18,19 @@ pub struct Solved {
     pub(super) snapshot: Snapshot,
     raw: Vec<u8>,
     inline: InlineCache,
-    /// `BUILDKIT_INLINE_CACHE`
+    /// Whether `BUILDKIT_INLINE_CACHE` is enabled.
     wants_inline: bool,
-    /// Keeps the directory of a result without layers.
+    /// The open view of the result's files. For a result without layers, the view keeps the directory alive.
     view: std::sync::OnceLock<Result<View, String>>,
-    /// As requested; empty for the engine's own.
+    /// The platform as it was requested. Empty for the engine's platform.
     platform: String,
     /// The results for the further platforms of the build.
     pub(super) others: Vec<Solved>,
 }
 
 impl Solved {
-    /// `times` has the creation of each new layer in nanoseconds. No clock is read, so equal builds get one ID.
+    /// Assembles a result. `times` has the creation time of each new layer in nanoseconds. No clock is read, so equal
+    /// builds get the same ID.
     pub(super) fn new(
         runner: &Runner,
         mut image: ImageConfig,
@@ -72,12 +73,13 @@ impl Solved {
         &self.raw
     }
 
-    /// The result for each platform, this one first, with the platform as it was requested.
+    /// Returns each requested platform with its result, starting with this result.
     pub fn platforms(&self) -> impl Iterator<Item = (&str, &Solved)> {
         std::iter::once(self).chain(&self.others).map(|one| (one.platform.as_str(), one))
     }
 
-    /// The result that another build gets for a stage of this platform. A lone one serves all.
+    /// Returns the result that another build uses for a stage of platform `wanted`. A single-platform result serves all
+    /// platforms.
     pub(super) fn for_platform(&self, wanted: &Platform) -> Option<&Solved> {
         let ranked = self.platforms().filter_map(|(_, one)| Some((wanted.rank(&one.image.platform())?, one)));
         ranked.min_by_key(|(rank, _)| *rank).map(|(_, one)| one).or(self.others.is_empty().then_some(self))
@@ -88,7 +90,8 @@ impl Solved {
         self.store_image_leased(&self.solver.store().lease(), names, inline_cache)
     }
 
-    /// The same, and the lease keeps the image afterwards, as for a push.
+    /// Stores the images like [`Self::store_image`], and protects them with the lease afterwards, for example during a
+    /// push.
     pub fn store_image_leased(
         &self,
         store: &Lease,
@@ -118,7 +121,7 @@ impl Solved {
         Ok(id)
     }
 
-    /// The root directory of its files, read-only. Blocks.
+    /// Opens the root directory of the result's files, read-only. Blocks.
     pub fn files(&self) -> Result<OwnedFd, SolveError> {
         let view = self
             .view

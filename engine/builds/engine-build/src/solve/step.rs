@@ -21,7 +21,7 @@ use crate::plan::op::{self, Copy, CopySource, Dependency, Op, Run, Selection, di
 use crate::plan::translate::without_credentials;
 use crate::{BuildOptions, StepOutput, download, golang, users};
 
-/// A file of its own directory, and its name there.
+/// A directory that holds a single file, and the name of that file.
 type SingleFile = (Directory, String);
 
 struct LocalSource {
@@ -30,16 +30,16 @@ struct LocalSource {
     unpack: bool,
 }
 
-/// The steps of one build. When it is dropped, the cache is brought back under its limit.
+/// Runs the steps of one build. Dropping the runner shrinks the cache to its limit.
 pub(crate) struct Runner {
     pub(super) solver: Solver,
     pub(super) client: Arc<dyn Client>,
     pub(super) options: Arc<BuildOptions>,
-    /// Nanoseconds since 1970.
+    /// The start time of the build, in nanoseconds since 1970.
     pub(super) started: u64,
     downloads: Mutex<HashMap<String, Arc<OnceCell<Result<SingleFile, String>>>>>,
     pub(super) repositories: Arc<Repositories>,
-    /// Marks the records that this build uses.
+    /// The leases on the cache records that this build uses.
     leases: Mutex<Vec<Lease>>,
 }
 
@@ -95,7 +95,7 @@ impl Runner {
         Ok(result)
     }
 
-    /// `tree` is the input that a selection of files names.
+    /// Computes the digest of a dependency. For a selection of files, `tree` is the input to select from.
     pub(crate) async fn digest(
         &self,
         dependency: &Dependency<'_>,
@@ -141,7 +141,7 @@ impl Runner {
         self.downloads.lock().unwrap_or_else(PoisonError::into_inner).contains_key(url)
     }
 
-    /// Fetches a URL, once in a build.
+    /// Downloads a URL, at most once per build.
     pub(super) async fn download(&self, url: &str, events: &Arc<dyn Sink>) -> Result<SingleFile, String> {
         let cell = self
             .downloads
@@ -210,7 +210,7 @@ impl Runner {
         }
     }
 
-    /// Brings the sources of a copy to this disk.
+    /// Fetches the sources of a copy to the engine's disk.
     async fn sources_of(
         &self,
         copy: &Copy,
@@ -322,7 +322,7 @@ impl Drop for Runner {
     }
 }
 
-/// Makes a layer of what `change` does to a snapshot's files.
+/// Applies `change` to a snapshot's files, and stores the difference as a layer.
 fn fill(
     store: &Store,
     parent: &Snapshot,

@@ -19,7 +19,7 @@ pub(crate) enum Tree {
 }
 
 impl Tree {
-    /// Its root, read-only.
+    /// Opens the tree's root, read-only.
     pub(super) fn open(&self, store: &Store) -> Result<View, String> {
         match self {
             Self::Directory(directory) => View::of_directory(&directory.held.path, None),
@@ -27,7 +27,7 @@ impl Tree {
         }
     }
 
-    /// As overlay's lower directories.
+    /// Returns the tree as a list of overlayfs lower directories.
     pub(super) fn lowers(&self, store: &Store) -> Vec<PathBuf> {
         match self {
             Self::Directory(directory) => vec![directory.held.path.clone()],
@@ -50,7 +50,7 @@ impl View {
     }
 }
 
-/// Files on this disk that stay as they are while a clone of this value lives.
+/// A local directory whose files do not change while a clone of this value exists.
 #[derive(Clone)]
 pub struct Directory {
     held: Arc<Held>,
@@ -59,13 +59,13 @@ pub struct Directory {
 struct Held {
     path: PathBuf,
     checksums: Arc<Checksums>,
-    /// A Dockerfile that came instead of an archive, under the name `Dockerfile`.
+    /// Whether the client sent a Dockerfile instead of an archive. The file is stored as `Dockerfile`.
     is_lone_dockerfile: bool,
     _guard: Box<dyn Send + Sync>,
 }
 
 impl Directory {
-    /// `guard` is dropped with the last clone.
+    /// Wraps an existing directory. `guard` is dropped with the last clone.
     pub fn new(
         path: PathBuf,
         checksums: Arc<Checksums>,
@@ -107,7 +107,7 @@ impl Directory {
         }
     }
 
-    /// A directory below this one. Links do not lead out.
+    /// Returns a subdirectory. Symbolic links cannot escape this directory.
     pub(super) fn subdirectory(&self, path: &str) -> io::Result<Self> {
         let root = overlay::open_directory(self.path())?;
         let path = self.path().join(files::resolve(root.as_fd(), path.as_ref())?);
@@ -131,22 +131,22 @@ impl Directory {
 /// A stack of layers, which stay in the store while a clone of this value lives.
 #[derive(Clone)]
 pub(crate) struct Snapshot {
-    /// Names the layers and the runs of the steps that made them: a step that runs again invalidates all after it,
-    /// even if it changed no file.
+    /// A digest of the layers and of the step runs that created them. A step that runs again therefore invalidates all
+    /// later steps, even if it changed no file.
     pub(super) key: Digest,
-    /// Bottom first.
+    /// The layers, lowest first.
     layers: Vec<Arc<LayerHold>>,
 }
 
 impl Snapshot {
-    /// The layers of an image; none for `scratch`.
+    /// Creates a snapshot from the layers of an image. `scratch` has no layers.
     pub(crate) fn of(store: &Store, layers: &[DiffId]) -> Result<Self, String> {
         let hold =
             |id| store.hold_layer(id).map(Arc::new).ok_or_else(|| format!("the layer {id} has been removed"));
         Ok(Self { key: digest_of(&layers), layers: layers.iter().map(hold).collect::<Result<_, _>>()? })
     }
 
-    /// With a step's layer on top, made at this time in nanoseconds.
+    /// Returns this snapshot with a step's layer on top. `created` is the layer's creation time in nanoseconds.
     pub(super) fn with(&self, layer: LayerHold, created: u64) -> Self {
         let key = digest_of(&(self.key, layer.diff_id(), created));
         Self { key, layers: self.layers.iter().cloned().chain([Arc::new(layer)]).collect() }
@@ -156,7 +156,8 @@ impl Snapshot {
         self.layers.iter().map(|layer| *layer.diff_id()).collect()
     }
 
-    /// Topmost first. Overlay takes no directory twice, and a layer hides its own copy further down.
+    /// Returns the layer directories, topmost first. A repeated layer appears once, because overlayfs rejects
+    /// duplicates and the upper copy hides the lower.
     pub(super) fn lowers(&self, store: &Store) -> Vec<PathBuf> {
         let mut seen = std::collections::HashSet::new();
         let distinct = self.layers.iter().rev().filter(|layer| seen.insert(*layer.diff_id()));

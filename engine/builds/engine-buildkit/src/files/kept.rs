@@ -1,7 +1,7 @@
 //! The contexts of earlier builds, kept so that the next build transfers only what changed.
 //!
-//! A tree never changes while a build uses it: builds whose listings are equal share one, any other gets its own.
-//! Listings are in memory only, so a new engine deletes the trees of the previous one.
+//! A tree never changes while a build uses it. Builds with equal listings share a tree, and other builds get their own.
+//! Listings are only in memory, so a restarted engine deletes the old trees.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -17,31 +17,31 @@ use super::tree::Tree;
 use crate::messages::session::Stat;
 use engine_grpc::{Channel, Status};
 
-/// Limits of all unused trees together, beside a tenth of the disk.
+/// The maximum number of unused trees. Together they may also use no more than a tenth of the disk.
 const MAX_TREES: usize = 256;
 const MAX_ENTRIES: usize = 500_000;
 const MAX_AGE: Duration = Duration::from_secs(48 * 3600);
-/// With less free space than this (or a tenth of a small disk), nothing is kept.
+/// The free space below which no tree is kept. On a small disk, the threshold is a tenth of the disk.
 const LOW_SPACE: u64 = 1 << 30;
-/// What a transfer leaves free for containers and their logs.
+/// The disk space that a transfer leaves free for containers and their logs.
 const RESERVE: u64 = 32 << 20;
 
 /// All kept trees of an engine.
 pub(crate) struct Contexts {
     root: PathBuf,
     kept: Mutex<Vec<Kept>>,
-    /// Updates of one directory take turns, so that the second finds the tree of the first.
+    /// A lock per directory that serialises updates, so that the second update can reuse the tree of the first.
     turns: Mutex<HashMap<Key, Weak<tokio::sync::Mutex<()>>>>,
 }
 
-/// The shared keys of the session and the directory, and the name of the directory. Without a shared key,
-/// nothing says that another build has the same files, so the tree goes with its build.
+/// Identifies a tree by the shared keys of its session and directory, and by the directory's name. A tree without a
+/// shared key cannot be matched to another build, so it is deleted after its build.
 type Key = (String, String);
 
 struct Kept {
     key: Key,
     filter: Filter,
-    /// Each build that uses it has a clone.
+    /// The tree. Each build that uses it holds a clone.
     tree: Arc<Tree>,
     created: SystemTime,
     last_used: SystemTime,
@@ -87,7 +87,7 @@ impl Contexts {
         Arc::new(Contexts { root, kept: Mutex::default(), turns: Mutex::default() })
     }
 
-    /// Brings a directory of the client to this disk.
+    /// Copies a client's directory to the engine's disk.
     pub(crate) async fn fetch(
         self: &Arc<Self>,
         channel: &Channel,
@@ -178,8 +178,8 @@ impl Contexts {
         Ok(tree)
     }
 
-    /// An unused tree of the same filter, or else one of which most stays. A tree that mostly differs is probably that
-    /// of another Dockerfile in the same directory, whose next build wants it back.
+    /// Takes an unused tree that has the same filter, or else mostly the same files. A tree that mostly differs is left
+    /// alone, because it probably belongs to another Dockerfile in the same directory.
     fn take_closest(&self, key: &Key, filter: &Filter, entries: &[Stat]) -> Option<Kept> {
         let mut all = self.kept();
         let unused = || all.iter().enumerate().rev().filter(|(_, kept)| kept.serves(key) && !kept.in_use());
@@ -192,7 +192,7 @@ impl Contexts {
         Some(all.remove(position))
     }
 
-    /// The bytes that a transfer may write. Blocks.
+    /// Frees disk space for a transfer, and returns the number of bytes that the transfer may write. Blocks.
     fn make_room(&self, needed: u64, freed: u64) -> std::io::Result<u64> {
         let room = || self.space().0.saturating_add(freed).saturating_sub(RESERVE);
         if needed > room() {

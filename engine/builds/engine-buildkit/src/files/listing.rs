@@ -1,4 +1,4 @@
-//! Listings of directory trees: which ones are safe to create, and what differs between two. No I/O.
+//! Validates and compares listings of directory trees. No I/O.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -7,7 +7,7 @@ use rustix::fs::FileType;
 use crate::messages::session::Stat;
 
 const MAX_PATH: usize = 4095;
-/// Links followed in one path, as the kernel counts them.
+/// The maximum number of symbolic links followed in one path, as in the kernel.
 const MAX_LINKS: usize = 40;
 
 /// Go's bits for the types of files; a character device has two.
@@ -42,7 +42,7 @@ impl Stat {
         self.kind() == FileType::RegularFile && !self.link.is_empty()
     }
 
-    /// The bytes that have to be transferred for it.
+    /// Returns the number of bytes to transfer for this entry.
     pub(super) fn content_size(&self) -> u64 {
         let has_content = self.kind() == FileType::RegularFile && self.link.is_empty();
         if has_content { u64::try_from(self.size).unwrap_or(0) } else { 0 }
@@ -82,20 +82,20 @@ pub(super) fn validate(entries: &[Stat]) -> Result<(), String> {
     Ok(())
 }
 
-/// What turns a tree with one listing into a tree with another.
+/// The operations that update a tree from an old listing to a new listing.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Changes {
-    /// Positions in the old listing, children first.
+    /// The entries to remove, as indexes into the old listing, children first.
     pub(super) remove: Vec<usize>,
-    /// Positions in the new listing, parents first.
+    /// The entries to create, as indexes into the new listing, parents first.
     pub(super) create: Vec<usize>,
-    /// Directories of the new listing that stay, with other permissions.
+    /// The existing directories whose permissions change, as indexes into the new listing.
     pub(super) chmod: Vec<usize>,
     /// Directories of the new listing whose time has to be set after all else.
     pub(super) touch: BTreeSet<usize>,
 }
 
-/// Both listings are valid. A file counts as unchanged if its size, time, mode and attributes are.
+/// Compares two valid listings. A file is unchanged if its size, time, mode and attributes are equal.
 pub(super) fn changes(old: &[Stat], new: &[Stat]) -> Changes {
     let (old_at, new_at) = (positions(old), positions(new));
     let mut stays = vec![false; old.len()];
@@ -169,7 +169,7 @@ fn parent(path: &[u8]) -> Option<&[u8]> {
 mod tests {
     use super::*;
 
-    /// `dir/`, `link>target`, `hard=target`, `file` or `file:size`.
+    /// Builds a listing from words of the form `dir/`, `link>target`, `hard=target`, `file` or `file:size`.
     fn listing(text: &str) -> Vec<Stat> {
         let entry = |word: &str| {
             let (path, rest) = word.split_once(['>', '=', ':']).unwrap_or((word, ""));

@@ -1,4 +1,4 @@
-//! Directory trees between the client and the engine.
+//! Transfers directory trees between the client and the engine.
 //!
 //! The sender lists every entry, parents first, and ends the listing with an empty packet. The receiver requests the
 //! content of the files that it lacks, by their position in the listing; the pieces of several files interleave, and an

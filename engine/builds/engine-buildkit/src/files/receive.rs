@@ -15,10 +15,10 @@ const MAX_ENTRIES: usize = 1_000_000;
 const MAX_LISTING_BYTES: u64 = 256 << 20;
 /// The largest Dockerfile or ignore file.
 const MAX_SMALL_FILE: usize = 16 << 20;
-/// Packets between the connection and the disk.
+/// The number of packets buffered between the connection and the disk.
 pub(super) const QUEUE: usize = 128;
 
-/// Fetches Dockerfiles and ignore files into memory, always afresh; `None` for one that does not exist.
+/// Fetches Dockerfiles and ignore files into memory, without caching. A missing file gives `None`.
 pub(crate) async fn read_files(
     channel: &Channel,
     directory: &str,
@@ -50,10 +50,10 @@ pub(crate) async fn read_files(
     Ok(found.iter().map(|at| contents.get(&(*at)?).cloned()).collect())
 }
 
-/// Clients send a file that they cannot open as an empty one.
+/// The message for a file that the client could not open. Clients send such a file as empty.
 pub(super) const UNREADABLE: &str = "the client could not read the file; check its permissions";
 
-/// One call that brings a directory of the client.
+/// One gRPC call that receives a client's directory.
 pub(super) struct Transfer<'a> {
     sender: Sender,
     receiver: Receiver,
@@ -76,7 +76,7 @@ impl<'a> Transfer<'a> {
         Ok(Transfer { sender, receiver, bytes: 0, transferred })
     }
 
-    /// The entries, not yet validated.
+    /// Receives the listing, without validating it.
     pub(super) async fn list(&mut self) -> Result<Vec<Stat>, Status> {
         let mut entries = Vec::new();
         while let Some(mut entry) = self.next(STAT).await?.stat {
@@ -156,7 +156,7 @@ fn unexpected() -> Status {
     Status::failed("the client sent a packet that was not requested")
 }
 
-/// Values that a header cannot carry are encoded, and then all of that key.
+/// Builds the gRPC metadata for one key. If any value is not valid in a header, all values of the key are encoded.
 fn metadata(key: &str, values: &[String]) -> Vec<(String, String)> {
     let is_plain = |value: &String| value.bytes().all(|b| matches!(b, b' '..=b'~')) && value.trim() == value;
     if values.iter().all(is_plain) {

@@ -18,7 +18,7 @@ use engine_grpc::{self as grpc, Receiver, Sender, Status};
 
 /// The size of a piece of a file, and of a batch of packets.
 const PIECE: usize = 32 * 1024;
-/// Batches between the disk and the connection.
+/// The number of batches buffered between the disk and the connection.
 const QUEUE: usize = 16;
 
 /// An entry of the listing, and where it is.
@@ -28,8 +28,8 @@ struct Listed<'a> {
     path: PathBuf,
 }
 
-/// Sends everything below each root, in a directory of that name unless it is empty, until the receiver has finished.
-/// The names must be sorted. Returns the bytes of content sent.
+/// Sends the files below each root until the receiver has finished. A root with a name goes into a directory of that
+/// name. The names must be sorted. Returns the bytes of content sent.
 pub(crate) async fn send_trees(
     roots: Vec<(String, OwnedFd)>,
     sender: &Sender,
@@ -105,7 +105,7 @@ impl Output {
     }
 }
 
-/// Depth first, each directory in byte order: receivers insist on it.
+/// Lists a tree depth first, with each directory sorted bytewise, as receivers require.
 fn list<'a>(root: BorrowedFd<'a>, name: &str, out: &mut Output) -> io::Result<Vec<Listed<'a>>> {
     let children = |path: &Path| {
         let names = dirfd::entries(dirfd::open_directory_in(root, path)?.as_fd())?;

@@ -21,7 +21,7 @@ struct Rig {
 }
 
 impl Rig {
-    /// With a client that serves the directory `source`.
+    /// Creates a rig whose client serves the directory `source`.
     async fn new() -> Rig {
         Rig::with_client(|source, mut call| async move {
             send_trees(
@@ -53,7 +53,7 @@ impl Rig {
         self.temporary.path().join("source")
     }
 
-    /// The result, and the bytes transferred.
+    /// Fetches the directory, and returns it with the number of bytes transferred.
     async fn fetch(&self) -> Result<(Directory, u64), Status> {
         let bytes = AtomicU64::new(0);
         let count = |now| bytes.store(now, Ordering::Relaxed);

@@ -18,7 +18,7 @@ use super::listing::{self, Changes};
 use super::receive::UNREADABLE;
 use crate::messages::session::{Packet, Stat};
 
-/// Files that a client may have begun at once; BuildKit's clients send four.
+/// The maximum number of files that a client may send concurrently. BuildKit's clients send four.
 const MAX_OPEN_FILES: usize = 64;
 
 /// A directory that holds exactly `entries`. Dropping it deletes the directory.
@@ -41,8 +41,8 @@ impl Tree {
         Ok(tree)
     }
 
-    /// Applies `changes`, which lead from its entries to the valid listing `new`. `packets` brings the content of the
-    /// files to create, at most `room` bytes. A tree that could not be updated is deleted.
+    /// Applies `changes`, which turn the tree into the valid listing `new`. `packets` provides the content of new
+    /// files, at most `room` bytes. If the update fails, the tree is deleted.
     pub(super) fn update(
         mut self,
         mut new: Vec<Stat>,

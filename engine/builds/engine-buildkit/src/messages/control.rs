@@ -1,4 +1,4 @@
-//! Messages of `moby.buildkit.v1.Control`, but those of progress.
+//! Messages of `moby.buildkit.v1.Control`, except for progress messages.
 
 use std::collections::BTreeMap;
 
@@ -52,17 +52,17 @@ pub(crate) struct InfoResponse {
 pub(crate) struct SolveRequest {
     #[prost(string, tag = "1")]
     pub(crate) id: String,
-    /// LLB, which is refused.
+    /// An LLB definition, which the engine rejects.
     #[prost(bytes = "vec", tag = "2")]
     pub(crate) definition: Vec<u8>,
-    /// How older clients name their one exporter.
+    /// The type of the single exporter, as older clients send it.
     #[prost(string, tag = "3")]
     pub(crate) exporter: String,
     #[prost(btree_map = "string, string", tag = "4")]
     pub(crate) exporter_attributes: BTreeMap<String, String>,
     #[prost(string, tag = "5")]
     pub(crate) session: String,
-    /// Empty if the client goes on to call the gateway.
+    /// The frontend's name. Empty if the client will call the gateway instead.
     #[prost(string, tag = "6")]
     pub(crate) frontend: String,
     #[prost(btree_map = "string, string", tag = "7")]

@@ -45,7 +45,7 @@ pub(crate) struct SolveResponse {
     pub(crate) result: Option<Outcome>,
 }
 
-/// `Result` in BuildKit.
+/// The message that BuildKit calls `Result`.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Outcome {
     #[prost(message, optional, tag = "3")]
@@ -64,7 +64,7 @@ pub(crate) struct Reference {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Definition {
-    /// Encoded, because their digests link them.
+    /// The operations, kept encoded because they refer to each other by digest.
     #[prost(bytes = "vec", repeated, tag = "1")]
     pub(crate) operations: Vec<Vec<u8>>,
     #[prost(btree_map = "string, bytes", tag = "2")]

@@ -68,7 +68,7 @@ pub(crate) struct VertexLog {
     pub(crate) vertex: String,
     #[prost(message, optional, tag = "2")]
     pub(crate) timestamp: Option<Timestamp>,
-    /// 1 for stdout, 2 for stderr.
+    /// The stream number: 1 for stdout, 2 for stderr.
     #[prost(int64, tag = "3")]
     pub(crate) stream: i64,
     #[prost(bytes = "vec", tag = "4")]

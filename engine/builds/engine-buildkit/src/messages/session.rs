@@ -18,7 +18,7 @@ pub(crate) struct Name {
 pub(crate) struct Credentials {
     #[prost(string, tag = "1")]
     pub(crate) username: String,
-    /// An identity token if there is no user name.
+    /// The password, or an identity token if there is no user name.
     #[prost(string, tag = "2")]
     pub(crate) secret: String,
 }
@@ -37,7 +37,7 @@ pub(crate) struct Packet {
     pub(crate) data: Bytes,
 }
 
-/// One entry of a directory tree. Owners are left out: they are root's in both directions.
+/// One entry of a directory tree. The owner is omitted, because it is root in both directions.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Stat {
     #[prost(bytes = "vec", tag = "1")]
@@ -47,7 +47,7 @@ pub(crate) struct Stat {
     pub(crate) mode: u32,
     #[prost(int64, tag = "5")]
     pub(crate) size: i64,
-    /// Nanoseconds since 1970.
+    /// The modification time, in nanoseconds since 1970.
     #[prost(int64, tag = "6")]
     pub(crate) modified: i64,
     /// The target of a symbolic link; on a regular file, the earlier entry that it is a hard link to.

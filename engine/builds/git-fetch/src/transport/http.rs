@@ -1,6 +1,6 @@
 //! Git over HTTP and HTTPS, and which credentials go to which server.
 //!
-//! As in git, only the first request follows redirects, and later ones go to where it ended. Credentials are chosen
+//! As in git, only the first request follows redirects, and later requests use the final URL. Credentials are chosen
 //! again for each hop.
 
 use std::io;
@@ -26,7 +26,7 @@ const MAX_REDIRECTS: usize = 10;
 pub(crate) struct Http<'a> {
     session: &'a Session<'a>,
     client: reqwest::Client,
-    /// Without credentials, and without a slash at the end.
+    /// The repository's URL, without credentials or a trailing slash.
     base: String,
     authorization: Option<HeaderValue>,
 }
@@ -77,8 +77,9 @@ fn moved_to(response: &Response) -> io::Result<Url> {
     Ok(url)
 }
 
-/// Credentials in a URL are for its origin, and secrets without a host for the origin that the user named. A
-/// submodule or redirect that leads elsewhere gets only the secrets of that host, and only over TLS.
+/// Chooses the `Authorization` header for `url`. Credentials in a URL go only to its origin, and secrets without a host
+/// go only to the origin that the user named. Any other host, reached by a submodule or redirect, gets only its own
+/// secrets, and only over TLS.
 fn authorization(session: &Session<'_>, remote: &Remote, url: &Url) -> io::Result<Option<HeaderValue>> {
     let header = |text: &str| {
         let invalid = |_| io::Error::other("the secret GIT_AUTH_HEADER must be one line of text");
@@ -113,7 +114,7 @@ fn authorization(session: &Session<'_>, remote: &Remote, url: &Url) -> io::Resul
 }
 
 impl<'a> Http<'a> {
-    /// A file of the repository, if it has it.
+    /// Requests a file of the repository. Returns `None` if the file does not exist.
     pub(crate) fn get(&self, path: &str) -> io::Result<Option<Stream<'a>>> {
         let response = self.send(self.request(Method::GET, path))?;
         (response.status() != StatusCode::NOT_FOUND).then(|| self.body(response)).transpose()

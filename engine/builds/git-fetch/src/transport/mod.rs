@@ -15,7 +15,7 @@ use crate::remote::Remote;
 use crate::session::Session;
 use crate::smart::Smart;
 
-/// About a million refs.
+/// The maximum size of a ref listing, enough for about a million refs.
 pub(crate) const LARGEST_LISTING: u64 = 128 << 20;
 
 /// A server that has answered.
@@ -34,7 +34,7 @@ impl<'a> Server<'a> {
         Smart::begin(stream).map(Self::Smart)
     }
 
-    /// At least those of these refs that exist.
+    /// Lists the server's refs that match `names`. The result may include other refs.
     pub(crate) fn references(self, names: &[String]) -> io::Result<Vec<Reference>> {
         match self {
             Self::Smart(server) => server.references(names),
@@ -46,7 +46,7 @@ impl<'a> Server<'a> {
 trait Transport {
     fn send(&mut self, session: &Session<'_>, request: String) -> io::Result<()>;
 
-    /// The next piece of the answer; `None` at its end.
+    /// Receives the next chunk of the response, or `None` at its end.
     fn receive(&mut self, session: &Session<'_>) -> io::Result<Option<Bytes>>;
 }
 
@@ -61,7 +61,7 @@ impl<'a> Stream<'a> {
         Self { session, transport: Box::new(transport), unread: Bytes::new() }
     }
 
-    /// What is read next is the answer to this.
+    /// Sends a request. Subsequent reads return its response.
     pub(crate) fn send(&mut self, request: String) -> io::Result<()> {
         self.unread.clear();
         self.transport.send(self.session, request)

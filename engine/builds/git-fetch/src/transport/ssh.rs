@@ -1,7 +1,7 @@
 //! `git-upload-pack` over ssh, with the keys of the user's agent.
 //!
-//! A build has no way to bring the user's known hosts. So, as in BuildKit, any host key is accepted, unless the
-//! machine's own list has the host. The agent is never forwarded to the server.
+//! A build cannot pass on the user's known hosts. As in BuildKit, any host key is therefore accepted, unless the host
+//! is among the machine's own known hosts. The agent is never forwarded to the server.
 
 use std::io;
 use std::mem::discriminant;
@@ -96,7 +96,7 @@ async fn authenticate(
     )))
 }
 
-/// The keys that the server may have; any, if there are none.
+/// The accepted host keys. An empty list accepts any key.
 struct HostKeys {
     known: Vec<PublicKey>,
 }

@@ -13,7 +13,7 @@ use crate::remote::{Remote, host_and_port};
 use crate::session::Session;
 
 const GIT_PORT: u16 = 9418;
-/// For each address of the host.
+/// The timeout for connecting to each address of the host.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn connect(session: &Session<'_>, remote: &Remote) -> io::Result<TcpStream> {

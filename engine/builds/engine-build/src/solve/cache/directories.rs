@@ -1,4 +1,4 @@
-//! The directories of `RUN --mount=type=cache`, and who may use one at a time.
+//! The directories of `RUN --mount=type=cache`, and the locks that control their sharing.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, Permissions};
@@ -60,12 +60,13 @@ struct Wanted {
     sharing: Sharing,
     access: Option<Access>,
     seed: Option<(Tree, Selection)>,
-    /// The positions of the mounts that show it.
+    /// The indexes of the step's mounts that use this cache.
     mounts: Vec<usize>,
 }
 
 impl Cache {
-    /// The directories for the cache mounts among `mounts`, by position. One last used before `not_before` is emptied.
+    /// Acquires the directories for the cache mounts among `mounts`, by index. A directory last used before
+    /// `not_before` is emptied.
     pub(in crate::solve) async fn acquire_mounts(
         self: &Arc<Self>,
         mounts: &[Mount],
@@ -168,7 +169,7 @@ impl Cache {
         Ok(scratch)
     }
 
-    /// Measures those that were used since they were last measured.
+    /// Measures the size of each cache mount that was used since its last measurement.
     pub(super) fn measure_mounts(&self) {
         let changed = |(key, record): (&Digest, &MountRecord)| {
             let count = Some(record.usage.count);

@@ -31,7 +31,7 @@ use tokio::sync::OwnedMutexGuard;
 
 /// How many digests of files in layers are kept in memory.
 const MAX_DIGESTS: usize = 4096;
-/// Steps end in a row; one collection serves them all.
+/// The delay before garbage collection, so that one collection covers steps that end in quick succession.
 const COLLECTION_DELAY: Duration = Duration::from_secs(1);
 
 /// One engine's build cache. It is read from the disk when it is first used.
@@ -64,24 +64,24 @@ struct StepRecord {
 #[derive(Default)]
 struct Usage {
     last: u64,
-    /// Since the engine started.
+    /// The number of uses since the engine started.
     count: u64,
     users: Lease,
 }
 
-/// A record is in use while a clone of its lease lives elsewhere.
+/// A token that marks a record as in use for as long as a clone exists outside the cache.
 pub(super) type Lease = Arc<()>;
 
 /// A step's result.
 pub(super) struct Cached {
     pub layer: LayerHold,
-    /// Nanoseconds since 1970.
+    /// The creation time, in nanoseconds since 1970.
     pub created: u64,
 }
 
 impl Cache {
-    /// `directory` must be on the store's file system. Without a `limit` the cache is never collected; the default one
-    /// follows the size of the disk.
+    /// Creates a cache in `directory`, which must be on the store's file system. Without a `limit`, the cache is never
+    /// collected. The default limit depends on the size of the disk.
     pub fn new(store: Store, directory: PathBuf, limit: Option<Space>) -> Self {
         Self {
             store,
@@ -116,7 +116,8 @@ impl Cache {
         lock.lock_owned().await
     }
 
-    /// A result that is no older than `oldest`. All steps of a build count as used at one time.
+    /// Looks up a result that is no older than `oldest`. `used` is recorded as the time of use, and is the same for all
+    /// steps of a build.
     pub(super) fn get(&self, key: &Digest, oldest: u64, used: u64) -> Option<(Cached, Lease)> {
         let mut records = self.records();
         let record = records.steps.get_mut(key).filter(|record| record.created >= oldest)?;
@@ -169,7 +170,8 @@ impl Cache {
         Ok(digest)
     }
 
-    /// A layer with what the runtime mounts on. It lies below the image, so that it changes nothing the image has.
+    /// Returns a layer with the runtime's mount points. The layer goes below the image, so that it hides none of the
+    /// image's files.
     pub(super) fn mount_points(&self) -> io::Result<PathBuf> {
         let root = self.directory.join("mount-points");
         if !self.has_mount_points.load(Ordering::Acquire) {
@@ -301,7 +303,7 @@ impl Cache {
 }
 
 impl Usage {
-    /// Notes a use, in the time of the record's file too.
+    /// Records a use, both in memory and in the timestamp of the record's file.
     fn begin(&mut self, file: &Path, time: u64) -> Lease {
         self.last = self.last.max(time);
         self.count += 1;
@@ -324,7 +326,7 @@ impl Usage {
     }
 }
 
-/// Nanoseconds since 1970.
+/// Returns the current time in nanoseconds since 1970.
 pub(super) fn now() -> u64 {
     nanoseconds(SystemTime::now())
 }
@@ -340,7 +342,7 @@ fn system_time(nanoseconds: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_nanos(nanoseconds)
 }
 
-/// As long as BuildKit's IDs, which clients' tables are made for.
+/// Shortens a key to the length of BuildKit's IDs, which the tables of clients expect.
 fn short_id(key: &Digest) -> String {
     key.hex()[..25].to_owned()
 }

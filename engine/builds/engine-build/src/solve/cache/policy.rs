@@ -1,11 +1,11 @@
-//! The records of the cache as users see them, and which of them leave it. Pure.
+//! The cache records that users see, and the policy for evicting them. Pure.
 
 use std::cmp::Reverse;
 use std::time::{Duration, SystemTime};
 
-/// The cache may take the disk's size divided by this.
+/// The divisor of the disk's size that gives the cache's default limit.
 const DISK_SHARE: u64 = 5;
-/// Builds try to leave a tenth of the disk free, but no more than this.
+/// The upper limit of the space that builds try to leave free, which is otherwise a tenth of the disk.
 const MAX_RESERVE: u64 = 2 << 30;
 const MAX_RECORDS: usize = 20_000;
 const LONGEST_UNUSED: Duration = Duration::from_secs(60 * 24 * 3600);
@@ -15,12 +15,12 @@ const LONGEST_UNUSED: Duration = Duration::from_secs(60 * 24 * 3600);
 #[non_exhaustive]
 pub struct CacheRecord {
     pub id: String,
-    /// `regular`, `exec.cachemount` or `source.local`.
+    /// The record's type: `regular`, `exec.cachemount` or `source.local`.
     pub kind: &'static str,
     pub description: String,
     pub mutable: bool,
     pub in_use: bool,
-    /// An image has the same layer, so removing the record frees nothing.
+    /// Whether an image uses the same layer, so that removing the record frees nothing.
     pub shared: bool,
     pub size: u64,
     pub created: SystemTime,
@@ -29,7 +29,7 @@ pub struct CacheRecord {
 }
 
 impl CacheRecord {
-    /// Empty, and used once, when it was created.
+    /// Creates a record of size zero that was used once, at its creation.
     pub fn new(id: String, kind: &'static str, description: String, created: SystemTime) -> Self {
         let (mutable, in_use, shared) = (false, false, false);
         Self {
@@ -46,7 +46,7 @@ impl CacheRecord {
         }
     }
 
-    /// The bytes that its removal frees.
+    /// Returns the number of bytes that removing the record frees.
     pub fn own_size(&self) -> u64 {
         if self.shared { 0 } else { self.size }
     }
@@ -55,8 +55,8 @@ impl CacheRecord {
         now.duration_since(self.last_used).unwrap_or_default()
     }
 
-    /// Those not in use, the least recently used first. Of one build's steps the later go first, since they are
-    /// useless without the earlier.
+    /// Returns the unused records, least recently used first. Within one build, later steps come first, because they
+    /// are useless without the earlier steps.
     pub fn in_order_of_removal(mut records: Vec<Self>) -> impl Iterator<Item = Self> {
         records.sort_by_key(|record| (record.last_used, Reverse(record.created)));
         records.into_iter().filter(|record| !record.in_use)
@@ -72,13 +72,13 @@ pub struct Space {
 }
 
 impl Space {
-    /// In bytes; 0 is not set. The cache shrinks until it takes at most `max_used` and the disk has `min_free`, but
-    /// not below `reserved`. Alone, `reserved` is the limit.
+    /// Creates limits in bytes, where 0 means unset. The cache shrinks until it uses at most `max_used` and the disk
+    /// has `min_free`, but not below `reserved`. If only `reserved` is set, it is the limit.
     pub fn new(reserved: u64, max_used: u64, min_free: u64) -> Self {
         Self { reserved, max_used, min_free }
     }
 
-    /// The bytes that have to go, or `None` without a limit.
+    /// Returns the number of bytes to free, or `None` if there is no limit.
     pub fn excess(self, used: u64, free: u64) -> Option<u64> {
         let by_use = (self.max_used > 0).then(|| used.saturating_sub(self.max_used));
         let by_free = (self.min_free > 0).then(|| self.min_free.saturating_sub(free));
@@ -87,7 +87,7 @@ impl Space {
     }
 }
 
-/// In bytes.
+/// The space of a disk, in bytes.
 pub(super) struct Disk {
     pub size: u64,
     pub free: u64,
@@ -99,7 +99,8 @@ impl Disk {
     }
 }
 
-/// What goes by itself. Without a configured limit, the cache may take a share of the disk.
+/// Chooses the records that garbage collection removes. Without a configured limit, the cache may use a share of the
+/// disk.
 pub(super) fn collected(
     records: Vec<CacheRecord>,
     limit: Space,
@@ -132,7 +133,7 @@ mod tests {
         SystemTime::UNIX_EPOCH + DAY * number
     }
 
-    /// 100 bytes each.
+    /// Returns records of 100 bytes each.
     fn records() -> Vec<CacheRecord> {
         let record = |(id, created, used): (&str, u32, u32)| CacheRecord {
             in_use: id == "busy",
