@@ -10,7 +10,7 @@ use crate::engine::Engine;
 use crate::images;
 use crate::pair::timed;
 
-/// Today's client, in a directory with its configuration and the projects.
+/// The current Docker client, in a directory with its configuration and the projects.
 pub(crate) struct Client {
     program: PathBuf,
     directory: PathBuf,
@@ -47,7 +47,7 @@ impl Client {
         timed(|| self.output(engine, words)).map(|(took, _)| took)
     }
 
-    /// What `docker WORDS` prints.
+    /// Runs `docker WORDS` and returns its output.
     pub(crate) fn output(&self, engine: &Engine, words: &str) -> Result<String> {
         let mut command = Command::new(&self.program);
         command.args(words.split(' ')).current_dir(&self.directory).env_remove("DOCKER_BUILDKIT");

@@ -1,6 +1,6 @@
 //! One engine in a network and a mount namespace of its own, with its own directories.
 //!
-//! Ours and dockerd take the same flags, so there is one way to start either. Podman serves the same API.
+//! engined and dockerd take the same flags, so they are started in the same way. Podman serves the same API.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -18,14 +18,15 @@ use serde_json::{Value, json};
 
 use crate::http::{Body, Client};
 
-/// Until it answers, and until it ends.
+/// How long to wait for an engine to start or to stop.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running engine.
 pub(crate) struct Engine {
     dir: PathBuf,
     child: Child,
-    /// Opened once it answers: the main thread of Podman may later stay behind in a container's network.
+    /// The engine's network namespace. It is opened right after startup, because Podman's main thread may later remain
+    /// in a container's namespace.
     network: Option<File>,
     ended: bool,
 }
@@ -41,7 +42,7 @@ impl Engine {
         Self::spawn(program, dir, script, subnet.as_ref())
     }
 
-    /// The same for `usr/bin/podman` of an unpacked tree, whose programs, libraries and settings cover the host's.
+    /// Starts `usr/bin/podman` from an unpacked tree, whose programs, libraries and settings overlay the host's.
     pub(crate) fn start_podman(program: &Path, dir: &Path) -> Result<Self> {
         let tree = program.ancestors().nth(3).context("Podman is not in the usr/bin of an unpacked tree")?;
         fs::create_dir_all(dir)?;
@@ -60,7 +61,7 @@ impl Engine {
         Self::spawn(program, dir, script, tree.as_os_str())
     }
 
-    /// The script gets `dir`, `program` and `more` as its arguments.
+    /// Starts an engine through `script`, which gets `dir`, `program` and `more` as its arguments.
     fn spawn(program: &Path, dir: &Path, script: &str, more: &OsStr) -> Result<Self> {
         fs::create_dir_all(dir.join("exec"))?;
         let log = File::create(dir.join("log"))?;
@@ -115,12 +116,12 @@ impl Engine {
         Client::new(&self.socket())
     }
 
-    /// The daemon's process: everything before it was exec'd away.
+    /// Returns the daemon's PID, which is the child's PID because every wrapper calls exec.
     pub(crate) fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// A path of its network namespace.
+    /// Returns a path to the engine's network namespace.
     pub(crate) fn network(&self) -> String {
         format!("/proc/{}/fd/{}", std::process::id(), self.network.as_ref().map_or(-1, File::as_raw_fd))
     }
@@ -139,25 +140,25 @@ impl Engine {
         Ok(made["Id"].as_str().context("a container without an ID")?.to_owned())
     }
 
-    /// Creates and starts one.
+    /// Creates and starts a container.
     pub(crate) fn run(&self, client: &mut Client, command: &[&str], settings: Value) -> Result<String> {
         let id = self.create(client, command, settings)?;
         client.call("POST", &format!("/containers/{id}/start"), Body::Nothing)?;
         Ok(id)
     }
 
-    /// Waits for its end; its exit code.
+    /// Waits for a container to exit, and returns its exit code.
     pub(crate) fn wait(&self, client: &mut Client, id: &str) -> Result<i64> {
         let ended = client.call("POST", &format!("/containers/{id}/wait"), Body::Nothing)?;
         ended["StatusCode"].as_i64().context("no exit code")
     }
 
-    /// Removes one with its volumes.
+    /// Removes a container and its volumes.
     pub(crate) fn remove(&self, client: &mut Client, id: &str) -> Result<()> {
         client.call("DELETE", &format!("/containers/{id}?force=1&v=1"), Body::Nothing).map(drop)
     }
 
-    /// Waits for the files that ours deletes in the background, and for the disk, which would slow the next work.
+    /// Waits for engined's background deletions and for disk writes, which would slow the next measurement.
     pub(crate) fn settle(&self) -> Result<()> {
         let is_deleting = |thread: fs::DirEntry| {
             fs::read(thread.path().join("comm")).is_ok_and(|name| name == b"image-remove\n")
@@ -213,7 +214,7 @@ impl Drop for Engine {
     }
 }
 
-/// A program that gets SIGTERM when the thread that started it ends, so also when the benchmark is killed.
+/// Returns a command whose process gets SIGTERM when its parent thread ends, even if the benchmark is killed.
 pub(crate) fn daemon(program: &str) -> Command {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "TERM", program]);

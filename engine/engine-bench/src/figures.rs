@@ -1,17 +1,17 @@
-//! The arithmetic: medians, ninth deciles, ratios, and how they are shown.
+//! Computes and formats medians, 90th percentiles and ratios.
 
 use serde_json::{Value, json};
 
-/// Which of two figures is the better one, and how it is written.
+/// The unit of a figure, which determines its format and whether higher or lower is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unit {
     Milliseconds,
     Mebibytes,
-    /// More is better.
+    /// Throughput in MB/s. Higher is better.
     MegabytesPerSecond,
-    /// More is better.
+    /// Throughput in Gbit/s. Higher is better.
     GigabitsPerSecond,
-    /// A share of one figure in another; more is better.
+    /// The ratio of one figure to another. Higher is better.
     Share,
 }
 
@@ -27,20 +27,20 @@ impl Unit {
     }
 }
 
-/// What we want of ours.
+/// The target for one of engined's figures.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Aim {
-    /// Nothing in particular: shown for what it is.
+    /// No target. The figure is only reported.
     None,
-    /// At most so much of dockerd's.
+    /// At most this fraction of dockerd's figure.
     AtMostOfDockerd(f64),
-    /// At most so many times the floor.
+    /// At most this multiple of the kernel's floor.
     AtMostOfFloor(f64),
-    /// At least so many times dockerd's.
+    /// At least this multiple of dockerd's figure.
     TimesDockerd(f64),
-    /// At most this, whatever dockerd's is.
+    /// An absolute upper limit.
     AtMost(f64),
-    /// At least this, whatever dockerd's is.
+    /// An absolute lower limit.
     AtLeast(f64),
 }
 
@@ -83,7 +83,7 @@ impl FromIterator<f64> for Series {
     }
 }
 
-/// The same figure of each that was measured.
+/// The samples of one figure for each measured engine.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Samples {
     pub(crate) reference: Series,
@@ -108,7 +108,7 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    /// Ours by dockerd's.
+    /// Returns engined's figure divided by dockerd's.
     fn ratio(&self) -> Option<f64> {
         self.samples.ours_by(&self.samples.reference)
     }
@@ -121,7 +121,7 @@ impl Row {
         self.samples.ours_by(&self.samples.floor)
     }
 
-    /// Is the aim reached? `None`: there is none, or nothing to compare with.
+    /// Whether the target is met. `None` if there is no target or nothing to compare with.
     fn holds(&self) -> Option<bool> {
         match self.aim {
             Aim::None => None,
@@ -161,7 +161,7 @@ impl Row {
     }
 }
 
-/// All lines.
+/// The table of all results.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Report {
     rows: Vec<Row>,

@@ -1,4 +1,4 @@
-//! The least that the kernel needs for the same work, without an engine.
+//! Measures the floor: the time that the kernel needs for the same work without an engine.
 //!
 //! A bare start creates cgroups, a network namespace with an interface on a bridge, and an overlay; it clones, mounts
 //! the standard file systems, executes `true` and waits. It stores and syncs no record, writes no `/etc/hosts`, masks no
@@ -42,13 +42,13 @@ pub(crate) fn write_and_sync(path: &Path, bytes: &[u8]) -> Result<f64> {
     Ok(took)
 }
 
-/// What bare starts share, as the containers of an engine do.
+/// The resources that bare starts share, as the containers of an engine do.
 pub(crate) struct BareHost {
     dir: PathBuf,
     network: Network,
     namespace: File,
     empty_mounts: OwnedFd,
-    /// A parent in each hierarchy.
+    /// The parent cgroup in each hierarchy.
     cgroups: Vec<PathBuf>,
 }
 
@@ -77,7 +77,7 @@ impl BareHost {
         Ok(host)
     }
 
-    /// The milliseconds from nothing to the end of `true`.
+    /// Runs `true` in a bare container, and returns the milliseconds including setup.
     pub(crate) fn run_true(&self) -> Result<f64> {
         let own = self.dir.join("container");
         let cgroups: Vec<PathBuf> = self.cgroups.iter().map(|parent| parent.join("container")).collect();
@@ -154,7 +154,7 @@ impl Drop for BareHost {
     }
 }
 
-/// The mount points of cgroups: the unified hierarchy alone, or those below it.
+/// Returns the cgroup mount points: the unified hierarchy, or each v1 hierarchy.
 fn hierarchies() -> Result<Vec<PathBuf>> {
     let top = Path::new("/sys/fs/cgroup");
     if top.join("cgroup.procs").exists() {
@@ -168,7 +168,7 @@ fn is_v1(cgroup: &Path) -> bool {
     cgroup.join("tasks").exists()
 }
 
-/// A namespace belongs to a thread.
+/// Runs `work` on a new thread, so that it can change namespaces without affecting the caller.
 fn on_a_thread<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     std::thread::scope(|scope| scope.spawn(work).join().map_err(|_| anyhow!("a thread panicked"))?)
 }

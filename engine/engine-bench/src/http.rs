@@ -1,4 +1,4 @@
-//! A client of the Docker Remote API over a unix socket: one connection kept alive, answers read whole.
+//! A Docker Remote API client that keeps one Unix socket connection alive and reads each response completely.
 
 use std::io::Read;
 use std::os::unix::net::UnixStream;
@@ -10,20 +10,20 @@ use blocking_http::{Request, Response};
 use serde_json::Value;
 
 const VERSION: &str = "/v1.41";
-/// Longer than anything that is measured takes.
+/// The request timeout, which exceeds the duration of any measured operation.
 const TIMEOUT: Duration = Duration::from_secs(600);
 const BUFFER: usize = 256 * 1024;
 
-/// What goes with a request.
+/// The body of a request.
 pub(crate) enum Body<'a> {
     Nothing,
     Json(&'a Value),
     Tar(&'a [u8]),
-    /// So many bytes of a tar.
+    /// A tar stream and its length in bytes.
     Stream(&'a mut dyn Read, u64),
 }
 
-/// One connection.
+/// One connection to an engine.
 pub(crate) struct Client {
     path: PathBuf,
     stream: Option<UnixStream>,
@@ -35,27 +35,27 @@ impl Client {
         Self { path: socket.to_owned(), stream: None, buffer: Vec::new() }
     }
 
-    /// A request whose answer is JSON, or nothing.
+    /// Sends a request whose response is JSON or empty.
     pub(crate) fn call(&mut self, method: &str, path: &str, body: Body<'_>) -> Result<Value> {
         let bytes = self.bytes(method, path, body)?;
         // A stream of objects does not parse, and no caller needs it.
         Ok(serde_json::from_slice(&bytes).unwrap_or(Value::Null))
     }
 
-    /// A request whose answer is wanted as it is.
+    /// Sends a request and returns the raw response body.
     pub(crate) fn bytes(&mut self, method: &str, path: &str, body: Body<'_>) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
         self.read(method, path, body, &mut |piece| bytes.extend_from_slice(piece))?;
         Ok(bytes)
     }
 
-    /// A request whose answer is a stream of objects; an error among them is an error.
+    /// Sends a request whose response is a stream of JSON objects. Fails if any object reports an error.
     pub(crate) fn progress(&mut self, method: &str, path: &str, body: Body<'_>) -> Result<()> {
         let bytes = self.bytes(method, path, body)?;
         refuse_errors(method, path, &bytes)
     }
 
-    /// A request whose answer goes to `take`, piece by piece.
+    /// Sends a request and passes each chunk of the response to `take`.
     pub(crate) fn read(
         &mut self,
         method: &str,
@@ -78,7 +78,7 @@ impl Client {
         Ok(())
     }
 
-    /// A request that takes the connection over; reads until the engine closes it.
+    /// Sends a request that hijacks the connection, and reads until the engine closes it.
     pub(crate) fn hijack(socket: &Path, path: &str, body: &Value) -> Result<Vec<u8>> {
         let upgrade = request("POST", path).header("Connection", "Upgrade").header("Upgrade", "tcp");
         let response =
@@ -86,7 +86,7 @@ impl Client {
         Ok(response.into_bytes(u64::MAX)?)
     }
 
-    /// A status from 400 on is an error, with the body as its reason.
+    /// Sends a request. A status of 400 or above becomes an error with the body as its message.
     fn send(&mut self, request: Request, body: Body<'_>) -> Result<Response<UnixStream>> {
         let stream = self.stream.take().map_or_else(|| self.connect(), Ok)?;
         let typed = |kind| request.clone().header("Content-Type", kind);
@@ -120,7 +120,7 @@ fn request(method: &str, path: &str) -> Request {
         .header("X-Registry-Auth", "e30=")
 }
 
-/// An error among the objects of a stream is an error.
+/// Fails if any object in a progress stream reports an error.
 fn refuse_errors(method: &str, path: &str, stream: &[u8]) -> Result<()> {
     let text = String::from_utf8_lossy(stream);
     match text.lines().find(|line| line.contains("\"errorDetail\"")) {

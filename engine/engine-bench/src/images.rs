@@ -1,4 +1,4 @@
-//! The images that are worked with: a small one of busybox, and a large synthetic one.
+//! The benchmark's images: a small busybox image and a large synthetic image.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -13,7 +13,7 @@ use crate::http::Body;
 
 /// The small image's name.
 pub(crate) const BUSYBOX: &str = "busybox";
-/// A file in it: so many lines of a hundred bytes.
+/// The path of a file in the small image that consists of 100-byte lines.
 pub(crate) const LINES: &str = "/lines";
 pub(crate) const BYTES_OF_LINES: usize = 10_000_000;
 const LINE: usize = 100;
@@ -43,7 +43,7 @@ pub(crate) fn busybox() -> Result<Vec<u8>> {
     Ok(tar.into_inner()?)
 }
 
-/// Imports it.
+/// Imports the root file system `tree` as the small image.
 pub(crate) fn import(engine: &Engine, tree: &[u8]) -> Result<()> {
     let path = format!("/images/create?fromSrc=-&repo={BUSYBOX}&tag=latest&changes=ENV%20PATH%3D/bin");
     engine.client().progress("POST", &path, Body::Tar(tree))
@@ -53,7 +53,7 @@ pub(crate) fn import(engine: &Engine, tree: &[u8]) -> Result<()> {
 #[derive(Clone, Copy)]
 pub(crate) struct Size {
     pub(crate) layers: usize,
-    /// Files of [`FILE`] bytes in each layer.
+    /// The number of files in each layer, of [`FILE`] bytes each.
     pub(crate) files: usize,
 }
 
@@ -106,7 +106,7 @@ fn layer_tar(layer: usize, files: usize, noise: &mut Noise) -> Result<Vec<u8>> {
     Ok(tar.into_inner()?)
 }
 
-/// xorshift: the same noise in each run.
+/// An xorshift generator, which produces the same noise in each run.
 struct Noise {
     state: u64,
 }
@@ -120,7 +120,7 @@ impl Noise {
     }
 }
 
-/// A tar with one Dockerfile: a build's context.
+/// Returns a build context: a tar that contains only a Dockerfile.
 pub(crate) fn context(dockerfile: &str) -> Result<Vec<u8>> {
     let mut tar = tar::Builder::new(Vec::new());
     put(&mut tar, "Dockerfile", dockerfile.as_bytes(), 0o644)?;
@@ -140,7 +140,7 @@ fn header(size: u64, mode: u32) -> tar::Header {
     header
 }
 
-/// A program in PATH.
+/// Finds a program in `PATH`.
 pub(crate) fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path).map(|dir| dir.join(program)).find(|path| path.is_file())

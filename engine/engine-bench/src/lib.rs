@@ -1,8 +1,8 @@
-//! Ours, Docker and Podman on the same work, in turn, through the same client.
+//! Benchmarks engined, Docker and Podman on the same workloads, through the same client.
 //!
-//! Each engine runs in a network and a mount namespace of its own, with its own directories, and all run during the
-//! whole benchmark: every piece of work is done by one and then by the next, so that a busy machine slows all.
-//! What is printed is medians, and the ratios of ours to the others' and to the [`floor`] beside what we aim for.
+//! Each engine has its own network namespace, mount namespace and directories, and runs throughout the benchmark. The
+//! engines take turns at each workload, so that a busy machine slows all of them. The output shows medians, engined's
+//! ratios to the other engines and to the [`floor`], and the targets.
 //!
 //! [`work`] has one file per kind of work, [`figures`] the arithmetic. Nothing here is asynchronous: what is
 //! measured is the engine, so the client does one thing at a time.
@@ -61,7 +61,7 @@ struct Args {
     inputs: Option<PathBuf>,
 }
 
-/// The program.
+/// Runs the benchmark with the given command line.
 #[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let args = match Args::try_parse_from(args) {
@@ -109,7 +109,7 @@ fn compare(args: &Args) -> Result<Report> {
     Ok(report)
 }
 
-/// On a tmpfs an fsync costs nothing, and the figures would be of no use.
+/// Fails if `dir` is on a tmpfs, where fsync costs nothing and the figures would be meaningless.
 fn on_a_disk(dir: &std::path::Path) -> Result<()> {
     let stat =
         nix::sys::statfs::statfs(dir).with_context(|| format!("could not look at {}", dir.display()))?;

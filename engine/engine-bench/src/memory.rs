@@ -1,7 +1,7 @@
-//! What an engine's own processes take.
+//! Measures the memory of an engine's own processes.
 //!
-//! They are distinguished from the containers' programs by their mount namespace: the daemon, its helpers and the shims stay
-//! in the daemon's, each container has its own. Shared pages count by share (Pss), so that the sum is true.
+//! The daemon, its helpers and the shims are recognised by sharing the daemon's mount namespace, whereas each container
+//! has its own. Shared pages are counted proportionally (PSS), so that the sum is accurate.
 
 use std::fs;
 
@@ -9,13 +9,13 @@ use anyhow::{Context as _, Result};
 
 use crate::engine::Engine;
 
-/// Mebibytes of all its processes.
+/// Returns the memory of all of the engine's processes, in MiB.
 pub(crate) fn of(engine: &Engine) -> Result<f64> {
     let kibibytes: u64 = processes(engine)?.into_iter().filter_map(pss).sum();
     Ok(kibibytes as f64 / 1024.0)
 }
 
-/// The daemon and its helpers, while it runs.
+/// Returns the PIDs of the running daemon and its helpers.
 pub(crate) fn processes(engine: &Engine) -> Result<Vec<u32>> {
     let own = mount_namespace(engine.pid()).context("the engine has no namespace")?;
     let entries = fs::read_dir("/proc")?.flatten();
@@ -27,7 +27,7 @@ fn mount_namespace(pid: u32) -> Option<std::path::PathBuf> {
     fs::read_link(format!("/proc/{pid}/ns/mnt")).ok()
 }
 
-/// `None`: it has ended, or has no memory any more.
+/// Reads a process's PSS. Returns `None` if the process has exited or has released its memory.
 fn pss(pid: u32) -> Option<u64> {
     parse(&fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?)
 }

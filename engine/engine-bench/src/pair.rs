@@ -1,4 +1,4 @@
-//! Ours, its peers, and work that they do in turn.
+//! Runs workloads on engined and on its peers in turn.
 
 use std::path::Path;
 use std::time::Instant;
@@ -9,17 +9,17 @@ use crate::engine::Engine;
 use crate::figures::Samples;
 use crate::images;
 
-/// The peers may be missing: then ours is measured alone.
+/// The engines under test. Without peers, engined is measured alone.
 pub(crate) struct Pair {
     pub(crate) reference: Option<Engine>,
     podman: Option<Engine>,
-    /// Whether Podman takes part in the work at hand.
+    /// Whether Podman takes part in the current workload.
     pub(crate) with_podman: bool,
     pub(crate) ours: Engine,
 }
 
 impl Pair {
-    /// Starts them and gives each the small image.
+    /// Starts the engines and imports the small image into each.
     pub(crate) fn start(
         scratch: &Path,
         ours: &Path,
@@ -48,12 +48,12 @@ impl Pair {
         self.reference.iter().chain(self.podman()).chain([&self.ours])
     }
 
-    /// Ours is the last of each round.
+    /// Whether `engine` is engined, which runs last in each round.
     pub(crate) fn is_ours(&self, engine: &Engine) -> bool {
         engine.pid() == self.ours.pid()
     }
 
-    /// `work` on each in turn, `rounds` times after `warm` that do not count; one sample from each.
+    /// Runs `work` on each engine in turn, for `warm` discarded rounds and then `rounds` measured rounds.
     pub(crate) fn alternate(
         &self,
         warm: usize,
@@ -63,7 +63,7 @@ impl Pair {
         self.alternate_many(warm, rounds, |engine| Ok([work(engine)?])).map(|[samples]| samples)
     }
 
-    /// The same for work with several figures.
+    /// Works like [`Self::alternate`] for a workload that returns several figures.
     pub(crate) fn alternate_many<const N: usize>(
         &self,
         warm: usize,

@@ -1,4 +1,4 @@
-//! Debian's docker-registry in an engine's network. Two of them may serve one directory.
+//! Runs Debian's docker-registry in an engine's network. Two registries may serve one directory.
 
 use std::fs::{self, File};
 use std::net::TcpStream;
@@ -10,10 +10,10 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::engine::{Engine, daemon};
 
-/// Loopback, so that engines speak plain HTTP with it.
+/// The registry's address. It is on loopback, so that engines use plain HTTP.
 pub(crate) const ADDRESS: &str = "127.0.0.1:5055";
 
-/// Ends with the guard.
+/// A running registry, which is killed on drop.
 pub(crate) struct Registry {
     child: Child,
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 const DURATION: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(30);
 const BUFFER: usize = 128 << 10;
-/// Connections that are being opened at any time.
+/// The number of connections that are opened concurrently.
 const CLIENTS: usize = 8;
 
 // The first byte of a connection.
@@ -59,7 +59,7 @@ fn request(address: &str, request: u8) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Returns the number of bytes, once the server has them all.
+/// Uploads data, and returns the number of bytes once the server has received them all.
 fn upload(address: &str) -> io::Result<usize> {
     let mut stream = request(address, UPLOAD)?;
     let sent = send(&mut stream)?;
@@ -93,7 +93,7 @@ fn receive(stream: &mut TcpStream) -> io::Result<usize> {
     }
 }
 
-/// How often `step` fits into [`DURATION`].
+/// Repeats `step` for [`DURATION`], and returns the number of repetitions.
 fn repeat(mut step: impl FnMut() -> io::Result<()>) -> io::Result<usize> {
     let began = Instant::now();
     let mut count = 0;

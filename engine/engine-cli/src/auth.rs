@@ -15,7 +15,7 @@ use crate::http::CliError;
 
 const HUB: &str = "https://index.docker.io/v1/";
 
-/// Where the client's settings are.
+/// Returns the client's configuration directory.
 pub(crate) fn directory() -> PathBuf {
     let directory = std::env::var_os("DOCKER_CONFIG").map(PathBuf::from);
     let home = || PathBuf::from(std::env::var_os("HOME").unwrap_or_else(|| "/root".into())).join(".docker");
@@ -41,7 +41,7 @@ pub(crate) fn load_from(directory: &Path) -> Result<Value, CliError> {
     }
 }
 
-/// Only its owner may read it.
+/// Writes `config.json`, readable only by its owner.
 fn store(config: &Value) -> Result<(), CliError> {
     let path = path();
     let written = || -> io::Result<()> {
@@ -55,7 +55,7 @@ fn store(config: &Value) -> Result<(), CliError> {
     written().map_err(|error| CliError::Usage(format!("could not write {}: {error}", path.display())))
 }
 
-/// The registry that an image's name leads to.
+/// Returns the registry of an image name.
 fn registry_of(image: &str) -> &str {
     match image.split_once('/') {
         Some((host, _))
@@ -67,7 +67,7 @@ fn registry_of(image: &str) -> &str {
     }
 }
 
-/// As `docker login` is given it.
+/// Normalises the server argument of `docker login`.
 pub(crate) fn server(given: &str) -> String {
     match given {
         "" | "docker.io" | "index.docker.io" | "registry-1.docker.io" => HUB.into(),
@@ -75,7 +75,8 @@ pub(crate) fn server(given: &str) -> String {
     }
 }
 
-/// The header line with which an image is pulled or pushed; nothing if there is no password for it.
+/// Returns the authentication header for pulling or pushing an image. Empty if no credentials are stored for its
+/// registry.
 pub(crate) fn header(image: &str) -> Result<String, CliError> {
     let registry = registry_of(image);
     let auth = AuthConfigs::from(load()?["auths"].take()).of(registry);
@@ -92,7 +93,7 @@ pub(crate) fn header(image: &str) -> Result<String, CliError> {
     Ok(URL_SAFE.encode(header.to_string()))
 }
 
-/// Keeps a password; a token, if the registry gave one, takes its place.
+/// Stores a password, or the identity token instead if the registry issued one.
 pub(crate) fn keep(server: &str, user: &str, password: &str, token: &str) -> Result<PathBuf, CliError> {
     let mut config = load()?;
     config["auths"][server] = match token {
@@ -103,7 +104,7 @@ pub(crate) fn keep(server: &str, user: &str, password: &str, token: &str) -> Res
     Ok(path())
 }
 
-/// Forgets a password; false if there was none.
+/// Removes a stored password. Returns false if there was none.
 pub(crate) fn forget(server: &str) -> Result<bool, CliError> {
     let mut config = load()?;
     let removed = config["auths"].as_object_mut().and_then(|auths| auths.remove(server));

@@ -1,4 +1,4 @@
-//! `docker build`: the context sent, the engine's words printed.
+//! `docker build`: sends the context and prints the engine's output.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Read};
@@ -54,11 +54,12 @@ pub(crate) fn flags() -> Vec<Arg> {
 enum Source {
     Directory(Directory),
     Stdin,
-    /// The engine fetches it.
+    /// A URL, which the engine fetches itself.
     Url,
 }
 
-/// As in Docker, a directory wins over a repository of the same name.
+/// Whether a context argument is a URL or repository. As in Docker, a local directory wins over a repository of the
+/// same name.
 fn is_remote(context: &str) -> bool {
     let is_repository = engine_build::is_git_context(context) && !Path::new(context).exists();
     is_repository || context.starts_with("http://") || context.starts_with("https://")
@@ -107,7 +108,7 @@ pub(crate) fn build(client: &Client, options: &Options<'_>) -> Result<u8, CliErr
     Ok(0)
 }
 
-/// A context that says how large it was once it is sent.
+/// A reader that prints the size of the context once it has been sent.
 struct ProgressReader<R> {
     context: R,
     bytes: u64,
@@ -131,7 +132,7 @@ impl<R: Read> Read for ProgressReader<R> {
     }
 }
 
-/// Stdin as a context: a tar as it is, and anything else as the Dockerfile of one.
+/// Reads a context from stdin. A tar is passed through, and other input becomes the Dockerfile of a new tar.
 fn stdin_context() -> Result<Box<dyn Read>, CliError> {
     const HEAD: u64 = 512;
     let mut head = Vec::new();
@@ -173,8 +174,8 @@ fn send_directory(
     })
 }
 
-/// The context, and the Dockerfile that `-f` names: relative to where the client runs, in the context or not, or
-/// `-` for standard input.
+/// Opens a context directory with the Dockerfile that `-f` names. `file` is relative to the working directory and may
+/// be outside the context. `-` means stdin.
 fn directory(context: &Path, file: &str) -> Result<Directory, CliError> {
     if file.is_empty() {
         return Directory::open(context, "Dockerfile");
@@ -262,7 +263,8 @@ fn query(options: &Options<'_>) -> Result<Vec<(String, String)>, CliError> {
     Ok(query)
 }
 
-/// `KEY` alone takes its value from this process; the engine knows what to do when there is none.
+/// Parses build arguments. A bare `KEY` takes its value from the environment, and is left to the engine if it is unset
+/// there.
 fn build_args(args: &[String]) -> BTreeMap<String, Value> {
     let pair = |arg: &String| match arg.split_once('=') {
         Some((key, value)) => (key.to_owned(), json!(value)),

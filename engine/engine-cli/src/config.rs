@@ -100,7 +100,7 @@ pub(crate) fn flags() -> Vec<Arg> {
     ]
 }
 
-/// What of a container the client itself must know.
+/// A container's create request, with the settings that the client itself needs.
 pub(crate) struct Described {
     pub(crate) image: String,
     pub(crate) body: Value,
@@ -238,8 +238,8 @@ fn host_config(
     Ok(config)
 }
 
-/// `--security-opt` as the engine takes it, and whether no path of /proc and /sys is to be masked. A seccomp
-/// profile is read here: the engine may be elsewhere.
+/// Converts `--security-opt` for the engine, and also returns whether /proc and /sys stay unmasked. A seccomp profile
+/// is read here, because the engine may be on another host.
 fn security(given: &[String]) -> Result<(Vec<String>, bool), CliError> {
     let (mut all, mut bare_paths) = (Vec::new(), false);
     for option in given {
@@ -261,7 +261,7 @@ fn security(given: &[String]) -> Result<(Vec<String>, bool), CliError> {
     Ok((all, bare_paths))
 }
 
-/// What it may use.
+/// Builds the container's resource limits from the flags.
 fn limits(options: &Options<'_>) -> Result<Value, CliError> {
     let cpus = match options.text("cpus").as_str() {
         "" => 0.0,
@@ -282,7 +282,7 @@ fn limits(options: &Options<'_>) -> Result<Value, CliError> {
     }))
 }
 
-/// Lists whose entries the client itself looks at.
+/// Validates the list flags that are checked on the client side.
 fn check_lists(options: &Options<'_>) -> Result<(), CliError> {
     let check = |name: &str, is_right: &dyn Fn(&str) -> bool, why: &dyn Fn(&str) -> String| {
         let odd = options.many(name).into_iter().find(|given| !is_right(given));
@@ -298,7 +298,7 @@ fn check_lists(options: &Options<'_>) -> Result<(), CliError> {
     check("sysctl", &is_sysctl, &|sysctl| format!("sysctl '{sysctl}' is not allowed"))
 }
 
-/// Whether a container may have a setting of its own.
+/// Whether a sysctl may be set per container.
 fn is_sysctl(given: &str) -> bool {
     const NAMES: [&str; 8] = [
         "kernel.msgmax",
@@ -333,7 +333,7 @@ pub(crate) fn update_flags() -> Vec<Arg> {
     flags().into_iter().filter(|arg| NAMES.contains(&arg.get_id().as_str())).collect()
 }
 
-/// What `update` is to change; nothing if no flag was given.
+/// Builds the body of an `update` request. Returns `None` if no flag was given.
 pub(crate) fn update(options: &Options<'_>) -> Result<Option<Value>, CliError> {
     let mut body = limits(options)?;
     if options.is_given("restart") {
@@ -343,7 +343,7 @@ pub(crate) fn update(options: &Options<'_>) -> Result<Option<Value>, CliError> {
     Ok(any.then_some(body))
 }
 
-/// A network by name, where the container has an address or aliases of its own.
+/// Builds the endpoint settings for a named network in which the container has its own address or aliases.
 fn endpoints(options: &Options<'_>) -> Map<String, Value> {
     let (network, ip, aliases) = (options.text("network"), options.text("ip"), options.many("network-alias"));
     let network = if network.is_empty() { "default".to_owned() } else { network };
@@ -398,7 +398,7 @@ fn restart(policy: &str) -> Result<Value, CliError> {
     Ok(json!({ "Name": if name.is_empty() { "no" } else { name }, "MaximumRetryCount": tries }))
 }
 
-/// `KEY` alone takes its value from this process, and is left out if it has none here.
+/// Collects the container's variables. A bare `KEY` takes its value from this process, and is omitted if it is unset.
 pub(crate) fn environment(options: &Options<'_>) -> Result<Vec<String>, CliError> {
     let mut all = Vec::new();
     for path in options.many("env-file") {
@@ -449,7 +449,7 @@ pub(crate) fn lines(path: &str) -> Result<Vec<String>, CliError> {
     Ok(lines.map(str::to_owned).collect())
 }
 
-/// `key=value`, or `key` with an empty value.
+/// Parses `key=value` pairs. A bare `key` gets an empty value.
 pub(crate) fn pairs(given: &[String]) -> BTreeMap<String, String> {
     let pair = |text: &String| match text.split_once('=') {
         Some((key, value)) => (key.to_owned(), value.to_owned()),

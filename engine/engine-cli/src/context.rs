@@ -1,4 +1,4 @@
-//! The context of a build as a tar: a directory without what its `.dockerignore`, or the Dockerfile's own, names.
+//! Packs a build context into a tar, omitting what `.dockerignore` or the Dockerfile's own ignore file excludes.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -18,9 +18,9 @@ const IGNORE: &str = ".dockerignore";
 pub(crate) struct Directory {
     root: PathBuf,
     ignore: Ignore,
-    /// In the context, though it may be ignored: the engine needs it.
+    /// The Dockerfile's path in the context. The file is sent even if it is ignored, because the engine needs it.
     dockerfile: String,
-    /// Of a Dockerfile from elsewhere.
+    /// The content of a Dockerfile from outside the context.
     text: Option<Vec<u8>>,
 }
 
@@ -35,7 +35,8 @@ fn read_ignore(root: &Path, name: &str) -> Result<Option<Ignore>, CliError> {
 }
 
 impl Directory {
-    /// With a Dockerfile that is not in the directory. It goes along under a name of its own, which no `COPY` sees.
+    /// Opens a context whose Dockerfile is outside the directory. The Dockerfile is sent under a special name, hidden
+    /// from `COPY`.
     pub(crate) fn with_dockerfile(root: &Path, text: Vec<u8>) -> Result<Directory, CliError> {
         let name = format!(".dockerfile.{:x}", std::process::id());
         Ok(Directory { text: Some(text), dockerfile: name, ..Directory::read(root)? })
@@ -45,7 +46,7 @@ impl Directory {
         &self.dockerfile
     }
 
-    /// `dockerfile` is relative to the directory.
+    /// Opens a context. `dockerfile` is relative to `root`.
     pub(crate) fn open(root: &Path, dockerfile: &str) -> Result<Directory, CliError> {
         let directory = Directory::read(root)?;
         if !root.join(dockerfile).is_file() {
@@ -125,7 +126,7 @@ impl Directory {
         text == IGNORE || text == self.dockerfile.as_str() || !self.ignore.excludes(&text)
     }
 
-    /// Owners stay behind: in the context everything is root's.
+    /// Writes one entry to the tar. Every entry of a context is owned by root.
     fn entry<W: Write>(&self, path: &Path, meta: &fs::Metadata, tar: &mut Writer<W>) -> io::Result<()> {
         let kind = match meta.file_type() {
             kind if kind.is_dir() => Kind::Folder,

@@ -1,4 +1,4 @@
-//! `docker cp`: between a container and this host, either way; `-` is a tar on stdin or stdout.
+//! `docker cp`: copies files between a container and this host. `-` means a tar on stdin or stdout.
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
@@ -30,7 +30,7 @@ enum Location<'a> {
     Local(&'a str),
 }
 
-/// `NAME:PATH`; what begins with a slash or a dot is of this host.
+/// Parses `NAME:PATH` or a local path. Anything that begins with a slash or a dot is local.
 fn parse_location(text: &str) -> Location<'_> {
     match text.split_once(':') {
         Some((name, path)) if !text.starts_with(['/', '.']) && !name.is_empty() => {
@@ -64,7 +64,7 @@ struct Flags {
     follow: bool,
 }
 
-/// What is at a path of a container; `None` when nothing is.
+/// The metadata of a path in a container.
 struct Stat {
     is_directory: bool,
     link: String,
@@ -87,7 +87,7 @@ fn stat(client: &Client, name: &str, path: &str) -> Result<Option<Stat>, CliErro
     Ok(Some(Stat { is_directory, link: reported["linkTarget"].as_str().unwrap_or_default().to_owned() }))
 }
 
-/// The last part of a path; empty for `.`, `/` and `x/.`, which mean what is inside.
+/// Returns the last component of a path. Empty for `.`, `/` and `x/.`, which denote a directory's contents.
 fn last_part(path: &str) -> OsString {
     if path.ends_with("/.") || path == "." {
         return OsString::new();
@@ -136,13 +136,13 @@ fn unpack(directory: &Path, tar: &mut impl io::BufRead, flags: Flags) -> Result<
     Ok(())
 }
 
-/// Without `-a` everything copied is the caller's.
+/// Returns the options for unpacking. Without `-a`, the calling user owns the copied files.
 fn extract_options(flags: Flags) -> ExtractOptions {
     let own = || (rustix::process::getuid().as_raw(), rustix::process::getgid().as_raw());
     ExtractOptions { owner: (!flags.archive).then(own), ..ExtractOptions::default() }
 }
 
-/// Unpacks beside the target first, because in the archive it has another name.
+/// Unpacks an entry whose name in the archive differs from `target`, by extracting it beside the target first.
 fn unpack_as(target: &Path, name: &OsStr, tar: &mut impl io::BufRead, flags: Flags) -> Result<(), CliError> {
     let parent = target.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
     if !parent.is_dir() {
@@ -189,7 +189,8 @@ fn to_container(client: &Client, from: &str, name: &str, path: &str, flags: Flag
     send(client, name, &source, &into)
 }
 
-/// Where in the container, and under what name; an empty name is the contents alone.
+/// The destination directory in the container, and the name of the copy. An empty name copies only the source's
+/// contents.
 struct Into {
     directory: String,
     name: OsString,

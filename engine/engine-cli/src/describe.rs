@@ -1,4 +1,4 @@
-//! What is said of the engine and of one container: version, info, top, port, diff.
+//! Subcommands that describe the engine or a container: version, info, top, port and diff.
 
 use quiet_stdout::{put, say};
 use serde_json::{Value, json};
@@ -42,7 +42,7 @@ pub(crate) fn version(client: &Client, options: &Options<'_>) -> Result<u8, CliE
     Ok(0)
 }
 
-/// As Go names it.
+/// Returns Go's name for this CPU architecture.
 fn arch() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -115,7 +115,7 @@ fn swarm(swarm: &Value) -> String {
     lines
 }
 
-/// Proxies, labels and registries; what is not set has no line.
+/// Formats the proxies, labels and registries for `docker info`, omitting those that are not set.
 fn settings(info: &Value) -> String {
     let items = |list: &Value| list.as_array().into_iter().flatten().map(text).collect::<Vec<_>>();
     let section = |title: &str, items: Vec<String>| {

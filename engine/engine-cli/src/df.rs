@@ -1,4 +1,4 @@
-//! `system df`: what takes room on the disk, in sums or one by one.
+//! `system df`: shows disk usage, as totals or per object.
 
 use quiet_stdout::{put, say};
 use serde_json::{Value, json};
@@ -30,14 +30,14 @@ const SUMS: Headers = &[
     ("Reclaimable", "RECLAIMABLE"),
 ];
 
-/// All things of a kind.
+/// The totals for one kind of object.
 struct Sum {
     kind: &'static str,
     total: usize,
     active: usize,
     size: i64,
     reclaimable: i64,
-    /// Whether the part that could be had back is reported, too.
+    /// Whether the reclaimable space is also shown as a percentage.
     with_share: bool,
 }
 
@@ -92,7 +92,7 @@ fn volumes(used: &Value) -> Sum {
     each("Local Volumes", all(used, "Volumes"), is_active, size)
 }
 
-/// Of things that share nothing: what is not active can be had back.
+/// Sums objects that share no data, so that every inactive object is reclaimable.
 fn each(
     kind: &'static str,
     all: &[Value],
@@ -144,7 +144,7 @@ const CONTAINERS: Headers = &[
     ("Names", "NAMES"),
 ];
 const VOLUMES: Headers = &[("Name", "VOLUME NAME"), ("Links", "LINKS"), ("Size", "SIZE")];
-/// The engine keeps what it builds as images, so nothing is listed below these.
+/// The headers of the build cache table. The table stays empty, because the engine stores what it builds as images.
 const BUILDS: [&str; 7] = ["CACHE ID", "CACHE TYPE", "SIZE", "CREATED", "LAST USED", "USAGE", "SHARED"];
 
 fn one_by_one(used: &Value, format: &str) -> Result<(), CliError> {

@@ -1,4 +1,4 @@
-//! How Docker's client says times, sizes and names.
+//! Formats times, sizes and names as Docker's client does.
 
 use serde_json::Value;
 use time::OffsetDateTime;
@@ -24,7 +24,7 @@ pub(crate) fn short_id(id: &str) -> String {
     id.trim_start_matches("sha256:").chars().take(12).collect()
 }
 
-/// At most `max_width` characters, the last of them an ellipsis if some were left out.
+/// Shortens text to `max_width` characters, ending it with an ellipsis if it was cut.
 pub(crate) fn ellipsis(text: &str, max_width: usize) -> String {
     if text.chars().count() <= max_width {
         return text.to_owned();
@@ -32,7 +32,7 @@ pub(crate) fn ellipsis(text: &str, max_width: usize) -> String {
     text.chars().take(max_width.saturating_sub(1)).chain(['…']).collect()
 }
 
-/// `{"a": "b"}` as `a=b`, sorted.
+/// Formats labels such as `{"a": "b"}` as sorted `a=b` pairs.
 pub(crate) fn labels(map: &Value) -> String {
     let mut pairs: Vec<String> =
         map.as_object().into_iter().flatten().map(|(key, value)| format!("{key}={}", text(value))).collect();
@@ -44,7 +44,7 @@ pub(crate) fn size(bytes: i64) -> String {
     engine_api::size::with_precision(u64::try_from(bytes).unwrap_or(0), 3)
 }
 
-/// With four digits, as sums are shown.
+/// Formats a size with four significant digits, as used for totals.
 pub(crate) fn whole_size(bytes: i64) -> String {
     engine_api::size::human(u64::try_from(bytes).unwrap_or(0))
 }
@@ -84,13 +84,13 @@ pub(crate) fn date(created: i64) -> String {
     date.unwrap_or_default()
 }
 
-/// The Unix time of a date as the engine writes it.
+/// Parses a date from the engine into a Unix time.
 pub(crate) fn unix(date: &str) -> i64 {
     let format = &time::format_description::well_known::Rfc3339;
     OffsetDateTime::parse(date, format).map_or(0, OffsetDateTime::unix_timestamp)
 }
 
-/// `--since` and `--until`: a duration before now, a date, or seconds, as the engine takes them.
+/// Converts a value of `--since` or `--until` for the engine. It may be a duration before now, a date or a Unix time.
 pub(crate) fn moment(given: &str) -> Result<String, String> {
     if given.is_empty()
         || given.split('.').all(|part| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit()))
@@ -114,7 +114,7 @@ pub(crate) fn moment(given: &str) -> Result<String, String> {
     Ok(format!("{}.{:09}", at.unix_timestamp(), at.nanosecond()))
 }
 
-/// A duration as Go writes it: `1h30m`, `1.5s`, `10ms`.
+/// Parses a duration in Go's format: `1h30m`, `1.5s`, `10ms`.
 pub(crate) fn duration(given: &str) -> Option<time::Duration> {
     go_duration::parse(given).ok()?.try_into().ok()
 }

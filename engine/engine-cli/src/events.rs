@@ -1,4 +1,4 @@
-//! `events`: what happens in the engine, a line each.
+//! `events`: prints the engine's events, one per line.
 
 use go_template::{Missing, Template};
 use quiet_stdout::say;
@@ -15,7 +15,7 @@ use crate::lists::filters;
 enum EventFormat {
     /// Time, type, action, id and attributes.
     Line,
-    /// As the engine sent it.
+    /// The JSON that the engine sent.
     Json,
     Filled(Template),
 }
@@ -75,7 +75,7 @@ fn wrong_format(problem: &str) -> CliError {
     CliError::Ended { text: format!("Error parsing format: template: :1: {problem}"), code: 64 }
 }
 
-/// Templates name the fields as Docker's own code does.
+/// Renames an event's fields to the Go field names that templates use.
 fn by_gos_names(event: &Value) -> Value {
     json!({
         "Status": text(&event["status"]), "ID": text(&event["id"]), "From": text(&event["from"]),
@@ -102,7 +102,7 @@ fn plain(event: &Value) -> String {
     line
 }
 
-/// Always with nine digits, so that lines are as long as each other.
+/// Formats a time with nine fractional digits, so that lines align.
 fn date(nanoseconds: i64) -> String {
     let format = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:9]Z");
     let date = OffsetDateTime::from_unix_timestamp_nanos(nanoseconds.into());

@@ -1,5 +1,5 @@
-//! Flags as Docker's client takes them: `--rm=false` is allowed, the last of a repeated one counts, and
-//! what does not parse is answered in that client's words.
+//! Parses flags as Docker's client does: `--rm=false` is allowed, the last occurrence of a flag wins, and errors use
+//! Docker's wording.
 
 use clap::{Arg, ArgAction, ArgMatches};
 
@@ -22,7 +22,7 @@ pub(crate) fn list(long: &'static str, short: Option<char>, help: &'static str) 
     one(long, short, help).action(ArgAction::Append)
 }
 
-/// What was given to a subcommand.
+/// The flags and arguments of a subcommand.
 pub(crate) struct Options<'a> {
     matches: &'a ArgMatches,
     shorts: &'a [(String, char)],
@@ -38,7 +38,7 @@ impl<'a> Options<'a> {
         known && self.matches.value_source(name) == Some(clap::parser::ValueSource::CommandLine)
     }
 
-    /// The value, or nothing, as for a flag that the subcommand does not have.
+    /// Returns a flag's value. Empty if the flag is absent or the subcommand has no such flag.
     pub(crate) fn text(&self, name: &str) -> String {
         self.matches.try_get_one::<String>(name).ok().flatten().cloned().unwrap_or_default()
     }
@@ -47,12 +47,12 @@ impl<'a> Options<'a> {
         self.matches.try_get_many::<String>(name).ok().flatten().into_iter().flatten().cloned().collect()
     }
 
-    /// What stands besides the flags.
+    /// Returns the positional arguments.
     pub(crate) fn args(&self) -> Vec<String> {
         self.many("args")
     }
 
-    /// The n-th of them; its presence was checked.
+    /// Returns the positional argument at index `at`. The number of arguments has already been checked.
     pub(crate) fn arg(&self, at: usize) -> String {
         self.args().get(at).cloned().unwrap_or_default()
     }
@@ -70,7 +70,7 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// A whole number, if the flag was given.
+    /// Parses a flag as an integer. Returns `None` if the flag is absent.
     pub(crate) fn number(&self, name: &str) -> Result<Option<i64>, CliError> {
         let text = self.text(name);
         match text.parse() {
@@ -82,7 +82,7 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// A size in bytes, as `64m`; zero if it was not given, -1 as it is.
+    /// Parses a flag such as `64m` into bytes. An absent flag gives 0, and -1 is passed through.
     pub(crate) fn size(&self, name: &str) -> Result<i64, CliError> {
         let text = self.text(name);
         match text.as_str() {
@@ -95,7 +95,7 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// A value that the flag does not take.
+    /// Returns the error for an invalid value of a flag.
     pub(crate) fn wrong(&self, name: &str, value: &str, why: &str) -> CliError {
         let short = self.shorts.iter().find(|(long, _)| long == name);
         let short = short.map_or(String::new(), |(_, c)| format!("-{c}, "));

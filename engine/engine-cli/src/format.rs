@@ -10,27 +10,27 @@ use crate::http::CliError;
 /// The header of each field a row may have.
 pub(crate) type Headers = &'static [(&'static str, &'static str)];
 
-/// What is shown of one thing.
+/// The displayable fields of one object.
 pub(crate) struct Row {
     pub(crate) fields: Value,
-    /// What `{{.Label "x"}}` looks into.
+    /// The labels that `{{.Label "x"}}` looks up.
     pub(crate) labels: Value,
 }
 
-/// The value of `--format`, refused before anything is requested of the engine if it does not parse.
+/// Returns the value of `--format`. An invalid template is rejected before any request is sent.
 pub(crate) fn requested(options: &Options<'_>) -> Result<String, CliError> {
     let format = options.text("format");
     parse(format.strip_prefix("table").unwrap_or(&format))?;
     Ok(format)
 }
 
-/// Prints rows as `format` wants them. `columns` is the template of the usual table.
+/// Prints rows according to `format`. `columns` is the template of the default table.
 pub(crate) fn rows(rows: &[Row], format: &str, columns: &str, headers: Headers) -> Result<(), CliError> {
     put!("{}", lines(rows, format, columns, headers)?);
     Ok(())
 }
 
-/// The same for a subcommand with `--format`, and perhaps `--quiet`.
+/// Prints rows according to a subcommand's `--format` and, if it has one, `--quiet`.
 pub(crate) fn listing(
     table: &[Row],
     options: &Options<'_>,
@@ -41,7 +41,7 @@ pub(crate) fn listing(
     rows(table, &format, columns, headers).map(|()| 0)
 }
 
-/// The same as text, each line with its end.
+/// Formats rows as text, with a newline after each line.
 pub(crate) fn lines(rows: &[Row], format: &str, columns: &str, headers: Headers) -> Result<String, CliError> {
     let format = format.replace("\\t", "\t").replace("\\n", "\n");
     let (is_table, template) = match format.strip_prefix("table") {
@@ -77,7 +77,7 @@ fn for_html(json: &str) -> String {
     json.replace('&', "\\u0026").replace('<', "\\u003c").replace('>', "\\u003e")
 }
 
-/// Cells below each other: a column is three wider than its widest cell, and at least `least`.
+/// Aligns a table. Each column is three characters wider than its widest cell, and at least `least` wide.
 pub(crate) fn aligned(table: &[Vec<String>], least: usize) -> String {
     let columns = table.iter().map(Vec::len).max().unwrap_or(0);
     // The last cell of a row has no column.
@@ -126,7 +126,7 @@ pub(crate) fn object(object: &Value, format: &str) -> Result<(), CliError> {
     Ok(())
 }
 
-/// The same as text without an end.
+/// Formats one object by a template or as JSON, without a trailing newline.
 pub(crate) fn filled(object: &Value, format: &str) -> Result<String, CliError> {
     match format {
         "json" => Ok(object.to_string()),

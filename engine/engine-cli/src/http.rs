@@ -9,7 +9,7 @@ use blocking_http::{Request, Response};
 use engine_api::ApiVersion;
 use serde_json::Value;
 
-/// The engine's socket.
+/// A client for the engine's Unix socket.
 #[derive(Debug, Clone)]
 pub(crate) struct Client {
     socket: PathBuf,
@@ -21,22 +21,22 @@ pub(crate) struct Reply {
     response: Response<UnixStream>,
 }
 
-/// A sentence for the user.
+/// An error that is shown to the user.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
     #[error("Cannot connect to the Docker daemon at unix://{0}. Is the docker daemon running?")]
     NoEngine(String),
     #[error("Error response from daemon: {text}")]
     Daemon { text: String, status: u16 },
-    /// With the exit code the stock client would end with.
+    /// A failure with the exit code that the stock client would use.
     #[error("{text}")]
     Ended { text: String, code: u8 },
-    /// Of a HEAD, whose error has no body.
+    /// A 404 response to a HEAD request, which has no body with a message.
     #[error("it does not exist")]
     Missing,
     #[error("{0}")]
     Usage(String),
-    /// Of `--format`; `doing` is what could not be done with it.
+    /// An invalid `--format` template. `doing` is the operation that failed: `parse` or `execute`.
     #[error("template parsing error: template: :1: {reason}")]
     Template { reason: String, doing: &'static str },
     /// A flag that does not parse.
@@ -47,7 +47,7 @@ pub(crate) enum CliError {
 }
 
 impl Client {
-    /// At `host`, or else at `DOCKER_HOST`, or else at the usual place.
+    /// Creates a client for `host`, falling back to `DOCKER_HOST` and then to the default socket.
     pub(crate) fn open(host: Option<&String>) -> Result<Client, CliError> {
         let host =
             host.cloned().or_else(|| std::env::var("DOCKER_HOST").ok().filter(|host| !host.is_empty()));
@@ -61,7 +61,7 @@ impl Client {
         }
     }
 
-    /// The same at the engine's own version of the API, which has every field of a service.
+    /// Returns a client that uses the engine's own API version, which has every field of a service.
     pub(crate) fn recent(&self) -> Client {
         Client { version: engine_api::API_VERSION, ..self.clone() }
     }
@@ -74,7 +74,7 @@ impl Client {
         Ok(self.get(path)?.as_array_mut().map(std::mem::take).unwrap_or_default())
     }
 
-    /// A connection on which nothing was said yet.
+    /// Opens a new connection to the engine.
     pub(crate) fn connect(&self) -> Result<UnixStream, CliError> {
         UnixStream::connect(&self.socket).map_err(|_| CliError::NoEngine(self.socket.display().to_string()))
     }
@@ -84,7 +84,7 @@ impl Client {
         self.send_with(method, path, "", body)
     }
 
-    /// The same with credentials for a registry, unless they are empty.
+    /// Sends a request with registry credentials, which are omitted if they are empty.
     pub(crate) fn send_with(
         &self,
         method: &str,
@@ -129,7 +129,7 @@ impl Client {
     }
 }
 
-/// What a request carries.
+/// The body of a request.
 pub(crate) enum Body<'a> {
     None,
     Json(&'a Value),
@@ -139,7 +139,7 @@ pub(crate) enum Body<'a> {
 }
 
 impl Reply {
-    /// What a HEAD or GET of an archive says of the path.
+    /// Decodes the path metadata from the response to a HEAD or GET of an archive.
     pub(crate) fn path_stat(&self) -> io::Result<Value> {
         let bytes = base64::engine::general_purpose::STANDARD
             .decode(self.response.header("x-docker-container-path-stat").unwrap_or_default());
@@ -147,7 +147,7 @@ impl Reply {
         Ok(serde_json::from_slice(&bytes)?)
     }
 
-    /// The body for code that pulls.
+    /// Returns a reader for the response body.
     pub(crate) fn into_reader(self) -> impl Read {
         self.response
     }
@@ -163,7 +163,7 @@ impl Reply {
         Ok(all)
     }
 
-    /// The body piece by piece, as it comes.
+    /// Passes each chunk of the body to `take` as it arrives.
     pub(crate) fn each(&mut self, take: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
         let mut buffer = vec![0; 64 * 1024];
         loop {
@@ -175,7 +175,7 @@ impl Reply {
     }
 }
 
-/// An error of this host as Go words it.
+/// Formats a local I/O error as Go does.
 pub(crate) fn reason(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => "no such file or directory".into(),
@@ -185,7 +185,7 @@ pub(crate) fn reason(error: &io::Error) -> String {
     }
 }
 
-/// For a query.
+/// Escapes text for use in a query string.
 pub(crate) fn escape(text: &str) -> String {
     let keep = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.' | b'~' | b'/' | b':');
     text.bytes().map(|b| if keep(b) { char::from(b).to_string() } else { format!("%{b:02X}") }).collect()

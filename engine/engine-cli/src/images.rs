@@ -1,4 +1,4 @@
-//! Subcommands that bring images in, send them out, name and remove them.
+//! Subcommands that transfer, tag and remove images.
 
 use std::fs::File;
 use std::io::{self, BufRead, IsTerminal, Read, Write};
@@ -31,7 +31,7 @@ pub(crate) fn pull(client: &Client, options: &Options<'_>) -> Result<u8, CliErro
     Ok(0)
 }
 
-/// `--all-tags`, which is for names without one.
+/// Reads `--all-tags`, which is valid only for a name without a tag.
 fn all_tags(name: &str, options: &Options<'_>) -> Result<bool, CliError> {
     let all = options.is_set("all-tags")?;
     if all && tagged(name) == name {
@@ -40,7 +40,7 @@ fn all_tags(name: &str, options: &Options<'_>) -> Result<bool, CliError> {
     Ok(all)
 }
 
-/// With its registry.
+/// Returns an image name with its registry.
 fn whole(name: &str) -> String {
     match name.split_once('/') {
         Some((host, _)) if host.contains(['.', ':']) || host == "localhost" => name.to_owned(),
@@ -117,12 +117,12 @@ pub(crate) fn export(client: &Client, options: &Options<'_>) -> Result<u8, CliEr
     deliver(client, &format!("/containers/{}/export", escape(&options.arg(0))), &options.text("output"))
 }
 
-/// `--change`, as it is sent.
+/// Encodes the `--change` flags as query parameters.
 fn changes(options: &Options<'_>) -> String {
     options.many("change").iter().map(|change| format!("&changes={}", escape(change))).collect()
 }
 
-/// Of an argument that may be missing.
+/// Splits an optional image name into its repository and tag.
 fn named(name: &str) -> Result<(String, String), CliError> {
     if name.is_empty() {
         return Ok((String::new(), String::new()));

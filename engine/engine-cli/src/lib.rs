@@ -1,8 +1,8 @@
 //! Docker's subcommands for hosts without the stock client.
 //!
-//! It speaks to one engine over its unix socket (`DOCKER_HOST=unix://…` or /var/run/docker.sock) and prints
-//! what the stock client prints. It does what units and admins need on a host; it knows no contexts and no
-//! TLS. The engine's tests hold it against the stock client, line by line.
+//! The client talks to one engine over its Unix socket (`DOCKER_HOST=unix://…` or /var/run/docker.sock) and prints what
+//! the stock client prints. It covers what units and administrators need on a host, and supports neither contexts nor
+//! TLS. The engine's tests compare its output with the stock client's, line by line.
 
 mod auth;
 mod build;
@@ -95,7 +95,7 @@ fn complain(docker: &mut Command, words: &[String], error: &clap::Error) -> Exit
     }
 }
 
-/// The subcommand that a command line which does not parse was meant for.
+/// Finds the intended subcommand in a command line that failed to parse.
 fn path_of(docker: &Command, words: &[String]) -> Vec<String> {
     let (mut path, mut command) = (Vec::new(), docker);
     let mut rest = words.iter().skip(1);

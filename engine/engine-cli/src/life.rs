@@ -1,5 +1,4 @@
-//! Subcommands that change how containers live: kill, pause, rename, restart, rm, stop,
-//! unpause, update, wait.
+//! Subcommands that manage the life cycle of containers: kill, pause, rename, restart, rm, stop, unpause, update, wait.
 
 use quiet_stdout::say;
 
@@ -8,7 +7,7 @@ use crate::display;
 use crate::flags::Options;
 use crate::http::{Body, CliError, Client, escape};
 
-/// Does something to each thing named; goes on past failures.
+/// Calls `act` for each argument, continuing after failures. Returns the exit code.
 pub(crate) fn each(options: &Options<'_>, mut act: impl FnMut(&str) -> Result<(), CliError>) -> u8 {
     let mut code = 0;
     for name in options.args() {
@@ -20,7 +19,7 @@ pub(crate) fn each(options: &Options<'_>, mut act: impl FnMut(&str) -> Result<()
     code
 }
 
-/// Sends a request for each and prints its name.
+/// Sends a request for each named object, and prints the name.
 fn on_each(client: &Client, options: &Options<'_>, method: &str, path: impl Fn(&str) -> String) -> u8 {
     each(options, |name| {
         client.send(method, &path(&escape(name)), Body::None)?;
@@ -29,7 +28,7 @@ fn on_each(client: &Client, options: &Options<'_>, method: &str, path: impl Fn(&
     })
 }
 
-/// `?t=…&signal=…`.
+/// Builds the query `?t=…&signal=…` from the flags.
 fn time_limit(options: &Options<'_>) -> Result<String, CliError> {
     let mut query = Vec::new();
     if let Some(seconds) = options.number("timeout")? {

@@ -1,11 +1,11 @@
-//! The command line that the subcommands make up, with the groups that have longer names for them.
+//! Assembles the command line from the subcommands and their groups.
 
 use clap::{Arg, ArgAction, Command};
 
 use crate::flags::{flag, one};
 use crate::subcommands::Subcommand;
 
-/// Groups that have subcommands of their own, or longer names for those above.
+/// The command groups, which hold their own subcommands or aliases of top-level subcommands.
 const GROUPS: [(&str, &str, &[(&str, &str)]); 11] = [
     (
         "config",
@@ -167,18 +167,18 @@ const GROUPS: [(&str, &str, &[(&str, &str)]); 11] = [
     ),
 ];
 
-/// Run by other clients, not by people: no help lists it.
+/// The subcommand that only other clients run. It is hidden from the help.
 const FOR_PROGRAMS: &str = "system dial-stdio";
 
-/// What a command line requested.
+/// The subcommand that a command line selects.
 pub(crate) struct Invocation {
-    /// As it was typed.
+    /// The subcommand's name as the user typed it.
     pub(crate) path: String,
-    /// In the table of [`subcommands`].
+    /// The index into the table of [`subcommands`].
     pub(crate) subcommand: usize,
 }
 
-/// The subcommand below a group, or on its own.
+/// Finds a subcommand, either within a group or at the top level.
 pub(crate) fn find(subcommands: &[Subcommand], path: &[&str]) -> Option<Invocation> {
     let name = match path {
         [name] => name,

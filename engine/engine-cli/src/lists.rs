@@ -1,4 +1,4 @@
-//! Tables of things: ps, images, history, network ls, volume ls.
+//! Subcommands that print tables: ps, images, history, network ls and volume ls.
 
 use quiet_stdout::say;
 use serde_json::{Map, Value, json};
@@ -9,7 +9,7 @@ use crate::format::{Headers, Row, requested, rows};
 use crate::http::{Body, CliError, Client, escape};
 use crate::ports;
 
-/// `-f key=value` as the engine takes filters.
+/// Encodes the `-f key=value` flags as the engine's `filters` parameter.
 pub(crate) fn filters(
     options: &Options<'_>,
     name: &str,
@@ -125,7 +125,7 @@ pub(crate) fn container(c: &Value, whole: bool) -> Row {
     Row { fields, labels: c["Labels"].clone() }
 }
 
-/// As Go quotes text.
+/// Quotes text as Go does.
 fn quoted(text: &str) -> String {
     let mut out = String::from("\"");
     for c in text.chars() {
@@ -194,7 +194,7 @@ pub(crate) fn images(client: &Client, options: &Options<'_>) -> Result<u8, CliEr
     Ok(0)
 }
 
-/// Repository, tag and digest: a row for each tag, or for each digest where tags have none.
+/// Returns the repository, tag and digest of each row of an image: one row per tag, or per digest if it has no tags.
 fn names(image: &Value, with_digests: bool) -> Vec<(String, String, String)> {
     const NONE: &str = "<none>";
     let list = |key: &str| -> Vec<String> { image[key].as_array().into_iter().flatten().map(text).collect() };

@@ -1,11 +1,11 @@
-//! The words of Docker's client for a command line that it does not take.
+//! Reports invalid command lines in the wording of Docker's client.
 
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::subcommands::Takes;
 
-/// How a subcommand is used, in one line.
+/// Returns the usage line of a subcommand.
 fn usage(docker: &mut Command, path: &str) -> String {
     let find = |command, name| Command::find_subcommand_mut(command, name);
     let usage = path.split_whitespace().try_fold(docker, find).map(Command::render_usage);
@@ -13,13 +13,13 @@ fn usage(docker: &mut Command, path: &str) -> String {
     usage.trim_start_matches("Usage: ").trim().to_owned()
 }
 
-/// A flag that is wrong: the words of Docker's client.
+/// Formats the message for an invalid flag, as Docker's client does.
 pub(crate) fn flag_words(docker: &mut Command, path: &str, problem: &str) -> String {
     let usage = usage(docker, path);
     format!("{problem}\n\nUsage:  {usage}\n\nRun 'docker {path} --help' for more information")
 }
 
-/// Too few arguments or too many; nothing when their number is right.
+/// Returns the message for too few or too many arguments, or `None` if the count is right.
 pub(crate) fn count_words(docker: &mut Command, path: &str, takes: Takes, given: usize) -> Option<String> {
     let arguments = |n: usize| if n == 1 { "1 argument".to_owned() } else { format!("{n} arguments") };
     let (problem, look) = match takes {
@@ -35,7 +35,7 @@ pub(crate) fn count_words(docker: &mut Command, path: &str, takes: Takes, given:
     ))
 }
 
-/// Clap's complaint in the words of Docker's client, with the exit code.
+/// Translates a clap error into the message and exit code of Docker's client.
 pub(crate) fn usage_words(docker: &mut Command, path: &[&str], error: &clap::Error) -> (String, u8) {
     let context = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => text.clone(),

@@ -1,4 +1,4 @@
-//! `--mount`, `--tmpfs`, `-v`, `--device` and `--ulimit` as the engine takes them.
+//! Converts `--mount`, `--tmpfs`, `-v`, `--device` and `--ulimit` to the engine's API.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use crate::flags::Options;
 use crate::http::CliError;
 
-/// `type=bind,source=/a,target=/b,readonly` and its kin.
+/// Parses a `--mount` such as `type=bind,source=/a,target=/b,readonly`.
 pub(crate) fn mount(spec: &str, options: &Options<'_>) -> Result<Value, CliError> {
     let wrong = |why: &str| options.wrong("mount", spec, why);
     let mut mount = json!({ "Type": "volume" });
@@ -62,7 +62,7 @@ pub(crate) fn mount(spec: &str, options: &Options<'_>) -> Result<Value, CliError
     }
 }
 
-/// `-v` with a source is a bind or a named volume, without one an anonymous volume.
+/// Splits the `-v` flags into those with a source (bind mounts and named volumes) and anonymous volumes.
 pub(crate) fn volumes(specs: &[String]) -> Result<(Vec<String>, Map<String, Value>), CliError> {
     let (mut binds, mut anonymous) = (Vec::new(), Map::new());
     for spec in specs {
@@ -81,7 +81,7 @@ pub(crate) fn volumes(specs: &[String]) -> Result<(Vec<String>, Map<String, Valu
     Ok((binds, anonymous))
 }
 
-/// `/run:size=1m` as a directory and its options.
+/// Splits each `--tmpfs`, such as `/run:size=1m`, into its directory and options.
 pub(crate) fn tmpfs(specs: &[String]) -> BTreeMap<String, String> {
     let pair = |spec: &String| match spec.split_once(':') {
         Some((directory, options)) => (directory.to_owned(), options.to_owned()),
@@ -90,7 +90,7 @@ pub(crate) fn tmpfs(specs: &[String]) -> BTreeMap<String, String> {
     specs.iter().map(pair).collect()
 }
 
-/// `/dev/a[:/dev/b[:rwm]]`.
+/// Parses a `--device` of the form `/dev/a[:/dev/b[:rwm]]`.
 pub(crate) fn device(spec: &str) -> Result<Value, CliError> {
     let is_mode = |text: &str| !text.is_empty() && text.chars().all(|c| "rwm".contains(c));
     let parts: Vec<&str> = spec.split(':').collect();
@@ -104,7 +104,7 @@ pub(crate) fn device(spec: &str) -> Result<Value, CliError> {
     Ok(json!({ "PathOnHost": host, "PathInContainer": inside, "CgroupPermissions": mode }))
 }
 
-/// `nofile=100[:200]`.
+/// Parses a `--ulimit` of the form `nofile=100[:200]`.
 pub(crate) fn ulimit(spec: &str, options: &Options<'_>) -> Result<Value, CliError> {
     let wrong = || options.wrong("ulimit", spec, &format!("invalid ulimit argument: {spec}"));
     let (name, limits) = spec.split_once('=').ok_or_else(wrong)?;

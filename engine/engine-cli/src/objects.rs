@@ -1,4 +1,4 @@
-//! inspect, and what is done with networks and volumes.
+//! `inspect`, and the subcommands for networks and volumes.
 
 use clap::Arg;
 use quiet_stdout::say;
@@ -10,7 +10,7 @@ use crate::format;
 use crate::http::{Body, CliError, Client, escape};
 use crate::life::each;
 
-/// What `inspect` knows, in the order it looks.
+/// The kinds of object that `inspect` searches, in order.
 const KINDS: [(&str, &str, &str); 4] = [
     ("container", "/containers/", "/json"),
     ("image", "/images/", "/json"),
@@ -39,18 +39,18 @@ pub(crate) fn inspect(client: &Client, options: &Options<'_>) -> Result<u8, CliE
     })
 }
 
-/// `docker image inspect`: a container of that name does not count.
+/// Runs `docker image inspect`, which ignores a container of the same name.
 pub(crate) fn image_inspect(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     look(options, |name| client.json("GET", &format!("/images/{}/json", escape(name)), Body::None))
 }
 
-/// `docker container inspect`: nor does an image here.
+/// Runs `docker container inspect`, which ignores an image of the same name.
 pub(crate) fn container_inspect(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let size = if options.is_set("size")? { "?size=1" } else { "" };
     look(options, |name| client.json("GET", &format!("/containers/{}/json{size}", escape(name)), Body::None))
 }
 
-/// Prints what was found of the things named, then what was not.
+/// Prints the named objects that exist, and then reports the missing ones.
 pub(crate) fn look(
     options: &Options<'_>,
     find: impl Fn(&str) -> Result<Value, CliError>,

@@ -20,7 +20,8 @@ const SYSTEM_DIRECTORIES: [&str; 4] = [
 /// The stock client's global flags that take a value. A plugin reads them itself.
 const TAKE_VALUE: &str = "--config -c --context -H --host -l --log-level --tlscacert --tlscert --tlskey";
 
-/// Becomes the plugin that the command line names. Returns why it could not, or nothing if it names none.
+/// Replaces this process with the plugin that the command line names. Returns the error if that fails, or `None` if no
+/// plugin is named.
 pub(crate) fn run(docker: &clap::Command, args: &[OsString], words: &[String]) -> Option<String> {
     let (name, config) = requested(words)?;
     let is_name = name.starts_with(|c: char| c.is_ascii_lowercase())
@@ -68,7 +69,7 @@ fn requested(words: &[String]) -> Option<(&str, Option<&str>)> {
     }
 }
 
-/// A plugin describes itself before it is run.
+/// Checks a plugin's metadata before the plugin is run.
 fn check(plugin: &Path) -> Result<(), String> {
     let answer = Command::new(plugin).arg("docker-cli-plugin-metadata").stdin(Stdio::null()).output();
     let answer = answer.map_err(|error| match error.kind() {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::display::text;
 use crate::http::CliError;
 
-/// What `-p` requests: for each port of the container where it is published.
+/// The host bindings that `-p` requests for each container port.
 pub(crate) type Bindings = BTreeMap<String, Vec<Value>>;
 
 /// Adds `[ip:][public[-last]:]private[-last][/protocol]`.
@@ -72,7 +72,7 @@ pub(crate) fn range(text: &str) -> Option<(u16, u16)> {
     (first <= last).then_some((first, last))
 }
 
-/// Ports as `ps` shows them: neighbours as one range.
+/// Formats ports for `ps`, merging consecutive ports into ranges.
 pub(crate) fn shown(ports: &[Value]) -> String {
     struct Port {
         ip: String,

@@ -1,4 +1,4 @@
-//! `prune`: what no container uses is removed, once that is confirmed.
+//! `prune`: removes unused objects after confirmation.
 
 use quiet_stdout::{put, say};
 use serde_json::Value;
@@ -8,13 +8,13 @@ use crate::flags::Options;
 use crate::http::{Body, CliError, Client};
 use crate::lists::filters;
 
-/// What is removed of one kind of things.
+/// A kind of object that can be pruned.
 struct Kind {
-    /// Of the path `/KIND/prune`.
+    /// The `KIND` in the API path `/KIND/prune`.
     path: &'static str,
-    /// Above the list of what is gone.
+    /// The heading above the list of removed objects.
     title: &'static str,
-    /// Where the answer lists it.
+    /// The response field that lists the removed objects.
     key: &'static str,
 }
 
@@ -24,7 +24,7 @@ const VOLUMES: Kind = Kind { path: "volumes", title: "Volumes", key: "VolumesDel
 const IMAGES: Kind = Kind { path: "images", title: "Images", key: "ImagesDeleted" };
 const BUILDS: Kind = Kind { path: "build", title: "build cache objects", key: "CachesDeleted" };
 
-/// Removes, lists what is gone, and reports how many bytes that freed.
+/// Prunes one kind of object, prints what was removed, and returns the number of bytes freed.
 fn remove(client: &Client, kind: &Kind, filters: &str) -> Result<i64, CliError> {
     let done = client.json("POST", &format!("/{}/prune?filters={filters}", kind.path), Body::None)?;
     let gone = done[kind.key].as_array().map_or(&[][..], Vec::as_slice);
@@ -36,7 +36,7 @@ fn remove(client: &Client, kind: &Kind, filters: &str) -> Result<i64, CliError> 
     Ok(done["SpaceReclaimed"].as_i64().unwrap_or(0))
 }
 
-/// An id or a name; of an image, what happened to it.
+/// Formats a removed object as its ID or name. For an image, also says what happened to it.
 fn line(gone: &Value) -> String {
     match (gone["Untagged"].as_str(), gone["Deleted"].as_str()) {
         (Some(name), _) => format!("untagged: {name}"),
@@ -45,7 +45,7 @@ fn line(gone: &Value) -> String {
     }
 }
 
-/// Whether `--force` was given, or a person says yes to the warning.
+/// Whether `--force` was given, or the user confirms the warning.
 fn confirmed(options: &Options<'_>, warning: &str) -> Result<bool, CliError> {
     if options.is_set("force")? {
         return Ok(true);
@@ -56,7 +56,7 @@ fn confirmed(options: &Options<'_>, warning: &str) -> Result<bool, CliError> {
     Ok(matches!(answer.trim(), "y" | "Y"))
 }
 
-/// One kind after a warning, and what it freed.
+/// Prunes one kind of object after confirmation, and prints the space freed.
 fn prune(
     client: &Client,
     options: &Options<'_>,
@@ -84,7 +84,7 @@ pub(crate) fn networks(client: &Client, options: &Options<'_>) -> Result<u8, Cli
     prune(client, options, &NETWORKS, &[], warning)
 }
 
-/// In the version of the API that this client speaks, volumes with names go, too.
+/// Prunes volumes. In the API version that this client uses, that includes named volumes.
 pub(crate) fn volumes(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     if options.is_set("all")? {
         let text = "\"--all\" requires API version 1.42, but the Docker daemon API version is 1.41";
@@ -107,7 +107,7 @@ fn dangling(all: bool) -> (&'static str, String) {
     ("dangling", (!all).to_string())
 }
 
-/// Everything, volumes only when they are requested.
+/// Prunes every kind of object. Volumes are included only on request.
 pub(crate) fn system(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let (all, with_volumes) = (options.is_set("all")?, options.is_set("volumes")?);
     let given = options.many("filter");
@@ -131,7 +131,7 @@ pub(crate) fn system(client: &Client, options: &Options<'_>) -> Result<u8, CliEr
     Ok(0)
 }
 
-/// What would go, as the warning lists it.
+/// Builds the warning that lists what `system prune` will remove.
 fn everything(all: bool, volumes: bool, mut filters: Vec<String>) -> String {
     let mut list = vec!["all stopped containers", "all networks not used by at least one container"];
     if volumes {

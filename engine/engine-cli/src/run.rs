@@ -1,4 +1,4 @@
-//! run, create, start, attach and exec.
+//! The subcommands run, create, start, attach and exec.
 
 use std::fs;
 use std::io::{self, IsTerminal};
@@ -55,7 +55,7 @@ pub(crate) fn exec_flags() -> Vec<Arg> {
     ]
 }
 
-/// A terminal cannot be made of a pipe.
+/// Fails if an interactive terminal is requested but stdin is not a terminal.
 fn check_terminal(stdin: bool, tty: bool) -> Result<(), CliError> {
     if stdin && tty && !io::stdin().is_terminal() {
         let text = "cannot attach stdin to a TTY-enabled container because stdin is not a terminal";
@@ -153,11 +153,11 @@ struct Streams {
     stdout: bool,
     stderr: bool,
     tty: bool,
-    /// It is gone once it has ended.
+    /// Whether the container is removed when it exits.
     removed: bool,
 }
 
-/// Attaches, starts it if it is to be started, and waits for its end; its exit code.
+/// Attaches to a container, starts it if requested, and returns its exit code when it exits.
 fn follow(
     client: &Client,
     options: &Options<'_>,
@@ -300,7 +300,7 @@ pub(crate) fn exec(client: &Client, options: &Options<'_>) -> Result<u8, CliErro
     Ok(u8::try_from(ended["ExitCode"].as_i64().unwrap_or(1)).unwrap_or(1))
 }
 
-/// As the stock client makes it of what the engine said.
+/// Derives the exit code of a failed `run` from its error, as the stock client does.
 pub(crate) fn exit_code(error: &CliError) -> u8 {
     let CliError::Daemon { text: message, .. } = error else { return 125 };
     // The Docker API has no error kinds, so its clients rely on these phrases.

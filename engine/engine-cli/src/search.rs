@@ -1,4 +1,4 @@
-//! `docker search`: what a registry's index has.
+//! `docker search`: searches a registry's index.
 
 use serde_json::{Value, json};
 

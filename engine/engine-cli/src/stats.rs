@@ -1,6 +1,6 @@
-//! `stats`: what containers use, once or again every second.
+//! `stats`: shows the resource usage of containers, once or every second.
 //!
-//! A live view requests one sample of each container at a time, and takes the difference to the one before.
+//! The live view requests one sample per container at a time, and compares it with the previous sample.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -64,13 +64,13 @@ pub(crate) fn stats(client: &Client, options: &Options<'_>) -> Result<u8, CliErr
     }
 }
 
-/// From the top of the screen, each line wiping what was longer before.
+/// Adds the escape codes that draw a table from the top of the screen and clear the rest of each line.
 fn over_the_last(table: &str) -> String {
     let lines: String = table.lines().map(|line| format!("{line} \x1b[K\n")).collect();
     format!("\x1b[H{lines}\x1b[J")
 }
 
-/// The containers that were named, or those that run, or all.
+/// Returns the containers to show: the named ones, the running ones, or all.
 fn names(client: &Client, options: &Options<'_>) -> Result<Vec<String>, CliError> {
     let given = options.args();
     if !given.is_empty() {
@@ -82,7 +82,7 @@ fn names(client: &Client, options: &Options<'_>) -> Result<Vec<String>, CliError
     Ok(ids.map(|container| short_id(&text(&container["Id"]))).collect())
 }
 
-/// The engine watches a container for a second to report its share of the processor: all of them together.
+/// Samples all containers concurrently, because the engine takes a second to measure each container's CPU usage.
 fn at_once(client: &Client, names: &[String]) -> Result<Vec<Value>, CliError> {
     let fetch = |name: &String| {
         client.json("GET", &format!("/containers/{}/stats?stream=0", escape(name)), Body::None)
@@ -118,7 +118,7 @@ fn number(value: &Value) -> u64 {
     value.as_u64().unwrap_or(0)
 }
 
-/// In hundredths of one processor's time.
+/// Returns the CPU usage as a percentage of one CPU.
 fn processor(sample: &Value) -> f64 {
     let (now, before) = (&sample["cpu_stats"], &sample["precpu_stats"]);
     let passed = |value: &dyn Fn(&Value) -> u64| value(now) as f64 - value(before) as f64;
@@ -131,7 +131,7 @@ fn processor(sample: &Value) -> f64 {
     if own > 0.0 && all > 0.0 { own / all * count * 100.0 } else { 0.0 }
 }
 
-/// Without what is only cached and could be given back; and the limit.
+/// Returns the memory usage without reclaimable cache, and the memory limit.
 fn memory(stats: &Value) -> (u64, u64) {
     let used = number(&stats["usage"]);
     // By the names of cgroup v1 and v2.
@@ -146,7 +146,7 @@ fn network(sample: &Value) -> (i64, i64) {
     (sum("rx_bytes"), sum("tx_bytes"))
 }
 
-/// Bytes read and written.
+/// Returns the bytes read from and written to block devices.
 fn blocks(stats: &Value) -> (i64, i64) {
     let sum = |op: &str| {
         let all = stats["io_service_bytes_recursive"].as_array().into_iter().flatten();

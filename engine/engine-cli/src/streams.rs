@@ -13,7 +13,7 @@ use crate::http::{Body, CliError, Client, Reply, escape};
 /// The length of a frame's header: the stream number, three bytes of padding, and the size of the payload.
 const HEADER_LEN: usize = 8;
 
-/// Takes frames apart: stdout to stdout, stderr to stderr.
+/// Splits Docker's multiplexed stream into stdout and stderr.
 #[derive(Default)]
 pub(crate) struct Demux {
     buffer: Vec<u8>,
@@ -24,7 +24,7 @@ impl Demux {
         self.take_with(piece, &mut |_| None)
     }
 
-    /// `rewrite` may return what to print instead of a frame.
+    /// Buffers `piece` and prints each complete frame. `rewrite` may return a replacement for a frame's content.
     pub(crate) fn take_with(
         &mut self,
         piece: &[u8],
@@ -119,7 +119,7 @@ pub(crate) fn progress(answer: Reply, shown: ProgressOutput) -> Result<(), CliEr
     progress_with(answer, shown, &mut |_| {})
 }
 
-/// The same, with a look at each message.
+/// Prints a stream of JSON messages as lines, and passes each message to a callback.
 pub(crate) fn progress_with(
     mut answer: Reply,
     shown: ProgressOutput,
@@ -164,7 +164,7 @@ pub(crate) fn repository(name: &str) -> (&str, &str) {
     }
 }
 
-/// Whether a name can be an image's, in the client's own words.
+/// Validates an image name, with the stock client's error messages.
 pub(crate) fn check_name(name: &str) -> Result<(), CliError> {
     let host = name.split_once('/').filter(|(host, _)| {
         host.contains(['.', ':']) || *host == "localhost" || host.to_lowercase() != **host
@@ -188,7 +188,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), CliError> {
     }
 }
 
-/// With its tag.
+/// Returns an image name with its tag, which defaults to `latest`.
 pub(crate) fn tagged(name: &str) -> String {
     match repository(name) {
         (repository, tag) if !name.contains('@') => format!("{repository}:{tag}"),
@@ -203,7 +203,7 @@ pub(crate) fn pull(client: &Client, name: &str, aside: bool) -> Result<(), CliEr
     pull_shown(client, repository, tag, "", if aside { ProgressOutput::Err } else { ProgressOutput::Out })
 }
 
-/// Without a tag, all of them are pulled.
+/// Pulls an image and prints the progress. Without a tag, all tags are pulled.
 pub(crate) fn pull_shown(
     client: &Client,
     repository: &str,
@@ -219,7 +219,7 @@ pub(crate) fn pull_shown(
     progress(client.send_with("POST", &path, &login, Body::None)?, shown)
 }
 
-/// Carries bytes both ways until the other side has no more.
+/// Copies data in both directions until the engine closes the stream.
 pub(crate) fn carry(answer: Reply, stdin: bool, tty: bool) -> Result<(), CliError> {
     let mut stream = answer.into_stream();
     let mut to = stream.get_ref().try_clone()?;
@@ -248,7 +248,7 @@ pub(crate) fn carry(answer: Reply, stdin: bool, tty: bool) -> Result<(), CliErro
     }
 }
 
-/// Each piece as soon as it is read: a person may have typed it.
+/// Copies each chunk as soon as it is read, because it may be interactive input.
 pub(crate) fn copy_at_once(from: &mut impl Read, to: &mut impl Write) -> io::Result<()> {
     let mut buffer = vec![0; 32 * 1024];
     loop {

@@ -1,4 +1,4 @@
-//! The subcommands. Those for containers and images are here, the rest is below.
+//! The table of subcommands. This file has those for containers and images, and its submodules have the rest.
 
 mod converge;
 mod more;
@@ -23,12 +23,12 @@ pub(crate) enum Takes {
     AtMost(usize),
 }
 
-/// One thing to do.
+/// The definition of one subcommand.
 pub(crate) struct Subcommand {
-    /// With its group, if it has no short form: `network create`.
+    /// The name, including the group if there is no short form, as in `network create`.
     pub(crate) name: &'static str,
     pub(crate) about: &'static str,
-    /// After the flags.
+    /// The part of the usage line that follows the flags.
     pub(crate) usage: &'static str,
     pub(crate) takes: Takes,
     pub(crate) flags: Vec<Arg>,
@@ -73,7 +73,7 @@ fn no_trunc() -> Arg {
     flag("no-trunc", None, "Don't truncate output")
 }
 
-/// Signatures are not looked at, which is what this flag wants by default.
+/// Defines the content trust flag. Signatures are never verified, which matches the flag's default.
 fn trust() -> Arg {
     flag("disable-content-trust", None, "Skip image verification").default_value("true").hide(true)
 }

@@ -1,4 +1,4 @@
-//! The terminal this client was started at, and the signals it is sent.
+//! Handles the client's terminal and signals.
 
 use std::io::{self, IsTerminal};
 use std::thread;
@@ -8,13 +8,13 @@ use nix::sys::termios::{SetArg, Termios, cfmakeraw, tcgetattr, tcsetattr};
 
 use crate::http::{Body, Client, escape};
 
-/// Every key goes to the container while this lives.
+/// A guard that keeps the terminal in raw mode, so that every key goes to the container.
 pub(crate) struct Raw {
     saved: Termios,
 }
 
 impl Raw {
-    /// Nothing if stdin is not a terminal.
+    /// Enters raw mode. Returns `None` if stdin is not a terminal.
     pub(crate) fn enter() -> Option<Raw> {
         let saved = io::stdin().is_terminal().then(|| tcgetattr(io::stdin()).ok()).flatten()?;
         let mut raw = saved.clone();
@@ -31,19 +31,20 @@ impl Drop for Raw {
     }
 }
 
-/// `?h=…&w=…` of our terminal, if there is one.
+/// Returns the terminal's size as the query `h=…&w=…`, or `None` without a terminal.
 fn size() -> Option<String> {
     let (columns, rows) = terminal_size::terminal_size()?;
     Some(format!("h={}&w={}", rows.0, columns.0))
 }
 
-/// What becomes of the signals that the client gets while it waits for a container.
+/// The signals that the client handles while it waits for a container.
 pub(crate) struct Signals {
     set: SigSet,
 }
 
 impl Signals {
-    /// Keeps them until [`Signals::pass_on`]. Before any thread is started, so that all of them inherit it.
+    /// Blocks the signals until [`Signals::pass_on`]. Call it before starting any thread, so that all threads inherit
+    /// the mask.
     pub(crate) fn hold(tty: bool, proxy: bool) -> Signals {
         let mut set = SigSet::empty();
         if tty {
@@ -83,7 +84,7 @@ impl Signals {
     }
 }
 
-/// Notifies the container how large the terminal is. `path` ends before the query.
+/// Sends the terminal's size to the container. `path` is the request path without a query.
 fn fit(client: &Client, path: &str) {
     if let Some(size) = size()
         && !path.is_empty()

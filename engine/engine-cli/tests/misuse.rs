@@ -1,8 +1,8 @@
-//! The program itself where no engine is needed: words and exit codes for wrong use, and help.
+//! Tests of the program that need no engine: help, and the messages and exit codes of usage errors.
 
 use std::process::Command;
 
-/// What a line prints on stdout and stderr, and its exit code.
+/// Runs a command line, and returns its stdout, stderr and exit code.
 fn docker(line: &str) -> (String, String, Option<i32>) {
     let done = Command::new(env!("CARGO_BIN_EXE_engine-cli"))
         .args(line.split_whitespace())

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::{Messages, Request, error_message};
 
-/// Why a call failed. Except after `Target` and `Status`, it may or may not have had its effect.
+/// Why a call failed. Except for `Target` and `Status`, the engine may or may not have performed the call.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -36,7 +36,7 @@ pub enum Error {
     Status(StatusCode, String),
 }
 
-/// One engine. Clones share their connections.
+/// A client for one engine. Clones share their connections.
 #[derive(Clone, Debug)]
 pub struct Client {
     remote: Arc<Remote>,
@@ -45,12 +45,13 @@ pub struct Client {
 }
 
 impl Client {
-    /// `timeout` is for each call; `limit` is the most bytes of a response, or of one message of a stream.
+    /// Creates a client. `timeout` applies to each call. `limit` is the maximum size in bytes of a response or of one
+    /// streamed message.
     pub fn new(remote: Remote, timeout: Duration, limit: usize) -> Self {
         Self { remote: Arc::new(remote), timeout, limit }
     }
 
-    /// The engine of this machine. Each call has a connection of its own, and a response may have any size.
+    /// Creates a client for the local engine. Each call opens its own connection, and responses have no size limit.
     pub fn local(socket: &Path, timeout: Duration) -> Self {
         let socket: Arc<Path> = socket.into();
         let remote = Remote::new(0, move || {
@@ -60,28 +61,28 @@ impl Client {
         Self::new(remote, timeout, usize::MAX)
     }
 
-    /// The same engine with another deadline.
+    /// Returns a client for the same engine with a different timeout.
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
     }
 
-    /// The whole body of the response.
+    /// Sends a request and returns the whole response body.
     pub async fn call(&self, request: &Request) -> Result<Bytes, Error> {
         let call = async { Ok(body::read(self.open(request).await?, self.limit).await?) };
         timeout(self.timeout, call).await?
     }
 
-    /// The same, decoded.
+    /// Sends a request and decodes its JSON response.
     pub async fn json<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Error> {
         Ok(serde_json::from_slice(&self.call(request).await?)?)
     }
 
-    /// A body that may never end. The deadline is for its beginning.
+    /// Sends a request whose response may never end. The timeout applies only to the start of the response.
     pub async fn stream(&self, request: &Request) -> Result<Incoming, Error> {
         timeout(self.timeout, self.open(request)).await?
     }
 
-    /// The same, by messages.
+    /// Sends a request and returns its response as a stream of JSON messages.
     pub async fn messages(&self, request: &Request) -> Result<Messages, Error> {
         Ok(Messages::new(self.stream(request).await?, self.limit))
     }

@@ -17,9 +17,9 @@ const RESERVED: &AsciiSet =
 #[non_exhaustive]
 pub struct Request {
     pub method: Method,
-    /// `/v1.41`, or empty for the engine's own version.
+    /// The version prefix, such as `/v1.41`. Empty for the engine's own version.
     pub version: String,
-    /// Not percent-encoded, and without the query.
+    /// The path, without percent-encoding or a query.
     pub path: String,
     pub query: Vec<(String, String)>,
     pub headers: HeaderMap,
@@ -39,7 +39,7 @@ impl Request {
         Self::new(Method::POST, path)
     }
 
-    /// What `docker inspect` sends for a container.
+    /// Creates the request that `docker inspect` sends for a container.
     pub fn inspect(id: &str) -> Self {
         Self::get(format!("/containers/{id}/json"))
     }
@@ -49,7 +49,7 @@ impl Request {
         self.query.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)
     }
 
-    /// A query parameter, read as engines read a boolean.
+    /// Reads a query parameter as a boolean, by the engine's rules.
     pub fn flag(&self, name: &str) -> bool {
         engine_api::query::is_true(self.parameter(name))
     }
@@ -60,7 +60,7 @@ impl Request {
         self.query.extend((!value.is_empty()).then(|| (name.to_owned(), value.to_owned())));
     }
 
-    /// As [`Request::set`].
+    /// Returns the request with a query parameter replaced, as by [`Request::set`].
     pub fn with(mut self, name: &str, value: &str) -> Self {
         self.set(name, value);
         self
@@ -84,7 +84,7 @@ impl Request {
         self.body = text.into();
     }
 
-    /// The request as it is sent.
+    /// Encodes the request for sending.
     pub fn encode(&self) -> Result<http::Request<Bytes>, Error> {
         let mut target = format!("{}{}", self.version, utf8_percent_encode(&self.path, RESERVED));
         if !self.query.is_empty() {

@@ -24,18 +24,18 @@ pub struct Messages {
 }
 
 impl Messages {
-    /// A line longer than `limit` bytes is an error.
+    /// Wraps a response body. A line longer than `limit` bytes is an error.
     pub fn new(body: Incoming, limit: usize) -> Self {
         Self { lines: Lines::new(body, limit) }
     }
 
-    /// `None` at the end. Cancel safe.
+    /// Returns the next message, or `None` at the end of the stream. Cancel safe.
     pub async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Error> {
         let Some(line) = self.lines.next().await? else { return Ok(None) };
         Ok(serde_json::from_slice(&line)?)
     }
 
-    /// The same, but skips lines that are not a `T`.
+    /// Returns the next message that decodes as a `T`, skipping other lines.
     pub async fn next_valid<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Error> {
         while let Some(line) = self.lines.next().await? {
             if let Ok(message) = serde_json::from_slice(&line) {
@@ -50,10 +50,10 @@ impl Messages {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Event {
-    /// `container`, `network`, `service`, …
+    /// The type of the object, such as `container`, `network` or `service`.
     #[serde(rename = "Type")]
     pub kind: String,
-    /// `start`, `die`, `health_status: healthy`, …
+    /// The action, such as `start`, `die` or `health_status: healthy`.
     pub action: String,
     actor: Actor,
 }
@@ -84,7 +84,7 @@ impl Event {
 #[non_exhaustive]
 pub struct ContainerSummary {
     pub id: String,
-    /// Each begins with `/`. Links add names of the form `/parent/alias`.
+    /// The container's names, each beginning with `/`. Links add names of the form `/parent/alias`.
     pub names: Vec<String>,
     pub labels: Option<BTreeMap<String, String>>,
 }

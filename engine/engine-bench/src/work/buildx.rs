@@ -1,4 +1,4 @@
-//! Builds through today's client with buildx and compose, whose own time is part of the figures.
+//! Builds through the current Docker client with buildx and compose, whose own time is included in the figures.
 
 use anyhow::Result;
 

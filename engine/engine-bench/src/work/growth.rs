@@ -1,5 +1,6 @@
-//! How the cost of a start and of `docker ps` grows with the containers that run. Ours alone: dockerd takes minutes to
-//! start a thousand. The floor of a figure beside a thousand is the same figure beside a hundred.
+//! Measures how the cost of a start and of `docker ps` grows with the number of running containers. Only engined is
+//! measured, because dockerd takes minutes to start a thousand. The figure with a hundred containers serves as the
+//! floor for the figure with a thousand.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use crate::figures::{Aim, Report, Samples, Series, Unit};
 use crate::http::Body;
 use crate::pair::{Pair, timed};
 
-/// The kernel takes down the network of a removed container in the background, under a lock that a start needs.
+/// The pause after a removal. The kernel tears down the container's network in the background, under a lock that the
+/// next start needs.
 const TEARDOWN: Duration = Duration::from_millis(200);
 
 pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<()> {

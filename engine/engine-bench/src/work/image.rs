@@ -63,7 +63,7 @@ fn push(engine: &Engine, name: &str) -> Result<()> {
     engine.client().progress("POST", &format!("/images/{name}/push?tag=latest"), Body::Nothing)
 }
 
-/// Removes the image, if it is there, and lets the disk come to rest.
+/// Removes the image if it exists, and waits for disk activity to finish.
 fn forget(engine: &Engine, name: &str) {
     // It is not there in the first round.
     let _ = engine.client().call("DELETE", &format!("/images/{name}:latest?force=1"), Body::Nothing);

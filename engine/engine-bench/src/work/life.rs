@@ -12,10 +12,10 @@ use crate::floor::BareHost;
 use crate::http::{Body, Client};
 use crate::pair::{Pair, timed};
 
-/// Where [`run_true`] has the sum of create, start and wait.
+/// The index of the total of create, start and wait in the result of [`run_true`].
 pub(super) const WHOLE: usize = 3;
 const WARM: usize = 3;
-/// So that none pays for the clean-up of the one before it.
+/// The pause between runs, so that no run pays for the clean-up of the previous run.
 const SETTLE: Duration = Duration::from_millis(50);
 
 pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<()> {

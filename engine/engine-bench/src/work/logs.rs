@@ -1,4 +1,4 @@
-//! json-file logs: as fast as a program can write them, and read back whole.
+//! Measures how fast json-file logs are written and read back.
 
 use anyhow::{Result, bail};
 use serde_json::json;

@@ -1,5 +1,5 @@
-//! A hundred containers on the bridge, created and started over ten connections at once; what they take; and their
-//! end.
+//! Creates and starts a hundred containers on the bridge over ten concurrent connections, measures their memory, and
+//! ends them.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::memory;
 use crate::pair::{Pair, timed};
 
 const CONNECTIONS: usize = 10;
-/// Engines put things in order for a moment after a burst.
+/// The pause after a burst, in which the engines finish their background work.
 const SETTLE: Duration = Duration::from_secs(2);
 
 pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<()> {

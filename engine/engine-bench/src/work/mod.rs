@@ -1,4 +1,4 @@
-//! What the engines are made to do: one file per kind.
+//! The workloads, one file per kind.
 
 mod build;
 mod buildx;
@@ -51,7 +51,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// In the order in which they are measured: memory at rest comes first.
+    /// All workloads in the order of measurement. Idle memory comes first.
     pub(crate) const ALL: [Kind; 13] = [
         Kind::Idle,
         Kind::Life,
@@ -110,7 +110,7 @@ impl Kind {
     }
 }
 
-/// How much of everything.
+/// The size and number of rounds of each workload.
 pub(crate) struct Plan {
     pub(crate) scratch: PathBuf,
     inputs: Option<PathBuf>,
@@ -122,7 +122,7 @@ pub(crate) struct Plan {
     pub(crate) uncached_builds: usize,
     pub(crate) containers: usize,
     pub(crate) image: Size,
-    /// Times the file of lines.
+    /// How many times the log workload prints the file of lines.
     pub(crate) logs: usize,
     pub(crate) flow_seconds: usize,
 }

@@ -1,6 +1,6 @@
-//! Bytes through a published port: by the loopback address and by the bridge's.
+//! Measures the throughput of a published port, through the loopback address and through the bridge's address.
 //!
-//! The server runs in the container's network but outside of its root, so that the small image needs none.
+//! The server runs in the container's network but outside its root, so the small image needs no server program.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};

@@ -1,5 +1,5 @@
-//! Work that users wait for, on Debian's real programs and through today's client. `xtask/projects/prepare` creates
-//! the inputs.
+//! Realistic workloads that use Debian's programs and the current Docker client. `xtask/projects/prepare` creates the
+//! inputs.
 
 use std::fs;
 
@@ -96,7 +96,7 @@ fn pull_base(client: &Client, engine: &Engine, name: &str) -> Result<f64> {
     Ok(took)
 }
 
-/// Also removes whatever else would keep their layers for the next round.
+/// Removes images, and anything else that would keep their layers for the next round.
 fn remove_images(client: &Client, engine: &Engine, names: &str) -> Result<()> {
     for words in [&format!("rmi {names}"), "image prune -f", "builder prune -af"] {
         client.output(engine, words)?;

@@ -8,7 +8,7 @@ use crate::figures::{Aim, Report, Samples, Series, Unit};
 use crate::memory;
 use crate::pair::Pair;
 
-/// What a start or other work leaves behind has settled by then.
+/// The time that an engine gets to become idle after starting or working.
 const SETTLE: Duration = Duration::from_secs(6);
 
 pub(super) fn measure(pair: &Pair, report: &mut Report, name: &str, aim: Aim) -> Result<()> {

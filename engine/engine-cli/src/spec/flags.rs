@@ -13,7 +13,7 @@ use crate::display::text;
 use crate::flags::{Options, flag, list, one};
 use crate::http::CliError;
 
-/// Flag, field, form and help.
+/// The single-valued flags, each with its name, spec field, format and help text.
 #[rustfmt::skip]
 const SCALARS: &[(&str, &str, Scalar, &str)] = &[
     ("endpoint-mode", "EndpointSpec.Mode", Text, "vip or dnsrr"),
@@ -56,7 +56,8 @@ const SCALARS: &[(&str, &str, Scalar, &str)] = &[
     ("workdir", "C.Dir", Text, "Working directory"),
 ];
 
-/// The same for what `update` changes by `--FLAG-add` and `--FLAG-rm`. Without a form it is a map.
+/// The flags that `update` offers as `--FLAG-add` and `--FLAG-rm`, each with its name, spec field, list format and help
+/// text. A field without a list format is a map.
 #[rustfmt::skip]
 const COLLECTIONS: &[(&str, &str, Option<List>, &str)] = &[
     ("config", "C.Configs", Some(List::Configs), "Config: NAME or source=,target=,uid=,gid=,mode="),
@@ -125,7 +126,7 @@ pub(crate) fn flags(is_update: bool) -> Vec<Arg> {
     flags
 }
 
-/// The spec of a new service. `env` is what `--env-file` and `--env` come to.
+/// Builds the spec of a new service. `env` holds the variables from `--env-file` and `--env`.
 pub(crate) fn create(options: &Options<'_>, env: &[String], lookup: Lookup<'_>) -> Result<Value, CliError> {
     let args = options.args();
     // What follows the image is not parsed, so an unknown flag arrives here.
@@ -170,7 +171,7 @@ pub(crate) fn set_replicas(spec: &mut Value, count: Value) -> Result<(), String>
     Ok(())
 }
 
-/// Changes the spec of a service that exists. `env` is what `--env-add` comes to.
+/// Changes the spec of an existing service. `env` holds the variables from `--env-add`.
 pub(crate) fn update(
     spec: &mut Value,
     options: &Options<'_>,
@@ -192,7 +193,8 @@ pub(crate) fn update(
     Ok(())
 }
 
-/// Adding what is dropped, or dropping what is added, restores the default.
+/// Applies the capability flags of `update`. Adding a dropped capability, or dropping an added capability, restores its
+/// default.
 fn update_capabilities(spec: &mut Value, options: &Options<'_>) {
     let [(add, added), (drop, dropped)] = [("cap-add", "C.CapabilityAdd"), ("cap-drop", "C.CapabilityDrop")]
         .map(|(name, path)| {
@@ -212,7 +214,7 @@ fn scalar(options: &Options<'_>, name: &str, form: Scalar) -> Result<Option<Valu
     parsed.transpose().map_err(|why| options.wrong(name, &given, &why))
 }
 
-/// What both commands do alike.
+/// Applies the flags that `create` and `update` share.
 fn change(
     spec: &mut Value,
     options: &Options<'_>,
@@ -301,7 +303,7 @@ fn change_health(spec: &mut Value, options: &Options<'_>) -> Result<(), CliError
     Ok(())
 }
 
-/// What a section holds once one of its flags is given.
+/// Returns the default fields that a section of the spec gets once any of its flags is given.
 fn defaults(section: &str) -> Value {
     const FIVE_SECONDS: i64 = 5_000_000_000;
     match section {

@@ -23,7 +23,7 @@ pub(super) enum List {
 }
 
 impl List {
-    /// The items that one value of `flag` stands for.
+    /// Parses one value of `flag` into list items.
     pub(super) fn parse(
         self,
         flag: &str,
@@ -65,7 +65,7 @@ impl List {
         Ok(vec![item])
     }
 
-    /// What `--NAME-rm` calls an item, where that is a single word.
+    /// Returns the name by which `--NAME-rm` refers to an item, if that name is a single word.
     pub(super) fn name(self, item: &Value) -> String {
         match self {
             Self::Env => text(item).split('=').next().unwrap_or_default().to_owned(),
@@ -81,7 +81,7 @@ impl List {
         }
     }
 
-    /// Whether a new item takes the place of an old one.
+    /// Whether a new item replaces an existing item.
     pub(super) fn replaces(self, new: &Value, old: &Value) -> bool {
         let number = |port: &Value| port["PublishedPort"].as_u64().unwrap_or(0);
         match self {
@@ -91,7 +91,7 @@ impl List {
         }
     }
 
-    /// Puts a list that was changed in order.
+    /// Sorts a list after it was changed.
     pub(super) fn sort(self, list: &mut Value, is_update: bool) {
         match self {
             Self::Ulimits => sort_by(list, &["Name"]),
@@ -103,7 +103,7 @@ impl List {
     }
 }
 
-/// `key=value,key=value`; a single word is the value of `main`.
+/// Parses `key=value,key=value`. A single word is taken as the value of the key `main`.
 fn fields<'a>(given: &'a str, main: &'a str) -> Vec<(&'a str, &'a str)> {
     match given.contains('=') {
         true => given.split(',').map(|field| field.split_once('=').unwrap_or((field, ""))).collect(),

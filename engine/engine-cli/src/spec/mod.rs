@@ -23,12 +23,12 @@ pub(crate) fn at<'a>(spec: &'a mut Value, path: &str) -> &'a mut Value {
     })
 }
 
-/// The items of a list; none of anything else.
+/// Returns the items of a JSON array, or an empty slice for any other value.
 pub(crate) fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Removes null fields, and objects that hold nothing else: [`at`] leaves them where it only looked.
+/// Removes null fields, and objects that contain only nulls. [`at`] creates these even when it is used only to read.
 pub(crate) fn prune(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(prune),
@@ -82,7 +82,7 @@ impl Scalar {
     }
 }
 
-/// As Go and YAML read one: a leading zero means octal.
+/// Parses an integer as Go and YAML do, where a leading zero means octal.
 pub(crate) fn integer(text: &str) -> Option<i64> {
     if text == "0" {
         return Some(0);
@@ -117,7 +117,8 @@ fn words(line: &str) -> Result<Vec<String>, String> {
     quote.map_or(Ok(words), |open| Err(format!("the quote {open} is not closed")))
 }
 
-/// `[PUBLISHED[-LAST]:]TARGET[-LAST][/PROTOCOL]`, and the address before it, which a swarm cannot bind to.
+/// Parses `[PUBLISHED[-LAST]:]TARGET[-LAST][/PROTOCOL]`. Also returns any leading host address, which a swarm cannot
+/// bind to.
 pub(crate) fn ports(given: &str) -> Result<(Vec<Value>, String), String> {
     let mut bindings = crate::ports::Bindings::new();
     crate::ports::publish(given, &mut bindings).map_err(|error| error.to_string())?;
@@ -149,14 +150,14 @@ pub(crate) fn sort_by(list: &mut Value, fields: &[&str]) {
 
 pub(crate) const PORT_ORDER: &[&str] = &["PublishedPort", "TargetPort", "Protocol", "PublishMode"];
 
-/// `NAME:ADDRESS` or `NAME=ADDRESS` as a line of /etc/hosts.
+/// Converts `NAME:ADDRESS` or `NAME=ADDRESS` to a line of /etc/hosts.
 pub(crate) fn host(given: &str) -> Result<Value, String> {
     let pair = given.split_once('=').or_else(|| given.split_once(':'));
     let (name, address) = pair.ok_or_else(|| format!("expected NAME:ADDRESS, found \"{given}\""))?;
     Ok(format!("{} {name}", address.trim_matches(['[', ']'])).into())
 }
 
-/// Names as the kernel spells them; `ALL` makes the others needless.
+/// Normalises capability names to the kernel's spelling. `ALL` supersedes the other names.
 pub(crate) fn capabilities(names: impl IntoIterator<Item = String>) -> BTreeSet<String> {
     let spelled = |name: String| match name.trim().to_uppercase() {
         name if name.starts_with("CAP_") || name == "ALL" || name == "RESET" => name,
@@ -166,14 +167,14 @@ pub(crate) fn capabilities(names: impl IntoIterator<Item = String>) -> BTreeSet<
     if names.contains("ALL") { BTreeSet::from(["ALL".into()]) } else { names }
 }
 
-/// Sets both lists of a new service. Adding wins.
+/// Sets the added and dropped capabilities of a new service. A capability in both lists is added.
 pub(crate) fn set_capabilities(spec: &mut Value, add: Vec<String>, drop: Vec<String>) {
     let (add, drop) = (capabilities(add), capabilities(drop));
     *at(spec, "C.CapabilityDrop") = json!(&drop - &add);
     *at(spec, "C.CapabilityAdd") = json!(add);
 }
 
-/// A task's use of a secret or config. `file` has the fields of its file that were given.
+/// Builds a task's reference to a secret or config. `file` holds the file options that the user gave.
 pub(crate) fn reference(kind: &str, name: &str, file: &Value, lookup: Lookup<'_>) -> Result<Value, String> {
     let mut whole = json!({ "Name": name, "UID": "0", "GID": "0", "Mode": 0o444 });
     for (key, value) in file.as_object().into_iter().flatten() {

@@ -1,4 +1,4 @@
-//! Reads the values of one file by the tables of [`super::keys`], so that short and long forms become the same.
+//! Reads one stack file using the tables in [`super::keys`], and normalises short and long syntax.
 
 use serde_json::{Map, Value, json};
 
@@ -10,7 +10,7 @@ pub(super) struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// A mapping with these keys. `path` says where it is, for messages.
+    /// Reads a mapping with the keys in `table`. `path` is its location, for error messages.
     pub(super) fn section(&mut self, table: Keys, value: &Value, path: &str) -> Result<Value, String> {
         let mut out = json!({});
         self.fill(&mut out, table, value, path).map(|()| out)
@@ -83,7 +83,7 @@ impl Reader<'_> {
         })
     }
 
-    /// What one item of a list stands for.
+    /// Expands one list item into its API values.
     fn item(&mut self, form: Form, item: &Value, path: &str) -> Result<Vec<Value>, String> {
         let here = |problem: String| format!("{path}: {problem}");
         let mut whole = |table: Keys, required: &str, key: &str| {
@@ -110,7 +110,7 @@ impl Reader<'_> {
         }])
     }
 
-    /// `[SOURCE:]TARGET[:OPTION,…]`
+    /// Parses a mount of the form `[SOURCE:]TARGET[:OPTION,…]`.
     fn mount(&mut self, text: &str, path: &str) -> Result<Value, String> {
         let (source, target, options) = match *text.split(':').collect::<Vec<_>>() {
             [target] if !target.is_empty() => return Ok(json!({ "Type": "volume", "Target": target })),
@@ -142,7 +142,7 @@ pub(super) fn unknown<'a>(path: &str, key: &str, known: impl Iterator<Item = &'a
     format!("{path}: this key is not supported in a stack file{hint}")
 }
 
-/// Those of a mapping, which may be left empty.
+/// Returns the entries of a mapping, which may be left empty.
 pub(super) fn entries<'a>(
     value: &'a Value,
     path: &str,

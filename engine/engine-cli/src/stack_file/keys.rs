@@ -6,21 +6,22 @@ use self::Form::{
 };
 use crate::spec::Scalar::{self, Bytes, Count, Cpus, Duration, Integer, Ratio, Switch, Text};
 
-/// A key, and its field below that of the enclosing section. A field in lower case is for [`super::service`] alone.
+/// A table of keys, each with its API field relative to the enclosing section, and its form. Lower-case fields are
+/// internal to [`super::service`].
 pub(super) type Keys = &'static [(&'static str, &'static str, Form)];
 
 #[derive(Clone, Copy)]
 pub(super) enum Form {
     One(Scalar),
-    /// A mapping with these keys. Without a field of its own, its keys set those of the enclosing one.
+    /// A mapping with the given keys. If the section has no API field, its keys set fields of the enclosing section.
     Section(Keys),
-    /// A list of such mappings.
+    /// A list of mappings with the given keys.
     Items(Keys),
-    /// A string or a list of them.
+    /// A string or a list of strings.
     Texts,
     /// A mapping, or a list of `KEY=VALUE`.
     Map,
-    /// The same, where a key may have no value.
+    /// A mapping or a list of `KEY=VALUE`, in which a key may lack a value.
     Env,
     Command,
     Test,
@@ -204,7 +205,7 @@ pub(super) const VOLUME: Keys = &[
     ("name", "Name", One(Text)),
 ];
 
-/// A secret or a config.
+/// The keys of a secret or a config.
 pub(super) const FILE: Keys = &[
     ("driver", "Driver.Name", One(Text)),
     ("driver_opts", "Driver.Options", Map),

@@ -1,4 +1,4 @@
-//! How a later file changes a service, by the stock client's rules. They are not those of `docker compose`.
+//! Merges the services of several stack files by the stock client's rules, which differ from those of `docker compose`.
 
 use std::collections::BTreeMap;
 

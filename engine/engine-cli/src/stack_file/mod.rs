@@ -22,14 +22,14 @@ use crate::display::text;
 use crate::spec::{at, items};
 
 pub(crate) const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
-/// The image as the file names it.
+/// The label that records the image name as written in the stack file.
 pub(crate) const IMAGE_LABEL: &str = "com.docker.stack.image";
 const SECTIONS: [&str; 6] = ["version", "services", "networks", "volumes", "secrets", "configs"];
 
-/// What a stack file may refer to.
+/// Provides the variables and files that a stack file may refer to.
 pub(crate) trait Host {
     fn variable(&self, name: &str) -> Option<String>;
-    /// Whether a variable without a default must be set. The stock client takes it for empty.
+    /// Whether a variable without a default must be set. The stock client treats an unset variable as empty.
     fn requires_variables(&self) -> bool {
         false
     }
@@ -37,14 +37,14 @@ pub(crate) trait Host {
     fn lines(&self, path: &Path) -> Result<Vec<String>, String>;
 }
 
-/// What the files that were added so far describe.
+/// The merged contents of the stack files added so far.
 #[derive(Default)]
 pub(crate) struct Stack {
     name: String,
-    /// Where relative paths start.
+    /// The base directory of relative paths.
     directory: PathBuf,
     services: BTreeMap<String, Value>,
-    /// By kind and key.
+    /// The stack's objects, by kind and key.
     objects: BTreeMap<(String, String), Value>,
     pub(crate) warnings: Vec<String>,
 }
@@ -52,9 +52,9 @@ pub(crate) struct Stack {
 /// A network, volume, secret or config.
 pub(crate) struct Object {
     pub(crate) name: String,
-    /// `None` if it is external.
+    /// The object's spec. `None` for an external object.
     pub(crate) spec: Option<Value>,
-    /// Where its data is.
+    /// The file with the data of a secret or config.
     pub(crate) file: Option<PathBuf>,
 }
 
@@ -176,7 +176,7 @@ impl Stack {
         keys.iter().map(|key| self.object("network", key)).collect()
     }
 
-    /// All of the kind `secret` or `config`.
+    /// Returns all objects of `kind`, which is `secret` or `config`.
     pub(crate) fn files(&self, kind: &str) -> Result<Vec<Object>, String> {
         self.objects.keys().filter(|(its, _)| its == kind).map(|(_, key)| self.object(kind, key)).collect()
     }

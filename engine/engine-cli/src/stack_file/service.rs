@@ -1,4 +1,4 @@
-//! From a service as the files describe it to its spec.
+//! Converts a service in a stack file to its API spec.
 
 use serde_json::{Value, json};
 
@@ -125,7 +125,7 @@ fn set_mode(spec: &mut Value) -> Result<(), String> {
     set_replicas(spec, replicas)
 }
 
-/// `restart` counts where there is no `restart_policy`.
+/// Applies `restart` if the service has no `restart_policy`.
 fn set_restart(spec: &mut Value) -> Result<(), String> {
     let restart = text(&spec["restart"].take());
     let (name, attempts) = restart.split_once(':').unwrap_or((&restart, "0"));

@@ -1,4 +1,4 @@
-//! What needs no swarm. `swarm-tests` compares whole specs with the stock client's.
+//! Tests that need no swarm. `swarm-tests` compares whole specs with the stock client's.
 
 use super::*;
 

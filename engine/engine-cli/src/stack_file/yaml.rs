@@ -1,5 +1,4 @@
-//! The text of a stack file as JSON whose scalars are strings or null, with aliases, merge keys and variables
-//! expanded.
+//! Parses a stack file into JSON whose scalars are strings or null, expanding aliases, merge keys and variables.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +9,9 @@ use yaml_rust2::scanner::TScalarStyle;
 use super::Host;
 
 const MAX_DEPTH: usize = 32;
-/// What a file may take in memory when it is expanded.
+/// The maximum memory that an expanded file may use.
 const MAX_EXPANDED: usize = 32 << 20;
-/// About what a value takes besides its text.
+/// The approximate memory that a value uses in addition to its text.
 const VALUE_SIZE: usize = 128;
 
 pub(super) fn parse(text: &str, host: &dyn Host) -> Result<Value, String> {
@@ -24,7 +23,7 @@ pub(super) fn parse(text: &str, host: &dyn Host) -> Result<Value, String> {
 struct Reader<'a> {
     parser: Parser<std::str::Chars<'a>>,
     host: &'a dyn Host,
-    /// Each with its expanded size.
+    /// The anchored values, each with its expanded size.
     anchors: BTreeMap<usize, (Value, usize)>,
     size: usize,
     line: usize,
@@ -133,7 +132,7 @@ fn height(value: &Value) -> usize {
     fields.chain(crate::spec::items(value)).map(|inner| height(inner) + 1).max().unwrap_or(0)
 }
 
-/// An unquoted number or boolean as the stock client passes it on: `1.50` is `1.5`, `010` is `8`.
+/// Normalises an unquoted number or boolean as the stock client does: `1.50` becomes `1.5`, and `010` becomes `8`.
 fn canonical(text: String) -> String {
     let is_numeric = text.starts_with(|c: char| c.is_ascii_digit() || "+-.".contains(c));
     let digits = text.replace('_', "");

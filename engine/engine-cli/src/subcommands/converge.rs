@@ -1,5 +1,6 @@
-//! Waits until services run as their specs say. As with the stock client there is no time limit: a task may wait
-//! for a node that is still to join. Unlike it, this ends for tasks that are finished, and for a global service without nodes.
+//! Waits until services match their specs. As in the stock client there is no time limit, because a task may wait for a
+//! node that has yet to join. Unlike in the stock client, the wait also ends for finished tasks and for a global
+//! service without nodes.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -22,7 +23,7 @@ pub(super) enum Goal {
     Rollback,
 }
 
-/// Returns at once with `--detach`.
+/// Waits for services to converge. With `--detach`, returns immediately.
 pub(super) fn wait(
     client: &Client,
     options: &Options<'_>,
@@ -68,7 +69,8 @@ pub(super) fn wait(
     Ok(0)
 }
 
-/// The tasks that have to stay up, once all is as the spec says. `tasks` are those of the present spec.
+/// Returns the tasks that must stay up, or `None` if the service has not converged yet. `tasks` are the tasks of the
+/// current spec.
 fn converged(service: &Value, tasks: &[Value], goal: Goal) -> Result<Option<BTreeSet<String>>, String> {
     let (update, mode) = (&service["UpdateStatus"], &service["Spec"]["Mode"]);
     let count = |key: &str| service["ServiceStatus"][key].as_u64().unwrap_or(0);

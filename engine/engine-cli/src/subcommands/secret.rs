@@ -18,7 +18,7 @@ use crate::life::each;
 use crate::lists::filters;
 use crate::objects::look;
 
-/// More than a swarm takes of a secret, a config or a stack file.
+/// The read limit for a secret, config or stack file. It exceeds what a swarm accepts.
 const MAX_FILE: u64 = 4 << 20;
 const HEADERS: Headers = &[
     ("ID", "ID"),
@@ -78,7 +78,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, CliError> {
     }
 }
 
-/// The same as a spec's `Data`.
+/// Reads a file, or stdin for `-`, and encodes it for a spec's `Data`.
 pub(super) fn data(path: &Path) -> Result<Value, CliError> {
     Ok(base64::engine::general_purpose::STANDARD.encode(read(path)?).into())
 }
@@ -114,7 +114,7 @@ fn ls(kind: &str, client: &Client, options: &Options<'_>) -> Result<u8, CliError
     listing(&listed.iter().map(row).collect::<Vec<_>>(), options, &columns, HEADERS)
 }
 
-/// Also removes services.
+/// Removes the named secrets, configs or services.
 pub(super) fn remove(kind: &str, client: &Client, options: &Options<'_>) -> u8 {
     each(options, |name| {
         client.send("DELETE", &format!("/{kind}s/{}", escape(name)), Body::None)?;

@@ -1,4 +1,4 @@
-//! `docker service`: the commands that change a service. Those that show it are in [`super::tasks`].
+//! `docker service`: the commands that change a service. The commands that show services are in [`super::tasks`].
 
 use clap::Arg;
 use quiet_stdout::say;
@@ -146,7 +146,7 @@ fn update_path(service: &Value) -> String {
     format!("/services/{}/update?version={}", text(&service["ID"]), service["Version"]["Index"])
 }
 
-/// Notes what a registry reported of the image.
+/// Records the digest and platforms that the registry reported for the image in the spec.
 fn pin(spec: &mut Value, image: &str, found: &Value) {
     if let Some(digest) = found["Descriptor"]["digest"].as_str()
         && !image.contains('@')
@@ -161,7 +161,7 @@ fn pin(spec: &mut Value, image: &str, found: &Value) {
     *at(spec, "T.Placement.Platforms") = items(&found["Platforms"]).iter().map(platform).collect();
 }
 
-/// Variables from files and a flag. A name alone takes its value from this process.
+/// Collects variables from files and from `flag`. A bare name takes its value from this process.
 fn environment(options: &Options<'_>, flag: &str) -> Result<Vec<String>, CliError> {
     let from_here = |name: &String| Some(format!("{name}={}", std::env::var(name).ok()?));
     let whole = |entry: &String| if entry.contains('=') { Some(entry.clone()) } else { from_here(entry) };

@@ -1,4 +1,4 @@
-//! `docker stack`. What its files mean is decided in [`crate::stack_file`].
+//! `docker stack`. [`crate::stack_file`] interprets the stack files.
 
 use std::collections::BTreeMap;
 use std::path::Path;

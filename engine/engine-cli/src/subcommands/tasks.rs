@@ -69,14 +69,14 @@ fn service_row(service: &Value) -> Row {
     Row { fields, labels: spec["Labels"].clone() }
 }
 
-/// Without its digest, unless that is wanted or there is no tag.
+/// Formats a task's image. The digest is omitted unless `whole` is set or the image has no tag.
 fn image(task_spec: &Value, whole: bool) -> String {
     let image = text(&task_spec["ContainerSpec"]["Image"]);
     let named = image.split('@').next().filter(|name| !whole && streams::tagged(name) == *name);
     named.map_or(image.clone(), str::to_owned)
 }
 
-/// Neighbours are one range.
+/// Formats ingress ports, merging consecutive ports into ranges.
 fn ingress_ports(mut ports: Value) -> String {
     sort_by(&mut ports, &["Protocol", "PublishedPort"]);
     let mut ranges: Vec<(String, [u64; 2], [u64; 2])> = Vec::new();
@@ -112,7 +112,7 @@ pub(super) fn flags() -> Vec<Arg> {
     ]
 }
 
-/// Names of services and nodes, each requested once. What is gone goes by its ID.
+/// A cache of the names of services and nodes. An object that no longer exists is shown by its ID.
 struct Names<'a> {
     client: Option<&'a Client>,
     known: BTreeMap<String, String>,
@@ -136,7 +136,7 @@ impl<'a> Names<'a> {
         self.known.entry(id.clone()).or_insert_with(|| request().unwrap_or_else(|| id.clone())).clone()
     }
 
-    /// `SERVICE.SLOT`, or `SERVICE.NODE` in a global service.
+    /// Returns a task's name: `SERVICE.SLOT`, or `SERVICE.NODE` in a global service.
     fn task(&mut self, task: &Value) -> String {
         let slot = task["Slot"].as_u64().filter(|slot| *slot > 0);
         let slot = slot.map_or_else(|| text(&task["NodeID"]), |slot| slot.to_string());
@@ -144,7 +144,7 @@ impl<'a> Names<'a> {
     }
 }
 
-/// Prints tasks, the earlier ones of a slot below the latest.
+/// Prints tasks, with each slot's older tasks below its latest task.
 pub(super) fn show(client: &Client, options: &Options<'_>, tasks: Vec<Value>) -> Result<u8, CliError> {
     let (mut names, whole) = (Names::new(client, options)?, options.is_set("no-trunc")?);
     let format = options.text("format");
