@@ -4,7 +4,7 @@ use engine_api::host_config::HostConfig;
 use engine_types::caps::{DEFAULT, NAMES as ALL};
 use engine_types::{Error, Result};
 
-/// The capabilities of a container, with their prefix.
+/// Returns the capabilities of a container, with the `CAP_` prefix.
 pub fn of(host: &HostConfig) -> Result<Vec<String>> {
     if host.privileged {
         return Ok(ALL.iter().map(|c| format!("CAP_{c}")).collect());
@@ -38,7 +38,7 @@ fn names(field: &str, list: Option<&[String]>) -> Result<Vec<String>> {
         .collect()
 }
 
-/// Capabilities are checked when a container is created, too.
+/// Validates the requested capabilities when a container is created.
 pub fn check(host: &HostConfig) -> Result<()> {
     of(host).map(|_| ())
 }

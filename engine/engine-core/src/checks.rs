@@ -1,6 +1,6 @@
-//! What a create request may not request: modes that do not exist, and settings that contradict each other.
+//! Rejects create requests with unknown modes or contradictory settings.
 //!
-//! Pure; the texts are Docker's. Limits are checked in [`super::settings`].
+//! The checks are pure and use Docker's messages. Limits are checked in [`super::settings`].
 
 use engine_api::host_config::HostConfig;
 use engine_types::{Error, Healthcheck, Result, RunConfig};
@@ -8,7 +8,7 @@ use engine_types::{Error, Healthcheck, Result, RunConfig};
 use crate::network::ports;
 use crate::signal;
 
-/// Refuses what no container can be made of, before anything of it is filled in.
+/// Validates a create request before defaults are filled in.
 pub fn check(config: &RunConfig, host: &HostConfig) -> Result<(), String> {
     check_modes(host)?;
     if host.uts_mode == "host" && !config.hostname.is_empty() {
@@ -32,7 +32,7 @@ pub fn check(config: &RunConfig, host: &HostConfig) -> Result<(), String> {
     Ok(())
 }
 
-/// `--cpu-rt-period` and `--cpu-rt-runtime`.
+/// Validates `--cpu-rt-period` and `--cpu-rt-runtime`.
 pub(crate) fn check_realtime(period: i64, runtime: i64) -> Result<(), String> {
     if period == 0 && runtime == 0 {
         return Ok(());
@@ -67,7 +67,7 @@ fn check_modes(host: &HostConfig) -> Result<(), String> {
     Ok(())
 }
 
-/// `--add-host name:address`.
+/// Validates each `--add-host name:address`.
 fn check_hosts(host: &HostConfig) -> Result<(), String> {
     for entry in host.extra_hosts.iter().flatten() {
         match entry.split_once([':', '=']) {
@@ -96,7 +96,7 @@ fn check_ports(config: &RunConfig, host: &HostConfig) -> Result<(), String> {
     Ok(())
 }
 
-/// The network of another container comes with that one's names, addresses and ports.
+/// Rejects names, addresses and ports on a container that shares another container's network.
 fn check_shared_network(config: &RunConfig, host: &HostConfig) -> Result<(), String> {
     let some = |list: &Option<Vec<String>>| list.as_ref().is_some_and(|l| !l.is_empty());
     let conflict = |what: &str| Err(format!("conflicting options: {what}"));
@@ -126,7 +126,7 @@ fn check_shared_network(config: &RunConfig, host: &HostConfig) -> Result<(), Str
     Ok(())
 }
 
-/// Checks the configuration once the image's is merged in.
+/// Checks the configuration after the image's configuration has been merged in.
 pub(crate) fn check_config(config: &RunConfig) -> Result<()> {
     let none = |list: &Option<Vec<String>>| list.as_ref().is_none_or(Vec::is_empty);
     if none(&config.entrypoint) && none(&config.cmd) {

@@ -13,7 +13,8 @@ pub struct StartError {
 }
 
 impl StartError {
-    /// From the shim's report: 126 and 127 mean that the program itself cannot be executed or found.
+    /// Converts the shim's report of a failed start. Code 126 means that the program cannot be executed, and 127 that
+    /// it was not found.
     pub fn of_shim(code: i32, message: String) -> StartError {
         // The shim's protocol has only an exit code and a text, whose wording is that of runc.
         let cwd = message.strip_prefix("chdir to cwd (\"");
@@ -50,7 +51,7 @@ impl From<Error> for StartError {
     }
 }
 
-/// From the shim's report on an exec session.
+/// Converts the shim's report of a failed exec session.
 pub fn of_exec(message: String) -> Error {
     if is_about_user(&message) {
         return Error::bad(message);
@@ -59,14 +60,14 @@ pub fn of_exec(message: String) -> Error {
     Error::bad(format!("OCI runtime exec failed: exec failed: {stage}{message}: unknown"))
 }
 
-/// What the engine itself says, and not the runtime, when a container's user is wrong.
+/// Whether a message reports an invalid user. Docker reports those as errors of the engine, not of the runtime.
 fn is_about_user(message: &str) -> bool {
     ["unable to find user", "unable to find group", "uids and gids must be"]
         .iter()
         .any(|m| message.starts_with(m))
 }
 
-/// For `--gpus` and other device requests: the engine has no device drivers.
+/// Returns the error for `--gpus` and other device requests, since the engine has no device drivers.
 pub fn no_device_driver(request: &serde_json::Value) -> Error {
     let words = |list: &serde_json::Value| -> String {
         let words = list.as_array().into_iter().flatten().filter_map(|w| w.as_str());

@@ -18,7 +18,7 @@ impl Filters {
             .ok_or_else(|| Error::bad("invalid filter"))
     }
 
-    /// Refuses keys that mean nothing here.
+    /// Rejects filter keys that are not in `known`.
     pub fn check(&self, known: &[&str]) -> Result<()> {
         match self.by_key.keys().find(|k| !known.contains(&k.as_str())) {
             Some(key) => Err(Error::bad(format!("Invalid filter '{key}'"))),
@@ -34,12 +34,12 @@ impl Filters {
         self.by_key.get(key).into_iter().flatten().map(String::as_str)
     }
 
-    /// No such filter, or one of its values fits.
+    /// Whether the filter `key` is absent, or `fits` accepts one of its values.
     pub fn any(&self, key: &str, fits: impl FnMut(&str) -> bool) -> bool {
         !self.has(key) || self.values(key).any(fits)
     }
 
-    /// One of the values, as a regular expression or a part, is in one of the names.
+    /// Whether a value of the filter `key` matches one of `names`, as a regular expression or a substring.
     pub fn matches_name(&self, key: &str, names: &[&str]) -> bool {
         self.any(key, |value| match regex::Regex::new(value) {
             Ok(pattern) => names.iter().any(|n| pattern.is_match(n)),
@@ -47,17 +47,18 @@ impl Filters {
         })
     }
 
-    /// All of `key` and `key=value` are among the labels.
+    /// Whether `labels` satisfies every `key` and `key=value` entry of the filter.
     pub fn labels(&self, key: &str, labels: &BTreeMap<String, String>) -> bool {
         self.values(key).all(|wanted| has_label(labels, wanted))
     }
 
-    /// None of them is.
+    /// Whether `labels` passes a negated label filter: the filter is absent, or at least one of its entries does not
+    /// match.
     pub fn not_labels(&self, key: &str, labels: &BTreeMap<String, String>) -> bool {
         !self.has(key) || !self.values(key).all(|wanted| has_label(labels, wanted))
     }
 
-    /// The moment the filter `until` means: a time, or a span back from now.
+    /// Parses the filter `until`, which is a time or a duration before `now`.
     pub fn until(&self, now: Nanos) -> Result<Option<Nanos>> {
         let mut values = self.values("until");
         let Some(text) = values.next() else { return Ok(None) };
@@ -72,7 +73,7 @@ impl Filters {
         Ok(Some(now.saturating_sub(span)))
     }
 
-    /// A filter that is true or false.
+    /// Parses a boolean filter.
     pub fn flag(&self, key: &str) -> Result<Option<bool>> {
         let Some(value) = self.values(key).next() else { return Ok(None) };
         match value {

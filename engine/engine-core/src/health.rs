@@ -18,7 +18,7 @@ const KEPT_RESULTS: usize = 5;
 pub const KEPT_OUTPUT: usize = 4096;
 
 impl Record {
-    /// Its health check, unless it has none or has turned it off.
+    /// Returns the container's health check, unless it is absent or disabled.
     pub fn health_check(&self) -> Option<&Healthcheck> {
         self.config.healthcheck.as_ref().filter(|check| check.test.len() > 1 && check.test[0] != "NONE")
     }
@@ -38,7 +38,7 @@ impl Record {
         }
     }
 
-    /// A probe has ended. Failures do not count in the start period, which the first success ends.
+    /// Records the result of a probe. Failures do not count during the start period, which ends at the first success.
     pub fn probed(&mut self, check: &Healthcheck, result: HealthResult, now: Nanos) -> Vec<Effect> {
         let (tolerated, alive) = (self.in_start_period(check, now), self.state.is_alive());
         if !alive {
@@ -92,7 +92,7 @@ pub fn command(check: &Healthcheck, shell: Option<&[String]>) -> Vec<String> {
     }
 }
 
-/// What is kept of a check's output, with dots for what is not.
+/// Truncates a probe's output, marking the cut with dots.
 pub fn shown(output: &[u8]) -> String {
     let mut text = String::from_utf8_lossy(&output[..output.len().min(KEPT_OUTPUT)]).into_owned();
     if output.len() > KEPT_OUTPUT {

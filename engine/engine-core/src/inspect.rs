@@ -35,7 +35,7 @@ pub fn own_aliases(record: &Record, settings: &EndpointSettings) -> Option<Vec<S
     Some(given.collect()).filter(|given: &Vec<String>| !given.is_empty())
 }
 
-/// What a container answers to in a network, the name for reverse look-ups first.
+/// Returns a container's DNS names in a network. The first name is used for reverse lookups.
 pub fn dns_names(record: &Record, settings: &EndpointSettings) -> Vec<String> {
     let mut names = vec![record.name.clone()];
     names.extend(own_aliases(record, settings).into_iter().flatten());
@@ -45,7 +45,7 @@ pub fn dns_names(record: &Record, settings: &EndpointSettings) -> Vec<String> {
     names
 }
 
-/// Its `NetworkSettings`, without what depends on the API version.
+/// Returns the container's `NetworkSettings`, without the fields that depend on the API version.
 pub fn network_settings(record: &Record) -> Value {
     let empty = EndpointSettings::default();
     let bridge = record.networks.get("bridge").unwrap_or(&empty);
@@ -74,7 +74,7 @@ pub fn network_settings(record: &Record) -> Value {
     })
 }
 
-/// Published ports with their bindings, exposed ones with null.
+/// Maps each published port to its bindings, and each merely exposed port to null.
 fn shown_ports(record: &Record) -> BTreeMap<String, Value> {
     let mut shown: BTreeMap<String, Value> =
         record.config.exposed_ports.keys().map(|port| (port.clone(), Value::Null)).collect();

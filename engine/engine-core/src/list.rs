@@ -28,7 +28,7 @@ const KNOWN_FILTERS: [&str; 15] = [
     "volume",
 ];
 
-/// Whether a container passes the filters; `descends` says whether its image is built on the one named.
+/// Whether a container passes the filters. `descends` checks whether the container's image is based on a named image.
 pub fn matches(record: &Record, filters: &Filters, descends: impl Fn(&str) -> bool) -> bool {
     let state = &record.state;
     let no_labels = BTreeMap::new();
@@ -99,7 +99,7 @@ pub fn check_filters(filters: &Filters) -> Result<()> {
     Ok(())
 }
 
-/// `80`, `80/tcp`, `80-90/tcp` against `80/tcp`.
+/// Whether a port such as `80/tcp` matches a filter such as `80`, `80/tcp` or `80-90/tcp`.
 fn port_matches(port: &str, wanted: &str) -> bool {
     let (range, protocol) = wanted.split_once('/').unwrap_or((wanted, "tcp"));
     let (low, high) = range.split_once('-').unwrap_or((range, range));
@@ -153,7 +153,7 @@ pub fn ports(record: &Record) -> Vec<Value> {
     shown
 }
 
-/// `Up 3 minutes (healthy)`, `Exited (1) 2 days ago`.
+/// Formats the status column, such as `Up 3 minutes (healthy)` or `Exited (1) 2 days ago`.
 pub fn status_text(state: &State, now: i64) -> String {
     let ago = |then: i64| timestamp::in_words(now - then);
     if state.is_running() {

@@ -10,7 +10,7 @@ use crate::record::Record;
 use crate::spec::stdio::{attributes, tag};
 use crate::timestamp::{self, Nanos};
 
-/// Where journald takes messages in its native protocol.
+/// The socket of journald's native protocol.
 pub const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";
 const FACILITIES: &str = "kern user mail daemon auth syslog lpr news uucp cron authpriv ftp - - - - \
     local0 local1 local2 local3 local4 local5 local6 local7";
@@ -26,7 +26,7 @@ pub struct Destination {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Address {
-    /// For datagrams or a stream, whichever it turns out to be.
+    /// A Unix socket, which may be a datagram or a stream socket.
     Unix(PathBuf),
     Udp(String, u16),
     Tcp(String, u16),
@@ -51,7 +51,7 @@ pub(crate) fn forwards(driver: &str) -> bool {
     matches!(driver, "journald" | "syslog")
 }
 
-/// Checks an option of such a driver.
+/// Validates an option of the `journald` or `syslog` driver.
 pub(crate) fn check_option(driver: &str, key: &str, value: &str) -> Result<(), String> {
     match (driver, key) {
         (_, "labels" | "labels-regex" | "env" | "env-regex" | "tag" | "cache-compress") => Ok(()),
@@ -113,7 +113,8 @@ fn header(text: &str) -> Result<Header, String> {
 }
 
 impl Destination {
-    /// That of a container on the host of this name; `None` if its driver only writes files.
+    /// Returns a container's log destination, or `None` if its driver only writes files. `host` is the machine's host
+    /// name.
     pub fn of(record: &Record, host: &str) -> Result<Option<Self>, String> {
         let config = &record.host.log_config;
         if !forwards(&config.kind) {
@@ -146,7 +147,7 @@ impl Destination {
         &self.address
     }
 
-    /// The message for a line that process `pid` wrote at `time`. Syslog gets none for an empty line.
+    /// Formats a line that process `pid` wrote at `time`. For syslog, an empty line gives `None`.
     pub fn message(&self, line: &[u8], stderr: bool, time: Nanos, pid: i32) -> Option<Vec<u8>> {
         let text = line.strip_suffix(b"\n").unwrap_or(line);
         let severity = if stderr { 3 } else { 6 };
@@ -178,7 +179,8 @@ impl Destination {
     }
 }
 
-/// `com.example.tier` becomes `COM_EXAMPLE_TIER`. A leading underscore would mark a field as journald's own.
+/// Converts a key such as `com.example.tier` to the field name `COM_EXAMPLE_TIER`. Names with a leading underscore are
+/// reserved for journald.
 fn field_name(key: &str) -> String {
     let name = key.to_ascii_uppercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_");
     name.trim_start_matches('_').to_owned()
@@ -196,7 +198,7 @@ fn put_field(out: &mut Vec<u8>, name: &str, value: &[u8]) {
     out.push(b'\n');
 }
 
-/// `Nov  1 23:10:15`, in UTC.
+/// Formats a time in UTC like `Nov 11 23:10:15`, padding a one-digit day with a space.
 fn bsd_time(time: Nanos) -> String {
     let t = OffsetDateTime::from_unix_timestamp_nanos(time.into()).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     format!("{:.3} {:2} {:02}:{:02}:{:02}", t.month().to_string(), t.day(), t.hour(), t.minute(), t.second())

@@ -1,6 +1,6 @@
-//! What a container gets mounted: `-v`, `--mount`, `--tmpfs`, `--volumes-from` and the image's `VOLUME`s.
+//! Plans a container's mounts from `-v`, `--mount`, `--tmpfs`, `--volumes-from` and the image's `VOLUME`s.
 //!
-//! Plans only; nothing is made or mounted here.
+//! This module creates and mounts nothing.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::names;
 use crate::record::Mounted;
 use crate::system::System;
 
-/// A mount that wants a volume made: its labels and options are in the request.
+/// A planned mount, with the requested labels and options of the volume that it may need.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Planned {
     pub mount: Mounted,
@@ -19,7 +19,7 @@ pub struct Planned {
     pub options: Option<std::collections::BTreeMap<String, String>>,
 }
 
-/// Mounts in the order in which Docker decides; later ones must not be at the place of an earlier one.
+/// Plans mounts in Docker's order of precedence. A later mount must not have the target of an earlier mount.
 pub fn plan<'a>(
     host: &HostConfig,
     declared: impl Iterator<Item = &'a String>,
@@ -73,7 +73,7 @@ fn invalid(spec: &str) -> String {
     format!("invalid volume specification: '{spec}'")
 }
 
-/// `source:target[:options]`, `target`; a source that is not a path is a volume's name.
+/// Parses `source:target[:options]` or `target`. A source that is not a path names a volume.
 pub fn parse_bind(spec: &str) -> Result<Mounted, String> {
     let parts: Vec<&str> = spec.split(':').collect();
     let (source, target, mode) = match parts.as_slice() {
@@ -113,7 +113,7 @@ pub fn parse_bind(spec: &str) -> Result<Mounted, String> {
     Ok(mount)
 }
 
-/// What a volume of the local driver may be called.
+/// Validates a volume name for the local driver.
 pub fn check_volume_name(name: &str) -> Result<(), String> {
     // Of one letter it may be, unless it is requested by itself.
     let one_letter = name.len() == 1 && name.bytes().all(|b| b.is_ascii_alphanumeric());
@@ -127,7 +127,7 @@ pub fn check_volume_name(name: &str) -> Result<(), String> {
 
 const PROPAGATIONS: [&str; 6] = ["shared", "rshared", "slave", "rslave", "private", "rprivate"];
 
-/// Whether it is a mode at all.
+/// Validates the syntax of a mount's mode.
 fn check_mode(mode: &str) -> Result<(), String> {
     let known = |option: &str| match option {
         "" | "ro" | "rw" | "z" | "Z" | "consistent" | "cached" | "delegated" | "nocopy" => true,
@@ -142,7 +142,7 @@ fn check_mode(mode: &str) -> Result<(), String> {
     Err(format!("invalid mode: {mode}"))
 }
 
-/// Directories of the host are not copied to, and volumes propagate nothing.
+/// Rejects `nocopy` on a bind mount, and propagation options on a volume.
 fn check_kind(mode: &str, is_bind: bool) -> Result<(), String> {
     let has = |wanted: &[&str]| mode.split(',').any(|option| wanted.contains(&option));
     let (kind, field) = match is_bind {
@@ -167,7 +167,7 @@ fn apply_mode(mount: &mut Mounted, mode: &str) {
     }
 }
 
-/// `ro` or `rw` after `--volumes-from NAME:`.
+/// Splits a `--volumes-from` value into the container's name and its `ro` or `rw` mode.
 pub fn split_volumes_from(spec: &str) -> Result<(&str, bool), String> {
     if spec.is_empty() {
         return Err("volumes-from specification cannot be an empty string".into());
@@ -288,7 +288,7 @@ fn from_bind_mount(mount: &Mount, out: &mut Mounted, system: &dyn System) -> Res
     Ok(())
 }
 
-/// A path that stays where it begins, as far as its text shows.
+/// Whether a path stays within its starting directory, judging by its text alone.
 fn is_local(path: &str) -> bool {
     let mut depth = 0i32;
     for part in path.split('/') {
@@ -304,7 +304,7 @@ fn is_local(path: &str) -> bool {
     !path.starts_with('/')
 }
 
-/// Mounts of the daemon's own directories, or of what they lie in, see what is mounted there later.
+/// Makes bind mounts that overlap the daemon's root directory receive later mounts by propagation.
 pub fn watch_root(planned: &mut [Planned], host: &HostConfig, root: &std::path::Path) -> Result<(), String> {
     for Planned { mount, .. } in planned.iter_mut().filter(|p| p.mount.is_bind()) {
         let related = mount.source.starts_with(root) || root.starts_with(&mount.source);
@@ -345,7 +345,7 @@ fn clean_target(target: &str) -> Result<String, String> {
     }
 }
 
-/// An absolute path without `.`, `..` and doubled slashes.
+/// Normalises a path to an absolute path without `.`, `..` or repeated slashes.
 pub fn clean(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
@@ -360,14 +360,14 @@ pub fn clean(path: &str) -> String {
     format!("/{}", parts.join("/"))
 }
 
-/// The last of two that contradict each other counts.
+/// Extracts the non-default mount flags from tmpfs options. Of two contradictory options, the last wins.
 fn tmpfs_flags(options: &str) -> Vec<String> {
     const PAIRS: [(&str, &str); 4] = [("exec", "noexec"), ("suid", "nosuid"), ("dev", "nodev"), ("ro", "rw")];
     let last = |pair: (&str, &str)| options.split(',').rfind(|o| *o == pair.0 || *o == pair.1);
     PAIRS.into_iter().filter(|pair| last(*pair) == Some(pair.0)).map(|(flag, _)| flag.to_owned()).collect()
 }
 
-/// Options of `--mount type=tmpfs`: whether programs on it may run.
+/// Reads the options of `--mount type=tmpfs`, which control whether programs may be executed from it.
 fn tmpfs_words(options: &[Vec<String>]) -> Result<Vec<String>, String> {
     for option in options {
         match option.as_slice() {
@@ -382,7 +382,7 @@ fn tmpfs_words(options: &[Vec<String>]) -> Result<Vec<String>, String> {
     Ok(tmpfs_flags(&options.concat().join(",")))
 }
 
-/// Options of `--tmpfs` that go to the file system; flags of the mount go another way.
+/// Returns the `--tmpfs` options that are passed to the file system, leaving out mount flags.
 fn tmpfs_data(options: &str) -> Result<String, String> {
     let mut data = Vec::new();
     for option in options.split(',').filter(|o| !o.is_empty()) {
@@ -395,7 +395,7 @@ fn tmpfs_data(options: &str) -> Result<String, String> {
     Ok(data.join(","))
 }
 
-/// Whether an option of mount(8) is about the mount, and not for the file system.
+/// Whether an option of mount(8) is a mount flag rather than a file system option.
 pub fn is_mount_flag(option: &str) -> bool {
     const SWITCHES: [&str; 8] =
         ["exec", "suid", "dev", "mand", "atime", "diratime", "relatime", "strictatime"];

@@ -5,7 +5,7 @@ pub fn short(id: &str) -> &str {
     id.get(..12).unwrap_or(id)
 }
 
-/// `[a-zA-Z0-9][a-zA-Z0-9_.-]+` as Docker has it.
+/// Whether a name matches Docker's pattern `[a-zA-Z0-9][a-zA-Z0-9_.-]+`.
 pub fn is_valid(name: &str) -> bool {
     let mut bytes = name.bytes();
     bytes.next().is_some_and(|b| b.is_ascii_alphanumeric())

@@ -1,4 +1,4 @@
-//! What is stored about a container.
+//! The stored record of a container.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,35 +13,35 @@ use serde::{Deserialize, Serialize};
 use crate::lifecycle::State;
 use crate::timestamp::Nanos;
 
-/// What is on disk about a container.
+/// The persistent configuration and state of a container.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Record {
     pub id: String,
-    /// Without the slash.
+    /// The container's name, without the leading slash.
     pub name: String,
     pub created: Nanos,
     pub path: String,
     pub args: Vec<String>,
-    /// `sha256:…`
+    /// The image's ID, as `sha256:…`.
     pub image_id: String,
     pub config: RunConfig,
     pub host: HostConfig,
     pub state: State,
     pub restart_count: u32,
     pub mounts: Vec<Mounted>,
-    /// By network name.
+    /// The endpoint settings, by network name.
     pub networks: BTreeMap<String, EndpointSettings>,
     /// The ports as they are published now: `80/tcp` → bindings.
     pub ports: engine_api::host_config::PortMap,
-    /// It is in its networks, as far as events have reported.
+    /// Whether events have reported the container as connected to its networks.
     pub joined: bool,
-    /// Its interfaces, while it runs.
+    /// The container's network interfaces while it runs.
     pub endpoints: Vec<Endpoint>,
     pub published: Vec<PublishedPort>,
-    /// Stopped by a user: restart policies leave it alone.
+    /// Whether a user stopped the container, in which case restart policies leave it alone.
     pub stopped_by_user: bool,
-    /// The namespace that carries its network, while it runs.
+    /// The path of the container's network namespace while it runs.
     pub sandbox: String,
 }
 
@@ -54,14 +54,14 @@ impl Record {
         attributes
     }
 
-    /// It has ended, and only its removal is left.
+    /// Whether the container has exited and is only waiting to be removed.
     pub fn is_leaving(&self) -> bool {
         self.host.auto_remove
             && !self.state.is_running()
             && (self.state.finished_at != 0 || !self.state.error.is_empty())
     }
 
-    /// Takes over what setting up the network has changed in a working copy.
+    /// Copies the fields that network setup has changed from a working copy of the record.
     pub fn set_network(&mut self, from: &Record) {
         self.networks.clone_from(&from.networks);
         self.ports.clone_from(&from.ports);
@@ -77,7 +77,7 @@ impl Record {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Mounted {
-    /// `bind`, `volume`, `tmpfs` or `image`.
+    /// The mount's type: `bind`, `volume`, `tmpfs` or `image`.
     pub kind: String,
     /// The volume's or the image's name.
     pub name: String,
@@ -87,19 +87,19 @@ pub struct Mounted {
     pub rw: bool,
     pub propagation: String,
     pub non_recursive: bool,
-    /// Leave an empty volume empty.
+    /// Whether an empty volume stays empty instead of being filled from the image.
     pub no_copy: bool,
-    /// Options of a tmpfs, for mount(2); an image's ID.
+    /// For a tmpfs, the options for mount(2). For an image mount, the image's ID.
     pub data: String,
-    /// Options of a tmpfs that are flags of the mount and not the default: `exec`, `suid`, `dev`, `ro`.
+    /// The non-default mount flags of a tmpfs: `exec`, `suid`, `dev`, `ro`.
     pub flags: Vec<String>,
-    /// Made for this container without a name; `docker rm -v` takes it away.
+    /// Whether the volume was created without a name for this container. `docker rm -v` removes such volumes.
     pub anonymous: bool,
-    /// A bind source that is made when missing (`-v`, not `--mount`).
+    /// Whether a missing bind source is created, as with `-v` but not with `--mount`.
     pub create_source: bool,
-    /// A tmpfs from `--tmpfs`, which inspect does not list.
+    /// Whether inspect omits the mount, as it does for `--tmpfs`.
     pub hidden: bool,
-    /// Read-only with all that is mounted below it.
+    /// Whether the mount is recursively read-only.
     pub readonly_below: bool,
     /// The part of a volume that is mounted; empty for all.
     pub subpath: String,
@@ -126,7 +126,7 @@ impl Mounted {
         self.kind == "image"
     }
 
-    /// As the API lists it.
+    /// Converts the mount to the form that the API lists.
     pub fn shown(&self) -> MountPoint {
         let source = if self.is_tmpfs() { String::new() } else { self.source.display().to_string() };
         MountPoint {

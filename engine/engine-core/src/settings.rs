@@ -1,6 +1,6 @@
-//! A create request made complete: the image's settings merged in, defaults filled in, nonsense refused.
+//! Completes a create request: merges the image's settings, fills in defaults and rejects invalid values.
 //!
-//! The texts are Docker's, because clients and people know them.
+//! The error messages are Docker's, because clients and users know them.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use engine_types::RunConfig;
 use crate::log_driver;
 use crate::system::System;
 
-/// Less memory than this no container can start in.
+/// The minimum memory limit with which a container can start.
 const LEAST_MEMORY: i64 = 6 << 20;
 
 pub const LINKS_ON_HOST: &str = "conflicting options: host type networking can't be used with links. This would result in undefined behavior";
@@ -33,7 +33,7 @@ pub const MASKED_PATHS: [&str; 12] = [
 pub const READONLY_PATHS: [&str; 5] =
     ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
-/// Fills in from the image what the user did not say.
+/// Fills in the settings that the user left unset from the image.
 pub fn merge_image(user: &mut RunConfig, image: &RunConfig) {
     if user.user.is_empty() {
         user.user.clone_from(&image.user);
@@ -105,7 +105,7 @@ fn merge_health(user: &mut RunConfig, image: &RunConfig) {
     }
 }
 
-/// Gives every open setting the value inspect shows for it.
+/// Fills each unset host setting with the default that inspect shows.
 pub fn fill_host(host: &mut HostConfig, config: &Config, cgroup2: bool) {
     if host.network_mode.is_empty() {
         host.network_mode = "default".into();
@@ -158,7 +158,7 @@ fn systempaths_unconfined(host: &HostConfig) -> bool {
     host.security_opt.iter().flatten().any(|o| o == "systempaths=unconfined")
 }
 
-/// What Docker refuses at create and update.
+/// Validates host settings as Docker does on create and update.
 pub fn check_host(host: &HostConfig, system: &dyn System) -> Result<(), String> {
     check_memory(host)?;
     check_cpu(host, system)?;
@@ -333,12 +333,12 @@ pub fn check_log(driver: &str, options: &BTreeMap<String, String>) -> Result<(),
     Ok(())
 }
 
-/// What a `--security-opt` says of `no-new-privileges`.
+/// Returns the value that a `--security-opt` gives `no-new-privileges`, if any.
 pub(crate) fn no_new_privileges(option: &str) -> Option<bool> {
     security_switch(option, "no-new-privileges")
 }
 
-/// What a `--security-opt` says of a switch, in any spelling of Go's booleans.
+/// Returns the value that a `--security-opt` gives the switch `name`. Accepts all of Go's spellings of booleans.
 pub(crate) fn security_switch(option: &str, name: &str) -> Option<bool> {
     match option.split_once(['=', ':']).unwrap_or((option, "")) {
         (key, _) if key != name => None,

@@ -2,9 +2,9 @@
 
 use engine_types::{Error, Result};
 
-/// Cannot be caught.
+/// SIGKILL, which cannot be caught.
 pub const KILL: i32 = 9;
-/// What stops a container that names no other.
+/// SIGTERM, the default stop signal.
 pub const TERM: i32 = 15;
 
 /// Signals by their names without `SIG`.
@@ -42,7 +42,7 @@ const SIGNALS: [(&str, i32); 31] = [
     ("SYS", 31),
 ];
 
-/// A signal by number or name.
+/// Parses a signal number or name.
 pub fn parse(text: &str) -> Result<i32> {
     let wrong = || Error::bad(format!("Invalid signal: {text}"));
     if let Ok(number) = text.parse::<i32>() {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 /// Facts about the host, queried only where a decision depends on them.
 pub trait System {
-    /// How many processors the engine may use.
+    /// Returns the number of CPUs that the engine may use.
     fn cpus(&self) -> usize;
     /// How many NUMA nodes there are.
     fn memory_nodes(&self) -> usize;
@@ -12,7 +12,7 @@ pub trait System {
     fn is_cgroup2(&self) -> bool;
     /// Whether a cgroup controller is available.
     fn has_controller(&self, name: &str) -> bool;
-    /// Whether cgroups can have shares of a disk's time.
+    /// Whether cgroups support block I/O weights.
     fn has_blkio_weight(&self) -> bool;
     /// Whether there is a file or directory at a path of the host.
     fn exists(&self, path: &Path) -> bool;
@@ -20,7 +20,7 @@ pub trait System {
     fn hostname(&self) -> String;
 }
 
-/// Two processors, cgroup v2 without `pids`, and every path except those below `/missing`.
+/// A fake host with two CPUs and cgroup v2 without `pids`, where every path exists except below `/missing`.
 #[cfg(test)]
 pub(crate) struct FakeSystem;
 

@@ -5,7 +5,7 @@ use time::OffsetDateTime;
 /// Nanoseconds since 1970; 0 stands for never.
 pub type Nanos = i64;
 
-/// `2026-11-21T23:12:10.557568877Z`, without trailing zeros; never is the year 1.
+/// Formats a time as `2026-11-21T23:12:10.557568877Z`, without trailing zeros. 0 (never) is shown as the year 1.
 pub fn rfc3339(nanos: Nanos) -> String {
     if nanos == 0 {
         return "0001-01-01T00:00:00Z".into();
@@ -20,7 +20,7 @@ pub fn rfc3339(nanos: Nanos) -> String {
     text
 }
 
-/// The same with all nine digits, as in logs.
+/// Formats a time as RFC 3339 with all nine fractional digits, as in logs.
 pub fn rfc3339_padded(nanos: Nanos) -> String {
     format!("{}.{:09}Z", seconds_part(nanos), nanos.rem_euclid(1_000_000_000))
 }
@@ -56,7 +56,7 @@ pub fn parse_unix(text: &str) -> Option<Nanos> {
     Some(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
 }
 
-/// A span in words, as in `Up 3 minutes`.
+/// Formats a duration in words, as in `Up 3 minutes`.
 pub fn in_words(nanos: Nanos) -> String {
     let seconds = nanos / 1_000_000_000;
     let (minutes, hours) = (seconds / 60, (seconds as f64 / 3600.0).round() as i64);

@@ -65,7 +65,7 @@ impl Update {
         Ok((host, warnings))
     }
 
-    /// Two ways of saying how much time of a processor, of which one has been used before.
+    /// Finds a CPU limit in the update that conflicts with another kind of CPU limit that is already set.
     fn cpu_conflict(&self, host: &HostConfig) -> Option<(&'static str, &'static str)> {
         match () {
             () if host.nano_cpus > 0 && self.cpu_period > 0 => Some(("CPU Period", "NanoCPUs")),
@@ -76,7 +76,7 @@ impl Update {
         }
     }
 
-    /// What a client of before 1.40 says of processes was never read.
+    /// Drops the PIDs limit, which API versions before 1.40 ignore.
     pub fn without_pids_limit(self) -> Update {
         Update { pids_limit: None, ..self }
     }

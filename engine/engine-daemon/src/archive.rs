@@ -1,7 +1,7 @@
-//! `docker cp`, `docker export` and `docker diff`: a container's files from outside.
+//! `docker cp`, `docker export` and `docker diff`: access to a container's files from the host.
 //!
-//! Every path is opened inside the container's root by the kernel, so no symbolic link leads out, also
-//! while the container changes it under our hands.
+//! The kernel resolves every path inside the container's root, so symbolic links cannot escape, even if the container
+//! changes them concurrently.
 
 use std::ffi::OsStr;
 use std::io::Read;
@@ -31,28 +31,29 @@ const LONGEST_LIST: u64 = 1 << 20;
 #[derive(Default)]
 #[non_exhaustive]
 pub struct Extract {
-    /// Refuse to replace a directory by something else, and the reverse.
+    /// Whether to refuse to replace a directory with a non-directory, and the reverse.
     pub keep_folders: bool,
-    /// Everything belongs to the container's user, whatever the archive says.
+    /// Whether the container's user owns all extracted files, regardless of the owners in the archive.
     pub as_user: bool,
 }
 
-/// What is at a path.
+/// The metadata of a path in a container.
 #[non_exhaustive]
 pub struct PathStat {
     pub name: String,
     pub size: i64,
-    /// As in `stat`, with the file's type.
+    /// The mode as in `stat`, including the file type.
     pub mode: u32,
     pub mtime: Nanos,
-    /// Absolute, as seen in the container; empty unless it is a symbolic link.
+    /// The absolute target of a symbolic link, as seen in the container. Empty for other files.
     pub link_target: String,
 }
 
 impl Daemon {
-    /// The container's file system with its volumes, running or not, in which `path` is looked up. Blocking.
+    /// Opens the file system, including volumes, of a running or stopped container, in order to look up `path`.
+    /// Blocking.
     ///
-    /// What the runtime mounts is not part of it: `/proc` and `/sys` are empty, as in Docker.
+    /// The runtime's mounts are not included: `/proc` and `/sys` are empty, as in Docker.
     fn root_of(&self, container: &Container, path: &str) -> Result<SafeRoot> {
         let mounts_dir = container.dir.join("mounts");
         if let Some(program) = container.program() {
@@ -73,7 +74,7 @@ impl Daemon {
         )?)
     }
 
-    /// Volumes, directories of the host, and the files that describe its network, once it has run.
+    /// Returns the container's volumes and bind mounts and, once it has run, its network files.
     fn kept_mounts(&self, container: &Container) -> Vec<Mount> {
         let record = container.record().clone();
         let there = record.mounts.iter().filter(|m| !m.is_tmpfs() && m.source.exists());
@@ -91,13 +92,13 @@ impl Daemon {
         mounts
     }
 
-    /// What is at a path. `shown` is what the user called the container. Blocking.
+    /// Returns the metadata of a path. `shown` is the name by which the user referred to the container. Blocking.
     pub fn path_stat(&self, container: &Container, shown: &str, path: &str) -> Result<PathStat> {
         let root = self.root_of(container, path)?;
         stat_in(&root, path).map_err(|e| not_found(&e, path, shown))
     }
 
-    /// Packs what is at a path. Blocking.
+    /// Writes a tar of a path in the container. Blocking.
     pub fn pack_path(
         &self,
         container: &Container,
@@ -158,7 +159,7 @@ impl Daemon {
         Ok(())
     }
 
-    /// The whole file system, without volumes. Blocking.
+    /// Writes a tar of the container's whole file system, without volumes. Blocking.
     pub fn export(&self, container: &Container, out: &mut PipeWriter) -> Result<()> {
         let writable = self.writable(container)?;
         let tree = self.store.view(&writable)?;
@@ -171,12 +172,13 @@ impl Daemon {
         Ok(())
     }
 
-    /// A removal does not wait for a slow reader, whose archive must then not end as if it were complete.
+    /// Fails if the container's files are being removed. Removal does not wait for a slow reader, whose truncated
+    /// archive must not look complete.
     fn check_files_exist(&self, container: &Container) -> Result<()> {
         self.writable(container).map(drop)
     }
 
-    /// How its files differ from its image's. Blocking.
+    /// Lists how the container's files differ from its image. Blocking.
     pub fn changes(&self, container: &Container) -> Result<Vec<Change>> {
         Ok(self.store.changes(&*self.writable(container)?)?)
     }
@@ -198,8 +200,8 @@ impl Daemon {
     }
 }
 
-/// Whether what the runtime has mounted is at a path of a running container, or below it. It mounts at `/proc`, `/sys`
-/// and `/dev` only, but a link may lead there from anywhere.
+/// Whether a path of a running container is in, or contains, one of the runtime's mounts. Those are only at `/proc`,
+/// `/sys` and `/dev`, but a link may lead there from anywhere.
 fn meets_runtime(live: &SafeRoot, path: &str) -> bool {
     const PROC: i64 = 0x9fa0;
     const SYSFS: i64 = 0x6265_6572;
@@ -219,7 +221,7 @@ fn meets_runtime(live: &SafeRoot, path: &str) -> bool {
     is_top || matches!(kind, PROC | SYSFS) || found("/dev").is_some_and(|dev| dev.1 == device)
 }
 
-/// Whether a client may write into a directory, wherever a link has led to it.
+/// Checks that a client may write to a directory, even if it was reached through a link.
 fn check_writable(root: &SafeRoot, directory: BorrowedFd<'_>, readonly_rootfs: bool) -> Result<()> {
     let top = open_dir(root, Path::new("/"))?;
     let device =
@@ -237,7 +239,7 @@ fn check_writable(root: &SafeRoot, directory: BorrowedFd<'_>, readonly_rootfs: b
     }
 }
 
-/// The user that a container's programs are, by its own files.
+/// Resolves the container's user to a UID and GID, using the container's own account files.
 fn owner_in(root: &SafeRoot, user: &str) -> Result<(u32, u32)> {
     let text = |path: &str| {
         let file = root.open_file(Path::new(path), libc::O_RDONLY | libc::O_NONBLOCK, 0).ok();
@@ -250,11 +252,11 @@ fn owner_in(root: &SafeRoot, user: &str) -> Result<(u32, u32)> {
     found.map_err(Error::internal)
 }
 
-/// A path in a container as a client writes it. A slash or a dot at its end says: what a link leads to.
+/// A container path from a client. A trailing slash or dot means that a final symbolic link is followed.
 struct RequestedPath {
     absolute: String,
     through: bool,
-    /// What the archive calls it.
+    /// The name of the path in the archive.
     name: String,
 }
 
@@ -294,7 +296,7 @@ fn open_dir(root: &SafeRoot, path: &Path) -> std::io::Result<OwnedFd> {
     root.open_file(path, libc::O_RDONLY | libc::O_DIRECTORY, 0)
 }
 
-/// Where a link at the end of a path leads, seen from inside: directory and name.
+/// Follows a final symbolic link inside the container, and returns the target's directory and name.
 fn resolve_parent_and_name(root: &SafeRoot, path: &str) -> std::io::Result<(PathBuf, PathBuf)> {
     let mut path = path.to_owned();
     for _ in 0..40 {

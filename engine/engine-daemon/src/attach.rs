@@ -1,4 +1,4 @@
-//! Clients that want a container's streams: those of the running program, or of the next one.
+//! Attaches clients to the streams of a container's current or next run.
 
 use std::sync::Mutex;
 
@@ -9,20 +9,20 @@ use tokio::sync::oneshot;
 use super::BoxFuture;
 use super::container::Container;
 
-/// Clients waiting for the program to be there. They are served before it runs its first instruction.
+/// The clients that wait for the container to start. They are attached before the program's first instruction.
 #[derive(Default)]
 pub(crate) struct Attachers {
     waiting: Mutex<Vec<(Streams, oneshot::Sender<SessionStream>)>>,
 }
 
-/// The streams, now or when the program is there.
+/// The result of an attach: the streams, either immediately or once the program exists.
 pub enum Attached {
     Now(SessionStream),
     Later(oneshot::Receiver<SessionStream>),
 }
 
 impl Container {
-    /// Connects to the streams of the running program, or waits for those of the next.
+    /// Connects to the streams of the running program, or waits for the next run.
     pub fn attach(&self, streams: Streams) -> BoxFuture<'_, Result<Attached>> {
         Box::pin(async move {
             let program = {

@@ -1,4 +1,4 @@
-//! What the builders need of the engine: containers for their steps, and images pulled.
+//! The engine's services for the builders: running steps in containers and pulling images.
 
 use std::io::Write;
 use std::path::Path;
@@ -29,9 +29,9 @@ pub(super) fn open_cache(store: &Store, data_root: &Path, config: &BuilderConfig
 /// The engine as one build sees it.
 struct BuildHost {
     daemon: Arc<Daemon>,
-    /// By registry, from the client.
+    /// The client's credentials, by registry.
     auths: AuthConfigs,
-    /// Keeps what the build has pulled.
+    /// The lease that protects the images that the build has pulled.
     lease: Lease,
 }
 
@@ -189,13 +189,13 @@ struct Step {
     config: RunConfig,
     limits: Arc<BuildOptions>,
     mounts: Vec<Mount>,
-    /// Never written to a file.
+    /// Variables that contain secrets. They are never written to a file.
     secret_env: Vec<String>,
-    /// Only the classic builder's steps are containers to clients.
+    /// Whether the step belongs to the classic builder. Only such steps appear to clients as containers.
     is_classic: bool,
 }
 
-/// Ends a step whose build was given up, and gives back what it had.
+/// A guard that kills the step of an abandoned build and releases its resources.
 struct Cleanup {
     daemon: Arc<Daemon>,
     container: Arc<Container>,
@@ -414,7 +414,8 @@ impl Output {
     }
 }
 
-/// As in BuildKit, no write to these files is lost: `hostname` is the image's, and the others are read-only.
+/// Restricts a step's network files as BuildKit does, so that no write is silently lost: `hostname` comes from the
+/// image, and the others are read-only.
 fn restrict_network_files(mounts: &mut Vec<Mount>) {
     mounts.retain(|mount| mount.target != "/etc/hostname");
     for mount in mounts {
@@ -422,7 +423,7 @@ fn restrict_network_files(mounts: &mut Vec<Mount>) {
     }
 }
 
-/// Makes the host name resolve also in a step without an address of its own.
+/// Adds the host name to the hosts file, so that it resolves even in a step without its own address.
 fn add_own_name(hosts: &Path, name: &str) -> std::io::Result<()> {
     // A step in another container's network has that one's file.
     let Ok(text) = std::fs::read_to_string(hosts) else { return Ok(()) };

@@ -1,7 +1,8 @@
-//! Which image names a build has created, by pulling its base.
+//! Tracks which image names exist only because a build pulled its base image.
 //!
-//! BuildKit creates none, and `--pull` leaves the user's. Ours must follow `--pull`, or the next build would return to
-//! the old base. Each has a file with the image's id, so a name that the user has moved since is the user's.
+//! BuildKit creates no such names, and its `--pull` leaves the user's names alone. The names that this engine creates
+//! must follow `--pull`, or the next build would use the old base again. A file records the image ID for each name, so
+//! a name that the user has since retagged counts as the user's.
 
 use std::path::PathBuf;
 use std::{fs, io};
@@ -13,13 +14,13 @@ use super::Daemon;
 const DIRECTORY: &str = "build-bases";
 
 impl Daemon {
-    /// Whether the name exists, and not because a build pulled it.
+    /// Whether the name exists and was not created by a build's pull.
     pub(super) fn is_users_name(&self, reference: &Reference) -> bool {
         let recorded = fs::read_to_string(self.base_record(reference)).unwrap_or_default();
         self.store.resolve(reference).is_some_and(|id| id.to_string() != recorded)
     }
 
-    /// After a build's pull that was allowed to set the name.
+    /// Records that a build's pull has set this name.
     pub(super) fn record_base(&self, reference: &Reference, id: ImageId) -> io::Result<()> {
         if self.store.resolve(reference) != Some(id) {
             return Ok(());

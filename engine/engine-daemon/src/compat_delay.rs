@@ -1,9 +1,8 @@
-//! Where being faster than Docker would break what was written for Docker.
+//! Deliberate delays for clients that depend on Docker being slower.
 //!
-//! Between the start of a program and the moment a client learns of it, Docker takes tens of milliseconds; before
-//! it removes a container of `--rm`, it takes more. Scripts and test suites have come to count on both: they read
-//! the log right after the start, or request a container that has just removed itself. No client is delayed that
-//! waits for the end, or who wants what such a container still has.
+//! Docker takes tens of milliseconds to report a start, and longer to remove a `--rm` container. Scripts and test
+//! suites rely on both: they read the log right after the start, or query a `--rm` container that has just exited. The
+//! delays do not affect a client that waits for the container to end, or that needs one of its resources.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,22 +15,22 @@ use tokio::sync::Notify;
 use super::container::Container;
 use super::{BoxFuture, Daemon};
 
-/// How old a program is before its output is expected to be there.
+/// How long a program must have run before its first output is expected.
 const OUTPUT: Duration = Duration::from_millis(40);
-/// How old a container of `--rm` gets, unless a client waits for its removal.
+/// The minimum lifetime of a `--rm` container, unless a client waits for its removal.
 const SHORTEST_LIFE: Duration = Duration::from_millis(300);
 
-/// How long a client waits for the removal of what is in its way.
+/// How long a request waits for the removal of a conflicting container.
 const REMOVAL: Duration = Duration::from_secs(10);
 
-/// Counts those who wait for a removal.
+/// Counts the clients that wait for a container's removal.
 #[derive(Debug, Default)]
 pub(crate) struct RemovalWaiters {
     count: AtomicUsize,
     joined: Notify,
 }
 
-/// A client that waits for a removal, until this is dropped.
+/// A guard that counts one client as waiting for a removal.
 pub struct RemovalWaiter<'a> {
     waiters: &'a RemovalWaiters,
 }
@@ -51,14 +50,14 @@ impl Drop for RemovalWaiter<'_> {
 }
 
 impl Container {
-    /// What is left until the program has run for `age`.
+    /// Returns the remaining time until the program has run for `age`.
     fn younger_than(&self, age: Duration) -> Option<Duration> {
         let lived = clock::now() - self.record().state.started_at;
         let lived = Duration::from_nanos(u64::try_from(lived).unwrap_or(u64::MAX));
         age.checked_sub(lived).filter(|left| !left.is_zero())
     }
 
-    /// Gives a program that was started just now the time to write, or to end.
+    /// Gives a program that has just started time to write output or to exit.
     pub fn first_output(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let alive = self.record().state.is_alive();
@@ -70,12 +69,12 @@ impl Container {
         })
     }
 
-    /// While the result is kept, an automatic removal is not held back.
+    /// Returns a guard that stops the automatic removal from being delayed.
     pub fn expect_removal(&self) -> RemovalWaiter<'_> {
         self.removal_waiters.join()
     }
 
-    /// Holds an automatic removal back for those who have yet to request the output.
+    /// Delays an automatic removal for clients that have not requested the output yet.
     pub(crate) async fn before_removal(&self) {
         let mut joined = std::pin::pin!(self.removal_waiters.joined.notified());
         // From here on no one who joins is missed.
@@ -91,7 +90,7 @@ impl Container {
 }
 
 impl Daemon {
-    /// A container of `--rm` that has ended does not keep its name from others.
+    /// Waits for the removal of an exited `--rm` container with this name, so that the name can be reused.
     pub(crate) async fn finish_removal(&self, name: &str) {
         let name = name.strip_prefix('/').unwrap_or(name);
         if let Ok(container) = self.containers.find(name)
@@ -101,7 +100,8 @@ impl Daemon {
         }
     }
 
-    /// Nor does it keep a volume or an image.
+    /// Waits for the removal of the exited `--rm` containers that `uses` selects, so that they block no volume or
+    /// image.
     pub(crate) async fn finish_removals(&self, uses: impl Fn(&Record) -> bool) {
         let all = self.containers.all();
         for container in all.into_iter().filter(|c| uses(&c.record())) {

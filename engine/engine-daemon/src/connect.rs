@@ -1,7 +1,7 @@
-//! Connecting containers to networks and taking them off, also while they run.
+//! Connects containers to networks and disconnects them, including while they run.
 //!
-//! A connect that fails is undone. A disconnect cannot be: once the interface is gone it is completed as far as
-//! possible, and the first error is reported.
+//! A failed connect is rolled back. A disconnect cannot be rolled back once the interface is gone, so it is completed
+//! as far as possible, and the first error is reported.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use super::{BoxFuture, Daemon, blocking};
 const HOST_NETWORK: &str = "container cannot be disconnected from host network or connected to host network";
 
 impl Container {
-    /// Ends a change of its networks.
+    /// Saves the record to complete a change of the container's networks.
     pub(crate) fn save_networks(&self) -> Result<()> {
         self.save(Survive::PowerCut)?;
         Journal::end(self);
@@ -27,12 +27,12 @@ impl Container {
 }
 
 impl Daemon {
-    /// The name of a network that may be called by its id.
+    /// Resolves a network's ID or name to its name.
     pub(crate) fn network_name(&self, called: &str) -> String {
         self.networks.find(called).map_or_else(|_| called.to_owned(), |network| network.name)
     }
 
-    /// Checks what a container requests of a network.
+    /// Validates a container's endpoint settings for a network.
     pub(crate) fn check_endpoint(&self, name: &str, settings: &EndpointSettings) -> Result<()> {
         if let Some(ipam) = &settings.ipam_config {
             endpoint::check_addresses(ipam)?;
@@ -63,7 +63,7 @@ impl Daemon {
         Ok(())
     }
 
-    /// Adds a container to a network, at once if it runs.
+    /// Connects a container to a network. For a running container, this takes effect immediately.
     pub fn connect<'a>(
         self: &'a Arc<Self>,
         name: &'a str,
@@ -86,7 +86,7 @@ impl Daemon {
         })
     }
 
-    /// Blocking.
+    /// Connects a container to a network. Blocking.
     fn connect_to(
         &self,
         network: &NetRecord,
@@ -153,7 +153,7 @@ impl Daemon {
         Ok(())
     }
 
-    /// Takes a container off a network, at once if it runs.
+    /// Disconnects a container from a network. For a running container, this takes effect immediately.
     pub fn disconnect<'a>(
         self: &'a Arc<Self>,
         name: &'a str,
@@ -194,7 +194,8 @@ impl Daemon {
         })
     }
 
-    /// The container stays in the network only if its interface does. Blocking.
+    /// Removes a container from a network. After a failure, the container stays a member only if its interface remains.
+    /// Blocking.
     fn leave(&self, container: &Container, network: &NetRecord, alive: bool) -> Result<()> {
         let left = if alive { self.leave_running(container, &network.name) } else { Ok(()) };
         let mut record = container.record();
@@ -206,15 +207,15 @@ impl Daemon {
         left.and(written).and(container.save_networks())
     }
 
-    /// Updates the files of a running container from its present record. The starts of linked containers do so too,
-    /// without its lifecycle lock.
+    /// Updates the network files of a running container from its current record. Also called, without this container's
+    /// lifecycle lock, when a linked container starts.
     pub(crate) fn refresh_files(&self, container: &Container) -> Result<()> {
         let _turn = container.network.lock().expect("no code panics holding it");
         let record = container.record().clone();
         self.update_files(container, &record)
     }
 
-    /// Nothing of it stays in networks once a container is gone.
+    /// Removes everything that a deleted container left in its networks.
     pub(crate) fn forget_endpoints(&self, container: &Container) {
         let endpoints = std::mem::take(&mut container.record().endpoints);
         for endpoint in endpoints {

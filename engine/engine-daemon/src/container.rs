@@ -1,4 +1,4 @@
-//! One container: what is on disk about it, and what is known while the engine runs.
+//! One container's stored record and in-memory state.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -25,23 +25,23 @@ pub struct Container {
     file: RecordFile,
     /// Wakes the tasks that wait for a state.
     changed: watch::Sender<()>,
-    /// Held by what changes the container's life: start, stop's end, remove, rename, update, connect, commit.
+    /// The lock for life cycle changes: start, the end of a stop, remove, rename, update, connect and commit.
     pub(crate) lifecycle: tokio::sync::Mutex<()>,
-    /// The connection to the shim, from the start to the clean-up. Only the record says whether it runs.
+    /// The connection to the shim, from start to clean-up. Only the record says whether the container runs.
     program: Mutex<Option<engine_runtime::Container>>,
     pub(crate) execs: Mutex<BTreeMap<String, Arc<ExecSession>>>,
-    /// What must go when the program ends: published ports, names, addresses.
+    /// The network resources to release when the program exits: published ports, names and addresses.
     pub(crate) network: Mutex<Option<super::sandbox::Sandbox>>,
-    /// Whether another container may ever have joined its network namespace.
+    /// Whether another container may ever have joined this container's network namespace.
     pub(crate) may_have_sidecars: AtomicBool,
-    /// Whether it was last started with ports that no workstation has checked.
+    /// Whether the container was last started with ports that no workstation has checked.
     pub(crate) has_unchecked_ports: AtomicBool,
     pub(crate) removal_waiters: super::compat_delay::RemovalWaiters,
-    /// Clients that wait for the next program.
+    /// The clients that wait to attach to the next run.
     pub(crate) attachers: super::attach::Attachers,
-    /// How often the running program was short of memory, as far as clients were notified.
+    /// The number of out-of-memory events of the current run that have been reported to clients.
     pub(crate) shortages: AtomicU64,
-    /// Ends the health check of the running program.
+    /// The handle that aborts the health check of the running program.
     pub(crate) health_task: Mutex<Option<tokio::task::AbortHandle>>,
 }
 
@@ -70,22 +70,22 @@ impl Container {
         &self.id
     }
 
-    /// The directory of its record, its log and the files of its network.
+    /// Returns the directory with the container's record, log and network files.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// What is on record. It is locked meanwhile: hold it only for a moment, never across an await.
+    /// Locks the record for reading. Hold the result only briefly, and never across an await.
     pub fn view(&self) -> impl Deref<Target = Record> + '_ {
         self.record()
     }
 
-    /// The same, to change it.
+    /// Locks the record for writing. Hold the guard only briefly, and never across an await.
     pub(crate) fn record(&self) -> MutexGuard<'_, Record> {
         self.record.lock().expect("no code panics holding it")
     }
 
-    /// Takes the lifecycle lock for a request, which fails if a removal has had its turn first.
+    /// Takes the lifecycle lock for a request. Fails if the container was removed first.
     pub(crate) async fn lock_existing(&self) -> Result<tokio::sync::MutexGuard<'_, ()>> {
         let lock = self.lifecycle.lock().await;
         if self.record().state.is_removed() {
@@ -107,18 +107,18 @@ impl Container {
         self.program.lock().expect("no code panics holding it").clone()
     }
 
-    /// The same for requests that fail without one.
+    /// Returns the program, or an error if the container is not alive.
     pub(crate) fn running_program(&self) -> Result<engine_runtime::Container> {
         self.program().ok_or_else(|| self.record().not_running())
     }
 
-    /// The PID of its first process and what its cgroup uses; `None` when it does not run.
+    /// Returns the PID of the first process and the cgroup's statistics, or `None` if the container is not running.
     pub fn usage(&self) -> Result<Option<(i32, Stats)>> {
         let Some(program) = self.program() else { return Ok(None) };
         Ok(Some((program.pid(), program.stats()?)))
     }
 
-    /// Its processes, by the host's PIDs.
+    /// Returns the host PIDs of the container's processes.
     pub fn pids(&self) -> Result<Vec<i32>> {
         self.record().check_alive()?;
         Ok(self.running_program()?.pids()?)
@@ -145,7 +145,7 @@ impl Container {
         }
     }
 
-    /// Whether a state was reached in time.
+    /// Waits up to `limit` for a state, and returns whether it was reached.
     pub async fn wait_at_most(&self, limit: Duration, reached: impl Fn(&State) -> bool) -> bool {
         tokio::time::timeout(limit, self.wait_until(reached)).await.is_ok()
     }
@@ -159,12 +159,12 @@ impl Container {
         self.file.write(&self.record, survive)
     }
 
-    /// Writes the record for the first time. It outlives a power cut, and so do the files it relies on.
+    /// Writes the record for the first time, and syncs it together with the files in `relies_on`.
     pub(crate) fn save_new(&self, relies_on: &[PathBuf], parent: &Path) -> std::io::Result<()> {
         self.file.create(&self.record, relies_on, parent)
     }
 
-    /// Writes the record; what fails is logged, because the state in memory is right all the same.
+    /// Writes the record. A failure is only logged, because the state in memory is still correct.
     pub(crate) fn save_state(&self) {
         let removed = self.record().state.is_removed();
         if !removed && let Err(error) = self.save(Survive::Crash) {
@@ -172,7 +172,7 @@ impl Container {
         }
     }
 
-    /// Where the log is, for the json-file driver.
+    /// Returns the path of the json-file log.
     pub fn log_path(&self) -> PathBuf {
         self.dir.join(format!("{}-json.log", self.id))
     }

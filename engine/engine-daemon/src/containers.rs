@@ -1,4 +1,4 @@
-//! The containers there are, found by id, by the start of an id, or by name.
+//! The table of containers, with lookup by ID, ID prefix or name.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
@@ -10,12 +10,12 @@ use super::Daemon;
 use super::container::Container;
 
 impl Daemon {
-    /// By its full ID, else by its name, else by the unambiguous start of an ID.
+    /// Finds a container by its full ID, then by its name, then by a unique ID prefix.
     pub fn container(&self, name: &str) -> Result<Arc<Container>> {
         self.containers.find(name)
     }
 
-    /// All of them, running or not, in the order of their IDs.
+    /// Returns all containers, running or not, ordered by ID.
     pub fn containers(&self) -> Vec<Arc<Container>> {
         self.containers.all()
     }
@@ -30,9 +30,10 @@ pub(crate) struct Containers {
 #[derive(Default)]
 struct Inner {
     by_id: BTreeMap<String, Arc<Container>>,
-    /// Name → id; reserved from before the container is there until it is gone.
+    /// The container ID for each name. A name is reserved from before its container's creation until its removal.
     names: HashMap<String, String>,
-    /// Id → the containers that were created with a link to it, so that a start need not search for them.
+    /// The IDs of the containers that were created with a link to each container, so that a start need not search for
+    /// them.
     linking: HashMap<String, BTreeSet<String>>,
 }
 
@@ -41,7 +42,7 @@ impl Containers {
         self.inner.lock().expect("no code panics holding it")
     }
 
-    /// Docker's rules: a full id, then a name, then the unambiguous start of an id.
+    /// Finds a container by Docker's rules: full ID first, then name, then unique ID prefix.
     pub(crate) fn find(&self, text: &str) -> Result<Arc<Container>> {
         if text.is_empty() {
             return Err(Error::bad("invalid name or ID supplied: \"\""));
@@ -66,7 +67,7 @@ impl Containers {
         self.inner().by_id.values().cloned().collect()
     }
 
-    /// Takes a name for a container that is about to be.
+    /// Reserves a name for a container that is being created.
     pub(crate) fn reserve(&self, name: &str, id: &str) -> Result<()> {
         let mut inner = self.inner();
         match inner.names.get(name) {
@@ -94,7 +95,7 @@ impl Containers {
         inner.by_id.insert(container.id.clone(), container);
     }
 
-    /// The containers that were created with a link to this one.
+    /// Returns the containers that were created with a link to the container `id`.
     pub(crate) fn linking_to(&self, id: &str) -> Vec<Arc<Container>> {
         let inner = self.inner();
         inner.linking.get(id).into_iter().flatten().filter_map(|id| inner.by_id.get(id).cloned()).collect()

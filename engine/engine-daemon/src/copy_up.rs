@@ -1,4 +1,4 @@
-//! What a mount takes from the image: the files for a new volume, the mode for a tmpfs.
+//! Initialises mounts from the image: the files of a new volume, and the mode of a tmpfs.
 
 use std::io::{BufReader, BufWriter, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -14,7 +14,7 @@ use rustix::fs::{AtFlags, Mode, OFlags};
 use super::{Daemon, staging};
 
 impl Daemon {
-    /// Copies into the directory of a volume if it is empty. True when something was copied.
+    /// Copies the image's files into a volume's directory if that is empty. Returns whether anything was copied.
     pub(crate) fn copy_up(&self, id: &str, mount: &Mounted, directory: &Path) -> Result<bool> {
         let wrong = |error: std::io::Error| {
             // As from an NFS server that maps root to nobody.
@@ -72,8 +72,8 @@ impl Daemon {
         Ok(dirfd::open_directory_in(root.as_fd(), Path::new(path.trim_start_matches('/'))).is_ok())
     }
 
-    /// Gives a tmpfs without a mode that of the directory it covers, so that `--tmpfs /run` is not open to all.
-    /// Decided at creation: later the mount point exists even if the image lacks it.
+    /// Gives a tmpfs without a mode the mode of the directory that it covers, so that `--tmpfs /run` is not
+    /// world-writable. This happens at creation, because later the mount point exists even if the image lacks it.
     pub(super) fn inherit_mode(&self, id: &str, mount: &mut Mounted) -> Result<()> {
         let has_mode = mount.data.split(',').any(|option| option.starts_with("mode="));
         let is_of_image =
@@ -95,7 +95,7 @@ impl Daemon {
     }
 }
 
-/// A directory in a volume, whatever links there lead to it.
+/// Opens a subdirectory of a volume, resolving symbolic links within the volume.
 fn part_of(volume: OwnedFd, subpath: &str) -> Option<OwnedFd> {
     if subpath.is_empty() {
         return Some(volume);

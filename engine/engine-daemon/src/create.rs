@@ -1,4 +1,4 @@
-//! Creating a container: checked, complete, and on disk before it is answered.
+//! Creates containers. A request is validated, completed and stored on disk before it is answered.
 //!
 //! A create waits up to five seconds until a fresh image and filled volumes are synced, so that what was
 //! acknowledged survives a power cut.
@@ -25,8 +25,7 @@ use super::container::Container;
 use super::images::image_to_run;
 use super::{BoxFuture, Daemon};
 
-/// How long a creation waits for what the container needs to reach the disk: an image that was made a moment ago, and
-/// volumes that were filled from it.
+/// How long a creation waits for a newly created image, and for volumes filled from it, to reach the disk.
 const DATA_SYNC: Duration = Duration::from_secs(5);
 
 /// Directories on the file systems of the volumes that were filled.
@@ -252,7 +251,8 @@ impl Daemon {
         Ok(was_filled.then_some(to_sync))
     }
 
-    /// Files can be copied there before the first start. An image has its own already.
+    /// Creates the requested working directory, so that files can be copied there before the first start. An image's
+    /// own working directory already exists.
     fn create_working_dir(&self, id: &str, path: &str) -> Result<()> {
         let Some(writable) = self.store.writable(id) else { return Ok(()) };
         let mounts_dir = self.container_dir(id).join("mounts");
@@ -268,7 +268,7 @@ impl Daemon {
         }
     }
 
-    /// What the container will be connected to when it starts.
+    /// Returns the networks that the container will join when it starts.
     fn planned_networks(&self, request: &CreateRequest) -> Result<BTreeMap<String, EndpointSettings>> {
         let networks = request.networks(|called| self.network_name(called))?;
         // A network may be created between now and the start, which checks again.

@@ -10,7 +10,8 @@ use super::Daemon;
 use super::networks::{NetRecord, Role};
 
 impl Daemon {
-    /// Call it whenever the name or the endpoints of a running container have changed. Blocking.
+    /// Sends a container's names to the resolver. Call it whenever a running container's name or endpoints change.
+    /// Blocking.
     pub(crate) fn publish_names(&self, record: &Record) -> Result<()> {
         let set = self.networks.names.set(&record.id, self.names_entry(record));
         set.map_err(|error| Error::internal(format!("could not set up the container's resolver: {error}")))
@@ -22,7 +23,7 @@ impl Daemon {
         }
     }
 
-    /// `None` unless the container is in a user-defined network.
+    /// Builds a container's resolver entry. Returns `None` unless the container is in a user-defined network.
     fn names_entry(&self, record: &Record) -> Option<Entry> {
         let joined: Vec<_> = record
             .endpoints

@@ -17,7 +17,8 @@ use engine_types::error::chain;
 use super::container::Container;
 use super::{BoxFuture, Daemon};
 
-/// The least time between two checks of a container with a memory limit for OOM kills. Others report them when they end.
+/// The minimum interval between checks for OOM kills in a container with a memory limit. Other containers report OOM
+/// kills when they exit.
 const OOM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs work on a task of its own: a client that hangs up must not leave it half done.
@@ -38,7 +39,7 @@ impl Daemon {
         self.try_apply(container, |record| Ok(event(record))).unwrap_or_default()
     }
 
-    /// The same for a request that may be rejected.
+    /// Applies an event that may be rejected, and wakes the waiters. Returns the effects for [`Daemon::perform`].
     pub(super) fn try_apply(
         &self,
         container: &Container,
@@ -59,7 +60,7 @@ impl Daemon {
         Ok(effects)
     }
 
-    /// For `CleanUp` and `Save` the caller holds the lifecycle lock.
+    /// Performs effects in order. For `CleanUp` and `Save`, the caller must hold the lifecycle lock.
     pub(super) async fn perform(
         self: &Arc<Self>,
         container: &Arc<Container>,
@@ -85,14 +86,14 @@ impl Daemon {
         Ok(())
     }
 
-    /// The same where no client waits for the outcome.
+    /// Performs effects and logs any failure, for cases where no client waits for the outcome.
     pub(super) async fn perform_or_log(self: &Arc<Self>, container: &Arc<Container>, effects: Vec<Effect>) {
         if let Err(error) = self.perform(container, effects).await {
             tracing::error!(container = %container.id, %error, "could not start or signal the container");
         }
     }
 
-    /// The same for requests that arrive without the lifecycle lock.
+    /// Performs effects for a caller that does not hold the lifecycle lock.
     pub(super) async fn perform_unlocked(
         self: &Arc<Self>,
         container: &Arc<Container>,
@@ -103,7 +104,7 @@ impl Daemon {
         self.perform(container, effects).await
     }
 
-    /// Waits for the program's end on a task that ends with it.
+    /// Spawns a task that waits for the program to exit.
     fn watch(self: &Arc<Self>, container: Arc<Container>, program: engine_runtime::Container) {
         self.start_health(&container);
         let is_limited = container.record().host.memory > 0;
@@ -133,7 +134,7 @@ impl Daemon {
         }
     }
 
-    /// Reports shortages of memory that were not reported yet.
+    /// Emits the out-of-memory events that have not been reported yet.
     fn emit_oom(&self, container: &Container, all: u64) {
         if container.shortages.fetch_max(all, Ordering::Relaxed) < all {
             self.emit_container(container, "oom");
@@ -187,7 +188,7 @@ pub(super) fn exit_of(exit: &engine_runtime::Exit) -> Exit {
     Exit { code: exit.code, oom_killed: exit.oom_killed, at: exit.finished_at }
 }
 
-/// A program that is ending by itself needs no signal.
+/// Ignores the error in `outcome` if the program is exiting anyway, since it then needs no signal.
 async fn unless_ended(outcome: Result<(), RuntimeError>, program: &engine_runtime::Container) -> Result<()> {
     const EXIT_REPORT: Duration = Duration::from_secs(1);
     let Err(error) = outcome else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! What happens in the engine, reported as it happens and kept for a while for those who subscribe later.
+//! The engine's events, which are broadcast live and kept for a while for later subscribers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
@@ -13,16 +13,16 @@ use tokio::sync::broadcast;
 use super::Daemon;
 use super::container::Container;
 
-/// Past events that can be requested, as in dockerd.
+/// The number of past events that clients can request, as in dockerd.
 const KEPT: usize = 256;
-/// Events a slow listener may lag behind before it loses some.
+/// The number of events by which a subscriber may lag before it loses some.
 const LAG: usize = 1024;
 
 /// One event.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Event {
-    /// `local` or `swarm`.
+    /// The event's scope: `local` or `swarm`.
     pub scope: &'static str,
     pub kind: &'static str,
     pub action: String,
@@ -31,7 +31,7 @@ pub struct Event {
     pub at: Nanos,
 }
 
-/// Where events are emitted and received.
+/// The engine's event channel and recent events.
 pub(crate) struct Events {
     past: Mutex<VecDeque<Event>>,
     live: broadcast::Sender<Event>,
@@ -84,7 +84,7 @@ impl Events {
         (old, self.live.subscribe())
     }
 
-    /// How many since the engine runs.
+    /// Returns the number of events since the engine started.
     pub(crate) fn reported(&self) -> u64 {
         self.reported.load(Ordering::Relaxed)
     }
@@ -94,18 +94,19 @@ impl Events {
     }
 }
 
-/// Attributes from pairs.
+/// Builds event attributes from key-value pairs.
 pub(crate) fn attributes<const N: usize>(pairs: [(&str, &str); N]) -> BTreeMap<String, String> {
     pairs.into_iter().map(|(k, v)| (k.to_owned(), v.to_owned())).collect()
 }
 
 impl Daemon {
-    /// The kept events from `since` on, and what comes after them: none lost, none twice.
+    /// Returns the stored events from `since` on, and a receiver for later events. No event is lost or duplicated
+    /// between the two.
     pub fn subscribe(&self, since: Option<Nanos>) -> (Vec<Event>, broadcast::Receiver<Event>) {
         self.events.listen(since)
     }
 
-    /// An event about an image, with its labels.
+    /// Emits an image event that includes the image's labels.
     pub(crate) fn emit_image(&self, action: &str, id: &ImageId, name: &str) {
         if matches!(action, "pull" | "tag" | "load" | "import") {
             self.pod_images.set_collectable(id, false);
@@ -117,12 +118,12 @@ impl Daemon {
         self.events.emit("image", action, id.to_string(), attributes);
     }
 
-    /// Also for what only a front end knows of, such as a client that attaches.
+    /// Emits a container event. Front ends also call this for actions that only they see, such as an attach.
     pub fn emit_container(&self, container: &Container, action: &str) {
         self.events.emit("container", action, &container.id, container.record().event_attributes());
     }
 
-    /// The same, with attributes of its own.
+    /// Emits a container event with additional attributes.
     pub fn emit_container_with(&self, container: &Container, action: &str, more: &[(&str, &str)]) {
         let mut attributes = container.record().event_attributes();
         attributes.extend(more.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())));
@@ -143,7 +144,7 @@ impl Daemon {
         }
     }
 
-    /// Unused objects of a kind were removed, which freed this many bytes.
+    /// Emits the event for a prune of `kind` that freed `bytes`.
     pub fn emit_pruned(&self, kind: &'static str, bytes: u64) {
         self.events.emit(kind, "prune", "", attributes([("reclaimed", &bytes.to_string())]));
     }

@@ -1,4 +1,4 @@
-//! Further processes in running containers.
+//! Exec sessions: additional processes in running containers.
 
 use std::sync::{Arc, Mutex};
 
@@ -21,12 +21,12 @@ pub struct ExecSession {
     container: String,
     config: ExecConfig,
     user: String,
-    /// Said at the start, after the session was made.
+    /// The terminal size from the request that starts the session.
     console_size: Mutex<Option<[u16; 2]>>,
     state: Mutex<ExecState>,
 }
 
-/// How far an exec session is.
+/// The progress of an exec session.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct ExecState {
@@ -53,7 +53,7 @@ impl ExecSession {
         &self.config
     }
 
-    /// Who runs it: the session's own user, else the container's.
+    /// Returns the session's user, which defaults to the container's user.
     pub fn user(&self) -> &str {
         &self.user
     }
@@ -79,14 +79,14 @@ impl ExecSession {
         Ok(())
     }
 
-    /// Rows and columns of the terminal.
+    /// Sets the rows and columns of the terminal.
     pub fn set_console_size(&self, size: [u16; 2]) {
         *self.console_size.lock().expect("no code panics holding it") = Some(size);
     }
 }
 
 impl Daemon {
-    /// `shown` is what the user called the container.
+    /// Creates an exec session. `shown` is the name by which the user referred to the container.
     pub fn create_exec(
         &self,
         container: &Container,
@@ -129,7 +129,7 @@ impl Daemon {
         found.ok_or_else(|| Error::missing(format!("No such exec instance: {id}")))
     }
 
-    /// Checks what can be said before the connection is taken over.
+    /// Checks that a session can start, before the client's connection is hijacked.
     pub fn check_exec_start(&self, session: &ExecSession) -> Result<Arc<Container>> {
         let container = self.containers.find(&session.container)?;
         check_can_exec(&container.record(), &session.container)?;
@@ -158,7 +158,7 @@ impl Daemon {
         })
     }
 
-    /// Notes the end of a session whose client has left, on a task of its own.
+    /// Spawns a task that records the exit of a session whose client has disconnected.
     pub fn follow_exec(self: &Arc<Self>, container: Arc<Container>, session: Arc<ExecSession>) {
         let daemon = self.clone();
         tokio::spawn(async move {
@@ -206,7 +206,7 @@ impl Daemon {
         })
     }
 
-    /// Notes how a session ended.
+    /// Records a session's exit code.
     pub fn note_exec_end(&self, container: &Container, session: &ExecSession, code: i32) {
         {
             let mut state = session.state();
@@ -258,7 +258,7 @@ impl Daemon {
         }
     }
 
-    /// The container's program has ended, and every session with it. One that never began is forgotten.
+    /// Ends all sessions after the container's program has exited. Sessions that never started are discarded.
     pub(crate) fn end_execs(&self, container: &Container) {
         let mut execs = container.execs.lock().expect("no code panics holding it");
         let sessions: Vec<_> = execs.values().cloned().collect();
@@ -285,7 +285,8 @@ impl Daemon {
     }
 }
 
-/// The program, a space, and its arguments: a program without any leaves the space.
+/// Formats a session's command for events: the program, a space and the arguments. The space remains even without
+/// arguments.
 fn action_text(session: &ExecSession) -> String {
     let (program, arguments) = session.config.cmd.split_first().expect("checked when it was made");
     format!("{program} {}", arguments.join(" "))

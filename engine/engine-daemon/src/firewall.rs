@@ -1,4 +1,4 @@
-//! What the firewall has open for containers.
+//! Manages the firewall openings of containers.
 //!
 //! Each container opens and closes its own ports and links, so that a start costs the same however many
 //! others there are.
@@ -12,7 +12,7 @@ use super::container::Container;
 use super::sandbox::Sandbox;
 
 impl Daemon {
-    /// Opens the firewall for a container's ports and links as they are now, and closes it for what was.
+    /// Opens the firewall for a container's current ports and links, and closes its obsolete openings.
     pub(crate) fn open_firewall(&self, record: &Record, sandbox: &mut Sandbox) -> Result<()> {
         let bridge = self.networks.find("bridge").map(|network| network.net.bridge).unwrap_or_default();
         let wanted = firewall::openings(&self.config, record, &bridge, &self.links(record));

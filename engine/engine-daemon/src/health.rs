@@ -1,4 +1,4 @@
-//! Health checks: a probe now and then, and what became of the last few.
+//! Runs periodic health probes and records their recent results.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +13,7 @@ use super::Daemon;
 use super::container::Container;
 
 impl Daemon {
-    /// Begins probing, if there is a probe.
+    /// Starts probing a container, if it has a health check.
     pub(crate) fn start_health(self: &Arc<Self>, container: &Arc<Container>) {
         let Some(check) = container.record().health_check().cloned() else { return };
         let (daemon, probed) = (self.clone(), container.clone());

@@ -1,6 +1,7 @@
 //! `--mount type=image`: another image's files, read-only, mounted for as long as the container runs.
 //!
-//! Such a mount keeps the image's name in `name` and its ID in `data`; `source` is where the engine mounts it.
+//! An image mount stores the image's name in `name` and its ID in `data`. `source` is where the engine mounts the
+//! image.
 
 use std::path::{Path, PathBuf};
 
@@ -12,13 +13,13 @@ use rustix::mount::{UnmountFlags, unmount};
 
 use super::Daemon;
 
-/// Whether the container is of this image or mounts it.
+/// Whether the container was created from this image or mounts it.
 pub(crate) fn uses_image(record: &Record, id: &str) -> bool {
     record.image_id == id || record.mounts.iter().any(|mount| mount.is_image() && mount.data == id)
 }
 
 impl Daemon {
-    /// Decides for good which image each name means.
+    /// Pins each image mount to the image that its name currently refers to.
     pub(super) fn resolve_image_mounts(
         &self,
         images: &Lease,
@@ -45,7 +46,8 @@ impl Daemon {
         mounts.try_for_each(|mount| self.mount_image_at(&record.id, &mount.data, &mount.name, &mount.source))
     }
 
-    /// Mounts an image as the volume `number` of a pod's container, unless that is done, and returns where. Blocking.
+    /// Mounts an image as volume `number` of a pod's container, unless it is already mounted. Returns the mount point.
+    /// Blocking.
     pub fn mount_image(&self, container: &str, number: usize, image: &str) -> Result<PathBuf> {
         let mount_point = self.image_mounts_dir(container).join(number.to_string());
         self.mount_image_at(container, image, image, &mount_point).map(|()| mount_point)

@@ -13,14 +13,14 @@ use super::events::attributes;
 use super::image_mounts::uses_image;
 use super::{BoxFuture, Daemon, blocking};
 
-/// Not found: clients pull the right one then.
+/// Returns a not-found error for an image of the wrong platform, which makes clients pull the right image.
 fn wrong_platform(name: &str, wanted: &Platform, own: &Platform) -> Error {
     Error::missing(format!(
         "image with reference {name} was found but does not match the specified platform: wanted {wanted}, actual: {own}"
     ))
 }
 
-/// As [`Daemon::image_for`], but of a build for several platforms it takes the one requested.
+/// Looks up an image like [`Daemon::image_for`], but selects the requested platform from a multi-platform build.
 pub(super) fn image_to_run(images: &Lease, name: &str, platform: Option<&Platform>) -> Result<Arc<Image>> {
     let named = images.lookup(name)?;
     let Some(wanted) = platform else { return Ok(named) };
@@ -46,7 +46,7 @@ impl Daemon {
         Ok(image)
     }
 
-    /// The containers that are of an image or mount it, those of pods included.
+    /// Returns the containers that were created from an image or mount it, including the containers of pods.
     pub fn users_of_image(&self, id: &ImageId) -> Vec<Usage> {
         [self.docker_users_of_image(id), self.pod_images.users(id)].concat()
     }
@@ -57,14 +57,14 @@ impl Daemon {
         all.map(|c| Usage { container: c.id.clone(), running: c.record().state.is_running() }).collect()
     }
 
-    /// Gives the image `name` a further name. Blocking.
+    /// Adds a tag to the image `name`. Blocking.
     pub fn tag_image(&self, name: &str, reference: &Reference) -> Result<()> {
         let id = self.store.tag_named(name, reference)?;
         self.emit_image("tag", &id, &reference.to_string());
         Ok(())
     }
 
-    /// Removes a name, and the image with its last one. `prune` also removes parents without a name.
+    /// Removes a tag, and also the image if that was its last tag. `prune` also removes untagged parents.
     pub fn remove_image<'a>(
         self: &'a Arc<Self>,
         name: &'a str,
@@ -86,8 +86,8 @@ impl Daemon {
         })
     }
 
-    /// Removes the wanted images that no container uses: those without a name, or `all`. Also returns the bytes
-    /// freed. Blocking.
+    /// Removes the unused images that `wanted` selects. Tagged images are included only with `all`. Also returns the
+    /// bytes freed. Blocking.
     pub fn prune_images(&self, all: bool, wanted: &dyn Fn(&Image) -> bool) -> (Vec<Removed>, u64) {
         let used = |id: &ImageId| self.users_of_image(id);
         let (removed, freed) = self.store.prune(all, wanted, &used);
@@ -112,7 +112,7 @@ impl Daemon {
         }
     }
 
-    /// Adds the images of an archive. One that cannot be loaded is reported to `sink`, where clients look for it.
+    /// Loads the images in an archive. A failure to load is reported to `sink`, where clients expect it.
     pub fn load_images(
         &self,
         archive: PipeReader,
@@ -123,7 +123,7 @@ impl Daemon {
         self.load_images_protecting(archive, platform, None, quiet, sink)
     }
 
-    /// The same, with the limits of [`Store::load_protecting`].
+    /// Loads the images in an archive, with the restrictions of [`Store::load_protecting`].
     pub fn load_images_protecting(
         &self,
         archive: PipeReader,
@@ -188,7 +188,7 @@ impl Daemon {
         }
     }
 
-    /// A request ends only once its image would outlive a power cut.
+    /// Waits until an image is on disk, so that an acknowledged request survives a power cut.
     pub(crate) async fn sync_image(&self, id: ImageId) -> Result<()> {
         let store = self.store.clone();
         let synced = tokio::task::spawn_blocking(move || store.sync_image(&id)).await;

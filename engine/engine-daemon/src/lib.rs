@@ -87,10 +87,10 @@ pub use shutdown::{Ending, cannot_react};
 pub use swarm::SWARM_EVENT_TYPES;
 pub use update::Commit;
 
-/// How long an engine that just started serves before it makes networks that no client requested.
+/// How long a newly started engine serves requests before it sets up networks that no client has needed yet.
 const FIRST_CALLS: Duration = Duration::from_secs(1);
 
-/// One engine.
+/// The state of a running engine.
 pub struct Daemon {
     config: Config,
     id: String,
@@ -116,14 +116,14 @@ pub struct Daemon {
 #[non_exhaustive]
 pub struct Counters {
     pub events: u64,
-    /// Those subscribed to events now.
+    /// The current number of event subscribers.
     pub subscribers: usize,
     pub health_checks: u64,
     pub health_failures: u64,
 }
 
 impl Daemon {
-    /// Opens what is on disk and takes over what runs.
+    /// Opens the engine's data and takes over the containers that are still running.
     pub fn open(config: Config, builder: &BuilderConfig) -> BoxFuture<'_, anyhow::Result<Arc<Daemon>>> {
         Box::pin(Daemon::take_over(config, builder))
     }
@@ -209,7 +209,8 @@ impl Daemon {
         Ok(entries.next().is_none() && self.runtime.list().unwrap_or_default().is_empty())
     }
 
-    /// Blocking. The DNS server, every shim and every container inherit this thread's priority.
+    /// Sets up the initial networks. The DNS server, every shim and every container inherit this thread's priority.
+    /// Blocking.
     fn make_first_networks(&self) {
         self.make_bridges();
         self.make_firewall();
@@ -230,7 +231,7 @@ impl Daemon {
         }
     }
 
-    /// Puts the firewall back when another program flushed it. Ends with the process.
+    /// Restores the firewall rules whenever another program flushes them. Runs until the process exits.
     fn guard_firewall(self: Arc<Self>) {
         if !self.config.firewall {
             return;
@@ -259,12 +260,12 @@ impl Daemon {
         self.config.data_root.join("containers").join(id)
     }
 
-    /// The settings of the start; [`Daemon::live`] has those that may have changed since.
+    /// Returns the settings from startup. [`Daemon::live`] has the settings that can be reloaded.
     pub fn config(&self) -> &Config {
         &self.config
     }
 
-    /// Stable over restarts; clients only show it.
+    /// Returns the engine's ID, which is stable across restarts. Clients only display it.
     pub fn id(&self) -> &str {
         &self.id
     }
@@ -278,7 +279,7 @@ impl Daemon {
         }
     }
 
-    /// The engine is about to end: nothing is restarted any more.
+    /// Whether the engine is shutting down, in which case no container is restarted.
     fn stopping(&self) -> bool {
         self.stopping.load(Ordering::Relaxed)
     }

@@ -1,7 +1,8 @@
-//! Links of the old kind, on the default bridge: names, variables and firewall rules to one other container each.
+//! Legacy links on the default bridge. Each link adds host names, variables and firewall rules for one target
+//! container.
 //!
-//! A container keeps its links as `ID:ALIAS`, so that the other one may be renamed. Seen from outside, a
-//! linked container has one more name: `/PARENT/ALIAS`.
+//! Links are stored as `ID:ALIAS`, so that the target can be renamed. In the API, the target gains the name
+//! `/PARENT/ALIAS`.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use super::container::Container;
 use super::{BoxFuture, Daemon};
 
 impl Daemon {
-    /// Finds the containers that a new one links to.
+    /// Resolves the link targets of a new container.
     pub(crate) fn resolve_links(&self, host: &mut HostConfig) -> Result<()> {
         if !are_legacy(host) {
             return Ok(());
@@ -37,14 +38,14 @@ impl Daemon {
         Ok(())
     }
 
-    /// Those that a container is linked to, each with the name it has there.
+    /// Returns a container's link targets, each with its name in the link.
     pub fn linked(&self, record: &Record) -> Vec<(Arc<Container>, String)> {
         targets(&record.host)
             .filter_map(|(name, alias)| Some((self.containers.find(name).ok()?, alias.to_owned())))
             .collect()
     }
 
-    /// Finds a container also by `PARENT/ALIAS`.
+    /// Finds a container, also accepting a link name of the form `PARENT/ALIAS`.
     pub fn find_linked(&self, text: &str) -> Result<Arc<Container>> {
         let found = self.containers.find(text);
         let Some((parent, alias)) = text.trim_start_matches('/').split_once('/') else { return found };
@@ -63,7 +64,7 @@ impl Daemon {
         })
     }
 
-    /// As [`Daemon::unlink`], for a caller that knows that no other request changes the parent.
+    /// Removes a link like [`Daemon::unlink`]. The caller must ensure that no other request changes the parent.
     pub fn remove_link(&self, name: &str) -> Result<()> {
         let (parent, alias) = self.parent_and_alias(name)?;
         self.cut_link(&parent, alias)
@@ -90,7 +91,7 @@ impl Daemon {
         self.refresh_links_of(parent)
     }
 
-    /// A container starts only when those it is linked to run, on the default bridge as well.
+    /// Checks that a container's link targets are running on the default bridge, which it needs in order to start.
     pub(crate) fn check_linked_run(&self, record: &Record) -> Result<()> {
         for (other, alias) in self.linked(record) {
             let other = other.record();
@@ -112,7 +113,7 @@ impl Daemon {
 }
 
 impl Daemon {
-    /// The links of a container to others that run.
+    /// Returns a container's links whose targets are running.
     pub(crate) fn links(&self, record: &Record) -> Vec<KnownLink> {
         let mut known = Vec::new();
         let Ok(bridge) = self.networks.find("bridge") else { return known };
@@ -129,7 +130,7 @@ impl Daemon {
         known
     }
 
-    /// Updates the containers that link to one whose address or name has changed.
+    /// Updates the containers that link to `container`, after its address or name has changed.
     pub(crate) fn refresh_linked(&self, container: &Container) {
         for other in self.containers.linking_to(&container.id) {
             if let Err(error) = self.refresh_links_of(&other) {
@@ -146,7 +147,7 @@ impl Daemon {
         self.refresh_link_rules(container)
     }
 
-    /// A container has no address any more: others must not reach by their links who has it next.
+    /// Closes the links to a container that has lost its address, so that they do not reach the address's next owner.
     pub(crate) fn close_links_to(&self, container: &Container) {
         if !self.config.icc {
             self.refresh_linked(container);

@@ -1,7 +1,8 @@
-//! The process that sends one run of a container to journald or a syslog server.
+//! The process that sends the output of one run of a container to journald or a syslog server.
 //!
-//! It follows the files that the shim writes for `docker logs`. They are its buffer: the container never waits for a
-//! server, and a shim is the same whatever the driver. Like the shim it outlives the engine.
+//! The forwarder follows the files that the shim writes for `docker logs`. These files act as a buffer, so the
+//! container never waits for a server and the shim is the same for every driver. Like the shim, the forwarder outlives
+//! the engine.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -25,18 +26,18 @@ use engine_shim::sys;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// The engine starts its own program with this first argument, which must then call [`run`].
+/// The first argument with which the engine runs its own program as a forwarder. The program must then call [`run`].
 pub const ARGUMENT: &str = "forward-log";
 const READY: &str = "ready";
 /// The least time between two reads of the log.
 const READ_INTERVAL: Duration = Duration::from_millis(25);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a server may take to accept a connection and, once the container has ended, a line.
+/// The timeout for connecting to a server. After the container has exited, it also applies to sending a line.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// For so many times that, lines are sent after the container has ended.
+/// How long lines are still sent after the container has exited, in multiples of [`TIMEOUT`].
 const ROUNDS_AFTER_END: u32 = 30;
 
-/// When the shim ended. Later lines are those of the container's next run.
+/// The time when the shim exited. Later lines belong to the container's next run.
 static ENDED: OnceLock<Nanos> = OnceLock::new();
 static SENT: AtomicU64 = AtomicU64::new(0);
 
@@ -76,7 +77,7 @@ pub(crate) async fn start(record: &Record, spec: &Spec, pid: i32) -> io::Result<
     if answer == READY { Ok(()) } else { Err(io::Error::other(format!("the forwarder failed: {answer}"))) }
 }
 
-/// The process: takes its job from stdin and answers on stdout.
+/// Runs the forwarder process, which reads its job from stdin and answers on stdout.
 pub fn run() -> ExitCode {
     let prepared = prepare();
     let answer = prepared.as_ref().map_or_else(ToString::to_string, |_| READY.to_owned());
@@ -111,7 +112,7 @@ pub fn run() -> ExitCode {
     }
 }
 
-/// The job, the log at its present end, and a descriptor that becomes readable when the shim ends.
+/// Returns the job, the log positioned at its current end, and a descriptor that becomes readable when the shim exits.
 fn prepare() -> io::Result<(Job, LogFile, OwnedFd)> {
     sys::set_process_name(c"engine-log");
     sys::setsid();
@@ -165,7 +166,7 @@ impl LogFile {
         Ok(Self { lines, inode: file.metadata()?.ino() })
     }
 
-    /// The file that was begun after this one, or the oldest that is left.
+    /// Opens the next log file after a rotation, or else the oldest remaining file.
     fn successor(&self, job: &Job) -> io::Result<Option<Self>> {
         let mut newer = None;
         // Rotation moves files in this direction too, so none is skipped while it happens.
@@ -181,7 +182,7 @@ impl LogFile {
     }
 }
 
-/// Sends one message, however long the server is away.
+/// Sends one message, retrying for as long as the server is unavailable.
 fn send(job: &Job, connection: &mut Option<File>, message: &[u8]) {
     let address = job.destination.address();
     for attempt in 0_u64.. {
@@ -232,7 +233,7 @@ fn connect(address: &Address) -> io::Result<File> {
     Ok(File::from(socket))
 }
 
-/// Looks the name up each time: a server may come back at another address.
+/// Connects to any address of a server. Resolves the name each time, because the server may return at another address.
 fn connect_any(
     host: &str,
     port: u16,

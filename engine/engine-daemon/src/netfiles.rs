@@ -14,7 +14,8 @@ use super::Daemon;
 use super::container::Container;
 use super::networks::Role;
 
-/// What the engine last generated for a container. The files differ from it by the container's own changes.
+/// The network files as the engine last generated them. Any difference from the actual files is the container's own
+/// change.
 #[derive(Serialize, Deserialize)]
 struct Generated {
     hosts: String,
@@ -24,19 +25,19 @@ struct Generated {
 impl Generated {
     const FILE: &str = "generated.json";
 
-    /// `None` for a container that an earlier release started.
+    /// Loads the generated contents. Returns `None` for a container that an earlier release started.
     fn load(dir: &Path) -> Option<Generated> {
         serde_json::from_slice(&std::fs::read(dir.join(Self::FILE)).ok()?).ok()
     }
 
-    /// Not synced: it is needed only while the container runs.
+    /// Saves the generated contents without syncing, since they are needed only while the container runs.
     fn save(&self, dir: &Path) -> Result<()> {
         Ok(std::fs::write(dir.join(Self::FILE), serde_json::to_vec(self).map_err(std::io::Error::other)?)?)
     }
 }
 
 impl Daemon {
-    /// Writes the files for a start. What the last run changed in them is gone, as in Docker.
+    /// Writes the network files for a start. As in Docker, the previous run's changes are discarded.
     pub(crate) fn write_files(&self, container: &Container, record: &Record) -> Result<()> {
         let generated = self.generate_files(record);
         // In place, because containers that share the network may have them mounted.
@@ -126,7 +127,7 @@ impl Daemon {
         entries
     }
 
-    /// `name:address`, where the address may be `host-gateway`.
+    /// Expands `name:address` into hosts entries. The address may be `host-gateway`.
     fn extra_host(&self, text: &str) -> Vec<(String, String)> {
         let Some((name, address)) = text.split_once([':', '=']) else { return Vec::new() };
         if address != "host-gateway" {
@@ -135,7 +136,7 @@ impl Daemon {
         self.host_gateways().iter().map(|gateway| (gateway.to_string(), name.to_owned())).collect()
     }
 
-    /// What `host-gateway` stands for.
+    /// Returns the addresses that `host-gateway` resolves to.
     pub fn host_gateways(&self) -> Vec<std::net::IpAddr> {
         let mut gateways = self.config.host_gateways.clone();
         if gateways.is_empty() {
@@ -160,7 +161,8 @@ fn host_resolver() -> Resolver {
     resolver
 }
 
-/// A container cannot reach systemd-resolved on the host's loopback, so it gets the servers that this one uses.
+/// Returns the host's resolver settings with systemd-resolved replaced by its upstream servers, because containers
+/// cannot reach the host's loopback.
 fn resolver_without_stub() -> Resolver {
     let host = host_resolver();
     if host.servers != [IpAddr::from([127, 0, 0, 53])] {
@@ -184,7 +186,7 @@ fn has_ipv6_address(record: &Record) -> bool {
     record.endpoints.iter().any(|endpoint| endpoint.address6.is_some())
 }
 
-/// Whether `::1` is there: the kernel may lack IPv6, and the container may have turned it off.
+/// Whether the container has `::1`. The kernel may lack IPv6, or the container may have disabled it.
 fn loopback_has_ipv6(record: &Record) -> bool {
     let is_off = |interface: &str| {
         let name = format!("net.ipv6.conf.{interface}.disable_ipv6");

@@ -1,6 +1,6 @@
-//! The networks there are: what users requested, and how they are set up in the kernel.
+//! The engine's networks: their configuration and their setup in the kernel.
 //!
-//! Addresses given out are not kept on disk: at start they are taken again from the containers that run.
+//! Address allocations are not stored. At startup they are rebuilt from the running containers.
 
 mod addresses;
 mod create;
@@ -42,16 +42,16 @@ pub struct NetRecord {
     pub id: String,
     pub name: String,
     pub created: Nanos,
-    /// `bridge`, `overlay`, `host` or `null`.
+    /// The driver: `bridge`, `overlay`, `host` or `null`.
     pub driver: String,
     pub role: Role,
     pub ipam: Ipam,
     pub internal: bool,
-    /// The user chose the subnet, so containers may choose addresses.
+    /// Whether the user chose the IPv4 subnet, which allows containers to request addresses.
     pub(crate) own_subnet: bool,
-    /// The same for IPv6.
+    /// Whether the user chose the IPv6 subnet, which allows containers to request addresses.
     pub(crate) own_subnet6: bool,
-    /// The bridge existed before the network, so it is not deleted with it.
+    /// Whether the bridge existed before the network, and so is not deleted with it.
     pub(crate) keeps_bridge: bool,
     pub attachable: bool,
     pub options: BTreeMap<String, String>,
@@ -59,7 +59,7 @@ pub struct NetRecord {
     pub net: Network,
 }
 
-/// What a network has to do with a swarm.
+/// The role of a network in a swarm.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
@@ -68,7 +68,7 @@ pub enum Role {
     Local,
     /// The gateway bridge, if the engine created it.
     Gateway,
-    /// Its scope is the swarm, whose agent adds and removes it.
+    /// A swarm-scoped network, which the swarm's agent adds and removes.
     Swarm,
     /// The swarm network of the routing mesh.
     Ingress,
@@ -109,38 +109,38 @@ impl NetRecord {
         if self.is_swarm() { "swarm" } else { "local" }
     }
 
-    /// Made by the engine, not by a user.
+    /// Whether the engine created the network, rather than a user.
     pub fn is_predefined(&self) -> bool {
         matches!(self.name.as_str(), "bridge" | "host" | "none")
     }
 }
 
-/// All networks, and the host's share of them.
+/// All networks, and the host resources that they use.
 pub(crate) struct Networks {
     dir: PathBuf,
     all: Mutex<BTreeMap<String, NetRecord>>,
-    /// Held by the [`editor::Editor`].
+    /// The lock that the [`editor::Editor`] holds.
     editing: Mutex<()>,
     pub(crate) leaving: leaving::Leaving,
     predecessors: predecessors::Predecessors,
-    /// Where subnets come from unless the user chooses one.
+    /// The address ranges for subnets that the user does not choose.
     sources: Vec<Source>,
     pub(crate) firewall: Firewall,
     pub(crate) ports: Ports,
     pub(crate) moved: Moved,
     pub(crate) names: engine_dns::Resolver,
     pub(crate) overlays: Overlays,
-    /// How far the bridges and the firewall of the start are.
+    /// The progress of setting up the bridges and the firewall after startup.
     stage: watch::Sender<Stage>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// Nothing needs them yet.
+    /// No request needs the networks yet.
     Idle,
-    /// A request waits for them.
+    /// A request is waiting for the networks.
     Wanted,
-    /// They are there.
+    /// The bridges and the firewall are set up.
     Up,
 }
 
@@ -191,7 +191,7 @@ impl Networks {
         Ok(networks)
     }
 
-    /// `--ip-forward`, for the families that there are networks of.
+    /// Applies `--ip-forward` for each address family that a network uses.
     fn forward(&self, config: &Config) {
         if !config.ip_forward {
             return;
@@ -206,7 +206,7 @@ impl Networks {
         }
     }
 
-    /// By ID. They are locked meanwhile.
+    /// Locks and returns all networks, by ID.
     pub(crate) fn all(&self) -> impl Deref<Target = BTreeMap<String, NetRecord>> + '_ {
         self.table()
     }
@@ -215,7 +215,7 @@ impl Networks {
         self.all.lock().expect("no code panics holding it")
     }
 
-    /// By id, by name, by the start of an id.
+    /// Finds a network by ID, name or ID prefix.
     pub(crate) fn find(&self, text: &str) -> Result<NetRecord> {
         let all = self.all();
         if let Some(found) = all.get(text).or_else(|| all.values().find(|n| n.name == text)) {
@@ -252,7 +252,7 @@ impl Networks {
         all.values().flat_map(|n| n.net.pools()).map(|pool| pool.subnet).collect()
     }
 
-    /// Waits for the bridges and the firewall of the start, and has them made at once.
+    /// Requests the initial bridges and firewall immediately, and waits until they are set up.
     pub(crate) async fn are_up(&self) {
         self.stage.send_if_modified(|stage| {
             let first = *stage == Stage::Idle;
@@ -264,23 +264,23 @@ impl Networks {
         self.once_up().await;
     }
 
-    /// Waits for them without any hurry.
+    /// Waits until the initial bridges and firewall are set up, without requesting them.
     pub(crate) async fn once_up(&self) {
         // The sender is ours, so that this cannot fail.
         let _ = self.stage.subscribe().wait_for(|stage| *stage == Stage::Up).await;
     }
 
-    /// Waits until a request needs them.
+    /// Waits until a request needs the initial bridges and firewall.
     pub(crate) async fn are_wanted(&self) {
         let _ = self.stage.subscribe().wait_for(|stage| *stage != Stage::Idle).await;
     }
 
-    /// Says that they are there.
+    /// Announces that the initial bridges and firewall are set up.
     pub(crate) fn set_up(&self) {
         self.stage.send_replace(Stage::Up);
     }
 
-    /// Makes the bridges of all networks, after a start.
+    /// Creates the bridges of all networks after the engine has started.
     pub(crate) fn ensure_bridges(&self) {
         let all: Vec<NetRecord> = self.all().values().filter(|n| n.is_bridge()).cloned().collect();
         for record in all {
@@ -291,8 +291,8 @@ impl Networks {
     }
 }
 
-/// The ranges that the engine was given, and Docker's for a family that has none. For IPv6 that is a range of
-/// unique local addresses, made from the engine's id so that two engines hardly ever have the same.
+/// Returns the configured address ranges, with Docker's default for a family that has none. The IPv6 default is a
+/// unique local range derived from the engine's ID, so that two engines rarely collide.
 fn sources(config: &Config) -> Result<Vec<Source>> {
     let given = config.address_pools.iter();
     let mut all: Vec<Source> =
@@ -307,7 +307,7 @@ fn sources(config: &Config) -> Result<Vec<Source>> {
     Ok(all)
 }
 
-/// `fd` and forty bits, as RFC 4193 has it.
+/// Derives a unique local prefix from an ID: `fd` followed by 40 bits, as in RFC 4193.
 fn unique_local(id: &str) -> Subnet {
     let digits = id.bytes().filter(u8::is_ascii_hexdigit).take(10);
     let bits =
@@ -315,12 +315,12 @@ fn unique_local(id: &str) -> Subnet {
     Subnet::new(Ipv6Addr::from(0xfd << 120 | bits << 80), 48)
 }
 
-/// The address on which ports are published that name none; `None` for all.
+/// Returns the default host address for published ports. `None` means all addresses.
 fn host_address(ip: IpAddr) -> Option<IpAddr> {
     Some(ip).filter(|ip| *ip != IpAddr::from([0, 0, 0, 0]))
 }
 
-/// What was requested, and the subnet and gateway that were chosen.
+/// Returns the requested pool, completed with the subnet and gateway that were chosen.
 fn shown_pool(pool: &Pool, requested: Option<&IpamPool>) -> IpamPool {
     let mut shown = requested.cloned().unwrap_or_default();
     if shown.subnet.is_empty() {

@@ -1,4 +1,4 @@
-//! What the machine's swarm agent does with the engine, as `engine-node-api` describes it.
+//! The operations that the machine's swarm agent calls, as defined by `engine-node-api`.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::{BoxFuture, Daemon, blocking};
 
 impl Daemon {
-    /// Makes the machine's swarm networks what `desired` says, and starts the containers that waited for them.
+    /// Updates the machine's swarm networks to match `desired`, and starts the containers that waited for them.
     pub fn apply_swarm_networks(self: &Arc<Self>, desired: Networks) -> BoxFuture<'_, Result<NetworkErrors>> {
         Box::pin(async move {
             self.networks.are_up().await;
@@ -21,7 +21,7 @@ impl Daemon {
         })
     }
 
-    /// Removes all of them, from running containers too.
+    /// Removes all swarm networks, even if running containers are connected to them.
     pub fn leave_swarm_networks(self: &Arc<Self>) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             self.networks.are_up().await;
@@ -67,7 +67,7 @@ impl Daemon {
         self.networks.overlays.attachments.subscribe()
     }
 
-    /// Waits until the cluster knows which of them have left, so that their network can be removed.
+    /// Waits until the cluster knows which standalone containers have left, so that their network can be removed.
     pub fn wait_for_releases(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.networks.overlays.wait_for_releases())
     }

@@ -1,9 +1,9 @@
 //! What the engine provides for Kubernetes' pods, whose records and life cycle belong to engine-cri.
 //!
-//! Pods share the runtime and the image store with Docker's containers, but are not among them. The engine knows only
-//! which ids are theirs (those with a file in [`Daemon::pod_records`]), which images they use, and which images are
-//! here for their sake alone. Only the latter are left to kubelet's garbage collection: an image becomes Docker's when
-//! it is pulled, loaded or tagged through the Docker API.
+//! Pods share the runtime and the image store with Docker's containers, but are managed separately. The engine knows
+//! only their IDs (the files in [`Daemon::pod_records`]), the images that they use, and the images that only pods have
+//! pulled. kubelet may garbage-collect only that last group. An image leaves the group when it is pulled, loaded or
+//! tagged through the Docker API.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -20,7 +20,7 @@ use engine_runtime::Runtime;
 use super::{BoxFuture, Daemon};
 
 const RECORDS: &str = "pods/records";
-/// An empty file for each image that only pods have pulled.
+/// The directory with an empty marker file for each image that only pods have pulled.
 const PULLED: &str = "pods/pulled";
 
 pub(crate) struct PodImages {
@@ -31,7 +31,7 @@ pub(crate) struct PodImages {
 #[derive(Default)]
 struct Known {
     collectable: BTreeSet<ImageId>,
-    /// By container: its images, and whether it runs.
+    /// The images of each pod container, and whether that container is running.
     users: BTreeMap<String, (Vec<ImageId>, bool)>,
 }
 
@@ -89,7 +89,8 @@ impl Daemon {
         self.seccomp.filter(choice, capabilities)
     }
 
-    /// Protects the images of a pod's container from `docker rmi` and prune. No images: the container is gone.
+    /// Protects the images of a pod's container from `docker rmi` and prune. An empty list means that the container is
+    /// gone.
     pub fn note_pod_container(&self, container: &str, images: Vec<ImageId>, running: bool) {
         let users = &mut self.pod_images.known().users;
         if images.is_empty() {
@@ -105,7 +106,7 @@ impl Daemon {
         self.copy_up(container, &mount, directory).map(drop)
     }
 
-    /// Pulls an image. If it is new here, kubelet may remove it again.
+    /// Pulls an image for a pod. If the image was not present before, kubelet may garbage-collect it.
     pub fn pull_for_pod(&self, reference: Reference, auth: Auth) -> BoxFuture<'_, Result<ImageId>> {
         Box::pin(async move {
             let before: Vec<ImageId> = self.store.images().iter().map(|image| image.id).collect();

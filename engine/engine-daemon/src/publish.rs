@@ -1,4 +1,4 @@
-//! Published ports: which of the host's lead to which of a container's.
+//! Publishes a container's ports on the host.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -8,15 +8,15 @@ use engine_core::{Error, Result};
 use engine_net::dual_stack::Ports;
 use engine_net::dual_stack::model::PublishedPort;
 
-/// Where a container serves, by way of its gateway networks.
+/// The container's addresses in its gateway networks, to which published ports are forwarded.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Target {
-    /// With the bridge behind which it is.
+    /// The container's IPv4 address and the bridge that it is on.
     pub(crate) ipv4: Option<(Ipv4Addr, String)>,
     pub(crate) ipv6: Option<(Ipv6Addr, String)>,
-    /// The address of the host for ports that name none; `None` for all.
+    /// The default host address for published ports. `None` means all addresses.
     pub(crate) host_address: Option<IpAddr>,
-    /// A relay may carry clients of IPv6 to a container that has none.
+    /// Whether a relay may forward IPv6 clients to a container without IPv6.
     pub(crate) relay: bool,
 }
 
@@ -32,8 +32,8 @@ impl Target {
         }
     }
 
-    /// The host addresses that a binding stands for and that lead to the container. What leads nowhere
-    /// is left out without a word, as the next network may make it good.
+    /// Returns the host addresses of a binding from which the container is reachable. Other addresses are skipped
+    /// silently, because a network that is connected later may make them usable.
     fn host_ips(&self, named: Option<IpAddr>) -> Vec<IpAddr> {
         let all = || {
             let v6 = engine_net::dual_stack::has_ipv6().then_some(IpAddr::V6(Ipv6Addr::UNSPECIFIED));
@@ -45,8 +45,8 @@ impl Target {
     }
 }
 
-/// Takes the host's ports that a container wants, keeps those it has, and gives back the rest. What it had
-/// stays in `published` when it fails.
+/// Reserves the host ports that a container requests, keeps those it already has, and releases the rest. On failure,
+/// `published` keeps the previous ports.
 pub(crate) fn publish(
     ports: &Ports,
     record: &Record,
@@ -74,7 +74,7 @@ pub(crate) fn publish(
     Ok(())
 }
 
-/// The same number on all host addresses, and the one it had before if there is one.
+/// Reserves the same port number on all host addresses, reusing the container's previous number if it had one.
 fn take(
     ports: &Ports,
     wanted: &ports::PortRequest,
@@ -107,7 +107,7 @@ fn take(
     Ok(ips.into_iter().filter_map(leads).collect())
 }
 
-/// Has clients served that the firewall does not redirect.
+/// Starts relays for the clients that the firewall cannot redirect.
 pub(crate) fn relay(ports: &Ports, published: &[PublishedPort]) -> Result<()> {
     for port in published {
         let target = SocketAddr::new(port.container_ip, port.container_port);
@@ -128,7 +128,7 @@ mod tests {
         Target { ipv4, relay: true, ..Target::default() }
     }
 
-    /// `-p 127.0.0.1::80`, and on `[::1]` too.
+    /// Returns a record with `-p 127.0.0.1::80` and `-p [::1]::80`.
     fn record() -> Record {
         let binding = |ip: &str| PortBinding { host_ip: ip.into(), host_port: String::new() };
         let mut both = vec![binding("127.0.0.1"), binding("::1")];

@@ -10,7 +10,7 @@ use engine_image::{Event, ImageId, Lease, Platform, Reference, Sink};
 use super::{BoxFuture, Daemon};
 
 impl Daemon {
-    /// Pulls an image, or `all_tags` of its repository. Returns what was pulled, once it would outlive a power cut.
+    /// Pulls an image, or `all_tags` of its repository. Returns the pulled images once they are synced to disk.
     pub fn pull(
         &self,
         reference: Reference,
@@ -43,7 +43,8 @@ impl Daemon {
         })
     }
 
-    /// Pulls the base of a build. It gets no name if that would make `docker run NAME` change its architecture.
+    /// Pulls a build's base image. The image stays untagged if the tag would change the architecture of `docker run
+    /// NAME`.
     pub(super) async fn pull_base(
         &self,
         lease: &Lease,
@@ -93,7 +94,7 @@ impl Daemon {
         })
     }
 
-    /// What a registry has under a name, without pulling it.
+    /// Looks up a name in its registry without pulling the image.
     pub fn resolve_remote(&self, reference: Reference, auth: Auth) -> BoxFuture<'_, Result<Resolved>> {
         Box::pin(async move { Ok(self.registry().resolve(&reference, &auth).await?) })
     }
@@ -112,7 +113,7 @@ impl Daemon {
         Box::pin(async move { Ok(self.registry().login(&auth).await?) })
     }
 
-    /// A file from the network for code that blocks. Ends broken if it does not come whole.
+    /// Downloads a file as a blocking reader, which fails if the download is incomplete.
     pub fn download<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<PipeReader>> {
         Box::pin(async move {
             let mut download = self.registry().download(url).await?;

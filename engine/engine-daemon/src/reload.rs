@@ -10,17 +10,17 @@ use serde_json::json;
 use super::Daemon;
 use super::events::attributes;
 
-/// What may change while the engine runs.
+/// The settings that can be reloaded while the engine runs.
 #[non_exhaustive]
 pub struct Live {
     pub debug: bool,
     pub labels: Vec<String>,
     pub mirrors: Vec<String>,
     pub insecure_registries: Vec<String>,
-    /// Containers run on when the engine stops.
+    /// Whether containers keep running when the engine stops.
     pub live_restore: bool,
     pub shutdown_timeout: i64,
-    /// The feature `buildkit`.
+    /// The value of the `buildkit` feature, if it is set.
     pub buildkit: Option<bool>,
     registry: Arc<Registry>,
 }
@@ -58,12 +58,12 @@ impl Daemon {
         self.live.read().expect("no code panics holding it").clone()
     }
 
-    /// Transfers that have begun keep the one they have.
+    /// Returns the current registry client. Transfers in progress keep the client that they started with.
     pub(crate) fn registry(&self) -> Arc<Registry> {
         self.live().registry.clone()
     }
 
-    /// Takes over from `config` what may change.
+    /// Applies the reloadable settings of `config`.
     pub fn reload(&self, config: &Config, builder: &BuilderConfig) {
         *self.live.write().expect("no code panics holding it") = Arc::new(Live::of(config, builder));
         let live = self.live();

@@ -10,7 +10,8 @@ use super::effects::detached;
 use super::{BoxFuture, Daemon};
 
 impl Daemon {
-    /// `force` kills it first; `volumes` also removes its anonymous volumes. It goes on when the future is dropped.
+    /// Removes a container. `force` kills it first, and `volumes` also removes its anonymous volumes. The removal
+    /// continues if the future is dropped.
     pub fn remove(
         self: &Arc<Self>,
         container: &Arc<Container>,
@@ -54,7 +55,7 @@ impl Daemon {
         Ok(())
     }
 
-    /// For `--rm`, on a task of its own.
+    /// Removes a `--rm` container in a background task.
     pub(crate) fn remove_later(self: &Arc<Self>, container: Arc<Container>) {
         let daemon = self.clone();
         tokio::spawn(async move {
@@ -71,7 +72,7 @@ fn ignore_missing(error: std::io::Error) -> Result<()> {
 }
 
 impl Daemon {
-    /// Gives a container another name, also in its networks.
+    /// Renames a container, including in its networks.
     pub fn rename<'a>(&'a self, container: &'a Arc<Container>, name: &'a str) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let name = name.strip_prefix('/').unwrap_or(name);

@@ -145,7 +145,7 @@ impl Daemon {
     }
 }
 
-/// The root file system over a writable layer; a volatile one is never synced.
+/// Describes the overlay root file system of a writable layer. A `volatile` overlay is never synced.
 pub(super) fn overlay(layer: &engine_image::Writable, volatile: bool) -> Rootfs {
     Rootfs::Overlay {
         lower: layer.lowers.clone(),

@@ -1,4 +1,4 @@
-//! Taking over what an earlier engine left: containers that ran on, and containers that ended meanwhile.
+//! Takes over the containers of the previous engine process, whether they kept running or have exited meanwhile.
 //!
 //! An engine without containers answers before its bridges and rules exist, and requests that need them wait. That
 //! halves what the engine adds to a machine's first boot.
@@ -56,7 +56,7 @@ impl Daemon {
         Ok(())
     }
 
-    /// Adds a container behind those that must run for it to start.
+    /// Adds a container to the start order, after the containers that it depends on.
     fn add_in_order(
         &self,
         container: Arc<Container>,

@@ -23,16 +23,17 @@ use super::overlays::GATEWAY_BRIDGE;
 use super::sandbox_repair::Journal;
 use super::{Daemon, publish};
 
-/// What must be released when the program ends.
+/// The network resources of a running container, which are released when its program exits.
 pub(crate) struct Sandbox {
     pub(crate) ns: Netns,
-    /// With their networks' names.
+    /// The endpoints, each with the name of its network.
     pub(crate) endpoints: Vec<(String, Endpoint)>,
-    /// Where its default routes lead; not known of a container that was taken over.
+    /// The networks that provide the default routes. Unknown for a container adopted from the previous engine process.
     gateways: Option<Gateways>,
-    /// What the firewall has open for it.
+    /// The container's firewall openings.
     pub(crate) openings: Openings,
-    /// `None` during the start, which leaves no namespace to repair if it is interrupted.
+    /// The journal of unsaved interface changes. `None` during a start, because an interrupted start leaves no
+    /// namespace to repair.
     pub(crate) journal: Option<Journal>,
 }
 
@@ -50,7 +51,7 @@ impl Sandbox {
         names.find(|name| !used.contains(&name.as_str())).expect("there are more names than used ones")
     }
 
-    /// Call it before the endpoint's interface is added or deleted.
+    /// Records an endpoint's interface in the journal. Call it before adding or deleting the interface.
     fn announce(&self, endpoint: &Endpoint) -> Result<()> {
         Ok(self.journal.iter().try_for_each(|journal| journal.add(endpoint))?)
     }
@@ -144,7 +145,7 @@ impl Daemon {
         }
     }
 
-    /// Blocking.
+    /// Connects a starting container to all of its networks. Blocking.
     fn connect_all(&self, container: &Container, mut record: Record) -> Result<Record> {
         let path = self.netns_path(&container.id);
         let mut sandbox = Sandbox::new(Netns::create(&path)?);
@@ -226,7 +227,7 @@ impl Daemon {
         }
     }
 
-    /// Publishes a container's ports by way of its gateways, and no more by others.
+    /// Publishes a container's ports through its current gateway networks, and withdraws them from other networks.
     fn publish(&self, sandbox: &mut Sandbox, record: &mut Record) -> Result<()> {
         let gateways = sandbox.gateways.clone().unwrap_or_default();
         let find = |name: &Option<String>| {
@@ -315,7 +316,7 @@ impl Daemon {
         })
     }
 
-    /// Connects a container that runs. After a failure the caller takes it off again. Blocking.
+    /// Connects a running container to a network. After a failure, the caller must disconnect it. Blocking.
     pub(crate) fn join_running(&self, container: &Container, name: &str) -> Result<()> {
         if name == "none" {
             return Ok(());
@@ -343,7 +344,7 @@ impl Daemon {
         done
     }
 
-    /// Takes a container that runs off a network. Blocking.
+    /// Disconnects a running container from a network. Blocking.
     pub(crate) fn leave_running(&self, container: &Container, name: &str) -> Result<()> {
         let mut slot = container.network.lock().expect("no code panics holding it");
         let Some(sandbox) = slot.as_mut() else { return Ok(()) };
@@ -378,7 +379,7 @@ impl Daemon {
         self.events.emit("network", action, &network.id, attributes);
     }
 
-    /// Finds the network of a container that ran on without the engine.
+    /// Restores the network state of a container that kept running while the engine was down.
     pub(crate) async fn adopt_sandbox(self: &Arc<Self>, container: &Arc<Container>) -> Result<()> {
         let mut record = container.record().clone();
         if record.sandbox.is_empty() {
@@ -409,7 +410,8 @@ impl Daemon {
         self.repair_sandbox(container)
     }
 
-    /// Gives everything back. The namespace goes with its last user; the kernel takes its interfaces along.
+    /// Releases a container's network resources. The kernel deletes the namespace and its interfaces when their last
+    /// user is gone.
     pub(crate) async fn release_sandbox(&self, container: &Container) {
         container.unplug_sidecars().await;
         let sandbox = container.network.lock().expect("no code panics holding it").take();
@@ -460,7 +462,8 @@ impl Daemon {
     }
 }
 
-/// Another container's network may be the host's, whose sysctls no container may set.
+/// Returns the namespace setting for joining another container's network. That network may be the host's, whose sysctls
+/// no container may set.
 fn joined_network(namespace: std::path::PathBuf) -> Namespace {
     match (rustix::fs::stat(&namespace), rustix::fs::stat("/proc/self/ns/net")) {
         (Ok(joined), Ok(own)) if (joined.st_dev, joined.st_ino) == (own.st_dev, own.st_ino) => {

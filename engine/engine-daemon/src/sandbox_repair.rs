@@ -1,8 +1,8 @@
 //! Completes or undoes a `network connect` or `disconnect` whose result was never saved.
 //!
-//! The kernel changes before the record is saved. Meanwhile a [`Journal`] lists the interfaces that the engine adds or
-//! deletes, by name and MAC address. A repair touches only those, so a journal that stays because the record cannot be
-//! written is no danger to an interface that the user adds later, even under the same name.
+//! The kernel's state changes before the record is saved. In between, a [`Journal`] lists the added and deleted
+//! interfaces by name and MAC address. A repair touches only those interfaces. A journal that remains because the
+//! record cannot be written therefore does not affect an interface that the user adds later, even under the same name.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,7 +18,7 @@ use super::Daemon;
 use super::container::Container;
 
 const FILE: &str = "network-change.json";
-/// How the MAC addresses begin that the engine chooses.
+/// The prefix of the MAC addresses that the engine generates.
 const OWN_MAC: &str = "0242";
 
 /// The file that lists a container's unsaved changes.
@@ -30,19 +30,19 @@ pub(crate) struct Journal {
 #[serde(untagged)]
 enum Stored {
     Changed(BTreeSet<Interface>),
-    /// Release 0.3.0 wrote the names of all interfaces before the change.
+    /// The format of release 0.3.0: the names of all interfaces before the change.
     Before(BTreeSet<String>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Interface {
     name: String,
-    /// Twelve digits in lower case.
+    /// The MAC address, as twelve lower-case hex digits.
     mac: String,
 }
 
 impl Journal {
-    /// Continues the journal of an earlier change that could not be saved.
+    /// Starts a journal, or continues the journal of an earlier change that could not be saved.
     pub(crate) fn begin(container: &Container) -> io::Result<Journal> {
         let path = container.dir.join(FILE);
         if !path.exists() {
@@ -59,7 +59,7 @@ impl Journal {
         durable::write(&self.path, &Stored::Changed(changed), Survive::Crash)
     }
 
-    /// For when the saved record describes the namespace again.
+    /// Deletes the journal, once the saved record matches the namespace again.
     pub(crate) fn end(container: &Container) {
         // If it stays, a repair finds nothing to do.
         let _ = std::fs::remove_file(container.dir.join(FILE));
@@ -67,7 +67,7 @@ impl Journal {
 }
 
 impl Daemon {
-    /// Leaves an adopted container in the networks that both its record and its namespace have.
+    /// Repairs an adopted container, keeping only the networks that are in both its record and its namespace.
     pub(crate) fn repair_sandbox(&self, container: &Container) -> Result<()> {
         let stored: Option<Stored> = durable::read(&container.dir.join(FILE))?;
         let mut slot = container.network.lock().expect("no code panics holding it");

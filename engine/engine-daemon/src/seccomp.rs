@@ -12,7 +12,7 @@ pub(super) struct Profiles {
 }
 
 impl Profiles {
-    /// Reads `--seccomp-profile`: with an invalid one the engine does not start.
+    /// Loads `--seccomp-profile`. An invalid profile prevents the engine from starting.
     pub(super) fn load(config: &Config, kernel: String) -> anyhow::Result<Profiles> {
         let Some(path) = &config.seccomp_profile else {
             return Ok(Profiles { engine_default: None, kernel });

@@ -1,5 +1,5 @@
-//! The end of the engine. Its containers run on, unless the machine is going down or `--live-restore=false` is set.
-//! Then each gets its own stop signal and timeout. The tasks of a swarm are its agent's to stop first.
+//! Engine shutdown. Containers keep running unless the machine is shutting down or `--live-restore=false` is set. In
+//! those cases, each container gets its own stop signal and timeout. The swarm's agent stops its tasks first.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,15 +15,15 @@ use super::container::Container;
 use super::overlays::task_of;
 use super::{BoxFuture, Daemon};
 
-/// What a container's own stop timeout may take longer than the engine's, for the killing after it.
+/// The seconds added to a container's stop timeout, to allow for killing it afterwards.
 const GRACE: i64 = 5;
-/// A container's stop timeout unless it has another.
+/// The default stop timeout of a container, in seconds.
 const DEFAULT_TIMEOUT: i64 = 10;
-/// For the agent to take its tasks out of the load balancers, before it signals them.
+/// The time that the agent gets to remove its tasks from the load balancers before it signals them.
 const HANDOVER: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What becomes of the containers.
+/// What happens to containers when the engine shuts down.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Ending {
@@ -33,8 +33,8 @@ pub enum Ending {
 }
 
 impl Daemon {
-    /// Stops the swarm's daemons, and the containers that are not to run on. The API must be served meanwhile: the
-    /// agent needs it, and so do units that stop their own containers.
+    /// Stops the swarm's daemons and the containers that must not keep running. The API must be served meanwhile,
+    /// because the agent needs it, and so do units that stop their own containers.
     ///
     /// `is_machine_stopping` is awaited only if containers run. `extend_timeout` gets the longest time this may take.
     pub fn wind_down(
@@ -70,7 +70,7 @@ impl Daemon {
         })
     }
 
-    /// Stops what clients have started during [`Daemon::wind_down`].
+    /// Stops the containers that clients started during [`Daemon::wind_down`].
     pub fn stop_containers(self: &Arc<Self>, ending: Ending) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let mut late = self.running();
@@ -80,7 +80,7 @@ impl Daemon {
         })
     }
 
-    /// The host's own fleetd is stopped at the same time as the engine.
+    /// Waits for the agent to stop its tasks. The host's own fleetd is stopped at the same time as the engine.
     async fn until_agent_stops(&self, tasks: &[Arc<Container>]) {
         let is_untouched = |task: &Arc<Container>| {
             let record = task.record();
@@ -103,7 +103,8 @@ impl Daemon {
         }
     }
 
-    /// The next start of the engine brings it back if its restart policy says so: no user has stopped it.
+    /// Stops a container for the engine's shutdown. This does not count as a user's stop, so its restart policy applies
+    /// at the next startup.
     async fn stop_with_engine(self: Arc<Self>, container: Arc<Container>, ending: Ending) {
         let record = container.record().clone();
         let seconds = if record.state.is_stopping() {
@@ -129,7 +130,8 @@ impl Daemon {
     }
 }
 
-/// A container without a stop timeout of its own, whose first process will never see the signal, as `sleep` does not.
+/// Whether a container has no stop timeout of its own and a first process, such as `sleep`, that will never see the
+/// signal.
 fn would_wait_in_vain(record: &Record) -> bool {
     let number = signal::parse(&record.config.stop_signal).unwrap_or(signal::TERM);
     record.config.stop_timeout.is_none() && cannot_react(record.state.pid(), number)
@@ -142,9 +144,10 @@ pub fn cannot_react(pid: i32, signal: i32) -> bool {
     read("status").zip(read("syscall")).is_some_and(|(status, call)| is_deaf(&status, &call, signal))
 }
 
-/// The kernel drops a signal that the first process of a namespace neither handles, blocks nor waits for.
+/// Whether the kernel would drop a signal, because the namespace's first process neither handles, blocks nor waits for
+/// it.
 fn is_deaf(status: &str, system_call: &str, number: i32) -> bool {
-    /// Also those of 32-bit programs.
+    /// The system call numbers of `rt_sigtimedwait`, including those of 32-bit programs.
     const SIGTIMEDWAIT: [libc::c_long; 3] = [libc::SYS_rt_sigtimedwait, 177, 421];
     let lacks = |field: &str| {
         let mask =
@@ -157,7 +160,7 @@ fn is_deaf(status: &str, system_call: &str, number: i32) -> bool {
     lacks("SigCgt:") && lacks("SigBlk:") && call.is_some_and(|call| !SIGTIMEDWAIT.contains(&call))
 }
 
-/// How long the engine waits for all, which have their own stop timeouts; negative is for ever.
+/// Returns how long the engine waits for all containers, given their stop timeouts. A negative timeout means no limit.
 fn time_limit(own: i64, containers: impl Iterator<Item = Option<i64>>) -> Duration {
     let mut longest = own;
     for timeout in containers.flatten() {

@@ -1,7 +1,8 @@
 //! Network namespaces that outlive their container, because another has joined with `--network container:`.
 //!
-//! Interfaces normally go with their namespace. Here they must be deleted before their addresses are given out again.
-//! That takes the kernel some 30 ms each, so it is done only for containers that may have been joined.
+//! Interfaces normally disappear with their namespace. If the namespace survives, they must be deleted before their
+//! addresses are reused. Each deletion takes the kernel about 30 ms, so it is done only for containers that may have
+//! been joined.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -12,7 +13,8 @@ use super::container::Container;
 use super::{Daemon, blocking};
 
 impl Container {
-    /// Call it before asking for the program, so that either the join fails or the clean-up knows of it.
+    /// Marks the container's network as joined. Call it before fetching the program, so that either the join fails or
+    /// the clean-up sees the mark.
     pub(crate) fn expect_sidecars(&self) {
         self.may_have_sidecars.store(true, Ordering::SeqCst);
     }
@@ -34,7 +36,8 @@ impl Container {
 }
 
 impl Daemon {
-    /// A sidecar from an earlier engine may be in any namespace: its owner may have been renamed since.
+    /// Restores the sidecar marks after an engine restart. A sidecar may be in any container's namespace, because the
+    /// owner may have been renamed.
     pub(crate) fn recall_sidecars(&self, has_shim: impl Fn(&str) -> bool) {
         let all = self.containers.all();
         if all.iter().any(|it| has_shim(&it.id) && it.record().host.network_of().is_some()) {

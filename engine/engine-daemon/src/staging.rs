@@ -1,4 +1,4 @@
-//! Fills a directory so that a failure or a kill never leaves a part that could pass for the whole.
+//! Fills a directory so that a failure or a kill never leaves partial content that looks complete.
 //!
 //! The directory cannot be replaced, because containers may have it mounted. So the files are written to a hidden
 //! directory inside it, whose name says whether they are complete, and then moved up. What a container has written
@@ -14,7 +14,7 @@ use rustix::io::Errno;
 const PARTIAL: &str = ".engined-filling";
 const COMPLETE: &str = ".engined-filled";
 
-/// Adds to `directory` all that `write` creates in its argument, or nothing.
+/// Calls `write` with a staging directory, and moves either all or none of the new files into `directory`.
 pub(crate) fn fill(
     directory: BorrowedFd<'_>,
     write: impl FnOnce(BorrowedFd<'_>) -> io::Result<()>,

@@ -1,8 +1,7 @@
-//! Connections that the kernel remembers although the way they take is no longer right.
+//! Removes connection tracking entries whose destination is no longer valid.
 //!
-//! A client that keeps sending UDP packets would never follow a published port that moved, so the kernel is
-//! made to forget. That takes it some milliseconds: a task does it beside whatever moved the port, once for
-//! all that moved meanwhile.
+//! A client that keeps sending UDP packets would never follow a published port that has moved, so its conntrack entry
+//! is deleted. That takes a few milliseconds, so a background task does it, in one batch for all ports that have moved.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, UdpSocket};
@@ -16,7 +15,7 @@ use tokio::sync::Notify;
 use super::Daemon;
 use super::networks::Networks;
 
-/// UDP ports of the host that lead elsewhere than before, of IPv4 and of IPv6.
+/// The IPv4 and IPv6 UDP ports of the host whose destination has changed.
 #[derive(Default)]
 pub(crate) struct Moved {
     ports: Mutex<BTreeSet<(bool, u16)>>,
@@ -36,7 +35,7 @@ impl Moved {
 }
 
 impl Daemon {
-    /// Ends with the process.
+    /// Starts the task that deletes stale conntrack entries. It runs until the process exits.
     pub(crate) fn forget_stale_connections(self: Arc<Self>) {
         tokio::spawn(async move {
             loop {
@@ -53,7 +52,7 @@ impl Daemon {
 }
 
 impl Networks {
-    /// Blocking.
+    /// Deletes the stale conntrack entries. Blocking.
     fn forget_stale(&self) {
         let ports = std::mem::take(&mut *self.moved.ports.lock().expect("no code panics holding it"));
         for ipv6 in [false, true] {
@@ -77,7 +76,7 @@ impl Networks {
         self.is_abandoned(client.ip()) || self.is_abandoned(server.ip())
     }
 
-    /// A container had this address, and none has it now.
+    /// Whether an address belonged to a container and is now unassigned.
     fn is_abandoned(&self, address: IpAddr) -> bool {
         let all = self.all();
         let mut pools =
@@ -86,7 +85,7 @@ impl Networks {
     }
 }
 
-/// Only an address of this host can be bound.
+/// Whether an address belongs to this host, which is tested by binding to it.
 fn is_local(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_ok()
 }

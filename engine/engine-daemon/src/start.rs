@@ -16,7 +16,8 @@ use super::{BoxFuture, Daemon};
 use crate::log_forwarder;
 
 impl Daemon {
-    /// Starts a container for a user. `Ok(false)`: it runs already. It continues when the future is dropped.
+    /// Starts a container for a user. Returns false if it is already running. The start continues if the future is
+    /// dropped.
     pub fn start(self: &Arc<Self>, container: &Arc<Container>) -> BoxFuture<'static, Result<bool>> {
         let (daemon, container) = (self.clone(), container.clone());
         detached(async move {
@@ -45,7 +46,8 @@ impl Daemon {
         });
     }
 
-    /// The caller holds the lifecycle lock, so that one copy of the record serves the whole start.
+    /// Sets up and starts a container. The caller holds the lifecycle lock, so one copy of the record serves the whole
+    /// start.
     async fn launch(self: &Arc<Self>, container: &Arc<Container>) -> Result<()> {
         let record = container.record().clone();
         let outcome = self.set_up_and_run(container, record).await;

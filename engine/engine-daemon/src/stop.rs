@@ -1,4 +1,4 @@
-//! Ending and holding programs: kill, stop, restart, pause.
+//! Kills, stops, restarts and pauses containers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::container::Container;
 use super::effects::detached;
 use super::{BoxFuture, Daemon};
 
-/// How long a killed program may take to be gone.
+/// How long to wait for a killed program to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Daemon {
@@ -34,7 +34,7 @@ impl Daemon {
         })
     }
 
-    /// Returns once the program has ended and is cleaned up after. `Ok(false)`: it was not running.
+    /// Stops a container, and waits for its exit and clean-up. Returns false if it was not running.
     pub fn stop(
         self: &Arc<Self>,
         container: &Arc<Container>,
@@ -64,7 +64,7 @@ impl Daemon {
         })
     }
 
-    /// Stops it if it runs, and starts it.
+    /// Stops a container if it is running, and then starts it.
     pub fn restart<'a>(
         self: &'a Arc<Self>,
         container: &'a Arc<Container>,
@@ -79,7 +79,7 @@ impl Daemon {
         })
     }
 
-    /// Freezes or thaws all its processes.
+    /// Freezes or thaws all processes of a container.
     pub fn set_paused<'a>(
         self: &'a Arc<Self>,
         container: &'a Arc<Container>,
@@ -101,7 +101,7 @@ impl Daemon {
 }
 
 impl Container {
-    /// Waits for what SIGKILL must bring about.
+    /// Waits for the state that must follow a SIGKILL.
     pub(super) async fn wait_killed(&self, ended: impl Fn(&State) -> bool) -> Result<()> {
         if self.wait_at_most(KILL_TIMEOUT, ended).await {
             return Ok(());

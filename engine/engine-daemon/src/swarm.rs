@@ -12,13 +12,13 @@ use serde_json::{Value, json};
 
 use super::{BoxFuture, Daemon};
 
-/// `_ping` and `info` must answer also when fleetd does not.
+/// The timeout for querying fleetd, so that `_ping` and `info` answer even if fleetd does not.
 const STATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The types of the swarm's events.
 pub const SWARM_EVENT_TYPES: [&str; 5] = ["node", "service", "secret", "config", "network"];
 
 impl Daemon {
-    /// `inactive`, `error`, or what fleetd reports, such as `active/manager`.
+    /// Returns the swarm state: `inactive`, `error`, or what fleetd reports, such as `active/manager`.
     pub fn swarm_state(&self) -> BoxFuture<'_, String> {
         Box::pin(async move {
             match self.query_swarm("/_ping").await {
@@ -59,7 +59,7 @@ impl Daemon {
         Box::pin(self.swarm.change_membership(request))
     }
 
-    /// Keeps fleetd running and emits the swarm's events among the engine's, until it is dropped.
+    /// Keeps fleetd running and merges the swarm's events into the engine's events, until the future is dropped.
     pub fn supervise_swarm(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let emit = |line: &[u8]| {

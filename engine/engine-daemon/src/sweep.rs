@@ -1,7 +1,7 @@
-//! What interrupted work leaves behind, taken away when the engine starts: shims and namespaces without a container,
-//! build steps, writable layers.
+//! Removes the leftovers of interrupted work at startup: shims and namespaces without a container, build steps and
+//! writable layers.
 //!
-//! Everything here is named by an id of ours or lies in a directory of ours; what others made is never touched.
+//! Only objects with one of the engine's IDs, or in one of its directories, are touched.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,11 +15,11 @@ use engine_types::error::chain;
 
 use super::Daemon;
 
-/// How long a killed stray may take to be gone.
+/// How long to wait for a killed stray process to exit.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Daemon {
-    /// Before the containers are taken over.
+    /// Removes the leftovers that must be gone before the containers are taken over.
     pub(crate) async fn sweep(self: &Arc<Self>) {
         let builds = self.config.data_root.join("build");
         let mut strays = directories(&builds);
@@ -59,7 +59,7 @@ impl Daemon {
         }
     }
 
-    /// After the containers are taken over: what none of them uses.
+    /// Removes the resources that no container uses. Call it after the containers are taken over.
     pub(crate) async fn sweep_unused(self: &Arc<Self>) {
         let mut used = BTreeSet::new();
         for container in self.containers.all() {
@@ -80,7 +80,7 @@ impl Daemon {
     }
 }
 
-/// The names in a directory; none when it is not there.
+/// Lists the names in a directory. A missing directory gives an empty list.
 fn directories(dir: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()

@@ -13,7 +13,7 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use super::Daemon;
 
-/// Lists the targets; each file is named after its position in it.
+/// The file that lists the mount targets. Each secret or config file is named after its index in that list.
 const TARGETS: &str = "targets.json";
 
 impl Daemon {

@@ -13,7 +13,7 @@ use super::container::Container;
 use super::{BoxFuture, Daemon};
 
 impl Daemon {
-    /// Changes its limits and restart policy. Returns warnings.
+    /// Changes a container's limits and restart policy. Returns warnings for the client.
     pub fn update<'a>(
         &'a self,
         container: &'a Container,
@@ -37,7 +37,7 @@ impl Daemon {
     }
 }
 
-/// The image that a container is to become.
+/// The options for committing a container as an image.
 #[derive(Default)]
 #[non_exhaustive]
 pub struct Commit {

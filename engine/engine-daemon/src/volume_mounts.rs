@@ -1,4 +1,4 @@
-//! Who uses the filesystems of volumes: a container while it runs, and a request while it copies files.
+//! Tracks the users of volume filesystems: running containers, and requests that copy files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,10 +14,10 @@ use tokio::sync::watch;
 use super::Daemon;
 use super::container::Container;
 
-/// Between attempts to reach the server of a container that should run.
+/// The interval between attempts to reach the file server of a container that should be running.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Keeps filesystems mounted until it is dropped, which blocks.
+/// A guard that keeps filesystems mounted. Dropping it blocks.
 pub(super) struct Held<'a> {
     daemon: &'a Daemon,
     user: String,
@@ -29,11 +29,11 @@ impl Drop for Held<'_> {
     }
 }
 
-/// Containers that wait for a server, by ID. A channel closes when its container has had its turn.
+/// The containers that wait for a file server, by ID. A channel closes when its container is no longer waiting.
 pub(super) type Waiting = BTreeMap<String, watch::Receiver<()>>;
 
 impl Daemon {
-    /// Mounts what a container needs, until [`Daemon::unmount_volumes`].
+    /// Mounts a container's volume filesystems, which stay mounted until [`Daemon::unmount_volumes`].
     pub(super) async fn mount_volumes(self: &Arc<Self>, record: &Record) -> Result<()> {
         let volumes = self.with_filesystem(&record.mounts);
         if volumes.is_empty() {
@@ -59,7 +59,8 @@ impl Daemon {
         Ok(held)
     }
 
-    /// After the containers are taken over: the running ones are the users of what is mounted.
+    /// Registers the running containers as users of the mounted filesystems. Call it after the containers are taken
+    /// over.
     pub(super) fn adopt_volumes(&self) {
         let mut users: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for container in self.containers.all().iter().filter(|container| container.program().is_some()) {
@@ -70,8 +71,8 @@ impl Daemon {
         self.volumes.adopt(users);
     }
 
-    /// Takes over the start of a container whose restart policy brings it back, if it needs a server or a container
-    /// that waits for one. Neither the engine nor other containers wait for it then.
+    /// Moves a container's restart into the background if it needs a file server, or needs a container that waits for
+    /// one. The engine and other containers then do not wait for it.
     pub(super) fn resume_later(self: &Arc<Self>, container: &Arc<Container>, waiting: &mut Waiting) -> bool {
         let record = container.record().clone();
         let mut remote = self.with_filesystem(&record.mounts);
@@ -94,7 +95,8 @@ impl Daemon {
         true
     }
 
-    /// Ends without a start when a user starts or removes the container, or takes its restart policy away.
+    /// Starts a container once its file servers are reachable. Gives up if a user starts or removes the container, or
+    /// disables its restart policy.
     async fn start_when_reachable(self: &Arc<Self>, container: &Arc<Container>, volumes: Vec<Volume>) {
         let (user, started_at) = (random::id(), container.record().state.started_at);
         let is_due = || {

@@ -9,7 +9,7 @@ use super::events::attributes;
 use super::{BoxFuture, Daemon, blocking};
 
 impl Daemon {
-    /// The volumes, for reading.
+    /// Returns the volume store, for reading.
     pub fn volume_store(&self) -> &Volumes {
         &self.volumes
     }
@@ -19,12 +19,12 @@ impl Daemon {
         self.volumes.references(name)
     }
 
-    /// Returns the volume of that name, and whether it is new.
+    /// Creates a volume unless its name exists. Returns the volume and whether it is new.
     pub fn create_volume(&self, wanted: Volume) -> Result<(Volume, bool)> {
         self.create_volume_for(wanted, None)
     }
 
-    /// The same, and keeps it for a container that is being created.
+    /// Creates or finds a volume, and reserves it for a container that is being created.
     pub(crate) fn create_volume_for(
         &self,
         wanted: Volume,
@@ -37,7 +37,7 @@ impl Daemon {
         Ok((volume, new))
     }
 
-    /// Removes a volume that no container mounts. With `force`, a missing one is no error.
+    /// Removes a volume that no container mounts. With `force`, a missing volume is not an error.
     pub fn remove_volume<'a>(&'a self, name: &'a str, force: bool) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             self.finish_removals(|record| record.mounts.iter().any(|m| m.is_volume() && m.name == name))
@@ -50,7 +50,8 @@ impl Daemon {
         })
     }
 
-    /// Removes the wanted volumes that no container mounts. Returns their names and the bytes freed. Blocking.
+    /// Removes the volumes that `wanted` selects and that no container mounts. Returns their names and the bytes freed.
+    /// Blocking.
     pub fn prune_volumes(&self, wanted: &dyn Fn(&Volume) -> bool) -> (Vec<String>, u64) {
         let (mut gone, mut freed) = (Vec::new(), 0);
         for volume in self.volumes.list() {
@@ -69,7 +70,8 @@ impl Daemon {
         (gone, freed)
     }
 
-    /// For a container that is removed. With `anonymous`, such volumes go with their last container. Blocking.
+    /// Drops a removed container's references to volumes. With `anonymous`, also deletes its anonymous volumes if no
+    /// other container uses them. Blocking.
     pub(crate) fn release_volumes(&self, container: &Container, anonymous: bool) {
         let mounts = container.record().mounts.clone();
         for mount in mounts.iter().filter(|mount| mount.is_volume()) {

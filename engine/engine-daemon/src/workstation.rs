@@ -1,8 +1,9 @@
-//! The ports of a machine on a workstation, whose companion process opens them there.
+//! Coordinates a machine's published ports with the companion process that opens them on the user's workstation.
 //!
-//! A port that is taken on the workstation would lead its clients to the other program. So while a companion is
-//! attached, every start first claims its ports there, and fails if it is refused. Containers that started without one,
-//! as in a boot, are reviewed when it attaches. The tasks of a swarm are exempt: several machines publish the same port.
+//! If a port is in use on the workstation, its clients would reach the wrong program. While a companion is attached,
+//! every start therefore claims its ports on the workstation first, and fails if a claim is refused. Containers that
+//! started without a companion, as during a boot, are reviewed when one attaches. Swarm tasks are exempt, because
+//! several machines publish the same port.
 //!
 //! The companion also learns what containers in the host's network listen on.
 
@@ -30,14 +31,14 @@ use tokio::time::timeout;
 use crate::effects::detached;
 use crate::{BoxFuture, Container, Daemon};
 
-/// For a companion to attach, or to answer. Containers run without it.
+/// How long to wait for a companion to attach or answer. After that, containers run without it.
 const COMPANION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// All that a companion needs to know. It is sent as JSON after each change.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Status {
-    /// Those that wait for an answer, by their numbers.
+    /// The claims that await an answer, by number.
     claims: BTreeMap<u64, Claim>,
     listeners: Vec<ContainerPorts>,
 }
@@ -61,7 +62,7 @@ struct Claim {
     answer: oneshot::Sender<Option<String>>,
 }
 
-/// In the format of `GET /containers/json`.
+/// A container's ports, in the format of `GET /containers/json`.
 #[derive(PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct ContainerPorts {
@@ -75,23 +76,23 @@ struct Port {
     protocol: Protocol,
     #[serde(rename = "IP")]
     address: IpAddr,
-    /// 0 if the engine will choose it.
+    /// The port number, or 0 if the engine will choose it.
     #[serde(rename = "PublicPort")]
     number: u16,
 }
 
 #[derive(Default)]
 pub(crate) struct Link {
-    /// Each companion holds a receiver.
+    /// The current status. Each companion holds a receiver.
     status: watch::Sender<Status>,
     was_attached: watch::Sender<bool>,
     next_claim: AtomicU64,
-    /// Why reviews have stopped containers, by name, until that is reported. It is locked during a review.
+    /// The unreported reasons why reviews stopped containers, by container name. The lock is held during a review.
     stopped: Mutex<BTreeMap<String, String>>,
 }
 
 impl Link {
-    /// The companion's decision; `None` if there is no answer.
+    /// Claims ports on the workstation. Returns the companion's decision, or `None` if it does not answer.
     async fn claim(&self, name: &str, ports: Vec<Port>) -> Option<Result<()>> {
         let number = self.next_claim.fetch_add(1, Ordering::Relaxed);
         let (answer, answered) = oneshot::channel();
@@ -118,7 +119,7 @@ impl Daemon {
         (status, Box::pin(work))
     }
 
-    /// Passes an answer to the start that waits for it, if that still does.
+    /// Passes a companion's answer to the start that made the claim, if it is still waiting.
     pub fn answer_claim(&self, answer: Answer) {
         // Under the status's lock, since answers share a temporary file.
         self.workstation.status.send_if_modified(|status| {
@@ -136,7 +137,8 @@ impl Daemon {
         });
     }
 
-    /// Waits until the containers that started with the engine are reviewed. Returns those that were stopped, with why.
+    /// Waits until the containers that started with the engine are reviewed. Returns the stopped containers with the
+    /// reasons.
     pub fn await_review(self: &Arc<Self>) -> BoxFuture<'_, BTreeMap<String, String>> {
         Box::pin(async move {
             if !self.unchecked().is_empty() {
@@ -167,7 +169,7 @@ impl Daemon {
         all
     }
 
-    /// It continues when the future is dropped.
+    /// Reviews all containers with unchecked ports. The review continues if the future is dropped.
     async fn review_all(self: &Arc<Self>) {
         let daemon = self.clone();
         let work = detached(async move {
@@ -182,7 +184,7 @@ impl Daemon {
         }
     }
 
-    /// Returns the container's name and the reason, if it had to stop.
+    /// Reviews a container's ports. If the container had to be stopped, returns its name and the reason.
     async fn review(self: Arc<Self>, container: Arc<Container>) -> Option<(String, String)> {
         let lock = container.lifecycle.lock().await;
         let published = container.record().published.clone();

@@ -10,7 +10,7 @@ use crate::api::Api;
 /// The API, with a count of its requests.
 pub(crate) struct InFlight {
     api: Arc<Api>,
-    /// Each request holds a receiver.
+    /// The channel whose receivers count the requests. Each request holds one receiver.
     requests: watch::Sender<()>,
 }
 

@@ -1,8 +1,8 @@
 //! The container engine's daemon: the Docker Remote API, BuildKit's protocol and CRI in front of engine-daemon.
 //!
-//! [`run`] is the whole program: it reads flags and daemon.json, takes the data root for itself, opens the
-//! sockets, takes over the containers that ran on without it, and serves until SIGTERM. Containers are not
-//! stopped when it ends, unless the machine goes down or `--live-restore=false` says so: each has a shim of its own.
+//! [`run`] is the whole program. It reads the flags and daemon.json, locks the data root, opens the sockets, takes over
+//! running containers, and serves until SIGTERM. Each container has its own shim and outlives the engine, unless the
+//! machine shuts down or `--live-restore=false` is set.
 
 mod api;
 mod in_flight;
@@ -33,8 +33,8 @@ pub use version::built_from;
 
 /// Threads for requests; the work itself is done by the kernel, the shims, and the blocking pool.
 const WORKERS: usize = 2;
-/// Threads for file work; idle ones end by themselves. A followed log or a stalled upload holds one, so there are
-/// more than connections: clients cannot take the last.
+/// The maximum number of threads for file work. Idle threads exit. A followed log or a stalled upload holds a thread,
+/// so the limit exceeds the number of connections, and clients cannot exhaust the pool.
 const BLOCKING: usize = 2 * listen::CONNECTIONS + 512;
 
 /// Runs the engine until it is signalled to stop.
@@ -132,7 +132,7 @@ fn serve(config: Config, builder: &options::BuilderConfig, args: Vec<OsString>) 
     Ok(())
 }
 
-/// Reads the settings again at each SIGHUP. Wrong ones change nothing.
+/// Reloads the settings at each SIGHUP. Invalid settings change nothing.
 async fn reload(daemon: Arc<Daemon>, args: Vec<OsString>, mut hangups: Signal) {
     while hangups.recv().await.is_some() {
         match options::load(args.clone()) {
@@ -147,7 +147,7 @@ async fn reload(daemon: Arc<Daemon>, args: Vec<OsString>, mut hangups: Signal) {
     }
 }
 
-/// Changes what is logged.
+/// The callback that changes the log level.
 static SET_LEVEL: OnceLock<Box<dyn Fn(Targets) + Send + Sync>> = OnceLock::new();
 
 fn level_of(config: &Config) -> Targets {

@@ -24,13 +24,14 @@ use crate::in_flight::InFlight;
 use crate::options::{Config, Host, Tls};
 use crate::supervisor::{Socket, Sockets};
 
-/// Connections served at once on unix sockets, and as many on TCP: remote clients cannot lock out local ones.
+/// The maximum number of concurrent connections. Unix sockets and TCP are counted separately, so that remote clients
+/// cannot lock out local clients.
 pub(crate) const CONNECTIONS: usize = 4096;
 const METRICS_CONNECTIONS: usize = 256;
-/// critest opens two for each of its cases, and closes none.
+/// The maximum number of CRI connections. critest opens two per test case and closes none.
 const CRI_CONNECTIONS: usize = 4096;
 const HANDSHAKE: Duration = Duration::from_secs(15);
-/// Bytes the kernel keeps for a client that has not read them yet.
+/// The size of a socket's send buffer, in bytes.
 const SEND_ROOM: usize = 512 * 1024;
 /// How long requests in flight may take to end when the engine stops.
 const DRAIN: Duration = Duration::from_secs(2);
@@ -43,10 +44,10 @@ const PLAIN_PORT: u16 = 2375;
 
 /// A socket that is open but not served yet.
 pub(crate) enum Listener {
-    /// With its path, if it is ours to remove.
+    /// A Unix socket, with its path if the engine must remove it.
     Unix(UnixListener, Option<PathBuf>),
     Tcp(TcpListener, Option<TlsAcceptor>),
-    /// Figures for Prometheus, and nothing else.
+    /// A socket that serves only Prometheus metrics.
     Metrics(TcpListener),
     /// Kubernetes' runtime interface, with the socket's path.
     Cri(UnixListener, PathBuf),
@@ -117,8 +118,8 @@ pub(crate) fn open(config: &Config) -> anyhow::Result<Vec<Listener>> {
     Ok(open)
 }
 
-/// To dockerd, 0.0.0.0 includes IPv6, which is all that some servers have. A firewall may not expect that, so this is only
-/// for sockets that verify their clients.
+/// Adds IPv6 listeners for sockets on 0.0.0.0, as dockerd does, since some servers have only IPv6. A firewall may not
+/// expect this, so it applies only to sockets that verify their clients.
 fn add_ipv6(open: &mut Vec<Listener>) {
     let twin = |listener: &Listener| {
         let Listener::Tcp(socket, Some(acceptor)) = listener else { return None };
@@ -139,7 +140,7 @@ fn open_ipv6(port: u16) -> io::Result<TcpListener> {
     socket.listen(CONNECTIONS as u32)
 }
 
-/// A socket of the service manager's.
+/// Wraps a socket that the service manager has passed.
 fn listener(socket: Socket, acceptor: Option<TlsAcceptor>) -> anyhow::Result<Listener> {
     Ok(match socket {
         Socket::Unix(listener) => Listener::Unix(UnixListener::from_std(listener)?, None),
@@ -185,7 +186,7 @@ fn open_unix(path: &Path, group: Option<&str>) -> anyhow::Result<UnixListener> {
     Ok(listener)
 }
 
-/// The group named by the user must exist; the default one, `docker`, need not.
+/// Sets a socket's group. A group that the user named must exist, but the default group `docker` may be missing.
 fn give_to_group(path: &Path, group: Option<&str>) -> anyhow::Result<()> {
     let name = group.unwrap_or("docker");
     if name.is_empty() {

@@ -1,7 +1,7 @@
 //! The engine as a program of its own; everything is in the libraries.
 //!
-//! Called as `engine-shim` it is the shim, so that the engine also works where no program of that name lies
-//! beside it. Called as `engine-dns` it is the resolver of containers.
+//! When invoked as `engine-shim`, the program acts as the shim, so the engine works without a separate shim binary.
+//! When invoked as `engine-dns`, it acts as the containers' resolver.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! Signals that concern the engine: those that stop it, and SIGHUP, which has it read its settings again.
+//! Handles the signals that stop the engine, and SIGHUP, which reloads its settings.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 

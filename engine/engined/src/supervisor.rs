@@ -1,5 +1,5 @@
-//! What the engine and the service manager that started it exchange, as systemd does it: sockets that were opened
-//! for the engine, and word that it serves or stops. An engine that was started by hand has neither.
+//! Implements systemd's socket activation and its readiness and stopping notifications. An engine that was started by
+//! hand uses neither.
 
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;
@@ -11,14 +11,14 @@ use anyhow::{Context, bail};
 use nix::sys::socket::sockopt::AcceptConn;
 use sd_notify::NotifyState;
 
-/// Sent to the service manager, if there is one.
+/// Notifies the service manager, if there is one.
 pub(crate) fn notify(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
         tracing::warn!(%error, "could not notify the service manager");
     }
 }
 
-/// Requests this much time to stop, if that is more than the unit has.
+/// Extends the unit's stop timeout to at least `time`.
 pub(crate) fn extend_timeout(time: Duration) {
     notify(NotifyState::ExtendTimeoutUsec(time.as_micros().try_into().unwrap_or(u32::MAX)));
 }
@@ -43,7 +43,7 @@ pub(crate) enum Socket {
 }
 
 impl Socket {
-    /// Whether a client that connects to `path` gets here.
+    /// Whether connecting to `path` reaches this socket.
     fn is_at(&self, path: &Path) -> bool {
         let Socket::Unix(listener) = self else { return false };
         let own =
@@ -59,7 +59,7 @@ pub(crate) struct Sockets {
 }
 
 impl Sockets {
-    /// Takes what `LISTEN_FDS` announces. Once, at start.
+    /// Takes the sockets that `LISTEN_FDS` announces. Call it only once, at startup.
     pub(crate) fn take() -> anyhow::Result<Sockets> {
         let numbers = sd_notify::listen_fds().context("could not take the sockets of the service manager")?;
         let open = |number| {
@@ -70,7 +70,7 @@ impl Sockets {
         numbers.map(open).collect::<anyhow::Result<_>>().map(|by_fd| Sockets { by_fd })
     }
 
-    /// Those that `fd://` or `fd://NUMBER` means.
+    /// Takes the sockets that `fd://` or `fd://NUMBER` selects.
     pub(crate) fn named(&mut self, number: Option<i32>) -> anyhow::Result<Vec<Socket>> {
         if self.by_fd.is_empty() {
             bail!("no sockets found via socket activation: make sure the service was started by systemd");
@@ -82,7 +82,7 @@ impl Sockets {
         }
     }
 
-    /// The one that is bound to a path of the engine's own.
+    /// Takes the socket that is bound to `path`, if there is one.
     pub(crate) fn at(&mut self, path: &Path) -> Option<UnixListener> {
         let at = self.by_fd.iter().position(|(_, socket)| socket.is_at(path))?;
         match self.by_fd.remove(at).1 {
@@ -91,7 +91,7 @@ impl Sockets {
         }
     }
 
-    /// All that are left.
+    /// Takes all remaining sockets.
     pub(crate) fn rest(&mut self) -> Vec<Socket> {
         std::mem::take(&mut self.by_fd).into_iter().map(|(_, socket)| socket).collect()
     }

@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use engine_http::Drained;
 
-/// A question about this socket that outlives the borrow; `None` when there is no descriptor left for it.
+/// Returns a callback that checks whether the peer has read everything. Returns `None` if the socket's descriptor
+/// cannot be duplicated.
 pub(crate) fn requester(socket: &impl AsFd) -> Option<Drained> {
     let own = socket.as_fd().try_clone_to_owned().ok()?;
     Some(Arc::new(move || unread(&own) == 0))
 }
 
-/// Bytes that lie in the peer's buffer. A broken socket has none.
+/// Returns the number of bytes that the peer has not read, or 0 for a broken socket.
 fn unread(socket: &OwnedFd) -> i32 {
     let mut count: libc::c_int = 0;
     // SAFETY: TIOCOUTQ (the same number as SIOCOUTQ) writes one int to the place given, which is ours.

@@ -1,22 +1,22 @@
-//! What the engine says it is.
+//! The versions and build information that the engine reports.
 
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use engine_core::timestamp;
 
-/// The version clients see. They gate features on it, so it names the Docker release whose API is served; monitoring
-/// programs read it too, and know no more than one word after the plus.
+/// The version that clients see. It names the Docker release whose API is served, because clients gate features on it.
+/// Monitoring programs accept only one word after the plus.
 pub(crate) const ENGINE: &str = "28.2.2+rmachine";
-/// For `engined --version`.
+/// The text of `engined --version`.
 pub(crate) const PRODUCT: &str = concat!(env!("CARGO_PKG_VERSION"), ", serves Docker API 1.24 to 1.50");
-/// The architecture in Go's words.
+/// Go's name for this CPU architecture.
 pub(crate) const ARCH: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
 
 static SOURCE: OnceLock<(Option<&str>, Option<&str>)> = OnceLock::new();
 
-/// Names the commit that the program was built from, and its date in seconds since 1970. `main` passes them in: compiled
-/// into this library, each commit would rebuild it.
+/// Sets the commit that the program was built from, and its date in seconds since 1970. `main` passes them in, because
+/// compiling them into this library would rebuild it at each commit.
 pub fn built_from(commit: Option<&'static str>, seconds: Option<&'static str>) {
     SOURCE.get_or_init(|| (commit, seconds));
 }
@@ -26,13 +26,13 @@ pub(crate) fn of_dockerd() -> String {
     format!("Docker version {ENGINE}, build {}", commit())
 }
 
-/// The commit this was built from. A plain `cargo build` does not say.
+/// Returns the commit that the program was built from, which is unknown after a plain `cargo build`.
 pub(crate) fn commit() -> &'static str {
     SOURCE.get().and_then(|(commit, _)| *commit).unwrap_or("unknown")
 }
 
-/// When this was built, as RFC 3339: the date of the commit, so that the same source gives the same bytes.
-/// Where the build named none, it is the program file's own.
+/// Returns the build time in RFC 3339. This is the commit's date, so that builds are reproducible, or the program
+/// file's time if the commit is unknown.
 pub(crate) fn build_time() -> String {
     let named = SOURCE.get().and_then(|(_, seconds)| (*seconds)?.parse().ok());
     let since = named.map(Duration::from_secs).or_else(|| file_time()?.duration_since(UNIX_EPOCH).ok());

@@ -21,14 +21,14 @@ use crate::{caps, checks, names, settings};
 pub use versions::adapt_to_version;
 pub(crate) use warnings::NO_BLKIO_WEIGHT;
 
-/// What a client requested.
+/// A client's request to create a container.
 #[derive(Debug, Default)]
 pub struct CreateRequest {
     pub name: String,
     pub config: RunConfig,
     pub host: HostConfig,
     pub networking: NetworkingConfig,
-    /// Mounts below a read-only mount stay writable, as before API 1.44.
+    /// Whether mounts below a read-only mount stay writable, as before API 1.44.
     pub flat_readonly: bool,
 }
 
@@ -39,7 +39,7 @@ pub struct Assigned {
     pub name: String,
     pub image_id: String,
     pub now: Nanos,
-    /// From [`CreateRequest::networks`].
+    /// The networks to join, as returned by [`CreateRequest::networks`].
     pub networks: BTreeMap<String, EndpointSettings>,
     /// The mounts of `--volumes-from`.
     pub inherited: Vec<Mounted>,
@@ -48,14 +48,14 @@ pub struct Assigned {
 /// A container that is ready to be written.
 #[derive(Debug)]
 pub struct Plan {
-    /// Without its mounts, whose volumes the engine has yet to create.
+    /// The container's record. It has no mounts yet, because the engine must first create their volumes.
     pub record: Record,
     pub mounts: Vec<Planned>,
     pub warnings: Vec<String>,
 }
 
 impl CreateRequest {
-    /// Rejects what is invalid whatever the image, so that clients do not pull one in vain.
+    /// Runs the checks that do not depend on the image, so that clients do not pull an image in vain.
     pub fn check(&self, system: &dyn System) -> Result<()> {
         settings::check_host(&self.host, system).map_err(Error::bad)?;
         checks::check(&self.config, &self.host).map_err(Error::bad)
@@ -77,7 +77,7 @@ impl CreateRequest {
         Ok(())
     }
 
-    /// The networks to join at the start, by name. `name_of` gives the name of one that is called by its id.
+    /// Returns the networks to join at start, by name. `name_of` maps a network ID to its name.
     pub fn networks(&self, name_of: impl Fn(&str) -> String) -> Result<BTreeMap<String, EndpointSettings>> {
         if self.host.network_of().is_some() || self.config.network_disabled {
             return Ok(BTreeMap::new());
@@ -103,7 +103,7 @@ impl CreateRequest {
         Ok(networks)
     }
 
-    /// The record of a completed request.
+    /// Builds the container's record from a completed request.
     pub fn plan(self, assigned: Assigned, engine: &Config, system: &dyn System) -> Result<Plan> {
         let CreateRequest { mut config, mut host, flat_readonly, .. } = self;
         let Assigned { id, name, image_id, now, networks, inherited } = assigned;
@@ -138,12 +138,12 @@ impl CreateRequest {
     }
 }
 
-/// With `--bridge none`, a container of the default network is in none.
+/// Whether the container uses the default network although `--bridge none` has disabled it.
 pub fn lacks_bridge(host: &HostConfig, engine: &Config) -> bool {
     engine.bridge.as_deref() == Some("none") && host.network() == "bridge"
 }
 
-/// `--volume-driver` is for the volumes that `-v` names.
+/// Rejects an unknown `--volume-driver` if the container mounts a volume.
 fn check_driver(host: &HostConfig, planned: &[Planned]) -> Result<()> {
     let driver = host.volume_driver.as_str();
     if matches!(driver, "" | "local") {

@@ -1,4 +1,4 @@
-//! The body of a create request, in its current and its historic shape.
+//! Parses the body of a create request, in its current or its legacy format.
 
 use engine_api::container::NetworkingConfig;
 use engine_api::host_config::HostConfig;
@@ -33,7 +33,7 @@ impl CreateRequest {
     }
 }
 
-/// An image mount's `ImageOptions` are kept as its volume options, whose `Subpath` means the same.
+/// Stores an image mount's `ImageOptions` as volume options, whose `Subpath` has the same meaning.
 fn read_image_options(body: &Value, host: &mut HostConfig) -> Result<()> {
     for (index, mount) in host.mounts.iter_mut().flatten().enumerate().filter(|(_, it)| it.kind == "image") {
         if mount.volume_options.is_some() || mount.bind_options.is_some() || mount.tmpfs_options.is_some() {
@@ -46,7 +46,8 @@ fn read_image_options(body: &Value, host: &mut HostConfig) -> Result<()> {
     Ok(())
 }
 
-/// Before there was a `HostConfig`, its settings stood in the request itself, and there they still count.
+/// Reads the `HostConfig`. Its settings are also accepted at the top level of the request, where old API versions had
+/// them.
 fn read_host(body: &Value, owner: &str) -> Result<HostConfig> {
     let outer: HostConfig = lenient::from_value(body).map_err(invalid)?;
     let is_there = |o: &serde_json::Map<String, Value>| {
@@ -75,7 +76,7 @@ fn read_host(body: &Value, owner: &str) -> Result<HostConfig> {
     Ok(host)
 }
 
-/// A network whose settings are `null`.
+/// Finds a network whose endpoint settings are `null`.
 fn null_endpoint(body: &Value) -> Option<&str> {
     let endpoints = body.get("NetworkingConfig")?.get("EndpointsConfig")?.as_object()?;
     endpoints.iter().find(|(_, settings)| settings.is_null()).map(|(name, _)| name.as_str())

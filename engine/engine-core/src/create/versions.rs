@@ -1,5 +1,5 @@
-//! What a create request means depends on the version it is made in: fields that came later are not read
-//! in earlier ones, and a few defaults have changed.
+//! Interprets a create request by its API version. Newer fields are ignored in older versions, and a few defaults
+//! differ.
 
 use engine_api::ApiVersion;
 use engine_api::host_config::{HostConfig, Mount};
@@ -8,7 +8,7 @@ use engine_types::{Error, Result};
 use crate::create::CreateRequest;
 use crate::system::System;
 
-/// Makes a request what a client of `version` means by it. What comes back is a warning for the client.
+/// Adjusts a request to the semantics of `version`. Returns a warning for the client, if any.
 pub fn adapt_to_version(
     request: &mut CreateRequest,
     version: ApiVersion,
@@ -105,7 +105,7 @@ fn check_options(mount: &Mount) -> Result<()> {
     Ok(())
 }
 
-/// The container's own MAC address has become its main network's.
+/// Moves the deprecated container-wide MAC address to the endpoint of the main network.
 fn adapt_address(request: &mut CreateRequest) -> Result<Option<String>> {
     if request.config.mac_address.is_empty() {
         return Ok(None);

@@ -7,7 +7,7 @@ use crate::system::System;
 pub(crate) const NO_BLKIO_WEIGHT: &str =
     "Your kernel does not support Block I/O weight or the cgroup is not mounted. Weight discarded.";
 
-/// Removes them, and returns Docker's warnings for the client.
+/// Removes the limits that the host cannot enforce, and returns Docker's warnings for the client.
 pub(super) fn discard_unsupported(host: &mut HostConfig, system: &dyn System) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut warn = |discarded: bool, text: &str| warnings.extend(discarded.then(|| text.to_owned()));

@@ -10,8 +10,8 @@
 //!  └─ remove, removed ─▶ Removed
 //! ```
 //!
-//! The caller serialises what takes time (a start, a pause, a clean-up, the deletion) by a lock per container.
-//! Requests to stop, kill and remove, and exits, may arrive at any moment.
+//! The caller serialises slow operations (start, pause, clean-up, deletion) with a lock per container. Exits and
+//! requests to stop, kill or remove may arrive at any moment.
 
 mod recover;
 mod run;
@@ -22,7 +22,7 @@ pub use recover::Found;
 pub use run::Exit;
 pub use state::{State, StopReason};
 
-/// What the engine must do after an event, in this order.
+/// An action that the engine must perform after an event. Effects are performed in the order returned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Emit an event of the container, with at most one attribute of its own.
@@ -33,14 +33,14 @@ pub enum Effect {
     Thaw,
     /// Probe the program's health, and report its end with `exited`.
     Watch,
-    /// Release what the run had: exec sessions, network, cgroup, shim.
+    /// Release the run's exec sessions, network, cgroup and shim.
     CleanUp,
     /// Write the record.
     Save,
     /// Call `restart_due` with `ticket` after `delay`.
     ScheduleRestart { delay: std::time::Duration, ticket: u64 },
-    /// Start it as a user would.
+    /// Start the container as if a user had requested it.
     Start,
-    /// Remove it with its anonymous volumes: `--rm`.
+    /// Remove the container and its anonymous volumes, for `--rm`.
     AutoRemove,
 }

@@ -18,12 +18,13 @@ pub enum Found {
         paused: bool,
     },
     Exited(Exit),
-    /// No shim, as after a reboot, or one whose program never started.
+    /// There is no shim, as after a reboot, or the shim's program never started.
     Nothing,
 }
 
 impl Record {
-    /// The first event after the record was read. What is found wins: the record may lag behind.
+    /// Reconciles a freshly loaded record with the container's actual state. The actual state wins, because the record
+    /// may be stale.
     pub fn recover(&mut self, found: Found, now: Nanos) -> Vec<Effect> {
         match found {
             Found::Running { pid, started_at, paused } => {
@@ -46,7 +47,7 @@ impl Record {
         vec![Effect::CleanUp, Effect::Save]
     }
 
-    /// Once all containers are recovered: applies `--rm` and the restart policy to one that has run.
+    /// Applies `--rm` and the restart policy to a container that has run. Call it after all containers are recovered.
     pub fn resume(&self) -> Option<Effect> {
         if !self.state.is_stopped() || self.state.started_at == 0 {
             return None;

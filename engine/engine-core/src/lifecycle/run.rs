@@ -1,4 +1,4 @@
-//! From a start to the exit, and on to the next attempt of the restart policy.
+//! Life cycle events from a container's start to its exit and its restart by policy.
 
 use std::time::Duration;
 
@@ -24,7 +24,8 @@ pub struct Exit {
 }
 
 impl Record {
-    /// A user starts it. True: the caller sets it up. False: it runs already.
+    /// Handles a user's request to start. Returns true if the caller must set the container up, and false if it is
+    /// already running.
     pub fn start(&mut self) -> Result<bool> {
         if self.state.removing {
             return Err(Error::conflict("container is marked for removal and cannot be started"));
@@ -42,7 +43,8 @@ impl Record {
         Ok(true)
     }
 
-    /// The delay of [`Effect::ScheduleRestart`] is over. True: the caller sets it up.
+    /// Handles the end of the delay of [`Effect::ScheduleRestart`]. Returns true if the caller must set the container
+    /// up.
     pub fn restart_due(&mut self, ticket: u64) -> bool {
         let due = self.state.phase == Phase::Restarting && self.state.exits == ticket;
         if due {
@@ -51,7 +53,8 @@ impl Record {
         due
     }
 
-    /// Its process exists. Clients see it running before the program's first instruction.
+    /// Records that the container's process exists. Clients see the container as running before the program's first
+    /// instruction.
     pub fn prepared(&mut self, pid: i32, now: Nanos) {
         self.state.phase = Phase::Starting { pid, previous_start: self.state.started_at };
         self.state.started_at = now;
@@ -60,7 +63,7 @@ impl Record {
         self.reset_health();
     }
 
-    /// The program was executed. A signal that was requested during the start is sent now.
+    /// Records that the program was executed. A signal that was requested during the start is sent now.
     pub fn started(&mut self) -> Vec<Effect> {
         self.state.phase = Phase::Running { pid: self.state.pid(), paused: false };
         let mut effects = vec![Effect::Emit("start", None), Effect::Watch, Effect::Save];
@@ -70,7 +73,7 @@ impl Record {
         effects
     }
 
-    /// The set-up or the execution failed. A restart policy does not try again.
+    /// Records that setup or execution failed. The restart policy does not retry.
     pub fn start_failed(&mut self, code: i32, message: &str) -> Vec<Effect> {
         if let Phase::Starting { previous_start, .. } = self.state.phase {
             self.state.started_at = previous_start;
@@ -83,7 +86,7 @@ impl Record {
         effects
     }
 
-    /// The program ended. An engine that is shutting down leaves restarts to the next one.
+    /// Records that the program exited. During shutdown, restarts are left to the next engine process.
     pub fn exited(&mut self, exit: Exit, shutting_down: bool) -> Vec<Effect> {
         self.store_exit(exit);
         self.state.needs_cleanup = true;
@@ -100,7 +103,7 @@ impl Record {
         effects
     }
 
-    /// [`Effect::CleanUp`] is done.
+    /// Records that [`Effect::CleanUp`] has completed.
     pub fn cleaned_up(&mut self) {
         self.state.needs_cleanup = false;
     }
@@ -114,7 +117,7 @@ impl Record {
         }
     }
 
-    /// Enters `Stopped`; requests that were meant for this run end with it.
+    /// Enters `Stopped`, and discards the requests that were meant for this run.
     pub(super) fn end_run(&mut self) -> Option<Effect> {
         self.state.phase = Phase::Stopped;
         self.state.exits += 1;

@@ -5,13 +5,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::timestamp::Nanos;
 
-/// The one place that says whether a container runs.
+/// The single source of truth for whether a container runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Created, or exited.
+    /// The container has never started, or has exited.
     #[default]
     Stopped,
-    /// Its network, cgroup and shim are being set up.
+    /// The container's network, cgroup and shim are being set up.
     Preparing {
         restarting: bool,
     },
@@ -24,7 +24,7 @@ pub(super) enum Phase {
         pid: i32,
         paused: bool,
     },
-    /// Waiting for the next attempt of its restart policy.
+    /// The container is waiting for the next attempt of its restart policy.
     Restarting,
     Removed,
 }
@@ -32,11 +32,11 @@ pub(super) enum Phase {
 /// Why a container is being stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StopReason {
-    /// It stays down, with `unless-stopped` also after a restart of the engine.
+    /// A user stopped the container. With `unless-stopped`, it stays down even after the engine restarts.
     User,
     /// A start follows, so `--rm` does not apply.
     Restart,
-    /// The engine ends; the next one applies the restart policy.
+    /// The engine is shutting down. The restart policy applies when the engine starts again.
     Shutdown,
 }
 
@@ -46,14 +46,14 @@ pub enum StopReason {
 pub struct State {
     pub(super) phase: Phase,
     pub(super) removing: bool,
-    /// The last run has ended, but still has its network and cgroup.
+    /// Whether the last run has ended but still holds its network and cgroup.
     pub(super) needs_cleanup: bool,
     pub(super) stopping: Option<StopReason>,
     /// The last signal requested for this run; nothing replaces SIGKILL.
     pub(super) signal: Option<i32>,
     /// How many runs have ended since the engine started.
     pub exits: u64,
-    /// Kept during the next run, for waiters that wake late.
+    /// The exit code of the last run. It is kept during the next run, for waiters that wake late.
     pub last_exit_code: i32,
     pub oom_killed: bool,
     /// Why the last start failed.
@@ -66,7 +66,7 @@ pub struct State {
 }
 
 impl State {
-    /// Docker's name for it.
+    /// Returns Docker's name for the state.
     pub fn status(&self) -> &'static str {
         match self.phase {
             Phase::Running { paused: true, .. } => "paused",
@@ -78,7 +78,7 @@ impl State {
         }
     }
 
-    /// Its first process; 0 when there is none.
+    /// Returns the PID of the container's first process, or 0 if there is none.
     pub fn pid(&self) -> i32 {
         match self.phase {
             Phase::Starting { pid, .. } | Phase::Running { pid, .. } => pid,
@@ -86,53 +86,54 @@ impl State {
         }
     }
 
-    /// It has a process, paused or not.
+    /// Whether the container has a process, paused or not.
     pub fn is_alive(&self) -> bool {
         matches!(self.phase, Phase::Starting { .. } | Phase::Running { .. })
     }
 
-    /// Docker's `Running`: alive, or between two attempts of its restart policy.
+    /// Whether Docker would report `Running`: the container is alive, or is waiting to be restarted.
     pub fn is_running(&self) -> bool {
         self.is_alive() || self.is_restarting()
     }
 
-    /// Its processes are frozen.
+    /// Whether the container's processes are frozen.
     pub fn is_paused(&self) -> bool {
         matches!(self.phase, Phase::Running { paused: true, .. })
     }
 
-    /// It is between two attempts of its restart policy.
+    /// Whether the container is between two attempts of its restart policy.
     pub fn is_restarting(&self) -> bool {
         matches!(self.phase, Phase::Restarting | Phase::Preparing { restarting: true })
     }
 
-    /// It has been sent its stop signal, and has not ended yet.
+    /// Whether the container has been sent its stop signal and has not exited yet.
     pub fn is_stopping(&self) -> bool {
         self.is_running() && self.stopping.is_some()
     }
 
-    /// It neither runs nor is about to, so its files may be deleted.
+    /// Whether the container is neither running nor about to run, so that its files may be deleted.
     pub fn is_stopped(&self) -> bool {
         matches!(self.phase, Phase::Stopped | Phase::Removed)
     }
 
-    /// Its removal has begun, and may be complete.
+    /// Whether the container's removal has begun. It may already be complete.
     pub fn is_removing(&self) -> bool {
         self.removing
     }
 
-    /// Only clients that held it before still know of it.
+    /// Whether the removal is complete. Only callers that already held the container can still see it.
     pub fn is_removed(&self) -> bool {
         self.phase == Phase::Removed
     }
 
-    /// Docker's `ExitCode`: 0 while it is alive.
+    /// Returns Docker's `ExitCode`, which is 0 while the container is alive.
     pub fn exit_code(&self) -> i32 {
         if self.is_alive() { 0 } else { self.last_exit_code }
     }
 }
 
-/// The form on disk. Requests in progress are left out: they end with the engine that accepted them.
+/// The on-disk form of the state. Requests in progress are omitted, because they end with the engine process that
+/// accepted them.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Stored {

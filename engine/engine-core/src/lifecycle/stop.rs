@@ -1,4 +1,4 @@
-//! Requests that end or hold a program: stop, kill, pause and remove.
+//! Requests that end or suspend a container: stop, kill, pause and remove.
 
 use std::time::Duration;
 
@@ -9,11 +9,12 @@ use crate::lifecycle::{Effect, StopReason};
 use crate::record::Record;
 use crate::signal;
 
-/// Seconds between the stop signal and SIGKILL, unless the request or the container names others.
+/// The default number of seconds between the stop signal and SIGKILL.
 const STOP_TIMEOUT: i64 = 10;
 
 impl Record {
-    /// `docker stop`, with another signal than the container's if one is given. No effects if it does not run.
+    /// Handles `docker stop`. `signal` overrides the container's stop signal. Returns no effects if the container is
+    /// not running.
     pub fn stop(&mut self, reason: StopReason, signal: Option<i32>) -> Vec<Effect> {
         if !self.state.is_running() {
             return Vec::new();
@@ -29,12 +30,13 @@ impl Record {
         u64::try_from(seconds).map_or(Duration::MAX, Duration::from_secs)
     }
 
-    /// Kills the run that a stop was meant for, known by the count of `exits` at that time, and no later one.
+    /// Kills the container after its stop timeout. `exits` is the exit count at the time of the stop, so that a later
+    /// run is not killed.
     pub fn stop_timed_out(&mut self, exits: u64) -> Vec<Effect> {
         if self.state.exits == exits { self.send(signal::KILL) } else { Vec::new() }
     }
 
-    /// `docker kill`. SIGKILL and the container's stop signal also turn its restart policy off.
+    /// Handles `docker kill`. SIGKILL and the container's stop signal also disable the restart policy.
     pub fn kill(&mut self, signal: i32) -> Result<Vec<Effect>> {
         if self.state.is_running() && (signal == signal::KILL || signal == self.stop_signal()) {
             return Ok(self.terminate(StopReason::User, signal));
@@ -57,7 +59,7 @@ impl Record {
         }
     }
 
-    /// During a start the signal is kept for [`Record::started`].
+    /// Sends a signal. During a start, the signal is deferred until [`Record::started`].
     pub(super) fn send(&mut self, signal: i32) -> Vec<Effect> {
         if self.state.signal != Some(signal::KILL) {
             self.state.signal = Some(signal);
@@ -78,7 +80,7 @@ impl Record {
         std::mem::take(paused).then_some(Effect::Thaw)
     }
 
-    /// Fails unless it has a process, as pause, exec and top need one.
+    /// Fails unless the container has a process, which pause, exec and top require.
     pub fn check_alive(&self) -> Result<()> {
         if self.state.is_restarting() {
             return Err(Error::conflict(format!(
@@ -94,7 +96,7 @@ impl Record {
         Error::conflict(format!("Container {} is not running", self.id))
     }
 
-    /// Whether the caller may freeze or unfreeze it, and then report that with [`Record::set_paused`].
+    /// Checks that the container may be paused or unpaused. The caller reports the change with [`Record::set_paused`].
     pub fn check_pause(&self, pause: bool) -> Result<()> {
         match (pause, self.state.is_paused()) {
             (true, true) => Err(Error::conflict(format!("Container {} is already paused", self.id))),
@@ -103,7 +105,7 @@ impl Record {
         }
     }
 
-    /// Its processes were frozen or unfrozen. It may have been killed or have ended meanwhile.
+    /// Records that the processes were frozen or thawed. The container may have been killed or have exited meanwhile.
     pub fn set_paused(&mut self, paused: bool) -> Vec<Effect> {
         let Phase::Running { pid, .. } = self.state.phase else { return Vec::new() };
         if self.state.signal == Some(signal::KILL) {
@@ -113,7 +115,7 @@ impl Record {
         vec![Effect::Emit(if paused { "pause" } else { "unpause" }, None), Effect::Save]
     }
 
-    /// `docker rm`. Once it [is stopped](super::State::is_stopped) the caller deletes its files.
+    /// Handles `docker rm`. Once the container [is stopped](super::State::is_stopped), the caller deletes its files.
     pub fn remove(&mut self, force: bool) -> Result<Vec<Effect>> {
         if self.state.removing {
             return Err(Error::conflict(format!(
@@ -138,7 +140,7 @@ impl Record {
         Ok(if stopped { Vec::new() } else { self.terminate(StopReason::User, signal::KILL) })
     }
 
-    /// Its files were deleted, or could not be.
+    /// Records the outcome of deleting the container's files.
     pub fn removed(&mut self, outcome: &Result<()>) -> Vec<Effect> {
         if let Err(error) = outcome {
             self.state.removing = false;

@@ -17,7 +17,8 @@ pub fn interface_name(settings: &EndpointSettings) -> Option<&str> {
     Some(name.as_str()).filter(|name| !name.is_empty())
 }
 
-/// Settings of the interface in the container, as `net/ipv4/conf/IFNAME/forwarding` and value.
+/// Returns the sysctls of the container's interface, as pairs of a path such as `net/ipv4/conf/IFNAME/forwarding` and a
+/// value.
 pub fn sysctls(settings: &EndpointSettings) -> Vec<(String, String)> {
     requested(settings).filter_map(parse).collect()
 }
@@ -27,7 +28,7 @@ fn requested(settings: &EndpointSettings) -> impl Iterator<Item = &str> {
     all.into_iter().flat_map(|all| all.split(','))
 }
 
-/// `net.X.Y.IFNAME.Z=V`; clients may write the placeholder small.
+/// Parses `net.X.Y.IFNAME.Z=V`. Clients may write the placeholder in lower case.
 fn parse(entry: &str) -> Option<(String, String)> {
     let (key, value) = entry.split_once('=')?;
     let parts: Vec<&str> = key.splitn(5, '.').collect();
@@ -41,7 +42,7 @@ fn parse(entry: &str) -> Option<(String, String)> {
     fits.then(|| (format!("{net}/{family}/{kind}/IFNAME/{name}"), value.to_owned()))
 }
 
-/// Rejects settings that are not about the interface itself.
+/// Rejects sysctls that do not apply to the endpoint's interface.
 pub fn check_sysctls(settings: &EndpointSettings) -> Result<()> {
     match requested(settings).find(|entry| parse(entry).is_none()) {
         Some(wrong) => Err(Error::bad(format!(
@@ -51,7 +52,7 @@ pub fn check_sysctls(settings: &EndpointSettings) -> Result<()> {
     }
 }
 
-/// Whether a container has IPv6 in a network that offers it: it may have turned it off everywhere or there.
+/// Whether a container uses IPv6 in a network that offers it. A container can disable IPv6 globally or per endpoint.
 pub fn uses_ipv6(record: &Record, settings: &EndpointSettings) -> bool {
     let everywhere = record.host.sysctls.iter().flatten();
     let is_off =
@@ -60,7 +61,7 @@ pub fn uses_ipv6(record: &Record, settings: &EndpointSettings) -> bool {
     !is_off
 }
 
-/// Puts an endpoint into what inspect shows.
+/// Copies an endpoint's ID and addresses into the settings that inspect shows.
 pub fn show(shown: &mut EndpointSettings, endpoint: &Endpoint, internal: bool) {
     fn text(address: Option<impl ToString>) -> String {
         address.map(|address| address.to_string()).unwrap_or_default()
@@ -76,7 +77,7 @@ pub fn show(shown: &mut EndpointSettings, endpoint: &Endpoint, internal: bool) {
     shown.mac_address.clone_from(&endpoint.mac);
 }
 
-/// Takes it out again; what the user requested stays.
+/// Removes an endpoint's runtime data from the settings, keeping what the user requested.
 pub fn clear(shown: &mut EndpointSettings) {
     let address =
         [&shown.ip_address, &shown.global_ipv6_address].into_iter().find_map(|a| a.parse::<IpAddr>().ok());
@@ -116,7 +117,7 @@ pub fn check_addresses(ipam: &EndpointIpam) -> Result<()> {
     }
 }
 
-/// On networks with names every container has its short id for one.
+/// Adds the container's short ID as an alias, for networks with name resolution.
 pub fn add_own_name(id: &str, settings: &mut EndpointSettings) {
     let short = names::short(id).to_owned();
     let aliases = settings.aliases.get_or_insert_default();

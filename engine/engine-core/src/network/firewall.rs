@@ -1,6 +1,7 @@
 //! What the firewall must open for one container.
 //!
-//! It depends only on that container and those it links to, so a start costs the same however many others run.
+//! The openings depend only on the container and its link targets, so the cost of a start does not grow with the number
+//! of containers.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -13,7 +14,8 @@ use crate::network::links::KnownLink;
 use crate::network::ports;
 use crate::record::Record;
 
-/// The published ports of a container, and with `--icc=false` the exposed ports of those it links to on `bridge`.
+/// Returns the ports to open: the container's published ports and, with `--icc=false`, the exposed ports of its link
+/// targets on `bridge`.
 pub fn openings(config: &Config, record: &Record, bridge: &str, links: &[KnownLink]) -> Openings {
     if !config.firewall {
         return Openings::default();

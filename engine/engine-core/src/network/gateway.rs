@@ -1,14 +1,14 @@
-//! Which of a container's networks leads out.
+//! Chooses the network that provides a container's default route.
 //!
-//! The endpoint with the highest `GwPriority` wins, then one of a network that is not internal, then one that
-//! leads out in both families, then the first name; for each family the first that has a gateway. Its network
-//! has the default route, and ports are published on it.
+//! Endpoints are ranked by highest `GwPriority`, then non-internal networks first, then gateways for both address
+//! families first, then by name. For each family, the first endpoint with a gateway wins. Its network gets the default
+//! route and the published ports.
 
 use std::cmp::Reverse;
 
 use engine_types::network::DefaultRoutes;
 
-/// What decides about an endpoint.
+/// The properties by which an endpoint is ranked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
     pub network: String,
@@ -17,7 +17,7 @@ pub struct Candidate {
     pub routes: DefaultRoutes,
 }
 
-/// The networks that lead out, by name.
+/// The names of the networks that provide the default routes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Gateways {
     pub ipv4: Option<String>,
@@ -25,7 +25,7 @@ pub struct Gateways {
 }
 
 impl Gateways {
-    /// The best network for each family.
+    /// Chooses the best network for each address family.
     pub fn choose(mut candidates: Vec<Candidate>) -> Gateways {
         sort(&mut candidates);
         let first = |leads: fn(&Candidate) -> bool| {
@@ -34,7 +34,7 @@ impl Gateways {
         Gateways { ipv4: first(|c| c.routes.ipv4), ipv6: first(|c| c.routes.ipv6) }
     }
 
-    /// The default routes by way of a network.
+    /// Returns the default routes that go through `network`.
     pub fn by(&self, network: &str) -> DefaultRoutes {
         DefaultRoutes {
             ipv4: self.ipv4.as_deref() == Some(network),
@@ -43,7 +43,7 @@ impl Gateways {
     }
 }
 
-/// The best comes first.
+/// Sorts candidates, best first.
 pub fn sort(candidates: &mut [Candidate]) {
     candidates.sort_by(|one, other| {
         let key = |c: &Candidate| {
@@ -58,7 +58,7 @@ pub fn sort(candidates: &mut [Candidate]) {
 mod tests {
     use super::*;
 
-    /// `name priority families`; without families a network is internal.
+    /// Chooses gateways among `(name, priority, families)` triples. A network without families is internal.
     fn gateways(networks: &[(&str, i64, &str)]) -> (Option<String>, Option<String>) {
         let candidate = |(name, priority, families): &(&str, i64, &str)| Candidate {
             network: (*name).to_owned(),

@@ -1,4 +1,4 @@
-//! Legacy links (`--link` on the default bridge), stored as `ID:ALIAS`: the names and variables they bring.
+//! The host names and variables that legacy links add. These are `--link`s on the default bridge, stored as `ID:ALIAS`.
 
 use std::net::Ipv4Addr;
 
@@ -6,18 +6,18 @@ use engine_api::host_config::HostConfig;
 
 use crate::record::Record;
 
-/// `NAME`, `NAME:ALIAS`, or as inspect shows it, `/NAME:/PARENT/ALIAS`.
+/// Splits a link into name and alias. Accepts `NAME`, `NAME:ALIAS`, and inspect's form `/NAME:/PARENT/ALIAS`.
 pub fn split(link: &str) -> (&str, &str) {
     let (name, alias) = link.split_once(':').unwrap_or((link, link));
     (name, alias.rsplit('/').next().unwrap_or(alias))
 }
 
-/// Whether a container's links are of the old kind; on other networks they are the network's.
+/// Whether a container's links are legacy links. Outside the default bridge, the network handles links.
 pub fn are_legacy(host: &HostConfig) -> bool {
     matches!(host.network(), "bridge" | "none")
 }
 
-/// A link of the old kind, on the default bridge.
+/// A resolved legacy link on the default bridge.
 pub struct KnownLink {
     pub address: Ipv4Addr,
     pub alias: String,
@@ -25,7 +25,7 @@ pub struct KnownLink {
 }
 
 impl KnownLink {
-    /// The names in /etc/hosts.
+    /// Returns the link's names for /etc/hosts.
     pub fn names(&self) -> String {
         let mut names = vec![self.alias.as_str(), self.target.config.hostname.as_str()];
         if self.target.name != self.alias {
@@ -34,7 +34,7 @@ impl KnownLink {
         names.join(" ")
     }
 
-    /// The variables it brings.
+    /// Returns the environment variables that the link adds.
     pub fn environment(&self, child: &str) -> Vec<String> {
         let alias = self.alias.replace('-', "_").to_ascii_uppercase();
         let mut ports: Vec<(u16, &str)> = self
@@ -75,7 +75,7 @@ pub fn targets(host: &HostConfig) -> impl Iterator<Item = (&str, &str)> {
     links.into_iter().flatten().map(|link| split(link))
 }
 
-/// Adds the variables of links to an environment, whose own win.
+/// Adds the variables of links to an environment. Existing variables win.
 pub fn add_environment(env: &mut Vec<String>, name: &str, links: &[KnownLink]) {
     for entry in links.iter().flat_map(|link| link.environment(name)) {
         let key = entry.split('=').next();

@@ -1,4 +1,4 @@
-//! From networks and the endpoints of running containers to routes, published ports and firewall openings.
+//! Derives routes, published ports and firewall openings from networks and the endpoints of running containers.
 
 pub mod endpoint;
 pub mod firewall;

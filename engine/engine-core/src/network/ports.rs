@@ -18,7 +18,7 @@ pub struct PortRequest {
     pub range: Option<RangeInclusive<u16>>,
 }
 
-/// The requested ports; with `-P`, also every exposed port. Fixed ports come before those with a choice.
+/// Returns the ports to publish, including every exposed port with `-P`. Requests for a fixed host port come first.
 pub fn requested(record: &Record) -> Result<Vec<PortRequest>> {
     let mut bindings = record.host.port_bindings.clone().unwrap_or_default();
     if record.host.publish_all_ports {
@@ -45,7 +45,7 @@ pub fn requested(record: &Record) -> Result<Vec<PortRequest>> {
     Ok(all)
 }
 
-/// `80` or `80/udp`.
+/// Parses a port such as `80` or `80/udp`.
 pub fn parse_port(text: &str) -> Result<(u16, Protocol)> {
     let (number, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let wrong = || Error::bad(format!("invalid port specification: \"{text}\""));
@@ -59,7 +59,7 @@ pub fn parse_port(text: &str) -> Result<(u16, Protocol)> {
     Ok((number.parse().map_err(wrong)?, protocol))
 }
 
-/// A port that is only exposed: `80`, `80/tcp`, `80-90/udp`, of any protocol.
+/// Validates an exposed port or range of any protocol, such as `80`, `80/tcp` or `80-90/udp`.
 pub fn parse_exposed(text: &str) -> Result<(), String> {
     let number = text.split_once('/').map_or(text, |(number, _)| number);
     match parse_range(number) {
@@ -68,7 +68,7 @@ pub fn parse_exposed(text: &str) -> Result<(), String> {
     }
 }
 
-/// `8080`, `8000-8010`, or nothing for any.
+/// Parses a host port or range, such as `8080` or `8000-8010`. `None` means any port.
 pub fn parse_range(text: &str) -> Result<Option<RangeInclusive<u16>>> {
     if text.is_empty() || text == "0" {
         return Ok(None);
@@ -80,7 +80,7 @@ pub fn parse_range(text: &str) -> Result<Option<RangeInclusive<u16>>> {
     }
 }
 
-/// As inspect shows them.
+/// Converts published ports to the form that inspect shows.
 pub fn shown(published: &[PublishedPort]) -> PortMap {
     let mut shown: BTreeMap<String, Vec<PortBinding>> = BTreeMap::new();
     for port in published {

@@ -8,7 +8,7 @@ use engine_types::{Error, Result};
 use crate::mounts;
 use crate::system::System;
 
-/// `--security-opt writable-cgroups`: mounts the container's own cgroups again, over those that every container sees.
+/// Applies `--security-opt writable-cgroups` by mounting the container's own cgroups over the default cgroup mounts.
 pub fn apply_writable_cgroups(host: &HostConfig, spec: &mut Spec) {
     let mut options = host.security_opt.iter().flatten().rev();
     let Some(writable) =
@@ -40,7 +40,7 @@ pub fn apply_writable_cgroups(host: &HostConfig, spec: &mut Spec) {
     }
 }
 
-/// The parent that `--cgroup-parent` gives a container's cgroup, from the root of the hierarchies.
+/// Returns the `--cgroup-parent` as a path from the root of the cgroup hierarchies.
 pub fn cgroup_parent(host: &HostConfig) -> Option<String> {
     if host.cgroup_parent.is_empty() { None } else { Some(mounts::clean(&host.cgroup_parent)) }
 }
@@ -68,8 +68,8 @@ pub fn resources(host: &HostConfig) -> Resources {
     }
 }
 
-/// The kernel bends shares that are out of its bounds in silence; the runtime says so, where it can read
-/// them back.
+/// Rejects out-of-range CPU shares, which the kernel would clamp silently, on hosts where the runtime can read them
+/// back.
 pub(super) fn check_shares(shares: i64, system: &dyn System) -> Result<()> {
     let bound = match shares {
         1 => "minimum allowed cpu-shares is 2",

@@ -1,4 +1,4 @@
-//! From a container's record to the spec that its shim runs.
+//! Converts a container's record to the spec that its shim runs.
 
 mod cgroup;
 mod mount;
@@ -20,22 +20,22 @@ pub use mount::{file_mount, mount};
 pub use process::{DEFAULT_PATH, ProcessContext, Seccomp, override_env};
 pub use sysctl::namespaced_sysctls;
 
-/// What the names in a record stand for on this host, now.
+/// The host resources that the names in a record currently resolve to.
 #[derive(Debug, Default)]
 pub struct Resolved {
     pub rootfs: Rootfs,
     pub namespaces: Namespaces,
-    /// The mount namespace of the container whose `/dev/shm` it shares.
+    /// The mount namespace of another container whose `/dev/shm` this container shares.
     pub shm_of: Option<PathBuf>,
     /// The user's mounts.
     pub mounts: Vec<Mount>,
-    /// The engine's mounts, such as /etc/hosts. One of the user's at the same target wins.
+    /// The engine's mounts, such as /etc/hosts. A user's mount at the same target takes precedence.
     pub files: Vec<Mount>,
     pub devices: Vec<Device>,
     pub log_path: PathBuf,
 }
 
-/// The whole spec except its cgroup.
+/// Builds the whole spec except for the cgroup.
 pub fn build(record: &Record, process: Process, resolved: Resolved, system: &dyn System) -> Result<Spec> {
     let Resolved { rootfs, namespaces, shm_of, mut mounts, files, devices, log_path } = resolved;
     let host = &record.host;

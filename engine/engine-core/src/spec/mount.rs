@@ -1,4 +1,4 @@
-//! Mounts in the runtime's terms.
+//! Converts a container's mounts for the runtime.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use engine_types::spec::{Mount, MountKind, Propagation};
 
 use crate::record::Mounted;
 
-/// A mount that a user requested.
+/// Converts a mount that a user requested.
 pub fn mount(mount: &Mounted) -> Mount {
     let mut out = Mount {
         kind: if mount.is_tmpfs() { MountKind::Tmpfs } else { MountKind::Bind },
@@ -30,7 +30,7 @@ pub fn mount(mount: &Mounted) -> Mount {
     out
 }
 
-/// A file of the engine's, such as /etc/hosts, put into the container.
+/// Returns a mount for a file that the engine provides, such as /etc/hosts.
 pub fn file_mount(source: &Path, target: &str, readonly: bool) -> Mount {
     Mount { source: source.to_owned(), target: target.into(), readonly, ..Mount::default() }
 }
@@ -46,7 +46,7 @@ fn propagation(word: &str) -> Propagation {
     }
 }
 
-/// A shared or slave mount needs a root that lets it through.
+/// Returns the propagation that the root mount needs for shared and slave mounts to work.
 pub(super) fn root_propagation(mounts: &[Mounted]) -> Propagation {
     let has = |words: [&str; 2]| mounts.iter().any(|m| words.contains(&m.propagation.as_str()));
     match () {

@@ -10,7 +10,7 @@ use crate::network::links::KnownLink;
 use crate::record::Record;
 use crate::{caps, settings};
 
-/// For an image that sets none.
+/// The `PATH` for an image that does not set one.
 pub const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Which system call filter a process gets.
@@ -20,12 +20,13 @@ pub enum Seccomp<'a> {
     Builtin,
     /// A profile as JSON.
     Profile(&'a str),
-    /// That of `--seccomp-profile`, or else the built-in one.
+    /// The engine's `--seccomp-profile`, or else the built-in profile.
     EngineDefault,
 }
 
 impl<'a> Seccomp<'a> {
-    /// The last `--security-opt seccomp=` counts. A privileged container has a filter only if it brings a profile.
+    /// Chooses the filter. The last `--security-opt seccomp=` wins. A privileged container is filtered only if it
+    /// provides a profile.
     pub fn of(host: &'a HostConfig, config: &Config) -> Seccomp<'a> {
         let mut options = host.security_opt.iter().flatten().rev();
         match options
@@ -51,7 +52,7 @@ pub struct ProcessContext<'a> {
 }
 
 impl ProcessContext<'_> {
-    /// The container's own program.
+    /// Builds the container's main process.
     pub fn main(&self, record: &Record) -> Result<Process> {
         let cmd = std::iter::once(&record.path).chain(&record.args).cloned().collect();
         let [rows, columns] = record.host.console_size.map(|size| u16::try_from(size).unwrap_or(0));
@@ -62,7 +63,7 @@ impl ProcessContext<'_> {
         )
     }
 
-    /// A further process, which inherits whatever the request leaves open.
+    /// Builds an exec process, which inherits every setting that the request leaves unset.
     pub fn exec(
         &self,
         record: &Record,
@@ -100,13 +101,13 @@ impl ProcessContext<'_> {
     }
 }
 
-/// The container's last option counts, else the engine's setting.
+/// Whether `no-new-privileges` applies. The container's last option wins, and the engine's setting is the default.
 fn no_new_privileges(host: &HostConfig, config: &Config) -> bool {
     let own = host.security_opt.iter().flatten().rev().find_map(|option| settings::no_new_privileges(option));
     own.unwrap_or(config.no_new_privileges)
 }
 
-/// PATH, HOSTNAME and TERM, unless the container says otherwise.
+/// Builds the environment, with defaults for `PATH`, `HOSTNAME` and `TERM`.
 fn environment(record: &Record, tty: bool) -> Vec<String> {
     let own = record.config.env.clone().unwrap_or_default();
     let mut env = vec![DEFAULT_PATH.to_owned(), format!("HOSTNAME={}", record.config.hostname)];
@@ -117,7 +118,7 @@ fn environment(record: &Record, tty: bool) -> Vec<String> {
     env
 }
 
-/// `KEY=value` replaces or adds; `KEY` alone takes it away.
+/// Applies `own` to an environment: `KEY=value` sets a variable, and a bare `KEY` removes it.
 pub fn override_env(env: &mut Vec<String>, own: &[String]) {
     for entry in own {
         let (key, value) = entry.split_once('=').map_or((entry.as_str(), None), |(k, v)| (k, Some(v)));

@@ -41,7 +41,7 @@ pub(super) fn log(record: &Record, path: PathBuf) -> Result<Log> {
     })
 }
 
-/// What every line of the log carries: the chosen labels and variables.
+/// Returns the selected labels and variables that are attached to every log line.
 pub(crate) fn attributes(record: &Record) -> Result<BTreeMap<String, String>, String> {
     let option = |key: &str| record.host.log_config.config.get(key).filter(|value| !value.is_empty());
     let labels = record.config.labels.iter().flatten().map(|(key, value)| (key.as_str(), value.as_str()));

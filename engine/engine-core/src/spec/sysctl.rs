@@ -23,7 +23,7 @@ pub(super) fn sysctls(
     })
 }
 
-/// The requested settings with the engine's defaults. Only what lies in the container's own namespaces may be set.
+/// Returns the requested sysctls with the engine's defaults. Only sysctls of the container's own namespaces may be set.
 pub fn namespaced_sysctls(
     requested: &BTreeMap<String, String>,
     namespaces: &Namespaces,
@@ -63,7 +63,7 @@ pub fn namespaced_sysctls(
     Ok(all)
 }
 
-/// The name with dots for separators. Slashes may separate as well: then a dot is one of the name.
+/// Converts a sysctl name to dot-separated form. In a slash-separated name, dots belong to the components.
 fn dotted(key: &str) -> String {
     let swap = |c| match c {
         '.' => '/',

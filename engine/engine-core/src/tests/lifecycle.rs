@@ -1,4 +1,4 @@
-//! Single stories of the life cycle, with the exact effects.
+//! Tests of individual life cycle scenarios and their exact effects.
 
 use engine_api::container::HealthResult;
 use engine_types::Healthcheck;

@@ -15,7 +15,7 @@ use crate::spec::{self, ProcessContext, Resolved, Seccomp};
 use crate::system::FakeSystem;
 use crate::update::Update;
 
-/// On an image with an entry point, a variable and a volume.
+/// Plans a create request for an image with an entry point, a variable and a volume.
 fn plan(body: Value) -> Result<Plan> {
     let image =
         json!({ "Entrypoint": ["run"], "Cmd": ["all"], "Env": ["A=image"], "Volumes": { "/data": {} } });

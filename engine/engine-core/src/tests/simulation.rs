@@ -94,7 +94,7 @@ struct Volatile {
     stops: Vec<u64>,
     watching: bool,
     removal_waits: bool,
-    /// A stop, kill or removal was accepted since a user last started it.
+    /// Whether a stop, kill or removal was accepted since a user last started the container.
     must_stay_down: bool,
 }
 
@@ -103,7 +103,7 @@ struct World {
     record: Record,
     disk: Record,
     engine: Volatile,
-    /// With its network and cgroup, until the clean-up.
+    /// The container's process, which holds its network and cgroup until the clean-up.
     process: Option<Process>,
     seed: u64,
     history: Vec<Event>,

@@ -1,4 +1,4 @@
-//! The addresses of endpoints: taken from a network's pool, or in an overlay given by the cluster.
+//! Allocates endpoint addresses from a network's pool. In an overlay, the cluster assigns them.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -14,7 +14,7 @@ use super::NetRecord;
 use crate::Daemon;
 
 impl Daemon {
-    /// An endpoint without an interface yet.
+    /// Allocates addresses for an endpoint, which has no interface yet.
     pub(crate) fn take_addresses(
         &self,
         name: &str,

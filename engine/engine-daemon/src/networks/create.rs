@@ -107,7 +107,7 @@ impl Editor<'_> {
         Ok(record)
     }
 
-    /// The addresses of one family.
+    /// Creates the address pool of one address family.
     fn pool_for(&self, request: &NetworkCreate, ipv6: bool) -> Result<Pool> {
         let config = requested_pool(request, ipv6);
         if config.is_some_and(|c| {
@@ -168,7 +168,7 @@ impl Editor<'_> {
     }
 }
 
-/// What the request says of the addresses of one family. Without a subnet it is for IPv4.
+/// Returns the requested pool of one address family. A pool without a subnet counts as IPv4.
 fn requested_pool(request: &NetworkCreate, ipv6: bool) -> Option<&IpamPool> {
     request.ipam.as_ref()?.config.iter().find(|pool| pool.subnet.contains(':') == ipv6)
 }
@@ -179,7 +179,7 @@ fn is_true(value: &str) -> bool {
     BOOLS[..6].contains(&value)
 }
 
-/// Options of bridges whose values mean something.
+/// Validates the values of the bridge options that the engine interprets.
 fn check_options(options: &BTreeMap<String, String>) -> Result<()> {
     for key in ["enable_icc", "enable_ip_masquerade", "default_bridge", "inhibit_ipv4"] {
         let key = format!("com.docker.network.bridge.{key}");

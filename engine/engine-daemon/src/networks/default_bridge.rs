@@ -1,4 +1,4 @@
-//! The networks that are always there: `host`, `none`, and `bridge` for containers that name none.
+//! The predefined networks: `host`, `none` and the default `bridge`.
 
 use std::net::IpAddr;
 
@@ -41,8 +41,8 @@ impl Networks {
         Ok(())
     }
 
-    /// What the engine makes by itself it can make again: a full disk is no reason not to start, as it
-    /// takes an engine to remove the images that fill it.
+    /// Stores the predefined networks, tolerating failure because they can be recreated. The engine must start on a
+    /// full disk, so that users can remove the images that fill it.
     fn keep_predefined(&self, records: Vec<NetRecord>) {
         if records.is_empty() {
             return;
@@ -53,7 +53,7 @@ impl Networks {
         self.table().extend(records.into_iter().map(|record| (record.id.clone(), record)));
     }
 
-    /// The network of containers that name none: its settings come from the daemon's.
+    /// Builds the default bridge network from the daemon's settings.
     fn default_bridge(&self, config: &Config, old: Option<NetRecord>) -> Result<NetRecord> {
         let pool = self.default_pool(config, old.as_ref())?;
         let pool6 = config.ipv6.then(|| self.default_pool6(config, old.as_ref())).transpose()?;
@@ -115,7 +115,7 @@ impl Networks {
         with_router(Pool::new(subnet, Some(gateway), range), config.default_gateways[0])
     }
 
-    /// As before, as an existing docker0 has it, or the first that is free.
+    /// Chooses the default bridge's subnet: the previous subnet, that of an existing docker0, or the first free subnet.
     fn default_subnet(&self, old: Option<&NetRecord>) -> Result<(Subnet, IpAddr)> {
         let there = bridge::addresses("docker0").unwrap_or_default();
         if let Some((address, prefix)) = there.into_iter().find(|(address, _)| address.is_ipv4()) {
@@ -124,7 +124,8 @@ impl Networks {
         self.kept_or_new(old.and_then(|o| o.net.pool.as_ref()), false)
     }
 
-    /// `--bip6`, else `--fixed-cidr-v6`, else what the bridge has, had, or may have.
+    /// Chooses the default bridge's IPv6 pool: `--bip6`, then `--fixed-cidr-v6`, then the bridge's current or previous
+    /// subnet, then a free subnet.
     fn default_pool6(&self, config: &Config, old: Option<&NetRecord>) -> Result<Pool> {
         let fixed = config.fixed_cidr6.as_deref().map(subnet_of).transpose()?;
         let there = config.bridge.as_ref().map(|name| bridge::addresses(name)).transpose()?;
@@ -165,7 +166,7 @@ fn subnet_of(text: &str) -> Result<Subnet> {
     text.parse().map_err(|_| Error::bad(format!("invalid CIDR address: {text}")))
 }
 
-/// `--default-gateway`: Docker keeps it among the auxiliary addresses.
+/// Applies `--default-gateway` to a pool. Docker lists that gateway among the auxiliary addresses.
 fn with_router(mut pool: Pool, router: Option<IpAddr>) -> Result<Pool> {
     let Some(router) = router else { return Ok(pool) };
     let name = if pool.subnet.is_ipv6() { "DefaultGatewayIPv6" } else { "DefaultGatewayIPv4" };

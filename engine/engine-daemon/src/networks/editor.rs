@@ -1,8 +1,8 @@
 //! The only way to add and remove networks.
 //!
-//! There is one [`Editor`] at a time, so a name, subnet or bridge that it finds free stays free until it has taken it.
-//! Containers start and stop without it: a network is listed only while its bridge and rules exist, and is unlisted in
-//! the same step that finds none of its addresses taken.
+//! Only one [`Editor`] exists at a time, so a name, subnet or bridge that it finds free stays free until it takes it.
+//! Containers start and stop without an editor. That is safe because a network is listed only while its bridge and
+//! rules exist, and is unlisted atomically with the check that none of its addresses is in use.
 
 use std::ops::Deref;
 use std::sync::{MutexGuard, PoisonError};
@@ -15,7 +15,8 @@ use engine_options::Config;
 use super::{NetRecord, Networks};
 use crate::Daemon;
 
-/// Taken after a container's network lock and the overlays' kernel lock, and before any record. All its methods block.
+/// The lock for changing networks. Take it after a container's network lock and the overlays' kernel lock, and before
+/// any record. All its methods block.
 pub(crate) struct Editor<'a> {
     networks: &'a Networks,
     pub(super) config: &'a Config,
@@ -23,7 +24,7 @@ pub(crate) struct Editor<'a> {
 }
 
 impl Daemon {
-    /// Waits for the change that is under way. Blocking.
+    /// Returns the network editor, waiting for any change in progress. Blocking.
     pub(crate) fn edit_networks(&self) -> Editor<'_> {
         let turn = self.networks.editing.lock().unwrap_or_else(PoisonError::into_inner);
         Editor { networks: &self.networks, config: &self.config, _turn: turn }
@@ -35,7 +36,7 @@ impl Editor<'_> {
         self.all().values().any(|network| network.name == name)
     }
 
-    /// Lists a network, after setting it up if it is a bridge. A failure leaves nothing.
+    /// Adds a network to the list, first setting it up if it is a bridge. A failure is rolled back.
     pub(crate) fn add(&self, record: &NetRecord) -> Result<()> {
         if record.is_bridge()
             && let Err(error) = self.set_up_bridge(record)
@@ -59,12 +60,12 @@ impl Editor<'_> {
         self.write_firewall_with(Some(record))
     }
 
-    /// Removes a network unless a container, a build step or the routing mesh has an address in it. False if one has.
+    /// Removes a network. Returns false instead if a container, a build step or the routing mesh has an address in it.
     pub(crate) fn remove_unused(&self, id: &str) -> Result<bool> {
         self.remove_if(id, |network| network.net.pools().all(|pool| pool.taken.is_empty()))
     }
 
-    /// Removes a network, from running containers too.
+    /// Removes a network, even if running containers are connected to it.
     pub(crate) fn remove(&self, id: &str) -> Result<()> {
         self.remove_if(id, |_| true).map(drop)
     }
@@ -86,7 +87,7 @@ impl Editor<'_> {
         self.write_firewall().map(|()| true)
     }
 
-    /// Writes the firewall for the networks there are, and what containers have open.
+    /// Writes the firewall rules for all networks and for the containers' openings.
     pub(crate) fn write_firewall(&self) -> Result<()> {
         self.write_firewall_with(None)
     }

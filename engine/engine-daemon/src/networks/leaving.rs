@@ -12,23 +12,23 @@ use engine_core::network::ports;
 use engine_core::record::Record;
 use tokio::sync::watch;
 
-/// After this the request continues, and reports the conflict.
+/// How long a request waits before it continues and reports the conflict.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// By container ID.
+/// The resources that exited containers still hold, by container ID.
 #[derive(Default)]
 pub(crate) struct Leaving {
     by_container: watch::Sender<BTreeMap<String, Held>>,
 }
 
 struct Held {
-    /// By name.
+    /// The names of the container's networks.
     networks: BTreeSet<String>,
     ports: BTreeSet<u16>,
 }
 
 impl Leaving {
-    /// Call it before clients can see the exit.
+    /// Registers an exited container. Call it before clients can see the exit.
     pub(crate) fn begin(&self, record: &Record) {
         let held = Held {
             networks: record.networks.keys().cloned().collect(),
@@ -41,12 +41,12 @@ impl Leaving {
         self.by_container.send_if_modified(|all| all.remove(container).is_some());
     }
 
-    /// Waits for those in a network.
+    /// Waits until all exited containers have left a network.
     pub(crate) async fn vacate_network(&self, name: &str) {
         self.wait_for(|_, held| held.networks.contains(name)).await;
     }
 
-    /// Waits for the others that may hold a port or an address that a container has chosen.
+    /// Waits for other exited containers that may still hold a port or address that `record` requests.
     pub(crate) async fn make_way_for(&self, record: &Record) {
         if self.by_container.borrow().is_empty() {
             return;

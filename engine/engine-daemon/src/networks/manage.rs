@@ -12,17 +12,17 @@ use super::{NetRecord, Role};
 use crate::{BoxFuture, Daemon, blocking};
 
 impl Daemon {
-    /// By its ID, else by its name, else by the unambiguous start of an ID.
+    /// Finds a network by its ID, then by its name, then by a unique ID prefix.
     pub fn network(&self, name: &str) -> Result<NetRecord> {
         self.networks.find(name)
     }
 
-    /// All on this machine, also those of its swarm, in the order of their IDs.
+    /// Returns all networks on this machine, including swarm networks, ordered by ID.
     pub fn networks(&self) -> Vec<NetRecord> {
         self.networks.all().values().cloned().collect()
     }
 
-    /// Replaces the ID of the network `host` by that name, which is what selects the host's namespace.
+    /// Replaces the ID of the `host` network with its name, because only the name selects the host's namespace.
     pub(crate) fn name_host_network(&self, host: &mut HostConfig) {
         let mode = &host.network_mode;
         // Fewer digits may be the name of a network that does not exist yet, such as `db`.
@@ -33,7 +33,7 @@ impl Daemon {
         }
     }
 
-    /// What the operator should know about the safety of overlay networks.
+    /// Returns warnings for the operator about the security of overlay networks.
     pub fn network_warnings(&self) -> Vec<String> {
         let overlays = &self.networks.overlays;
         overlays.filter.warning().into_iter().chain(overlays.encryption_warning()).collect()
@@ -66,7 +66,8 @@ impl Daemon {
         })
     }
 
-    /// Removes the wanted networks of users that no container lists, running or not. Returns their names.
+    /// Removes the user-defined networks that `wanted` selects and that no running or stopped container uses. Returns
+    /// their names.
     pub fn prune_networks<'a>(
         self: &'a Arc<Self>,
         wanted: &'a (dyn Fn(&NetRecord) -> bool + Sync),

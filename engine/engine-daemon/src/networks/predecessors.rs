@@ -1,7 +1,8 @@
 //! The endpoints that have given up their addresses, but whose interfaces may still exist.
 //!
 //! A network namespace outlives its container while the kernel has data for a slow client, which can take minutes. The
-//! interface stays up, so that the client gets all of it, until another endpoint has its address: it would answer for that one.
+//! old interface stays up, so that the client receives everything. It is taken down when a new endpoint gets its
+//! address, because it would answer in that endpoint's place.
 
 use std::sync::{Mutex, MutexGuard};
 
@@ -11,7 +12,8 @@ use engine_net::dual_stack::{Netns, bridge};
 
 use super::Networks;
 
-/// Beyond this the oldest is forgotten. Only addresses that are never used again add up.
+/// The maximum number of remembered endpoints, beyond which the oldest is dropped. Only addresses that are never reused
+/// accumulate.
 const LIMIT: usize = 1024;
 
 #[derive(Default)]
@@ -39,7 +41,7 @@ fn share_an_address(old: &Endpoint, new: &Endpoint) -> bool {
 }
 
 impl Networks {
-    /// Directs the traffic for a new endpoint's addresses to it alone. Blocking.
+    /// Ensures that only the new endpoint receives the traffic for its addresses. Blocking.
     pub(crate) fn supersede(&self, namespace: &Netns, new: &Endpoint) {
         let found: Vec<_> =
             self.predecessors.lock().extract_if(.., |old| share_an_address(old, new)).collect();
@@ -51,7 +53,7 @@ impl Networks {
         }
     }
 
-    /// For the end of the engine: the next one would not know of them.
+    /// Takes down all lingering interfaces at shutdown, because the next engine process would not know about them.
     pub(crate) fn close_predecessors(&self) {
         let all = std::mem::take(&mut *self.predecessors.lock());
         self.close_ports(&all);

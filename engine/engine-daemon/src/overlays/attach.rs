@@ -23,7 +23,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A network that was just created may not have reached the agent, so a denial counts only after this time.
 const SETTLE: Duration = Duration::from_millis(500);
 
-/// Restart policies take effect before the engine serves, when no agent can answer.
+/// Tracks the containers that restart policies start before the engine serves requests, when no agent can answer.
 #[derive(Default)]
 pub(super) struct Startup {
     finished: bool,
@@ -36,7 +36,7 @@ pub(crate) fn task_of(record: &Record) -> Option<Owner> {
 }
 
 impl Applied {
-    /// The id of the network, once an attachment can join it.
+    /// Returns the outcome of an attachment once it is known: the ID of the network to join, or an error.
     fn outcome(&self, key: &str, called: &str) -> Option<Result<String, String>> {
         if let Some(reason) = self.networks.denied.get(key) {
             return Some(Err(reason.clone()));
@@ -61,7 +61,7 @@ impl Overlays {
         owners.find_map(|owner| network.local_address(&owner))
     }
 
-    /// Releases the addresses that a container no longer uses, and passes on its name.
+    /// Releases the addresses that a container no longer uses, and reports the container's current name.
     pub(crate) fn update_attachments(&self, container: &Container) {
         if self.attachments.borrow().is_empty() {
             return;
@@ -77,7 +77,8 @@ impl Overlays {
         });
     }
 
-    /// Waits until the cluster knows which containers have left, so that a network can be removed right after them.
+    /// Waits until the cluster knows which containers have left, so that their network can be removed immediately
+    /// afterwards.
     pub(crate) async fn wait_for_releases(&self) {
         let is_released = |owner: &Owner| matches!(owner, Owner::Attachment(key) if !self.attachments.borrow().contains_key(key));
         let is_settled = |applied: &Option<Arc<Applied>>| {
@@ -171,7 +172,7 @@ impl Daemon {
         Ok(())
     }
 
-    /// Call it when all containers are adopted or restarted.
+    /// Ends the startup phase of overlays. Call it after all containers are adopted or restarted.
     pub(crate) fn finish_restoring_overlays(&self) {
         let overlays = &self.networks.overlays;
         overlays.change_attachments(|all| all.retain(|_, it| self.containers.find(&it.container_id).is_ok()));

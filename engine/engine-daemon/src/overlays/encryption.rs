@@ -1,4 +1,4 @@
-//! The underlay of encrypted overlays, which exists while this machine has one open, and its peers.
+//! Manages the WireGuard underlay and its peers. The underlay exists while this machine has an encrypted overlay open.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ use engine_types::error::chain;
 
 use super::{Kernel, Overlays, lock};
 
-/// Too short for a network's id.
+/// The underlay's file name, which is too short to collide with a network ID.
 const UNDERLAY_FILE: &str = "underlay";
 
 impl Overlays {
@@ -27,7 +27,7 @@ impl Overlays {
         Ok(Some(hex::encode(underlay.public_key()?)))
     }
 
-    /// For `docker info`.
+    /// Returns the warning about overlay encryption for `docker info`.
     pub(crate) fn encryption_warning(&self) -> Option<String> {
         let applied = self.applied()?;
         let exposed = applied.networks.networks.values().filter(|network| is_exposed(network));
@@ -40,7 +40,7 @@ impl Overlays {
         })
     }
 
-    /// WireGuard listens on the port after VXLAN's.
+    /// Returns the WireGuard underlay, which listens on the port after VXLAN's.
     pub(super) fn underlay<'a>(
         &self,
         open: &'a mut Option<Underlay>,
@@ -63,7 +63,7 @@ impl Overlays {
     }
 }
 
-/// Of all encrypted networks.
+/// Returns the endpoints of all encrypted networks.
 fn endpoints(networks: &Networks) -> impl Iterator<Item = &Endpoint> {
     networks
         .networks
@@ -72,14 +72,14 @@ fn endpoints(networks: &Networks) -> impl Iterator<Item = &Endpoint> {
         .flat_map(|network| &network.endpoints)
 }
 
-/// A node without a valid key is left out, and is unreachable.
+/// Returns the WireGuard peers. A node without a valid key is omitted, and is therefore unreachable.
 fn peers(networks: &Networks, keys: &PublicKeys) -> BTreeMap<Key, IpAddr> {
     let hosts: BTreeSet<_> = endpoints(networks).filter(|it| !it.local).map(|it| it.host).collect();
     let key_of = |host: &IpAddr| Key::try_from(hex::decode(keys.get(host)?).ok()?).ok();
     hosts.into_iter().filter_map(|host| Some((key_of(&host)?, host))).collect()
 }
 
-/// Plain traffic crosses the internet, and the user has not chosen that.
+/// Whether a network sends unencrypted traffic over the internet without the user having chosen that.
 fn is_exposed(network: &Network) -> bool {
     !network.spec.options.contains_key(OPTION)
         && network.endpoints.iter().any(|endpoint| !endpoint.local && is_public(endpoint.host))
@@ -96,7 +96,7 @@ mod tests {
         [203, 0, 113, number].into()
     }
 
-    /// This machine is host 1.
+    /// Builds a network in which this machine is host 1.
     fn network(vni: u32, hosts: &[u8]) -> Network {
         let endpoint = |&number: &u8| Endpoint {
             address: [10, 0, 0, number].into(),

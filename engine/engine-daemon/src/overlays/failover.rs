@@ -1,4 +1,5 @@
-//! Pings the machines that have backends, and keeps those of silent ones out of the balancers and names.
+//! Pings the machines that host backends, and removes the backends of unresponsive machines from load balancers and
+//! DNS.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,11 +10,11 @@ use engine_node_api::NetworkErrors;
 use super::{Kernel, lock};
 use crate::{Daemon, blocking};
 
-/// Between two rounds.
+/// The pause between two rounds of pings.
 const PAUSE: Duration = Duration::from_millis(250);
 
 impl Daemon {
-    /// Ends with the process. It sleeps while no service spans machines.
+    /// Monitors backends until the process exits. Sleeps while no service spans several machines.
     pub(crate) fn watch_backends(self: Arc<Self>) {
         tokio::spawn(async move {
             let mut changes = self.networks.overlays.applied.subscribe();
@@ -32,7 +33,7 @@ impl Daemon {
         });
     }
 
-    /// One round; returns whether another is needed. Blocking.
+    /// Runs one round of pings, and returns whether another round is needed. Blocking.
     fn probe_backends(&self) -> bool {
         let kernel = &mut *lock(&self.networks.overlays.kernel);
         let answers: Vec<_> = kernel.open.values().flat_map(|overlay| overlay.answers()).collect();
@@ -56,7 +57,7 @@ impl Daemon {
         !kernel.reachability.is_idle()
     }
 
-    /// Returns whether all overlays took the change.
+    /// Applies a change in reachability to the overlays. Returns whether all of them were updated.
     fn rebalance(&self, kernel: &mut Kernel) -> bool {
         let applied = self.networks.overlays.applied().unwrap_or_default();
         let mut is_complete = true;

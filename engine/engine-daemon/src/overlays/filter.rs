@@ -1,7 +1,7 @@
 //! Keeps the overlays closed to hosts that are not nodes, and reports when they are open or a sender is dropped.
 //!
-//! The nodes are those with an address in any overlay of this machine; with an ingress network, that is all of them.
-//! An overlay never fails because of its filter.
+//! A node is any host with an address in one of this machine's overlays. With an ingress network, that includes every
+//! node of the swarm. A failure of the filter never fails an overlay.
 
 use std::sync::Mutex;
 
@@ -15,12 +15,12 @@ use engine_types::error::chain;
 
 use super::lock;
 
-/// Of `--default-network-opt overlay=KEY=VALUE`.
+/// The key in `--default-network-opt overlay=KEY=VALUE` that lists additional trusted senders.
 const TRUSTED_OPTION: &str = "trusted-sources";
 
 #[derive(Default)]
 pub(crate) struct Filter {
-    /// `--iptables` and `--ip6tables`.
+    /// Whether the engine may manage firewall rules, according to `--iptables` and `--ip6tables`.
     enabled: bool,
     enabled6: bool,
     trusted: Vec<Subnet>,
@@ -29,9 +29,9 @@ pub(crate) struct Filter {
 
 #[derive(Default)]
 struct State {
-    /// `None` until the first update: a previous engine may have left any filter.
+    /// The desired filter. `None` until the first update, because the previous engine process may have left any filter.
     desired: Option<SenderFilter>,
-    /// Why it could not be installed.
+    /// The reason why the filter could not be installed.
     error: Option<String>,
 }
 
@@ -46,7 +46,7 @@ impl Filter {
         })
     }
 
-    /// Call it before a tunnel is created and after one is deleted. Blocking.
+    /// Updates the filter. Call it before creating a tunnel and after deleting one. Blocking.
     pub(super) fn update(&self, networks: &Networks) {
         let mut desired = SenderFilter::default();
         (desired.trusted, desired.ipv6) = (self.trusted.clone(), self.enabled6);
@@ -70,7 +70,7 @@ impl Filter {
         }
     }
 
-    /// For `docker info`.
+    /// Returns the warning about the filter for `docker info`.
     pub(crate) fn warning(&self) -> Option<String> {
         let state = lock(&self.state);
         let desired = state.desired.as_ref()?;
@@ -122,7 +122,7 @@ impl Filter {
     }
 }
 
-/// Addresses and subnets, separated by commas.
+/// Parses a comma-separated list of addresses and subnets.
 fn parse_sources(text: &str) -> Result<Vec<Subnet>> {
     let parse = |item: &str| {
         let address = item.parse::<std::net::IpAddr>().ok().map(|address| Subnet::new(address, 128));

@@ -18,14 +18,14 @@ use super::{Overlays, lock, translate};
 use crate::networks::{NetRecord, Role};
 use crate::{Daemon, publish};
 
-/// The network that leads out of containers that are only in overlays. Users may create it beforehand.
+/// The network that provides outside access to containers that are only in overlays. Users may create it in advance.
 pub(crate) const GATEWAY_BRIDGE: &str = "docker_gwbridge";
 const UPLINK_FILE: &str = "uplink.json";
 
 #[derive(Default)]
 pub(super) struct Ingress {
     uplink: Option<Endpoint>,
-    /// Each port on each address of the host.
+    /// The bindings of each ingress port, one per host address.
     ports: BTreeMap<(Protocol, u16), Vec<PublishedPort>>,
 }
 
@@ -64,7 +64,7 @@ impl Daemon {
         editor.find(GATEWAY_BRIDGE).or_else(|_| editor.create_as(random::id(), Role::Gateway, &request))
     }
 
-    /// It stays if a user created it or a container uses it.
+    /// Removes the gateway bridge, unless a user created it or a container uses it.
     pub(super) fn remove_gateway_bridge(&self) -> Result<()> {
         let editor = self.edit_networks();
         match editor.find(GATEWAY_BRIDGE) {
@@ -73,7 +73,7 @@ impl Daemon {
         }
     }
 
-    /// Opens the ports of the network's services and closes all others. One that is taken is added to `errors`.
+    /// Opens the ports of the network's services and closes all others. A port that is in use is reported in `errors`.
     pub(super) fn open_ingress(
         &self,
         ingress: &mut Ingress,

@@ -38,11 +38,12 @@ const STILL_IN_USE: &str = "it is removed once its containers have stopped";
 
 #[derive(Default)]
 pub(crate) struct Overlays {
-    /// Holds the namespaces, by network id, and the state files.
+    /// The directory with the state files and the namespaces, which are named by network ID.
     dir: PathBuf,
-    /// Taken after a container's network lock, and before its record and the list of networks.
+    /// The overlays' kernel state. Lock it after a container's network lock, and before the container's record and the
+    /// list of networks.
     kernel: Mutex<Kernel>,
-    /// `None` outside a swarm.
+    /// The last applied description of the swarm's networks. `None` outside a swarm.
     applied: watch::Sender<Option<Arc<Applied>>>,
     pub(crate) attachments: watch::Sender<Attachments>,
     startup: Mutex<attach::Startup>,
@@ -51,12 +52,12 @@ pub(crate) struct Overlays {
 
 #[derive(Default)]
 struct Kernel {
-    /// By network id.
+    /// The open overlays, by network ID.
     open: BTreeMap<String, Overlay>,
     underlay: Option<Underlay>,
     ingress: ingress::Ingress,
     reachability: reachability::Reachability,
-    /// A change of reachability has not reached all overlays.
+    /// Whether a change in reachability has yet to be applied to some overlay.
     is_unbalanced: bool,
 }
 
@@ -128,7 +129,7 @@ impl Overlays {
         self.applied.borrow().clone()
     }
 
-    /// Only the next engine reads it, so a failure is no reason to stop serving.
+    /// Writes a state file. A failure is not fatal, because only the next engine process reads the file.
     fn store(&self, file: &str, value: &impl Serialize) {
         let written = std::fs::create_dir_all(&self.dir)
             .and_then(|()| durable::write(&self.dir.join(file), value, Survive::Crash));
@@ -153,7 +154,7 @@ impl Daemon {
         }
     }
 
-    /// Makes the machine's swarm networks what `desired` says, as far as it can. Blocking.
+    /// Updates the machine's swarm networks to match `desired`, as far as possible. Blocking.
     pub(crate) fn set_swarm_networks(&self, mut desired: Networks) -> NetworkErrors {
         let overlays = &self.networks.overlays;
         let kernel = &mut *lock(&overlays.kernel);
@@ -178,7 +179,7 @@ impl Daemon {
         errors
     }
 
-    /// Removes everything that the swarm brought, from running containers too. Blocking.
+    /// Removes all swarm networking, even from running containers. Blocking.
     pub(crate) fn clear_swarm_networks(&self) -> Result<()> {
         let overlays = &self.networks.overlays;
         let kernel = &mut *lock(&overlays.kernel);
@@ -205,8 +206,9 @@ impl Daemon {
             .collect()
     }
 
-    /// `docker stack rm` deletes networks while their tasks are still stopping. Such a network is added to `desired`
-    /// and reported, so that the agent calls again. A new one that needs its name or VNI is left out until then.
+    /// Removes the networks that are no longer desired. `docker stack rm` deletes networks while their tasks are still
+    /// stopping. Such a network is added back to `desired` and reported, so that the agent calls again. A new network
+    /// that needs its name or VNI is postponed until then.
     fn remove_obsolete(
         &self,
         kernel: &mut Kernel,
@@ -287,7 +289,7 @@ impl Daemon {
         Ok(self.networks.names.set(id, Some(translate::names(id, network)))?)
     }
 
-    /// Adds it to the engine's list, unless it is there.
+    /// Adds a swarm network to the engine's list, unless it is already listed.
     fn register_swarm_network(&self, id: &str, network: &Network) -> Result<()> {
         if self.networks.all().contains_key(id) {
             return Ok(());

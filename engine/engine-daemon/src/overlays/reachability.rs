@@ -1,7 +1,8 @@
 //! Which machines with backends answer pings, and which backends therefore get connections. Pure.
 //!
-//! A killed machine counts as lost after seven seconds, and only while the managers have a quorum. Each engine finds out
-//! sooner by itself. It counts unanswered pings instead of time, so its own stall is held against no other machine.
+//! The swarm declares a killed machine lost after seven seconds, and only while the managers have a quorum. Each engine
+//! detects the loss sooner by itself. It counts unanswered pings instead of time, so that its own stall does not make
+//! other machines look silent.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,27 +10,28 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use engine_node_api::{Network, Owner};
 
-/// Unanswered pings in a row that make a machine silent.
+/// The number of consecutive unanswered pings after which a machine counts as silent.
 const MISSES: usize = 5;
-/// Pings of one round. Further machines take turns, so that a cluster's pings grow with its size, not with its square.
+/// The maximum number of pings per round. Further machines take turns, so that a cluster's pings grow linearly with its
+/// size.
 const PINGS: usize = 64;
 
 #[derive(Default)]
 pub(super) struct Reachability {
-    /// By data path address.
+    /// The watched machines, by data path address.
     peers: BTreeMap<IpAddr, Peer>,
     round: u64,
-    /// As of the last [`Reachability::judge`].
+    /// The silent machines, as of the last [`Reachability::judge`].
     silent: BTreeSet<IpAddr>,
 }
 
 #[derive(Default)]
 struct Peer {
-    /// Its balancers, each with the id of its network.
+    /// The addresses of the machine's load balancers, each with the ID of its network.
     addresses: Vec<(String, Ipv4Addr)>,
-    /// Pings since its last answer.
+    /// The number of pings since the machine last answered.
     missed: usize,
-    /// The round of its last turn.
+    /// The round in which the machine was last pinged.
     turn: u64,
 }
 
@@ -63,7 +65,7 @@ impl Reachability {
         self.peers.is_empty()
     }
 
-    /// Takes in the machines that answered, and returns those that fell silent or came back.
+    /// Records which machines answered, and returns the machines that fell silent or recovered.
     pub(super) fn judge(&mut self, answers: &[IpAddr]) -> Vec<IpAddr> {
         for machine in answers {
             if let Some(peer) = self.peers.get_mut(machine) {
@@ -79,7 +81,8 @@ impl Reachability {
         self.silent.contains(machine)
     }
 
-    /// One round. `send` gets a network's id, an address in it and its machine, and returns whether the ping left.
+    /// Sends one round of pings. `send` gets a network ID, an address in that network and the machine's address, and
+    /// returns whether the ping was sent.
     pub(super) fn ping(&mut self, send: &mut dyn FnMut(&str, Ipv4Addr, IpAddr) -> bool) {
         self.round += 1;
         let mut due: Vec<_> = self.peers.iter_mut().collect();
@@ -93,7 +96,7 @@ impl Reachability {
         }
     }
 
-    /// The network without the backends of silent machines. A service that has no others keeps them all.
+    /// Returns the network without the backends of silent machines. A service whose backends are all silent keeps them.
     pub(super) fn reachable<'a>(&self, network: &'a Network) -> Cow<'a, Network> {
         let silent = network.endpoints.iter().filter(|it| !it.local && self.is_silent(&it.host));
         let silent: BTreeSet<_> = silent.map(|it| it.address).collect();
@@ -120,7 +123,8 @@ mod tests {
         [192, 0, 2, number].into()
     }
 
-    /// Machines 1, which is this one, to `machines`. The first service has a task on each, the second on the last.
+    /// Builds a network of `machines` machines, of which the first is local. One service has a task on each machine,
+    /// and another only on the last.
     fn network(machines: u8) -> Network {
         let endpoint = |number, (kind, owner)| Endpoint {
             address: [10, 0, kind, number].into(),

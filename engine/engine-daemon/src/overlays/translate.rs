@@ -1,4 +1,4 @@
-//! From the agent's description of an overlay to what the API, the kernel and the resolver need. Pure.
+//! Translates the agent's description of an overlay for the API, the kernel and the resolver. Pure.
 
 use std::net::Ipv4Addr;
 
@@ -12,13 +12,13 @@ use engine_node_api::{Network, Owner, Port, Service};
 
 use crate::networks::{NetRecord, Role};
 
-/// The MTU of the network between the machines.
+/// The option that gives the MTU of the network between the machines.
 const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 const VXLAN_OVERHEAD: u32 = 50;
 const WIREGUARD_OVERHEAD: u32 = 60;
-/// WireGuard pads what it carries to a multiple of this.
+/// The block size to which WireGuard pads its payload.
 const WIREGUARD_BLOCK: u32 = 16;
-/// How much longer its header is than IPv4's.
+/// The number of bytes by which an IPv6 header exceeds an IPv4 header.
 const IPV6_OVERHEAD: u32 = 20;
 
 pub(super) fn subnet(network: &Network) -> Result<Subnet> {
@@ -75,7 +75,8 @@ pub(super) fn protocol(port: &Port) -> Protocol {
     if port.udp { Protocol::Udp } else { Protocol::Tcp }
 }
 
-/// Unrelated services share the ingress network, so there only published ports lead to a task.
+/// Builds an overlay's topology. In the ingress network, which unrelated services share, tasks are reachable only
+/// through published ports.
 pub(super) fn topology(network: &Network) -> Topology {
     let ingress = network.spec.ingress;
     let port = |port: &Port| ServicePort {

@@ -1,5 +1,5 @@
-//! What containers in the host's network listen on. The kernel has no event for that, so its tables are read again and
-//! again, but only while such a container runs. Processes are searched only when the tables have changed.
+//! Finds the listening ports of containers in the host's network. The kernel has no event for this, so its socket
+//! tables are polled while such a container runs. Processes are searched only when the tables have changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,20 +13,21 @@ use tokio::time::{sleep, timeout};
 use super::{ContainerPorts, Port};
 use crate::{Container, Daemon, blocking};
 
-/// After a container starts or ends. The pause then doubles.
+/// The first polling interval after a container starts or exits. The interval then doubles.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
-/// Of one container.
+/// The maximum number of ports reported per container.
 const MAX_PORTS: usize = 256;
-/// From here on, Linux numbers the sockets of clients. With UDP they look like those of servers.
+/// The first port that Linux assigns to clients. A UDP client's socket looks the same as a server's.
 const FIRST_EPHEMERAL: u16 = 32768;
-/// DHCP, SSDP and mDNS need broadcasts, which are not forwarded, and the workstation uses these ports itself.
+/// The ports of DHCP, SSDP and mDNS, which are skipped. They need broadcasts, which are not forwarded, and the
+/// workstation uses them itself.
 const BROADCAST_PORTS: [u16; 4] = [67, 68, 1900, 5353];
 
-/// By inode.
+/// Listening sockets, by inode.
 type Sockets = BTreeMap<u64, Port>;
 
-/// Never returns.
+/// Keeps the list of listening ports up to date. Never returns.
 pub(super) async fn follow(daemon: &Daemon) {
     let (_, mut events) = daemon.subscribe(None);
     let mut known: Option<Sockets> = None;
@@ -60,7 +61,7 @@ pub(super) async fn follow(daemon: &Daemon) {
     }
 }
 
-/// The host's listening sockets and, unless they are the `known` ones, those of each container.
+/// Returns the host's listening sockets and, if they differ from `known`, the ports of each container.
 fn search(containers: &[Arc<Container>], known: Option<&Sockets>) -> (Sockets, Option<Vec<ContainerPorts>>) {
     let mut sockets = Sockets::new();
     if containers.is_empty() {
@@ -95,7 +96,7 @@ fn inodes(pid: i32) -> impl Iterator<Item = u64> {
     })
 }
 
-/// A line of the kernel's table, if it is a server that the workstation can reach.
+/// Parses a line of the kernel's socket table. Returns `None` unless it is a server that the workstation can reach.
 fn parse(protocol: Protocol, line: &str) -> Option<(u64, Port)> {
     const LISTENING: &str = "0A";
     const UNCONNECTED: &str = "07";
@@ -114,7 +115,7 @@ fn parse(protocol: Protocol, line: &str) -> Option<(u64, Port)> {
     is_server.then_some((inode.parse().ok()?, port))
 }
 
-/// Words of 32 bits in the CPU's byte order. A socket on `::` usually accepts IPv4 too.
+/// Parses an address written as 32-bit words in native byte order. A socket on `::` usually accepts IPv4 too.
 fn parse_address(text: &str) -> Option<IpAddr> {
     let words = hex::decode(text).ok()?;
     let bytes: Vec<u8> =

@@ -20,7 +20,7 @@ pub(super) fn apply_changes(mut config: RunConfig, changes: &[String]) -> Result
     Ok(config)
 }
 
-/// Parameters that are JSON, and what precedes the sentence on one that is none.
+/// The parameters that contain JSON, each with the prefix of its error message.
 const JSON: [(&str, &str); 4] = [
     ("buildargs", "error reading build args: "),
     ("labels", "error reading labels: "),
@@ -74,7 +74,7 @@ pub(super) async fn build(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     .await
 }
 
-/// Only builds of version 2 have IDs; any build ends with its client's connection.
+/// Handles `POST /build/cancel`. Only version 2 builds have IDs, but every build ends when its client disconnects.
 pub(super) async fn cancel(_: &Daemon, call: &mut Call<'_>) -> ApiResult {
     match call.query.text("id") {
         "" => return Err(ApiError::bad("build ID not provided")),

@@ -1,4 +1,4 @@
-//! The ways in for BuildKit's clients: `/grpc`, `/session` and `POST /build?version=2`.
+//! The entry points for BuildKit's clients: `/grpc`, `/session` and `POST /build?version=2`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,10 +21,11 @@ use super::call::{ApiError, ApiResult, Call};
 use super::prometheus::Metrics;
 use super::transfer::body_pipe;
 
-/// Messages of progress on their way to the client.
+/// The number of progress messages buffered for the client.
 const QUEUE: usize = 64;
 
-/// BuildKit's protocol in front of an engine. Once, at start: it deletes the contexts of earlier builds.
+/// Creates the engine's BuildKit front end. Call it only once, at startup, because it deletes the contexts of earlier
+/// builds.
 pub(super) fn open(daemon: &Arc<Daemon>, metrics: &Arc<Metrics>) -> BuildKit {
     let state = State::new(daemon.config().data_root.join("build-contexts"));
     BuildKit::new(state, Arc::new(Backend { daemon: daemon.clone(), metrics: metrics.clone() }))

@@ -44,7 +44,7 @@ impl ApiError {
     }
 }
 
-/// What Go says of a text that should be a number, or a time.
+/// Returns Go's error for text that is not a valid number or time.
 pub(super) fn invalid_number(text: &str) -> ApiError {
     ApiError::bad(format!("strconv.ParseInt: parsing {text:?}: invalid syntax"))
 }
@@ -61,7 +61,7 @@ impl From<std::io::Error> for ApiError {
     }
 }
 
-/// A path as it stands in a URL.
+/// Percent-encodes a path for use in a URL.
 pub(crate) fn encode_path(path: &str) -> String {
     let mut out = String::with_capacity(path.len());
     for byte in path.bytes() {
@@ -78,7 +78,7 @@ pub(crate) fn encode_path(path: &str) -> String {
 pub(crate) struct Call<'a> {
     pub(crate) api: &'a Api,
     pub(crate) ex: &'a mut Exchange,
-    /// Decoded, without the version.
+    /// The decoded request path, without the version prefix.
     pub(crate) path: &'a str,
     pub(crate) query: Query,
     pub(crate) version: ApiVersion,
@@ -99,7 +99,7 @@ impl Call<'_> {
         }
     }
 
-    /// A platform as JSON, which is how the endpoints of stored images take it.
+    /// Reads a platform parameter in JSON, as the endpoints for stored images take it.
     pub(crate) fn platform(&self, key: &str) -> Result<Option<engine_image::Platform>, ApiError> {
         let parse = |text| {
             serde_json::from_str(text).map_err(|e| ApiError::bad(format!("failed to parse platform: {e}")))
@@ -112,13 +112,13 @@ impl Call<'_> {
         Auth::from_header(self.ex.head.header("x-registry-auth").unwrap_or_default())
     }
 
-    /// The body as JSON. An absent one reads as `null`, which is all defaults.
+    /// Decodes the JSON body. An absent body is read as `null`, which gives all defaults.
     pub(crate) async fn json<T: DeserializeOwned>(&mut self) -> Result<T, ApiError> {
         let bytes = self.json_bytes().await?;
         parse_json(if bytes.is_empty() { b"null" } else { &bytes })
     }
 
-    /// The body, which must say that it is JSON if there is one.
+    /// Reads the body. A non-empty body must have a JSON content type.
     pub(crate) async fn json_bytes(&mut self) -> Result<Vec<u8>, ApiError> {
         let content_type = self.ex.head.header("content-type").unwrap_or_default().to_owned();
         let bytes = self.ex.body(JSON_LIMIT).await.map_err(too_large)?;

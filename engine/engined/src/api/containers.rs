@@ -146,7 +146,8 @@ pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Ap
     call.empty(StatusCode::NO_CONTENT).await
 }
 
-/// The condition holds from when the headers are out, so a client that has them may start the container.
+/// Waits for a container. The wait is in effect once the headers are sent, so a client that has received them may start
+/// the container.
 pub(super) async fn wait(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let condition = call.query.text("condition").to_owned();
     if !matches!(condition.as_str(), "" | "not-running" | "next-exit" | "removed") {

@@ -1,15 +1,15 @@
 //! The keys that detach a client from a terminal, by default Ctrl-P Ctrl-Q.
 
-/// Finds the sequence in what is typed.
+/// Detects the detach sequence in a terminal's input.
 #[derive(Debug, Clone)]
 pub(crate) struct DetachKeys {
     sequence: Vec<u8>,
-    /// How much of it has been typed so far.
+    /// The number of bytes of the sequence that have been typed so far.
     matched: usize,
 }
 
 impl DetachKeys {
-    /// `ctrl-p,ctrl-q`; empty means the default.
+    /// Parses a sequence such as `ctrl-p,ctrl-q`. Empty text selects the default.
     pub(crate) fn parse(text: &str) -> Result<DetachKeys, String> {
         let text = if text.is_empty() { "ctrl-p,ctrl-q" } else { text };
         let sequence = text.split(',').map(key).collect::<Option<Vec<u8>>>();
@@ -17,7 +17,7 @@ impl DetachKeys {
         Ok(DetachKeys { sequence, matched: 0 })
     }
 
-    /// What of `typed` goes to the program, and whether the sequence is complete.
+    /// Returns the part of `typed` to pass to the program, and whether the sequence is complete.
     pub(crate) fn filter(&mut self, typed: &[u8]) -> (Vec<u8>, bool) {
         let mut through = Vec::with_capacity(typed.len());
         for byte in typed {

@@ -1,4 +1,4 @@
-//! `GET /events`: what happened and what happens, as it happens.
+//! `GET /events`: streams past and live events.
 
 use std::sync::Arc;
 use std::time::Duration;

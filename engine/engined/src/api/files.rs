@@ -35,7 +35,7 @@ async fn put_stat(
     Ok(())
 }
 
-/// Go's bits for what a file is.
+/// Converts a POSIX mode to Go's `FileMode`.
 fn go_mode(mode: u32) -> u32 {
     let kind = match mode & libc::S_IFMT {
         libc::S_IFDIR => 1 << 31,
@@ -73,7 +73,7 @@ pub(super) async fn get(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiRe
     stream_tar(call, "application/x-tar", move |out| daemon.pack_path(&own, &shown, &path, out)).await
 }
 
-/// Streams what `write` writes. A failure cuts the reply.
+/// Streams the tar that `write` produces. A failure aborts the reply.
 async fn stream_tar(
     call: &mut Call<'_>,
     content_type: &str,

@@ -1,9 +1,9 @@
-//! What is wrong with a piece of JSON, in the words of Go's decoder, which clients and their users know.
+//! Describes JSON syntax errors in the wording of Go's decoder, which clients and users know.
 
 use serde_json::Error;
 use serde_json::error::Category;
 
-/// The sentence for an error in `text`. Types of values are not looked at here.
+/// Returns the message for a syntax error in `text`. Type errors are not handled here.
 pub(super) fn problem(text: &[u8], error: &Error) -> String {
     match error.classify() {
         Category::Eof if text.trim_ascii().is_empty() => "got EOF while reading request body".into(),
@@ -13,7 +13,7 @@ pub(super) fn problem(text: &[u8], error: &Error) -> String {
     }
 }
 
-/// Whether a whole value was read, and then came more.
+/// Whether the error is about trailing data after a complete value.
 pub(super) fn is_trailing(error: &Error) -> bool {
     error.classify() == Category::Syntax && error.to_string().starts_with("trailing characters")
 }

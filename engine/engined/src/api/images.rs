@@ -102,12 +102,12 @@ fn created(image: &Image) -> i64 {
     engine_image::config::unix_seconds(&image.config.created)
 }
 
-/// When it was made, to the nanosecond: a script makes several images in one second.
+/// Returns an image's creation time in nanoseconds, since a script can create several images per second.
 fn moment(image: &Image) -> Nanos {
     timestamp::parse(&image.config.created).unwrap_or(Nanos::MIN)
 }
 
-/// `busy*`, `*/x:1*`: the whole familiar name, or the name without the tag.
+/// Whether a pattern such as `busy*` or `*/x:1*` matches a familiar name, with or without its tag.
 fn reference_matches(reference: &str, pattern: &str) -> bool {
     let bare = reference.split('@').next().unwrap_or(reference);
     let repository = match bare.rsplit_once(':') {

@@ -1,4 +1,4 @@
-//! What `GET /info` says: the engine's settings and what the host can do.
+//! `GET /info`: the engine's settings and the host's capabilities.
 
 use engine_api::ApiVersion;
 use engine_daemon::Daemon;
@@ -106,7 +106,7 @@ pub(super) fn info(d: &Daemon, version: ApiVersion) -> Value {
     body
 }
 
-/// All, running, paused, stopped.
+/// Counts the containers: total, running, paused and stopped.
 pub(super) fn count_containers(d: &Daemon) -> [usize; 4] {
     let mut counts = [0; 4];
     for container in d.containers() {
@@ -158,7 +158,7 @@ fn with_slash(mirror: &str) -> String {
     if mirror.ends_with('/') { mirror.to_owned() } else { format!("{mirror}/") }
 }
 
-/// The swarm agent reads them from here.
+/// Formats the generic resources, which the swarm agent reads from `GET /info`.
 fn generic_resources(resources: &[GenericResource]) -> Option<Vec<Value>> {
     let to_json = |resource: &GenericResource| match resource {
         GenericResource::Discrete { kind, count } => {
@@ -192,9 +192,9 @@ fn security_options(config: &Config, cgroup2: bool) -> Vec<String> {
     options
 }
 
-/// What an admin should know; the client prints it below everything else.
+/// Returns a warning if the data root's disk is almost full. The client prints it at the end of its output.
 fn full_disk(root: &std::path::Path) -> Option<String> {
-    /// Or a twentieth of a small disk.
+    /// The free space below which the disk counts as full. On a small disk, the threshold is a twentieth of the disk.
     const LEAST_FREE: u64 = 16 << 20;
     let disk = rustix::fs::statvfs(root).ok()?;
     let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));

@@ -20,7 +20,7 @@ fn shown_ulimits(d: &Daemon, host: &HostConfig) -> Option<Vec<Ulimit>> {
     all
 }
 
-/// `GET /containers/{id}/json`
+/// Builds the response to `GET /containers/{id}/json`.
 pub(super) fn inspect(d: &Daemon, container: &Container, size: bool, version: ApiVersion) -> Result<Value> {
     let record = container.view().clone();
     let running = record.state.is_alive();

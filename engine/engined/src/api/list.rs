@@ -1,4 +1,4 @@
-//! `docker ps`: which containers, and what of each.
+//! `docker ps`: selects containers and serialises their summaries.
 //!
 //! Each line is written straight from its record: a copy, or a tree of JSON values, costs several times as much.
 
@@ -12,21 +12,21 @@ use engine_daemon::Daemon;
 use engine_host::clock;
 use serde::ser::{SerializeMap, Serializer as _};
 
-/// Bytes.
+/// The typical size of one container's entry, in bytes.
 const USUAL_LINE: usize = 1024;
 
-/// What `GET /containers/json` was requested.
+/// The parameters of `GET /containers/json`.
 #[derive(Default)]
 pub(super) struct ListOptions {
     pub(super) all: bool,
     pub(super) limit: Option<usize>,
     pub(super) size: bool,
     pub(super) filters: Filters,
-    /// Show annotations, as since 1.46.
+    /// Whether to include annotations, as API 1.46 and later do.
     pub(super) annotations: bool,
 }
 
-/// A JSON array, and the end of the line.
+/// Returns the list of containers as a JSON array followed by a newline.
 pub(super) fn list(d: &Daemon, options: ListOptions) -> Result<Vec<u8>> {
     let filters = &options.filters;
     list::check_filters(filters)?;
@@ -78,7 +78,7 @@ fn created_of(d: &Daemon, filters: &Filters, key: &str) -> Result<Option<i64>> {
     }
 }
 
-/// The container's image, or one that it was built on here, is the one named.
+/// Whether `name` refers to the container's image or to one of its local ancestors.
 fn descends(d: &Daemon, record: &Record, name: &str) -> bool {
     let Ok(wanted) = d.image_store().lookup(name) else { return false };
     let own = record.image_id.parse().ok().and_then(|id| d.image_store().image(&id));
@@ -90,9 +90,9 @@ fn descends(d: &Daemon, record: &Record, name: &str) -> bool {
 struct Lines<'a> {
     d: &'a Daemon,
     options: &'a ListOptions,
-    /// The further names of every container that others are linked to, by its ID.
+    /// The additional names that links give each container, by container ID.
     link_names: HashMap<String, Vec<String>>,
-    /// The ID that an image's name means now.
+    /// A cache of the current ID for each image name.
     images: HashMap<String, Option<String>>,
 }
 
@@ -138,7 +138,7 @@ impl Lines<'_> {
         line.end()
     }
 
-    /// The name it was made from, unless that means another image by now.
+    /// Returns the image name that the container was created from, or the image ID if the name has since moved.
     fn shown_image<'r>(&mut self, record: &'r Record) -> &'r str {
         let (name, store) = (&record.config.image, self.d.image_store());
         let look_up = || store.lookup(name).ok().map(|image| image.id.to_string());

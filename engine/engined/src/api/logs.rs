@@ -1,4 +1,4 @@
-//! `docker logs`: what a container wrote, from its log files, and what it goes on to write.
+//! `docker logs`: reads and follows a container's log files.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use super::call::{ApiError, ApiResult, Call};
 
 /// Frames are sent in pieces of about this size.
 const PIECE: usize = 256 * 1024;
-/// The least time between two reads of a followed file.
+/// The minimum interval between two reads of a followed file.
 const READ_INTERVAL: Duration = Duration::from_millis(25);
 
-/// What a client wants to see.
+/// The options of a log request.
 #[derive(Debug, Clone, Default)]
 struct Wanted {
     stdout: bool,
@@ -102,7 +102,7 @@ pub(super) async fn logs(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiR
     Ok(reply.end().await?)
 }
 
-/// For attach with `logs`: all that was written so far.
+/// Sends the existing log, for an attach with `logs`.
 pub(super) async fn replay(
     container: &Container,
     writer: &mut engine_http::BoxWrite,
@@ -172,7 +172,7 @@ fn read(
 /// Lines that are sent together.
 struct Piece {
     bytes: Vec<u8>,
-    /// Where each begins.
+    /// The offset at which each line begins.
     offsets: Vec<usize>,
 }
 
@@ -190,7 +190,7 @@ struct Sink<'a> {
 }
 
 impl Sink<'_> {
-    /// Everything that is there. False: nothing more is wanted.
+    /// Processes all available lines. Returns false if no more lines are wanted.
     fn drain(&mut self, follower: &mut Follower) -> std::io::Result<bool> {
         while let Some(line) = follower.next_line()? {
             if !parse_line(line.trim_ascii_end(), &mut self.entry) {
@@ -241,7 +241,7 @@ impl Sink<'_> {
         true
     }
 
-    /// Sends what is there. False: the client is gone.
+    /// Sends the buffered lines. Returns false if the client is gone.
     fn flush(&mut self) -> std::io::Result<bool> {
         if self.piece.bytes.is_empty() {
             return Ok(true);

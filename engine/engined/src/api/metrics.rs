@@ -1,4 +1,4 @@
-//! `GET /metrics`: on the API's sockets, and alone on the address of `--metrics-addr`.
+//! `GET /metrics`, which is served on the API's sockets and as the only endpoint of `--metrics-addr`.
 
 use std::sync::Arc;
 
@@ -15,13 +15,13 @@ pub(super) async fn metrics(_: &Daemon, call: &mut Call<'_>) -> ApiResult {
     Ok(call.ex.reply(StatusCode::OK, TEXT, call.api.metrics_page().as_bytes()).await?)
 }
 
-/// The usage of the last hours, for machines that run no fleetd.
+/// Serves the usage history of the last hours, for machines that run no fleetd.
 pub(super) async fn history(_: &Daemon, call: &mut Call<'_>) -> ApiResult {
     let query = metrics_api::HistoryQuery::parse(|name| call.query.get(name).map(str::to_owned));
     call.ok_json(&call.api.recorder.history(&query.map_err(|error| ApiError::bad(error.to_string()))?)).await
 }
 
-/// Serves the figures and nothing else.
+/// A handler that serves only the metrics.
 pub(crate) struct MetricsPage {
     api: Arc<Api>,
 }

@@ -1,4 +1,4 @@
-//! The Docker Remote API: from a request to the function that answers it.
+//! The Docker Remote API: dispatches each request to its handler.
 //!
 //! Paths may start with `/vX.Y`. The endpoints are the rows of [`routes`].
 
@@ -50,7 +50,7 @@ use call::{ApiError, ApiResult, Call};
 
 pub(crate) use metrics::MetricsPage;
 
-/// What scripts of another origin may send, once `--api-cors-header` lets them in.
+/// The headers that cross-origin scripts may send if `--api-cors-header` allows them.
 const CORS_HEADERS: &str = "Origin, X-Requested-With, Content-Type, Accept, X-Registry-Auth";
 const CORS_METHODS: &str = "HEAD, GET, POST, DELETE, PUT, OPTIONS";
 
@@ -115,7 +115,7 @@ impl Handler for Api {
     }
 }
 
-/// Sends a client to the path it should have requested.
+/// Redirects a client to the canonical path.
 async fn redirect(ex: &mut Exchange, path: &str) -> std::io::Result<()> {
     let query = if ex.head.query.is_empty() { String::new() } else { format!("?{}", ex.head.query) };
     ex.set_header("location", &(call::encode_path(path) + &query));
@@ -147,7 +147,7 @@ async fn answer_failure(call: &mut Call<'_>, done: ApiResult) -> std::io::Result
     }
 }
 
-/// `/v1.41/info` as its version and `/info`. What is not a version is left in the path.
+/// Splits a path such as `/v1.41/info` into its version and `/info`. A prefix that is not a version stays in the path.
 fn split_version(path: &str) -> (Option<ApiVersion>, &str) {
     let Some(after) = path.strip_prefix("/v") else { return (None, path) };
     let (first, rest) = match after.find('/') {

@@ -1,4 +1,4 @@
-//! Networks.
+//! The `/networks` endpoints.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::call::{ApiError, ApiResult, Call, parse_json};
 use super::swarm_networks;
 
-/// Adds this machine's containers, and the machines of an overlay.
+/// Adds a network's local containers and, for an overlay, its machines to the response.
 fn add_members(d: &Daemon, network: &NetRecord, shown: &mut Value) {
     let mut containers: BTreeMap<String, Value> = BTreeMap::new();
     for member in d.members(&network.id) {
@@ -125,7 +125,8 @@ pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) ->
     call.ok_json(&shown(d, &local?, true, call)).await
 }
 
-/// A local network's name or id wins over the swarm's networks, and those over the start of a local id.
+/// Whether `name` is the exact name or ID of a local network. Such a match wins over swarm networks, which in turn win
+/// over a local ID prefix.
 fn is_named_local(d: &Daemon, name: &str, scope: &str) -> bool {
     scope != "swarm" && d.network(name).is_ok_and(|it| !it.is_swarm() && (it.name == name || it.id == name))
 }

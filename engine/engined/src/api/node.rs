@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::call::{ApiError, ApiResult, Call};
 
-/// A task may have dozens of configs of a megabyte each.
+/// The maximum size of a request body. A task may have dozens of configs of a megabyte each.
 const BODY_LIMIT: usize = 128 << 20;
 
 pub(super) async fn body<T: DeserializeOwned>(call: &mut Call<'_>) -> Result<T, ApiError> {

@@ -12,11 +12,12 @@ use tokio::sync::mpsc;
 
 use super::call::{ApiResult, Call};
 
-/// Bytes on their way to a slow client, beyond which progress bars are dropped, and then what build steps print.
+/// The number of bytes queued for a slow client beyond which progress bars are dropped. Build output is dropped at a
+/// higher limit.
 const MAX_BEFORE_BARS: usize = 64 << 10;
 const MAX_BEFORE_OUTPUT: usize = 64 << 20;
 
-/// A failure in both its forms: as a status before the stream has begun, as its last object afterwards.
+/// A failure in two forms: an HTTP status for before the stream has begun, and a final object for afterwards.
 pub(super) struct StreamError {
     pub(super) error: Error,
     pub(super) event: Event,
@@ -29,7 +30,7 @@ impl<E: Into<Error>> From<E> for StreamError {
     }
 }
 
-/// Collects events for the client, in order and without waiting for it.
+/// Queues events for the client in order, without waiting for the client.
 pub(super) struct Reporter {
     lines: mpsc::UnboundedSender<Queued>,
     waiting: Arc<AtomicUsize>,

@@ -1,4 +1,4 @@
-//! Figures for Prometheus, under the names dockerd gives them.
+//! Prometheus metrics, under dockerd's names.
 //!
 //! `GET /metrics` of the API and of `--metrics-addr` both answer with [`Api::metrics_page`].
 
@@ -15,7 +15,7 @@ use crate::version;
 
 /// Upper ends of the buckets, in seconds: Prometheus' defaults, as dockerd has them.
 const BUCKETS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
-/// What dockerd times, so that every series is there from the start.
+/// The container actions that dockerd times. They are listed so that every series exists from the start.
 const ACTIONS: [&str; 5] = ["changes", "commit", "create", "delete", "start"];
 
 /// What the API counts while the engine runs.
@@ -28,7 +28,7 @@ pub(super) struct Metrics {
 
 #[derive(Debug, Clone, Default)]
 struct Histogram {
-    /// Of each bucket alone; they are added up when shown.
+    /// The non-cumulative count of each bucket. The counts are accumulated when they are exported.
     counts: [u64; BUCKETS.len()],
     all: u64,
     sum: f64,
@@ -56,7 +56,7 @@ impl Histogram {
 }
 
 impl Metrics {
-    /// Something was done to a container.
+    /// Records the duration of a container action.
     pub(super) fn note_action(&self, action: &'static str, took: Duration) {
         let mut actions = self.actions.lock().expect("no code panics holding it");
         actions.entry(action).or_default().note(took.as_secs_f64());
@@ -75,7 +75,7 @@ fn line(out: &mut String, series: &str, value: impl std::fmt::Display) {
     let _ = writeln!(out, "{series} {value}");
 }
 
-/// One series with its head.
+/// Writes one series with its `HELP` and `TYPE` lines.
 fn single(out: &mut String, name: &str, kind: &str, help: &str, value: impl std::fmt::Display) {
     head(out, name, kind, help);
     line(out, name, value);
@@ -180,7 +180,7 @@ impl Api {
     }
 }
 
-/// What Prometheus' own collectors report of a process.
+/// Writes the standard process metrics of Prometheus' own collectors.
 fn write_process(out: &mut String) {
     let open = host::open_files();
     single(out, "process_open_fds", "gauge", "Number of open file descriptors.", open);

@@ -5,7 +5,7 @@ use engine_daemon::Container;
 use engine_host::{clock, host};
 use serde_json::{Value, json};
 
-/// Blocking.
+/// Lists a container's processes. Blocking.
 pub(super) fn list(container: &Container, args: &str) -> Result<Value> {
     let pids = container.pids()?;
     let (titles, rows): (&[&str], Vec<Vec<String>>) = match args {
@@ -22,7 +22,7 @@ pub(super) fn list(container: &Container, args: &str) -> Result<Value> {
     Ok(json!({ "Processes": rows, "Titles": titles }))
 }
 
-/// Any other argument goes to the host's ps, if it has one.
+/// Runs the host's ps, if there is one, for arguments that the engine does not implement itself.
 fn run_ps(args: &str, pids: &[i32]) -> Result<Value> {
     // Another column under the title PID would be taken for it.
     let renamed =
@@ -94,7 +94,7 @@ impl Process {
         Some(Process { user: user_name(uid), pid, stat: fields, command })
     }
 
-    /// Field `n` of stat(5), counted from 1 as there.
+    /// Returns field `n` of `/proc/PID/stat`, counting from 1 as the manual does.
     fn number(&self, n: usize) -> u64 {
         self.stat.get(n - 3).and_then(|f| f.parse().ok()).unwrap_or(0)
     }
@@ -154,7 +154,7 @@ impl Process {
     }
 }
 
-/// The host's name of a user, or the number.
+/// Returns the name of a UID on the host, or the number if it has no name.
 fn user_name(uid: u32) -> String {
     let text = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
     passwd_file::name(&text, uid).map_or_else(|| uid.to_string(), str::to_owned)

@@ -30,14 +30,14 @@ pub(super) async fn search(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     call.ok_json(&found).await
 }
 
-/// Of several the highest counts.
+/// Returns the minimum number of stars from the `stars` filter. The highest of several values wins.
 fn least_stars(filters: &Filters) -> Result<i64, ApiError> {
     let number =
         |text: &str| text.parse().map_err(|_| ApiError::bad(format!("Invalid filter 'stars={text}'")));
     filters.values("stars").try_fold(0, |highest: i64, text| Ok(highest.max(number(text)?)))
 }
 
-/// `GET /distribution/NAME/json`
+/// Handles `GET /distribution/NAME/json`.
 pub(super) async fn distribution(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let reference = engine_image::Reference::parse(name).map_err(ImageError::from)?;
     let auth = call.registry_auth();

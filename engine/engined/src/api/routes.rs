@@ -1,7 +1,7 @@
 //! The endpoints of the API: one row each, and one function that answers it.
 //!
-//! The first row that matches wins. `{name}` stands for a name, which may contain slashes; `{path}` for any rest,
-//! also an empty one; the method `*` for any.
+//! The first matching row wins. `{name}` matches a name, which may contain slashes. `{path}` matches any remainder,
+//! even an empty one. The method `*` matches any method.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use super::{
     node, registry, stats, streams, swarm, system, transfer, volumes, websocket, workstation,
 };
 
-/// A row: `module::function` is called with the daemon and the call, `module::function(name)` also with what the
-/// placeholder stands for.
+/// Defines a route. `module::function` is called with the daemon and the call. `module::function(name)` also gets the
+/// placeholder's value.
 macro_rules! route {
     ($method:literal, $path:literal, $module:ident::$function:ident) => {
         Route::new($method, $path, |daemon, call, _| Box::pin($module::$function(daemon, call)))
@@ -139,9 +139,9 @@ type Handler = for<'a> fn(&'a Arc<Daemon>, &'a mut Call<'_>, &'a str) -> Reply<'
 pub(super) struct Route {
     method: &'static str,
     path: &'static str,
-    /// Its function, or the reason why it answers 501.
+    /// The endpoint's handler, or the reason why the endpoint answers 501.
     pub(super) handler: Result<Handler, &'static str>,
-    /// The action under which the metrics time it.
+    /// The action name under which the endpoint's duration is recorded.
     pub(super) metric: Option<&'static str>,
 }
 
@@ -159,7 +159,7 @@ const fn unsupported(method: &'static str, path: &'static str, reason: &'static 
     Route { method, path, handler: Err(reason), metric: None }
 }
 
-/// The row for a request, and what its placeholder stands for.
+/// Finds the route for a request, and returns it with the placeholder's value.
 pub(super) fn find<'a>(method: &str, path: &'a str) -> Option<(&'static Route, &'a str)> {
     let mut rows = ROUTES.iter().filter(|route| route.method == method || route.method == "*");
     rows.find_map(|route| Some((route, capture(route.path, path)?)))

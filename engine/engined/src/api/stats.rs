@@ -115,7 +115,7 @@ fn sample(container: &Container) -> Result<Option<Sample>> {
 }
 
 impl Sample {
-    /// The sample with the one before it, from which clients compute the share of the CPU.
+    /// Formats the sample together with the previous sample, from which clients compute CPU usage.
     fn json(&self, before: Option<&Sample>) -> Value {
         let mut body = self.rest.clone();
         body["read"] = self.read.clone().into();
@@ -133,7 +133,7 @@ fn no_cpu() -> Value {
     })
 }
 
-/// What is sent for a container that does not run.
+/// Returns the statistics for a container that is not running.
 fn empty(container: &Container) -> Value {
     json!({
         "read": "0001-01-01T00:00:00Z", "preread": "0001-01-01T00:00:00Z",
@@ -147,7 +147,7 @@ fn empty(container: &Container) -> Value {
     })
 }
 
-/// Nanoseconds all CPUs have worked or idled.
+/// Returns the total busy and idle time of all CPUs, in nanoseconds.
 fn system_cpu() -> u64 {
     let text = std::fs::read_to_string("/proc/stat").unwrap_or_default();
     let line = text.lines().next().unwrap_or_default();

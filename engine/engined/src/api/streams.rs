@@ -23,16 +23,16 @@ const RAW: &str = "application/vnd.docker.raw-stream";
 const MULTIPLEXED: &str = "application/vnd.docker.multiplexed-stream";
 /// How long the end of a terminal's stream waits for the container's exit to be recorded.
 const EXIT_RECORD: Duration = Duration::from_secs(2);
-/// After the end of a stream: how long a client may go on sending, and the silence that shows that it has stopped.
+/// How long a client may keep sending input after its stream has ended.
 const LATE_INPUT: Duration = Duration::from_secs(60);
 const SILENCE: Duration = Duration::from_millis(500);
 
-/// How the two ends of a connection are joined.
+/// The options for relaying between a client and a program.
 pub(super) struct StreamOptions {
-    /// Output goes as it comes, without frames.
+    /// Whether the program has a terminal, whose output is sent without frames.
     pub(super) tty: bool,
     stdin: bool,
-    /// The client has not requested the output: it only waits for the end.
+    /// Whether the client requested no output and only waits for the end.
     silent: bool,
     keys: Option<DetachKeys>,
 }
@@ -45,7 +45,8 @@ pub(super) struct Raw {
 }
 
 impl Raw {
-    /// Ends the output. To close a socket with unread input would reset it, and the client would lose the exit code.
+    /// Ends the output and drains the input. Closing a socket with unread input would reset it, and the client would
+    /// lose the exit code.
     async fn close(mut self, has_input: bool) {
         if self.writer.shutdown().await.is_err() || !has_input {
             return;
@@ -63,7 +64,7 @@ async fn hijack(call: &mut Call<'_>, upgraded: &str) -> std::io::Result<Raw> {
     Ok(Raw { reader, writer, head })
 }
 
-/// Why the pumping ended.
+/// The reason why relaying ended.
 enum End {
     Exited(Exit),
     Detached,
@@ -95,7 +96,7 @@ async fn attach_plain(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResu
     attaching.relay(d, raw).await
 }
 
-/// A client about to be attached: everything was found to be in order.
+/// An attach request that has passed validation.
 pub(super) struct Attaching {
     container: Arc<Container>,
     streams: Streams,

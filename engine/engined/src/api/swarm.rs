@@ -13,7 +13,7 @@ use super::call::{ApiError, ApiResult, Call, encode_path};
 const NO_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect \
                         this node to swarm and try again.";
 
-/// Passes the call on, and the response back.
+/// Forwards a call to fleetd and relays the response.
 pub(super) async fn forward(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let mut request = request_of(call).await?;
     if let ("/swarm/init" | "/swarm/join", Some(address)) = (call.path, &d.config().swarm_advertise_addr) {
@@ -46,7 +46,8 @@ async fn request_of(call: &mut Call<'_>) -> Result<Request<Bytes>, ApiError> {
     request.body(body.into()).map_err(|error| ApiError::bad(error.to_string()))
 }
 
-/// `None` if the body names an address itself, or is invalid, which fleetd reports.
+/// Adds the default advertise address to a request body. Returns `None` if the body already has one, or is invalid,
+/// which fleetd reports.
 fn with_advertise_addr(body: &[u8], address: &str) -> Option<Bytes> {
     const KEY: &str = "AdvertiseAddr";
     let mut fields: serde_json::Map<_, _> = serde_json::from_slice(body).ok()?;

@@ -14,7 +14,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::call::{ApiError, Call, encode_path};
 
-/// Local networks must stay usable while the managers have no quorum.
+/// The timeout for reading the swarm's networks, so that local networks stay usable while the managers have no quorum.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Response = Option<Result<Value, ApiError>>;
@@ -66,7 +66,7 @@ async fn request(d: &Arc<Daemon>, method: Method, target: &str, body: Bytes) -> 
     }
 }
 
-/// `None` unless this node is a manager whose fleetd answers.
+/// Sends a request to fleetd. Returns `None` unless this node is a manager and fleetd answers.
 async fn send(d: &Daemon, method: Method, target: &str, body: Bytes) -> Option<(StatusCode, Bytes)> {
     if d.swarm_state().await != "active/manager" {
         return None;

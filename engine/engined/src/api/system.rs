@@ -20,8 +20,8 @@ pub(super) async fn ping(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
     Ok(call.ex.reply(StatusCode::OK, "text/plain; charset=utf-8", body).await?)
 }
 
-/// Docker's client before 23 takes the builder that the ping announces, and scripts written for it read the classic
-/// builder's output.
+/// Whether to announce BuildKit to this client. Docker's client before 23 uses the announced builder, but scripts
+/// written for it parse the classic builder's output.
 fn expects_buildkit(user_agent: &str) -> bool {
     let major = user_agent
         .strip_prefix("Docker-Client/")
@@ -82,7 +82,7 @@ pub(super) async fn info(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
     call.ok_json(&body).await
 }
 
-/// A CORS preflight, whose headers every reply has.
+/// Answers a CORS preflight. The CORS headers are already set on every reply.
 pub(super) async fn options(_: &Daemon, call: &mut Call<'_>) -> ApiResult {
     call.empty(StatusCode::OK).await
 }

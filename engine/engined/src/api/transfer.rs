@@ -1,4 +1,4 @@
-//! Images on their way in and out: load, save, import, pull, push.
+//! The endpoints that transfer images: load, save, import, pull and push.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::progress;
 /// Bodies are handed on in pieces of this size.
 const PIECE: usize = 256 * 1024;
 
-/// The request's body for code that blocks. Ends broken if the client goes away in the middle.
+/// Returns the request body as a blocking reader, which fails if the client disconnects early.
 pub(super) async fn body_pipe(call: &mut Call<'_>) -> Result<engine_image::pipe::PipeReader, ApiError> {
     let (sender, reader) = pipe();
     let Some(mut body) = call.ex.take_body().await? else {

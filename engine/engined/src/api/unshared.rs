@@ -7,13 +7,14 @@ use engine_core::record::Mounted;
 use engine_daemon::{Container, Daemon};
 use nix::sys::statfs::{FUSE_SUPER_MAGIC, statfs};
 
-/// rmachine gives it to the machines that run on the workstation.
+/// The engine label that rmachine gives to machines that run on the workstation.
 const LOCAL_MACHINE: &str = "provider=qemu";
-/// A bind of these is meant to be the machine's.
+/// The system directories, whose bind mounts are meant to refer to the machine's own files.
 const SYSTEM: &[&str] =
     &["/boot", "/dev", "/etc", "/home/core", "/lib", "/proc", "/run", "/sys", "/usr", "/var"];
 
-/// `host` is the request's Host header; only a client on TCP has a port in it.
+/// Returns a warning for each bind mount of an unshared path. `host` is the request's Host header, which has a port
+/// only for TCP clients.
 pub(super) fn warnings(daemon: &Daemon, host: &str, mounts: &[Mounted]) -> Vec<String> {
     if !daemon.config().labels.iter().any(|label| label == LOCAL_MACHINE) {
         return Vec::new();
@@ -41,7 +42,7 @@ pub(super) fn warnings(daemon: &Daemon, host: &str, mounts: &[Mounted]) -> Vec<S
     mounts.iter().filter(|mount| mount.is_bind() && is_unshared(&mount.source)).filter_map(warning).collect()
 }
 
-/// Whether it runs with the engine's socket.
+/// Whether a container runs with the engine's socket mounted.
 fn may_be_client(container: &Container) -> bool {
     let record = container.view();
     record.check_alive().is_ok() && record.mounts.iter().any(|mount| mount.source.ends_with("docker.sock"))

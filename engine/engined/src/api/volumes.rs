@@ -1,4 +1,4 @@
-//! Volumes.
+//! The `/volumes` endpoints.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Attach for browsers: `GET /containers/{id}/attach/ws`, a container's streams in a WebSocket (RFC 6455).
 //!
-//! A message carries bytes of one of them, unframed: who wants stdout and stderr apart opens two. What the
-//! client sends is input; fragments and control frames are understood, extensions are not offered.
+//! Messages carry raw bytes without stream framing, so a client needs two WebSockets to separate stdout and stderr. The
+//! client's messages are the container's input. Fragments and control frames are supported, but extensions are not.
 
 use std::io;
 use std::sync::Arc;

@@ -10,11 +10,11 @@ use serde_json::Value;
 
 use super::OptionsError;
 
-/// What the command line said.
+/// The parsed command line.
 pub(crate) struct Flags {
     pub(crate) settings: Settings,
     pub(crate) config_file: Option<PathBuf>,
-    /// Check only.
+    /// Whether to only validate the settings, without starting.
     pub(crate) validate: bool,
 }
 

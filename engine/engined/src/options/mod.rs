@@ -1,7 +1,7 @@
 //! The engine's settings: flags and daemon.json, merged as dockerd merges them.
 //!
-//! A setting given both ways is an error, and so is an unknown key. Nothing is opened here
-//! but the configuration file.
+//! A setting that is given both as a flag and in the file is an error, and so is an unknown key. This module opens only
+//! the configuration file.
 
 mod flags;
 #[cfg(test)]
@@ -13,7 +13,7 @@ pub(crate) use engine_options::{BuilderConfig, Config, Host, Tls};
 use engine_options::{Settings, merge, parse};
 pub use flags::command;
 
-/// Where the configuration is looked for when no flag says where.
+/// The default path of the configuration file.
 const DEFAULT_FILE: &str = "/etc/docker/daemon.json";
 
 /// Why the engine does not start. The text is what the user sees.

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// The flags of dockerd, of release 20.10 and of those that came until 28, hidden ones too.
+/// The flags of dockerd from release 20.10 to 28, including hidden flags.
 const DOCKERD: &str = "add-runtime allow-direct-routing allow-nondistributable-artifacts api-cors-header \
     authorization-plugin bip bip6 bridge bridge-accept-fwmark cdi-spec-dir cgroup-parent cluster-advertise \
     cluster-store cluster-store-opt config-file containerd containerd-namespace \
@@ -29,10 +29,10 @@ const DOCKERD: &str = "add-runtime allow-direct-routing allow-nondistributable-a
 enum Outcome {
     Effect(fn(&Config) -> bool),
     Builds(fn(&BuilderConfig) -> bool),
-    /// Taken; the log says why there is nothing to do.
+    /// The flag is accepted, and the log says why it has no effect.
     Note(&'static str),
     Refused(&'static str),
-    /// It is what engined does anyway.
+    /// The flag requests what engined does anyway.
     Same,
 }
 use Outcome::{Builds, Effect, Note, Refused, Same};
@@ -41,7 +41,7 @@ fn list(items: &[String], want: &[&str]) -> bool {
     items.iter().map(String::as_str).eq(want.iter().copied())
 }
 
-/// Flag, value, what becomes of it.
+/// Each flag with a value and the expected outcome.
 const WALK: &[(&str, &str, Outcome)] = &[
     ("add-runtime", "crun=/usr/bin/crun", Refused("engined runs containers itself")),
     ("allow-direct-routing", "false", Same),

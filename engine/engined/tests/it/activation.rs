@@ -74,7 +74,7 @@ fn ping(mut stream: impl Read + Write) -> String {
     answer
 }
 
-/// As with a `docker-tcp.socket` whose `Service=` is the engine's usual one.
+/// Simulates a `docker-tcp.socket` whose `Service=` is the engine's usual service.
 #[test]
 fn a_socket_unit_alone_is_enough() {
     if !test_kit::can_unshare(&["-n", "-m"]) {
@@ -89,7 +89,7 @@ fn a_socket_unit_alone_is_enough() {
     assert!(ping(UnixStream::connect(&own).expect("it is the engine's")).ends_with("OK"));
 }
 
-/// As with Docker's `docker.socket` and an engine configured with the same path.
+/// Simulates Docker's `docker.socket` with an engine that is configured for the same path.
 #[test]
 fn a_path_that_is_taken_by_the_service_manager_is_served() {
     if !test_kit::can_unshare(&["-n", "-m"]) {

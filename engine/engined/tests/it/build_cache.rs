@@ -10,7 +10,7 @@ use crate::current_client::Workstation;
 use crate::killed::eventually;
 use crate::registries::Registry;
 
-/// Each run of a step prints another line that begins with `ran`.
+/// A command that prints a unique line beginning with `ran` each time that its step runs.
 const MARK: &str = "echo ran-$(cat /proc/sys/kernel/random/uuid)";
 
 /// An engine and a context.
@@ -29,7 +29,7 @@ impl Project {
         fs::write(self.context.join(name), text.replace("MARK", MARK)).unwrap();
     }
 
-    /// A line of shell in the context; all that it printed.
+    /// Runs a shell command in the context, and returns all of its output.
     fn try_run(&self, line: &str) -> Result<String, String> {
         let done = self.workstation.shell(&format!("exec 2>&1; {line}")).output().unwrap();
         let printed = String::from_utf8_lossy(&done.stdout).trim_end().to_owned();
@@ -41,7 +41,7 @@ impl Project {
             .unwrap_or_else(|printed| panic!("{line}: {printed}\n{}", self.workstation.engine.log()))
     }
 
-    /// Builds `app`; its ID and the number of steps that ran.
+    /// Builds `app`, and returns its ID and the number of steps that ran.
     fn build(&self, flags: &str) -> (String, usize) {
         let printed = self.run(&format!("docker build --progress plain --iidfile ../id -t app {flags} ."));
         (fs::read_to_string(self.context.join("../id")).unwrap(), runs(&printed))
@@ -62,7 +62,7 @@ impl Project {
         child
     }
 
-    /// Mounts, shims and directories of steps.
+    /// Lists the mounts, shims and directories that steps have left behind.
     fn leftovers(&self) -> Vec<String> {
         let table = fs::read_to_string(self.workstation.engine.mount_table()).unwrap();
         let exec = self.workstation.engine.dir.path().join("exec");
@@ -157,7 +157,7 @@ fn a_pushed_image_is_the_cache_of_a_fresh_machine() {
     assert_eq!(project.run("docker run --rm app"), "b");
 }
 
-/// BUILD_ROUNDS and BUILD_SEED choose another history.
+/// Set `BUILD_ROUNDS` and `BUILD_SEED` to test another sequence of edits.
 #[test]
 fn cached_builds_equal_uncached_ones_under_random_edits() {
     const STEPS: [&str; 12] = [

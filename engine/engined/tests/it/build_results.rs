@@ -4,7 +4,7 @@ use crate::build_git::Server;
 use crate::current_client::Workstation;
 use crate::registries::Registry;
 
-/// Each `RUN` checks the lines above it.
+/// A Dockerfile in which each `RUN` checks the lines above it.
 const CHECKS: &str = r#"ARG SOURCE_DATE_EPOCH=1700000000
 FROM busybox AS base
 ENV A=env

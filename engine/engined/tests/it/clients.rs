@@ -1,4 +1,5 @@
-//! Docker's own Python clients against ours: the SDK by `tests/clients`, docker-compose by the projects beside it.
+//! Runs Docker's Python clients against engined: the SDK with `tests/clients`, and docker-compose with the projects
+//! beside it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -88,7 +89,7 @@ struct Project<'a> {
 }
 
 impl Project<'_> {
-    /// What it printed, to stdout and to stderr; it must go well.
+    /// Runs docker-compose, which must succeed, and returns its stdout and stderr.
     fn compose(&self, words: &[&str]) -> [String; 2] {
         let program = engine::find("docker-compose").expect("it was there a moment ago");
         let done = python(self.engine, &self.packages)
@@ -111,13 +112,13 @@ impl Project<'_> {
         self.compose(words).concat()
     }
 
-    /// What a program in a service printed.
+    /// Runs a program in a service, and returns its output.
     fn exec(&self, words: &[&str]) -> String {
         let [out, _] = self.compose(&[&["exec", "-T"], words].concat());
         out.trim().to_owned()
     }
 
-    /// What a shell in the engine's network prints.
+    /// Runs a shell command in the engine's network, and returns its output.
     fn shell(&self, line: &str) -> String {
         let done = self.engine.inside("sh").args(["-c", line]).output().expect("sh runs");
         String::from_utf8_lossy(&done.stdout).trim().to_owned()
@@ -159,7 +160,7 @@ fn compose_runs_a_project_with_everything() {
     }
 }
 
-/// docker-compose 1 reads fields of the image then that newer clients never look at.
+/// When it recreates a service, docker-compose 1 reads image fields that newer clients ignore.
 #[test]
 fn compose_makes_a_changed_service_anew() {
     let Some((engine, packages)) = set_up() else { return };

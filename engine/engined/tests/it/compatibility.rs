@@ -1,4 +1,4 @@
-//! What users rely on and a transcript of dockerd 20.10 cannot hold: newer features, and the engine's own files.
+//! Tests behaviour that a transcript of dockerd 20.10 cannot cover: newer features, and the engine's own files.
 
 use test_kit::{contains, equal};
 

@@ -14,22 +14,23 @@ const PRELUDE: &str = "until_true() { for _ in $(seq 600); do \"$@\" >/dev/null 
 /// An engine with busybox, and a working directory for its user.
 pub(crate) struct Workstation {
     pub(crate) engine: Engine,
-    /// Has `docker` and `cli-plugins`.
+    /// The directory with `docker` and `cli-plugins`.
     clients: PathBuf,
 }
 
 impl Workstation {
-    /// `None` if something is missing here. `BUILDX_REFERENCE=/path/to/dockerd` runs that instead of our engine.
+    /// Starts an engine, or returns `None` if a prerequisite is missing. `BUILDX_REFERENCE=/path/to/dockerd` runs
+    /// dockerd instead of engined.
     pub(crate) fn start(programs: &[&str]) -> Option<Workstation> {
         Workstation::start_with(programs, |_| Vec::new())
     }
 
-    /// The same with this engined or dockerd.
+    /// Starts `program`, which is engined or dockerd.
     pub(crate) fn of(program: &Path) -> Option<Workstation> {
         Workstation::launch(program, &[], |_| Vec::new())
     }
 
-    /// The same with the engine's flags, which `prepare` returns after it has filled the engine's directory.
+    /// Starts an engine after `prepare` has filled its directory and returned its flags.
     pub(crate) fn start_with(
         programs: &[&str],
         prepare: impl FnOnce(&Path) -> Vec<String>,
@@ -92,7 +93,8 @@ impl Workstation {
         out.trim_end().to_owned()
     }
 
-    /// Runs a line that must succeed or fail as said, and print each of `parts` to stdout or stderr.
+    /// Runs a command, and asserts that its outcome matches `succeeds` and that it prints each of `parts` to stdout or
+    /// stderr.
     pub(crate) fn prints(&self, line: &str, succeeds: bool, parts: &[&str]) {
         let (succeeded, out, err) = self.run(line);
         let text = out + &err;

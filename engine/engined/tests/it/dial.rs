@@ -1,5 +1,5 @@
-//! `DOCKER_HOST=ssh://…`: the stock client runs `docker system dial-stdio` on the machine, which is the own client.
-//! A script stands for ssh: it runs the command here.
+//! Tests `DOCKER_HOST=ssh://…`, where the stock client runs our client's `docker system dial-stdio` on the machine. A
+//! script replaces ssh and runs the command locally.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -1,7 +1,8 @@
 //! Dockerfiles give the files, owners, modes and image configuration that BuildKit gives.
 //!
-//! `tests/golden/dialect` holds them, and `dialect.expected` the results of dockerd 26.1. To record those again, run
-//! the test with GOLDEN_RECORD=/path/to/dockerd. GOLDEN_ACCEPT=1 writes `dialect-recent.expected` from our own.
+//! `tests/golden/dialect` holds the Dockerfiles, and `dialect.expected` the results of dockerd 26.1. To record the
+//! results again, run the test with GOLDEN_RECORD=/path/to/dockerd. GOLDEN_ACCEPT=1 writes engined's results to
+//! `dialect-recent.expected`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -28,7 +29,7 @@ $tar -cf plain.tar one tree/sub; $tar -c two | gzip -n >packed.tgz; echo 'not a 
 /// The case whose Dockerfile has an ignore file of its own, and that file.
 const OWN_IGNORE: (&str, &str) = ("ignore-file-of-the-dockerfile", "*\n!tree/sub\n**/*.md\n!one\n");
 
-/// What a container has beyond its image.
+/// The files that a container has in addition to those of its image.
 const CONTAINER_FILES: [&str; 11] = [
     ".dockerenv",
     "dev",
@@ -43,7 +44,7 @@ const CONTAINER_FILES: [&str; 11] = [
     "sys",
 ];
 
-/// Cases in one bake. Starting a client takes longer than most builds.
+/// The number of cases per bake. Starting a client takes longer than most builds.
 const BATCH: usize = 10;
 
 struct Case {
@@ -55,7 +56,7 @@ struct Case {
 }
 
 impl Case {
-    /// It needs no client of its own.
+    /// Whether the case can share a client invocation with other cases.
     fn is_plain(&self) -> bool {
         self.flags.trim().is_empty() && !self.name.starts_with("fails-")
     }
@@ -75,7 +76,7 @@ fn recent_flags_do_what_their_reference_says() {
     assert!(compare("dialect-recent", None, std::env::var_os("GOLDEN_ACCEPT").is_some()) >= 5);
 }
 
-/// Returns the number of cases.
+/// Builds a corpus and compares the results. Returns the number of cases.
 fn compare(corpus: &str, program: Option<&Path>, records: bool) -> usize {
     let Some(bench) = Bench::start(program) else { return usize::MAX };
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(corpus);
@@ -178,7 +179,7 @@ impl Bench {
         })
     }
 
-    /// In the context, with today's client. Whether it succeeded, and what it printed.
+    /// Runs a command in the context with the current client. Returns whether it succeeded, and its output.
     fn shell(&self, line: &str) -> (bool, String) {
         let done = self.workstation.shell(&format!("cd c; exec 2>&1; {line}")).output().unwrap();
         (done.status.success(), String::from_utf8_lossy(&done.stdout).into_owned())
@@ -268,7 +269,7 @@ impl Bench {
         self.changes(files_of(&tar), |path| !CONTAINER_FILES.contains(&path))
     }
 
-    /// How a case's files differ from busybox's, if they start from them.
+    /// Describes how a case's files differ from busybox's, if the case is based on busybox.
     fn changes(&self, mut files: Files, counts: impl Fn(&str) -> bool) -> String {
         if files.contains_key("bin/busybox") {
             for (path, original) in &self.busybox {
@@ -294,7 +295,7 @@ impl Drop for Bench {
     }
 }
 
-/// Without the fields that are empty, which engines write in different ways.
+/// Describes an image without its empty fields, which engines write in different ways.
 fn describe_image(image: &Value) -> String {
     let own = ["Architecture", "Variant", "Os", "Author"].map(|key| (key, &image[key]));
     let config: BTreeMap<&str, &Value> =

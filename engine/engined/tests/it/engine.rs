@@ -25,7 +25,7 @@ pub(crate) fn missing() -> Option<String> {
     None
 }
 
-/// What an engine under test needs, and these programs.
+/// Checks the prerequisites of an engine under test, and that `programs` are installed.
 pub(crate) fn needs(programs: &[&str]) -> Result<(), String> {
     if !nix::unistd::geteuid().is_root() {
         return Err("not root".into());
@@ -41,9 +41,9 @@ pub(crate) fn needs(programs: &[&str]) -> Result<(), String> {
 pub(crate) struct Engine {
     pub(crate) dir: tempfile::TempDir,
     program: PathBuf,
-    /// Besides those that every engine under test gets.
+    /// The flags in addition to those that every engine under test gets.
     flags: Vec<String>,
-    /// Holds the namespaces.
+    /// The process that keeps the namespaces alive.
     holder: Child,
     child: Child,
 }
@@ -54,12 +54,12 @@ impl Engine {
         Engine::start_with(program, &[], "{}")
     }
 
-    /// The same with more flags, and with this daemon.json.
+    /// Starts `program` with additional flags, and with `settings` as its daemon.json.
     pub(crate) fn start_with(program: &Path, flags: &[&str], settings: &str) -> io::Result<Engine> {
         Engine::start_in(tempfile::tempdir()?, program, flags, settings)
     }
 
-    /// The same in a directory whose `root` may be a data root already.
+    /// Starts `program` in a given directory, whose `root` may be an existing data root.
     pub(crate) fn start_in(
         dir: tempfile::TempDir,
         program: &Path,
@@ -91,19 +91,19 @@ impl Engine {
         Ok(engine)
     }
 
-    /// Ends the engine as a power cut would, its containers excepted.
+    /// Kills the engine abruptly, leaving its containers running.
     pub(crate) fn kill(&mut self) {
         self.child.kill().expect("the engine is ours");
         self.child.wait().expect("a killed process ends");
     }
 
-    /// Starts it again after [`Engine::kill`].
+    /// Restarts the engine after [`Engine::kill`].
     pub(crate) fn start_again(&mut self) -> io::Result<()> {
         self.child = launch(&self.holder, self.dir.path(), &self.program, &self.flags)?;
         self.wait_ready()
     }
 
-    /// Moves its data root while it does not run.
+    /// Moves the data root of a stopped engine.
     pub(crate) fn move_data(&mut self, name: &str) -> io::Result<()> {
         fs::rename(self.data_root(), self.dir.path().join(name))?;
         // The last of a flag counts.
@@ -120,27 +120,28 @@ impl Engine {
         self.child.id()
     }
 
-    /// Its network namespace.
+    /// Returns the path of the engine's network namespace.
     pub(crate) fn net(&self) -> PathBuf {
         format!("/proc/{}/ns/net", self.holder.id()).into()
     }
 
-    /// A file in its exec root, which is mounted in its namespace only.
+    /// Returns a path to a file in the exec root, which is mounted only in the engine's namespace.
     pub(crate) fn in_exec_root(&self, name: &str) -> PathBuf {
         format!("/proc/{}/root{}/exec/{name}", self.holder.id(), self.dir.path().display()).into()
     }
 
-    /// The mounts in its namespace.
+    /// Returns the path of the engine's mount table.
     pub(crate) fn mount_table(&self) -> PathBuf {
         format!("/proc/{}/mountinfo", self.holder.id()).into()
     }
 
-    /// The parent of its containers' cgroups.
+    /// Returns the parent cgroup of the engine's containers.
     pub(crate) fn cgroup(&self) -> String {
         cgroup_of(self.dir.path())
     }
 
-    /// A program in the engine's network, whose docker talks to the engine. It may take two minutes.
+    /// Returns a command that runs in the engine's network with `docker` pointed at the engine. It times out after two
+    /// minutes.
     pub(crate) fn inside(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new("timeout");
         command.args(["120", "nsenter", &format!("--net=/proc/{}/ns/net", self.holder.id())]).arg(program);
@@ -148,7 +149,7 @@ impl Engine {
         command
     }
 
-    /// Runs a line of shell in the engine's namespaces, that of mounts among them.
+    /// Runs a shell command in the engine's namespaces, including its mount namespace.
     pub(crate) fn mounted(&self, line: &str) {
         let holder = self.holder.id().to_string();
         let done = Command::new("nsenter").args(["-t", &holder, "-n", "-m", "--", "sh", "-c", line]).output();
@@ -192,7 +193,7 @@ impl Engine {
         self.shell_with(line, None)
     }
 
-    /// The same with the programs of a directory before those in PATH.
+    /// Runs a shell command against this engine, with the directory `programs` first in `PATH`.
     pub(crate) fn shell_with(&self, line: &str, programs: Option<&Path>) -> Output {
         let mut command = Command::new("timeout");
         command.args(["60", "sh", "-c", line]);
@@ -205,7 +206,7 @@ impl Engine {
         command.output().expect("timeout and sh are there")
     }
 
-    /// The same, which must go well; what it printed, without the line end.
+    /// Runs a shell command that must succeed, and returns its output without the final newline.
     pub(crate) fn must(&self, line: &str) -> String {
         let done = self.shell(line);
         let [out, err] = [done.stdout, done.stderr].map(|b| String::from_utf8_lossy(&b).into_owned());
@@ -284,7 +285,7 @@ fn end(mut child: Child) {
     let _ = child.wait();
 }
 
-/// dockerd finds its containerd in the bin beside its sbin.
+/// Returns a `PATH` with the `bin` beside the program's `sbin`, where dockerd finds its containerd.
 fn path_with_siblings(program: &Path) -> String {
     let beside = program.parent().and_then(Path::parent).map(|p| p.join("bin")).unwrap_or_default();
     format!("{}:{}", beside.display(), std::env::var("PATH").unwrap_or_default())
@@ -302,7 +303,7 @@ impl Drop for Engine {
 }
 
 impl Engine {
-    /// Stops it as a service manager does.
+    /// Stops the engine as a service manager would.
     pub(crate) fn end_program(&mut self) {
         let group = nix::unistd::Pid::from_raw(i32::try_from(self.child.id()).expect("a pid fits"));
         // The group is the one that start() made; it may have ended by itself.

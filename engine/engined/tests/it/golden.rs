@@ -1,4 +1,4 @@
-//! A transcript of docker's client against dockerd 20.10, and ours beside it.
+//! Compares engined with transcripts of Docker's client against dockerd 20.10.
 //!
 //! `tests/golden/script` holds the commands, `expected` what dockerd answered, `ours` what we answer where we
 //! mean to differ. To record `expected` again, run the test with GOLDEN_RECORD=/path/to/dockerd; with
@@ -12,27 +12,27 @@ use std::time::Duration;
 use crate::engine::{self, Engine};
 use crate::normal::normalise;
 
-/// A script, and what it is to say.
+/// The files of a script and of its expected output.
 pub(crate) struct Transcript {
     script: &'static str,
     expected: &'static str,
     ours: &'static str,
 }
 
-/// Of docker's client.
+/// The transcript of Docker's client.
 pub(crate) const CLIENT: Transcript = Transcript { script: "script", expected: "expected", ours: "ours" };
-/// Of what moby's own suites expect of the client.
+/// The transcript of the client behaviour that moby's test suites expect.
 const SUITES: Transcript = Transcript { script: "suites", expected: "suites.expected", ours: "suites.ours" };
-/// Of what they expect of events, and of a container's life cycle.
+/// The transcript of the events and container life cycle that moby's test suites expect.
 const LIVES: Transcript = Transcript { script: "lives", expected: "lives.expected", ours: "lives.ours" };
-/// Of Dockerfiles and contexts.
+/// The transcript of Dockerfiles and contexts.
 const BUILDS: Transcript = Transcript { script: "builds", expected: "builds.expected", ours: "builds.ours" };
-/// Of odd images, mounts, devices and users, with which runc starts a container or an exec session.
+/// The transcript of starts and exec sessions with unusual images, mounts, devices and users that runc accepts.
 const STARTS: Transcript = Transcript { script: "starts", expected: "starts.expected", ours: "starts.ours" };
-/// Of requests without one.
+/// The transcript of raw API requests, sent without a client.
 const WIRE: Transcript = Transcript { script: "wire", expected: "wire.expected", ours: "wire.ours" };
 
-/// It has at least so many lines.
+/// The minimum number of lines in a script.
 const LEAST: usize = 80;
 
 /// Commands that return before the container's program has acted. The next line may look at what it did.
@@ -45,7 +45,7 @@ type Perform<'a> = &'a dyn Fn(&Engine, &str) -> String;
 /// One command of the script.
 pub(crate) struct Step {
     pub(crate) line: String,
-    /// Why ours may differ.
+    /// The reason why engined's output may differ.
     differs: Option<String>,
 }
 
@@ -66,7 +66,7 @@ fn script(name: &str) -> Vec<Step> {
     steps
 }
 
-/// Output, errors and exit code of a line, as text; with the programs of a directory before others.
+/// Runs a line with `programs` first in `PATH`, and returns its output, errors and exit code as text.
 pub(crate) fn perform(engine: &Engine, line: &str, programs: Option<&Path>) -> String {
     let done = engine.shell_with(line, programs);
     let dir = engine.dir.path().display().to_string();
@@ -87,7 +87,7 @@ fn write(path: &Path, outcomes: &[(String, String)]) {
     std::fs::write(path, text).expect("the directory is there");
 }
 
-/// The n-th outcome of each line, because a line may occur several times.
+/// Reads recorded outcomes, keyed by line and occurrence, because a line may occur several times.
 fn read(path: &Path) -> BTreeMap<(String, usize), String> {
     let text = std::fs::read_to_string(path).unwrap_or_default();
     let mut all = BTreeMap::new();
@@ -102,7 +102,7 @@ fn read(path: &Path) -> BTreeMap<(String, usize), String> {
     all
 }
 
-/// Performs a script on an engine of its own, but for the lines to be skipped.
+/// Runs a script on a new engine, except for the skipped lines.
 pub(crate) fn run_all(
     program: &Path,
     transcript: &Transcript,
@@ -122,7 +122,7 @@ pub(crate) fn run_all(
     steps.map(run).collect()
 }
 
-/// What each line of a script is to print, in their order.
+/// Returns the expected output of each line of a script, in order.
 pub(crate) fn wanted(transcript: &Transcript) -> Vec<(String, String)> {
     let (expected, ours) = (read(&golden(transcript.expected)), read(&golden(transcript.ours)));
     let mut seen: BTreeMap<String, usize> = BTreeMap::new();
@@ -161,7 +161,7 @@ fn containers_start_as_under_runc() {
     compare(&STARTS, &perform_there);
 }
 
-/// In the engine's directory, because some lines leave files behind.
+/// Runs a line in the engine's directory, because some lines leave files behind.
 fn perform_there(engine: &Engine, line: &str) -> String {
     perform(engine, &format!("cd {}; {line}", engine.dir.path().display()), None)
 }

@@ -1,4 +1,4 @@
-//! An engine that is killed at any moment loses no container, log line or exit code, and leaves nothing half.
+//! An engine that is killed at any moment loses no container, log line or exit code, and leaves nothing half done.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -20,7 +20,7 @@ pub(crate) fn set_up(programs: &[&str]) -> Option<Engine> {
     Some(engine)
 }
 
-/// A line of shell that runs beside the test.
+/// Runs a shell command in the background.
 fn beside(engine: &Engine, line: &str) -> Child {
     let mut command = engine.inside("sh");
     command.args(["-c", line]).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("sh runs")
@@ -204,7 +204,7 @@ fn end_group(work: &mut Child) {
     let _ = work.wait();
 }
 
-/// What the engine lists can be used.
+/// Checks that every object that the engine lists is usable.
 fn check_whole(engine: &Engine, name: &str) {
     let containers = engine.must("docker ps -aq --no-trunc");
     for id in containers.lines() {
@@ -243,8 +243,8 @@ fn settle(engine: &Engine, before: &BTreeSet<String>, name: &str) {
     }
 }
 
-/// Everything an engine may leave behind, by kind. A layer's `unsynced` mark is none of it: it goes when the
-/// background sync of an image made earlier ends, at any moment.
+/// Lists everything that an engine may leave behind, by kind. The `unsynced` markers of layers are excluded, because a
+/// background sync may remove them at any moment.
 fn things(engine: &Engine) -> BTreeSet<String> {
     let root = engine.dir.path().display();
     let cgroup = engine.cgroup();
@@ -262,7 +262,7 @@ fn things(engine: &Engine) -> BTreeSet<String> {
     listed.into_iter().chain(mounts(engine)).collect()
 }
 
-/// Every mount that the engine sees: what of which file system is where.
+/// Lists the engine's mounts, each with its file system, source directory and mount point.
 fn mounts(engine: &Engine) -> Vec<String> {
     let table = std::fs::read_to_string(engine.mount_table()).expect("the namespaces are held");
     let shown = |line: &str| {
@@ -283,7 +283,7 @@ fn prepare_big(engine: &Engine) {
     engine.must("docker rmi big 127.0.0.1:5000/big && docker image prune -f");
 }
 
-/// `STRESS` times, or a number that fits into CI.
+/// Returns the number of repetitions: `STRESS` if it is set, or else `few`, which fits into CI.
 fn times(few: usize) -> usize {
     std::env::var("STRESS").ok().and_then(|n| n.parse().ok()).unwrap_or(few)
 }
@@ -309,7 +309,7 @@ fn cycles_leak_nothing() {
     );
 }
 
-/// A cable of the user's own, between the host and a container that was given no network.
+/// Uses a veth pair that the user created between the host and a container without a network.
 #[test]
 fn a_hand_made_veth_works_and_goes_with_its_container() {
     let Some(engine) = set_up(&["busybox", "nsenter"]) else { return };

@@ -1,5 +1,5 @@
-//! `--registry-mirror` as a user meets it. The hub is a registry on the engine's own loopback, which an
-//! `/etc/hosts` and a root certificate in the engine's mount namespace make it believe in.
+//! Tests `--registry-mirror` end to end. A registry on the engine's loopback poses as Docker Hub, through an
+//! `/etc/hosts` and a root certificate in the engine's mount namespace.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -68,13 +68,13 @@ impl World {
         self.forget();
     }
 
-    /// Everything that was requested so far was no part of the story.
+    /// Discards the requests that were logged so far.
     fn forget(&self) {
         self.hub.requested();
         self.mirror.iter().for_each(|mirror| drop(mirror.requested()));
     }
 
-    /// Pulls, and reports what the hub and the mirror were requested.
+    /// Pulls an image, and returns the requests that the hub and the mirror received.
     fn pull(&self, name: &str) -> (Vec<String>, Vec<String>) {
         self.forget();
         let reported = self.engine.must(&format!("docker pull {name}"));
@@ -87,7 +87,7 @@ fn blobs(requested: &[String]) -> usize {
     requested.iter().filter(|request| request.starts_with("GET ") && request.contains("/blobs/")).count()
 }
 
-/// The same story, however the engine came to know its mirror.
+/// Runs the mirror scenario, with the mirror configured by either flags or daemon.json.
 fn mirrors_are_tried_first(program: &Path, flags: &[&str], settings: &str) {
     let mut world = World::new(program, flags, settings);
     let listed = world.engine.must("docker info");
@@ -130,7 +130,7 @@ fn mirrors_are_tried_first(program: &Path, flags: &[&str], settings: &str) {
     assert!(said.contains("manifest for nosuch:1 not found: manifest unknown: manifest unknown"), "{said}");
 }
 
-/// With `GOLDEN_RECORD=/path/to/dockerd` the story runs against that.
+/// Returns the dockerd that `GOLDEN_RECORD=/path/to/dockerd` selects instead of engined.
 fn reference_dockerd() -> Option<PathBuf> {
     std::env::var_os("GOLDEN_RECORD").map(Into::into)
 }

@@ -1,4 +1,4 @@
-//! Containers in networks: addresses, ways out, published ports and names, as they change while containers run.
+//! Tests addresses, gateways, published ports and names as they change while containers run.
 
 use std::path::Path;
 
@@ -19,7 +19,7 @@ fn start(flags: &[&str]) -> Option<Engine> {
 }
 
 impl Engine {
-    /// What a client on the host gets from a published port, within two seconds.
+    /// Fetches from a published port on the host, with a timeout of two seconds.
     fn fetch(&self, address: &str) -> Result<String, String> {
         let url = format!("http://{address}/hostname");
         let done = self.inside("busybox").args(["timeout", "2", "busybox", "wget", "-qO-", &url]).output();
@@ -28,7 +28,7 @@ impl Engine {
         if done.status.success() { Ok(text(&done.stdout)) } else { Err(text(&done.stderr)) }
     }
 
-    /// The same, once the server in the container listens.
+    /// Fetches from a published port, waiting until the container's server listens.
     fn served(&self, address: &str) -> String {
         let end = std::time::Instant::now() + std::time::Duration::from_secs(20);
         loop {

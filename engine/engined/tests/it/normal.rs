@@ -1,10 +1,10 @@
-//! Taking out of a transcript what is different each time: ids, times, random names, paths.
+//! Removes the parts of a transcript that differ between runs: IDs, times, random names and paths.
 
 use std::sync::LazyLock;
 
 use regex::Regex;
 
-/// Compiled once: in a debug build that takes longer than most commands of a transcript.
+/// The replacement rules. They are compiled once, because in a debug build that takes longer than most commands.
 static RULES: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
     let rules = [
         (r"time=\S+ level", "time=T level"),

@@ -1,5 +1,4 @@
-//! The engine's own client is held against the stock one: it performs the golden script, and must print
-//! what the transcript has.
+//! Compares engine-cli with the stock client: it runs the golden script, and must print what the transcript has.
 
 use std::fmt::Write as _;
 use std::os::unix::fs::symlink;
@@ -8,10 +7,10 @@ use std::path::{Path, PathBuf};
 use crate::engine::{self, Engine};
 use crate::golden::{CLIENT, perform, run_all, wanted};
 
-/// Subcommands that the own client does not have.
+/// The subcommands that engine-cli lacks.
 const ABSENT: [&str; 7] = ["builder", "manifest", "node", "plugin", "service", "stack", "swarm"];
 
-/// Lines in which the two differ, and why.
+/// The lines on which the two clients differ, each with the reason.
 const DIFFERS: [(&str, &str); 4] = [
     ("docker version", "each names itself"),
     ("{{json .HostConfig}}", "the stock client leaves out what its types do not know"),
@@ -19,7 +18,7 @@ const DIFFERS: [(&str, &str); 4] = [
     ("docker cp /nosuch", "the stock client writes two slashes"),
 ];
 
-/// Beside the engine, where cargo puts the programs of a workspace.
+/// Finds engine-cli beside the engine, where cargo puts a workspace's programs.
 pub(crate) fn program() -> Option<PathBuf> {
     let program = Path::new(env!("CARGO_BIN_EXE_engined")).with_file_name("engine-cli");
     program.exists().then_some(program)
@@ -32,7 +31,7 @@ fn is_absent(line: &str) -> bool {
     ABSENT.iter().any(has)
 }
 
-/// The stock client's advice to use another builder, which is not for this one.
+/// Removes the stock client's advice to use another builder, which does not apply to engine-cli.
 fn without_advice(outcome: &str) -> String {
     const ADVICE: [&str; 5] = [
         "! DEPRECATED: The legacy builder",
@@ -55,7 +54,7 @@ fn without_advice(outcome: &str) -> String {
     kept.join("\n")
 }
 
-/// In JSON the order of keys means nothing.
+/// Normalises the order of JSON keys, which is not significant.
 fn in_any_order(outcome: &str) -> String {
     let sorted = |line: &str| {
         let mut tokens: Vec<&str> = line.split(['{', '}', '[', ']', ',', ' ']).collect();
@@ -68,7 +67,7 @@ fn in_any_order(outcome: &str) -> String {
         .collect()
 }
 
-/// A directory in which `docker` is the own client; nothing if it is not built.
+/// Creates a directory in which `docker` is engine-cli. Returns `None` if engine-cli is not built.
 pub(crate) fn programs() -> Option<tempfile::TempDir> {
     let directory = tempfile::tempdir().expect("a directory");
     let Some(program) = program() else {

@@ -1,4 +1,4 @@
-//! What an engine has acknowledged is there after its end, however it came; and after its data root was moved.
+//! Acknowledged changes survive any kind of engine exit, and a move of the data root.
 
 use std::os::fd::OwnedFd;
 
@@ -8,7 +8,8 @@ use test_kit::equal;
 use crate::engine::Engine;
 use crate::killed::set_up;
 
-/// A descriptor of the running engine's lock, as a child has it that was being started when the engine was killed.
+/// Returns a descriptor of the engine's lock file, like the one that a child inherits if the engine is killed while
+/// spawning it.
 fn inherited_lock(engine: &Engine) -> OwnedFd {
     let directory = format!("/proc/{}/fd", engine.pid());
     let is_lock =

@@ -1,4 +1,5 @@
-//! Images of the other architecture, without an emulator: cross builds, their index, and what running one says.
+//! Tests images of the other architecture without an emulator: cross builds, their index, and the messages when they
+//! are run.
 
 use crate::current_client::Workstation;
 use crate::registries::Registry;

@@ -18,12 +18,12 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
-    /// Starts one on a port of the engine's loopback, with TLS if there are a certificate and its key.
+    /// Starts a registry on the engine's loopback, with TLS if a certificate and key are given.
     pub(crate) fn start(engine: &Engine, port: u16, tls: Option<(&Path, &Path)>) -> Registry {
         Registry::start_with(engine, port, tls, "")
     }
 
-    /// Starts one that lets in `user` with the password `secret`.
+    /// Starts a registry that accepts `user` with the password `secret`.
     pub(crate) fn start_with_password(engine: &Engine, port: u16) -> Registry {
         let users = engine.dir.path().join("htpasswd");
         fs::write(&users, "user:$2b$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW\n")
@@ -60,7 +60,7 @@ impl Registry {
         registry
     }
 
-    /// Waits until it listens, by the table of its own network namespace.
+    /// Waits until the socket table of the registry's network namespace shows it listening.
     fn wait_ready(&self) {
         let table = format!("/proc/{}/net/tcp", self.process.id());
         let listens = format!(":{:04X} 00000000:0000 0A", self.port);
@@ -72,7 +72,8 @@ impl Registry {
         });
     }
 
-    /// What it was requested since the last call, by its own log: `METHOD PATH`, without the first greeting.
+    /// Returns the requests that the registry has logged since the last call, as `METHOD PATH`, except for the initial
+    /// ping.
     pub(crate) fn requested(&self) -> Vec<String> {
         let text = fs::read_to_string(&self.log).expect("it writes a log");
         fs::write(&self.log, "").expect("it is ours");

@@ -1,4 +1,5 @@
-//! Data that a release has stored opens whole in this one: images, containers, logs, volumes, networks and build cache.
+//! Tests that this release can open all data of earlier releases: images, containers, logs, volumes, networks and build
+//! cache.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,7 +12,7 @@ use test_kit::released;
 use crate::current_client::Workstation;
 use crate::engine::{self, Engine};
 
-/// How the digest of the busybox that was recorded begins.
+/// The digest prefix of the recorded busybox.
 const RECORDED_BUSYBOX: &str = "3d9f2889d6782537";
 
 #[test]
@@ -134,7 +135,7 @@ fn archived(dir: &Path) -> String {
     String::from_utf8_lossy(&done.stdout).into_owned()
 }
 
-/// What was stored and is not found, or is another. More than was stored is not a fault.
+/// Collects the stored values that are missing or have changed. Additional values are allowed.
 fn differences(stored: &Value, found: &Value, place: &str, wrong: &mut Vec<String>) {
     match (stored, found) {
         (Value::Null, _) => {}
@@ -230,7 +231,8 @@ fn changes(engine: &Engine, name: &str) -> Vec<Value> {
     changes
 }
 
-/// What `docker export` has of it, as `KIND MODE OWNER:GROUP` and the start of a digest, or where a link leads.
+/// Describes each file in a container's `docker export` as `KIND MODE OWNER:GROUP`, followed by a digest prefix or link
+/// target.
 fn files(engine: &Engine, name: &str) -> Value {
     let dir = tempfile::tempdir().expect("a directory");
     let line = format!(
@@ -271,7 +273,7 @@ fn network_of(engine: &Engine, name: &str) -> Value {
     })
 }
 
-/// The data is not only listed but of use.
+/// Checks that the data can be used, not only listed.
 fn check_use(engine: &Engine, expected: &Value) {
     let context = engine.dir.path().join(expected["build"]["context"].as_str().expect("a directory's name"));
     let built = engine.must(&format!("docker build {}", context.display()));

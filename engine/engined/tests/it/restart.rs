@@ -1,5 +1,5 @@
-//! A container that is started again the moment its program has ended: what is left of the old program is cleaned up
-//! before the new one is there, and never after.
+//! Restarts a container right after its program exits. The old run must be cleaned up before the new run starts, and
+//! never afterwards.
 
 use test_kit::equal;
 
@@ -26,7 +26,7 @@ fn a_restart_keeps_the_new_program() {
     }
 }
 
-/// The same by the two calls that a supervisor makes.
+/// Restarts a container with `wait` followed by `start`, as a supervisor does.
 #[test]
 fn a_start_after_wait_keeps_the_new_program() {
     let Some(engine) = set_up(&["busybox", "nsenter"]) else { return };

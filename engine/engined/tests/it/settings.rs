@@ -1,5 +1,5 @@
-//! What flags and daemon.json say reaches containers, networks and the engine itself. That every flag is known, and
-//! which are refused, is tested beside the table of options.
+//! Tests the effects of flags and daemon.json on containers, networks and the engine. The tests beside the table of
+//! options check which flags are accepted.
 
 use std::path::Path;
 use std::process::Command;
@@ -25,7 +25,7 @@ const FLAGS: &str = "--mtu 1400 --default-shm-size 8m --init --no-new-privileges
     --oom-score-adjust 5 --default-cgroupns-mode private --experimental \
     --api-cors-header http://ui.test --node-generic-resource gpu=a --node-generic-resource ssd=2";
 
-/// A line of shell, and what is among its output.
+/// Shell commands, each with text that its output must contain.
 const EFFECTS: &[(&str, &str)] = &[
     ("docker info -f '{{.Labels}}'", "[kind=test]"),
 ("docker info -f '{{json .GenericResources}}'", r#"[{"NamedResourceSpec":{"Kind":"gpu","Value":"a"}},{"DiscreteResourceSpec":{"Kind":"ssd","Value":2}}]"#),
@@ -153,7 +153,7 @@ fn containers_end_with_the_engine_where_they_shall() {
     eventually("the others are back again", || equal!(engine.must(states), "exited running running"));
 }
 
-/// Neither takes a data root nor opens a socket.
+/// Validation neither locks a data root nor opens a socket.
 #[test]
 fn settings_can_be_checked_without_starting() {
     let dir = tempfile::tempdir().expect("a directory");

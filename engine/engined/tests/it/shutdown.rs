@@ -1,4 +1,4 @@
-//! What an engine that stops waits for.
+//! Tests which requests delay the engine's shutdown.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 use crate::engine::Engine;
 use crate::killed::set_up;
 
-/// Stops the engine once it has begun to answer, and says whether it waited to its limit.
+/// Stops the engine once it has begun to answer `requests`, and returns whether it waited until its timeout.
 fn is_held_up_by(engine: &mut Engine, requests: &[&str]) -> bool {
     let send = |request| {
         let mut stream = UnixStream::connect(engine.socket()).unwrap();

@@ -1,9 +1,8 @@
-//! Requests as they go over the socket, for a transcript of the API itself: clients keep mistakes from the
-//! engine that a program with a socket can make.
+//! Sends raw requests for a transcript of the API itself, including invalid requests that a client would never send.
 //!
-//! A line is `[shape ]METHOD PATH [@CONTENT-TYPE] [BODY]`; a path without a version is one of API 1.41. The
-//! outcome is the status, the content type in brackets, and the body, JSON with its keys in order. After
-//! `shape`, values give way to their types.
+//! A line is `[shape ]METHOD PATH [@CONTENT-TYPE] [BODY]`. A path without a version uses API 1.41. The outcome is the
+//! status, the content type in brackets, and the body, with JSON keys sorted. With `shape`, values are replaced by
+//! their types.
 
 use std::fmt::Write as _;
 use std::io::{Read, Write};
@@ -97,7 +96,7 @@ fn exchange(
     })
 }
 
-/// What precedes the body of an answer.
+/// Returns the status line and headers of a response.
 pub(crate) fn head(engine: &Engine, path: &str) -> String {
     let mut stream = UnixStream::connect(engine.socket()).expect("it is served");
     stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a socket");
@@ -121,7 +120,7 @@ pub(crate) fn fetch(engine: &Engine, request: &str, json: &str) -> Vec<u8> {
     answer.split_off(answer.windows(4).position(|bytes| bytes == b"\r\n\r\n").expect("a head") + 4)
 }
 
-/// The chunks of a body, put together.
+/// Joins the chunks of a chunked body.
 fn joined(mut chunks: &str) -> String {
     let mut body = String::new();
     while let Some((size, rest)) = chunks.split_once("\r\n") {
@@ -136,7 +135,7 @@ fn joined(mut chunks: &str) -> String {
     body
 }
 
-/// What is there, without what it says: null, empty and absent stay apart.
+/// Replaces values with their types, keeping null, empty and absent distinct.
 fn shape(value: &Value) -> Value {
     match value {
         Value::Object(map) if !map.is_empty() && map.keys().all(|key| key.len() == 64) => {

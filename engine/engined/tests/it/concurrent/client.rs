@@ -23,7 +23,7 @@ impl Client {
         Client { socket: engine.socket() }
     }
 
-    /// `None` if no complete answer comes.
+    /// Sends a request. Returns `None` if no complete answer arrives.
     pub(super) fn send(&self, method: &str, path: &str, body: &[u8]) -> Option<Answer> {
         let stream = UnixStream::connect(&self.socket).ok()?;
         stream.set_read_timeout(Some(Duration::from_secs(120))).ok()?;
@@ -37,7 +37,7 @@ impl Client {
         })
     }
 
-    /// A request that must succeed.
+    /// Sends a request that must succeed.
     pub(super) fn must(&self, method: &str, path: &str) -> Value {
         expect_success(path, self.send(method, path, &[]))
     }
@@ -46,7 +46,7 @@ impl Client {
         expect_success(path, self.send("POST", path, body.to_string().as_bytes()))
     }
 
-    /// Leaves only busybox.
+    /// Removes every object except the busybox image.
     pub(super) fn remove_everything(&self) {
         for container in items(&self.must("GET", "/containers/json?all=1")) {
             self.must("DELETE", &format!("/containers/{}?force=1", text(&container["Id"])));
@@ -63,7 +63,7 @@ impl Client {
 }
 
 impl Answer {
-    /// A stream of progress reports its failure in the body.
+    /// Whether the request succeeded. A progress stream reports its failure in the body.
     pub(super) fn is_success(&self) -> bool {
         self.status < 300 && !self.body.contains("errorDetail")
     }

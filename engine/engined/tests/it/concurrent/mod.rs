@@ -1,4 +1,4 @@
-//! Any requests may come at once.
+//! Tests that the engine handles any combination of concurrent requests.
 //!
 //! A seed chooses rounds of requests for a few names, which are sent at the same moment; in some rounds the engine is
 //! killed among them. After each round [`observe`] checks that nothing was given out twice or removed while in use, and
@@ -57,7 +57,8 @@ fn random_requests_and_kills_fit_a_serial_order() {
     }
 }
 
-/// Its data root is in memory unless `RACE_ON_DISK` is set: each pull syncs the whole file system.
+/// Starts an engine whose data root is in memory unless `RACE_ON_DISK` is set, because each pull syncs the whole file
+/// system.
 fn start_engine() -> Engine {
     let program: PathBuf = env::var_os("RACE_ENGINE").unwrap_or(env!("CARGO_BIN_EXE_engined").into()).into();
     let dir = tempfile::tempdir().expect("a directory");
@@ -134,7 +135,7 @@ fn send_at_once(
     answers
 }
 
-/// Returns the state after a round, if all is well.
+/// Checks a round, and returns the resulting state.
 fn judge(
     engine: &Engine,
     inputs: &Inputs,

@@ -1,8 +1,8 @@
-//! An engine that does one thing at a time, and the search for an order in which it explains a round.
+//! A sequential model of the engine, and the search for a serial order that explains a round.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-/// Stands for a container before its ID is known. The container carries it as a label.
+/// Identifies a container before its ID is known. The container has the key as a label.
 pub(super) type Key = u32;
 
 /// What the engine lists.
@@ -15,7 +15,7 @@ pub(super) struct State {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Objects {
     pub(super) containers: BTreeMap<Key, Container>,
-    /// With the subnet, if the user chose it.
+    /// The networks, each with its subnet if the user chose one.
     pub(super) networks: BTreeMap<String, Option<String>>,
     pub(super) volumes: BTreeSet<String>,
     /// The image of each tag.
@@ -25,16 +25,16 @@ pub(super) struct Objects {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Container {
     pub(super) name: String,
-    /// An ID; in a request, a tag.
+    /// The image's ID, or its tag in a request.
     pub(super) image: String,
     pub(super) running: bool,
     pub(super) networks: BTreeSet<String>,
     pub(super) volume: Option<String>,
-    /// All that publish a port want the same.
+    /// Whether the container publishes a port. All containers compete for the same port.
     pub(super) publishes: bool,
 }
 
-/// What must happen at one moment. Most requests are one step; a prune is one for each object.
+/// An atomic change. Most requests are one step, but a prune is one step per object.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     Create(Key, Container),
@@ -66,12 +66,12 @@ pub(super) enum Step {
 pub(super) enum Outcome {
     Done,
     Refused,
-    /// It may have been done or not.
+    /// The step may or may not have taken effect.
     Unknown,
 }
 
-/// Some order of the steps that were done must lead from `before` to `after`, and each refusal must be right at some
-/// point of such an order.
+/// Checks that some order of the successful steps leads from `before` to `after`, and that each refusal is justified at
+/// some point in such an order.
 pub(super) fn check(before: &State, steps: &[(Step, Outcome)], after: &State) -> Result<(), String> {
     let (refused, changes): (Vec<_>, Vec<_>) =
         steps.iter().partition(|(_, outcome)| *outcome == Outcome::Refused);
@@ -87,7 +87,8 @@ pub(super) fn check(before: &State, steps: &[(Step, Outcome)], after: &State) ->
     Ok(())
 }
 
-/// Until it fails, a start or connect keeps its container and its networks from being removed, as in Docker.
+/// Whether a failed step explains a refusal. As in Docker, a start or connect blocks the removal of its container and
+/// networks until it fails.
 fn holds_up(failed: &Step, refused: &Step) -> bool {
     match (failed, refused) {
         (Step::Start(started), Step::Remove(removed)) => started == removed,
@@ -129,7 +130,7 @@ fn has_order(before: &Objects, steps: &[&(Step, Outcome)], after: &Objects) -> b
 }
 
 impl Objects {
-    /// `None` if the step must be refused.
+    /// Applies a step to the model. Returns `None` if the step must be refused.
     fn apply(mut self, step: &Step) -> Option<Objects> {
         match step.clone() {
             Step::Create(key, container) => {
@@ -178,7 +179,7 @@ impl Objects {
         self.fault().is_none().then_some(self)
     }
 
-    /// What no step may bring about.
+    /// Returns the invariant that this state violates, if any.
     pub(super) fn fault(&self) -> Option<&'static str> {
         let has_port = |it: &&Container| it.running && it.publishes && !it.networks.is_empty();
         if self.containers.values().filter(has_port).count() > 1 {

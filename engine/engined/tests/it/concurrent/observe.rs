@@ -27,7 +27,7 @@ impl Taken {
     }
 }
 
-/// Fails if something was given out twice, or is gone although it is in use.
+/// Reads the engine's state. Fails if a resource was allocated twice, or is missing although it is in use.
 pub(super) fn state(engine: &Engine) -> Result<State, String> {
     let (client, mut state, mut taken) = (Client::of(engine), State::default(), Taken::default());
     let mut network_ids = BTreeMap::new();
@@ -136,7 +136,7 @@ pub(super) fn check_nothing_is_left(engine: &Engine, clean: &BTreeSet<String>) -
     ensure(left.is_empty(), format!("left, or gone: {left:?}"))
 }
 
-/// Those in the network namespace of a process.
+/// Lists the interfaces with this prefix in a process's network namespace.
 fn interfaces(pid: impl Display, prefix: &str) -> BTreeSet<String> {
     let table = fs::read_to_string(format!("/proc/{pid}/net/dev")).unwrap_or_default();
     let names = table.lines().filter_map(|line| Some(line.split_once(':')?.0.trim()));

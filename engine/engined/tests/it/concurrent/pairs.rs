@@ -1,4 +1,4 @@
-//! Requests that meet in ways which the model does not describe.
+//! Tests races between requests that the model does not describe.
 
 use std::thread;
 use std::time::Duration;
@@ -20,7 +20,7 @@ fn start() -> Option<(Engine, Client)> {
     Some((engine, client))
 }
 
-/// Returns the container's path.
+/// Creates a container, and returns its API path.
 fn create(client: &Client, script: &str, host: Value) -> String {
     let body = json!({ "Image": "busybox", "Cmd": ["sh", "-c", script], "HostConfig": host });
     format!("/containers/{}", text(&client.must_post("/containers/create", &body)["Id"]))

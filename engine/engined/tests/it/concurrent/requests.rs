@@ -52,7 +52,7 @@ enum Meaning {
     PruneVolumes,
 }
 
-/// Most requests of a round are of one subject, so that they meet.
+/// Chooses the requests of a round. Most concern the same subject, so that they race.
 pub(super) fn choose(state: &State, count: usize, random: &mut StdRng) -> Vec<Request> {
     let subjects = [of_containers, of_networks, of_volumes, of_images, of_containers, of_networks];
     let main = random.random_range(0..subjects.len());
@@ -184,7 +184,7 @@ impl Request {
     }
 }
 
-/// Fails for an answer that is neither a success nor a refusal.
+/// Converts an answer into steps of the model. Fails if it is neither a success nor a refusal.
 pub(super) fn steps(
     exchanges: &[(Request, Option<Answer>)],
     before: &State,

@@ -1,4 +1,4 @@
-//! What a pod's container gets: its ending, identity, confinement, limits and mounts.
+//! Tests the exit, identity, confinement, limits and mounts of a pod's container.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
-//! What Kubernetes' suite for runtimes requires and kubelet does not: it configures nothing, leaves most fields empty, and
-//! keeps every connection that it has opened.
+//! Tests the requirements of critest that kubelet does not have. critest configures nothing, leaves most fields empty,
+//! and never closes its connections.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -10,12 +10,12 @@ use engine_cri::proto::*;
 use super::node::{Node, PATIENCE, bind, image, security};
 use super::pods::{WEB_SERVER, address, fetch, publish};
 
-/// Without its own process namespace, as in the suite.
+/// Configures a container without its own PID namespace, as critest does.
 fn bare(config: &mut ContainerConfig) {
     config.linux = None;
 }
 
-/// The exit code, and both streams.
+/// Runs a script in a container, and returns its exit code and combined output.
 fn exec(node: &Node, id: &str, script: &str) -> (i32, String) {
     let cmd = ["/bin/sh", "-c", script].map(str::to_owned).into();
     let answer: ExecSyncResponse =

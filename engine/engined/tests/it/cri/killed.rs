@@ -35,7 +35,7 @@ fn at_any_moment_of_a_call_nothing_runs_twice_and_nothing_is_left() {
 
 struct Kubelet {
     node: Node,
-    /// From the start of a call. Without it, the kill follows the response.
+    /// The delay from the start of a call to the kill. With `None`, the kill follows the response.
     kill_after: Option<Duration>,
     interrupted: usize,
 }
@@ -83,7 +83,7 @@ impl Kubelet {
         self.node.must::<Text>("RunPodSandbox", &request).text
     }
 
-    /// Its page has a line for each time that it was started.
+    /// Creates a container whose web page has one line for each time that it was started.
     fn create_container(&mut self, pod: &str) -> String {
         let script = format!("echo started >>/www/index.html; httpd -p 80 -h /www; {SERVER}");
         let create = |node: &Node| {

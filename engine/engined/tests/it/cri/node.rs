@@ -12,7 +12,7 @@ use test_kit::eventually;
 use crate::engine::{self, Engine};
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
-/// Ends at SIGTERM with the code 7, once it has logged `up`.
+/// A script that logs `up`, and then exits with code 7 on SIGTERM.
 pub(crate) const SERVER: &str = "trap 'exit 7' TERM; echo up; while :; do sleep 300 & wait; done";
 
 pub(crate) struct Node {
@@ -41,7 +41,7 @@ pub(crate) fn bind(source: &Path, target: &str) -> Mount {
 }
 
 impl Node {
-    /// `None` if the test cannot run here, which is reported.
+    /// Starts a node. If the test cannot run here, reports that and returns `None`.
     pub(crate) fn start(programs: &[&str]) -> Option<Node> {
         let node = Node::start_without_range(programs)?;
         let runtime_config = Some(RuntimeConfig { network_config: Some(text("10.244.3.0/24")) });
@@ -178,7 +178,7 @@ impl Node {
         (status.exit_code, status.reason)
     }
 
-    /// The lines of its log, without time, stream and tag.
+    /// Returns the lines of a container's log, without time, stream and tag.
     pub(crate) fn log(&self, id: &str) -> String {
         let log = std::fs::read_to_string(self.status(id).log_path).expect("the log exists");
         log.lines().filter_map(|line| line.splitn(4, ' ').nth(3)).collect::<Vec<_>>().join("\n")
@@ -194,7 +194,7 @@ impl Node {
 }
 
 impl Drop for Node {
-    /// Pods would outlive the engine.
+    /// Removes the pods, which would otherwise outlive the engine.
     fn drop(&mut self) {
         if self.call::<()>("Version", &()).is_err() {
             let _ = self.engine.start_again();

@@ -31,7 +31,7 @@ pub(super) fn publish(config: &mut PodSandboxConfig) {
     config.port_mappings = vec![PortMapping { container_port: 80, host_port: 8080, ..Default::default() }];
 }
 
-/// Nothing of any pod is left in the data root, the exec root or the cgroups.
+/// Asserts that no pod has left anything in the data root, the exec root or the cgroups.
 pub(super) fn assert_clean(node: &Node) {
     let (engine, data) = (&node.engine, node.engine.data_root());
     let directories = [

@@ -32,7 +32,7 @@ struct Client {
 }
 
 impl Client {
-    /// The head of the answer, if that is a refusal.
+    /// Connects to a streaming URL. If the server refuses, the error is the head of its response.
     fn connect(node: &Node, url: &Text, version: u8) -> Result<Client, String> {
         let (address, path) = url.text.strip_prefix("http://").unwrap().split_once('/').unwrap();
         let (network, address) = (std::fs::File::open(node.engine.net()).unwrap(), address.to_owned());
@@ -64,7 +64,7 @@ impl Client {
             .unwrap();
     }
 
-    /// What came on streams 0 to 3, until the server closes.
+    /// Reads streams 0 to 3 until the server closes the connection.
     fn rest(mut self) -> [String; 4] {
         let mut streams: [Vec<u8>; 4] = Default::default();
         loop {
