@@ -1,4 +1,4 @@
-//! The store from a command line, for measuring and for looking into one: `image STORE load|save|pull|push|ls …`.
+//! A command line for measuring and inspecting an image store: `image STORE load|save|pull|push|ls …`.
 
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Write};

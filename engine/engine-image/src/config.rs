@@ -23,7 +23,7 @@ pub struct ImageConfig {
     pub container: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container_config: Option<RunConfig>,
-    /// RFC 3339 with nanoseconds, `0001-01-01T00:00:00Z` when unknown.
+    /// The creation time in RFC 3339 with nanoseconds, or `0001-01-01T00:00:00Z` if unknown.
     #[serde(default = "zero_time", skip_serializing_if = "String::is_empty")]
     pub created: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -50,7 +50,8 @@ impl ImageConfig {
         }
     }
 
-    /// A copy to build on, with a line of history for each layer. History is optional, but a partial one is invalid.
+    /// Returns a copy with a history entry for each layer, for use as a base. History is optional, but a partial
+    /// history is invalid.
     #[must_use]
     pub fn with_full_history(&self) -> ImageConfig {
         let mut config = self.clone();
@@ -92,7 +93,7 @@ impl Default for RootFs {
     }
 }
 
-/// Now, in the form Docker stores: RFC 3339, nanoseconds, UTC.
+/// Returns the current time as Docker stores it: RFC 3339 in UTC, with nanoseconds.
 pub fn now_rfc3339() -> String {
     time::OffsetDateTime::now_utc()
         .format(&time::format_description::well_known::Rfc3339)

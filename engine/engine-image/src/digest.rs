@@ -12,7 +12,7 @@ pub struct Digest {
     bytes: [u8; 32],
 }
 
-/// Only the two blocks that end an archive.
+/// An empty tar, which consists of the two end-of-archive blocks.
 const EMPTY_TAR: [u8; 1024] = [0; 1024];
 
 /// An image's ID: the digest of its configuration's bytes.
@@ -36,14 +36,14 @@ impl Digest {
         Self { bytes }
     }
 
-    /// Digest of bytes at hand.
+    /// Computes the digest of a byte slice.
     pub fn of(bytes: &[u8]) -> Self {
         let mut hasher = Hasher::new();
         hasher.update(bytes);
         hasher.finish()
     }
 
-    /// Whether it is that of the tar without entries: a change of no file is not a layer.
+    /// Whether this is the digest of an empty tar. A step that changes no file creates no layer.
     pub fn is_of_nothing(&self) -> bool {
         *self == Self::of(&EMPTY_TAR)
     }
@@ -53,7 +53,7 @@ impl Digest {
         hex::encode(self.bytes)
     }
 
-    /// The twelve digits people know an image or a layer by.
+    /// Returns the twelve-digit short ID.
     pub fn short(&self) -> String {
         hex::encode(&self.bytes[..6])
     }
@@ -90,7 +90,7 @@ impl FromStr for Digest {
 }
 
 impl Digest {
-    /// From 64 lower-case hexadecimal digits.
+    /// Parses 64 lower-case hexadecimal digits.
     pub fn from_hex(hex: &str) -> Result<Self, DigestError> {
         if hex.len() != 64 {
             return Err(DigestError::Length);
@@ -117,7 +117,8 @@ impl<'de> Deserialize<'de> for Digest {
     }
 }
 
-/// Running sha256 (ring's assembly, which uses the CPU's SHA instructions whatever we are optimised for).
+/// An incremental SHA-256 hasher. It uses ring's assembly, and so the CPU's SHA instructions, at any optimisation
+/// level.
 #[derive(Clone)]
 pub struct Hasher {
     context: ring::digest::Context,

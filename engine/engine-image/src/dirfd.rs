@@ -11,11 +11,11 @@ use rustix::io::Errno;
 
 pub use crate::remove::{remove_all, remove_tree};
 
-/// How often the kernel is called again when something disturbed its walk.
+/// How many times a lookup is retried when the kernel reports that its path walk was disturbed.
 const TRIES: usize = 64;
-/// Links followed in one path, as the kernel counts them.
+/// The maximum number of symbolic links followed in one path, as in the kernel.
 const LINKS: usize = 40;
-/// Levels of directories that are packed, compared or measured. A container can nest any number.
+/// The maximum directory depth that is packed, compared or measured. A container can nest directories without limit.
 pub(crate) const MAX_DEPTH: usize = 512;
 
 /// Opens `path` as if `root` were `/`: `..` and absolute links cannot leave it, `/proc` magic links are refused.
@@ -33,7 +33,7 @@ pub fn open_in(root: BorrowedFd<'_>, path: &Path, flags: OFlags) -> io::Result<O
     walk_in(root, inside, flags)
 }
 
-/// The same by single steps, each from a directory that was reached from the root.
+/// Opens a path like [`open_in`], but resolves it one component at a time from the root.
 fn walk_in(root: BorrowedFd<'_>, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
     let steps = |path: &Path| names(path).rev().map(OsStr::to_owned).collect::<Vec<_>>();
     let mut ahead = steps(path);
@@ -84,18 +84,18 @@ pub fn open_file_in(root: BorrowedFd<'_>, path: &Path) -> io::Result<std::fs::Fi
     Err(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file"))
 }
 
-/// Status of what `path` names, following links inside the root.
+/// Returns the status of `path`, following links inside the root.
 pub fn stat_in(root: BorrowedFd<'_>, path: &Path) -> io::Result<Stat> {
     Ok(rustix::fs::fstat(open_in(root, path, OFlags::PATH)?)?)
 }
 
-/// Status without following a final link.
+/// Returns the status of `path` without following a final link.
 pub fn lstat_in(root: BorrowedFd<'_>, path: &Path) -> io::Result<Stat> {
     Ok(rustix::fs::fstat(open_in(root, path, OFlags::PATH | OFlags::NOFOLLOW)?)?)
 }
 
-/// Opens the directory, making what is missing of it (mode 0755, the given owner). Links on the way are followed,
-/// and what they name is made as well.
+/// Opens a directory, creating missing components with the given mode and owner. Symbolic links are followed, and their
+/// missing targets are created too.
 pub fn make_directories_in(
     root: BorrowedFd<'_>,
     path: &Path,
@@ -151,7 +151,7 @@ fn make_directory(
     Ok(())
 }
 
-/// Changes the owner of an entry itself.
+/// Changes the owner of an entry without following a symbolic link.
 pub fn chown(parent: BorrowedFd<'_>, name: &OsStr, uid: u32, gid: u32) -> io::Result<()> {
     let (uid, gid) = (rustix::fs::Uid::from_raw(uid), rustix::fs::Gid::from_raw(gid));
     Ok(rustix::fs::chownat(parent, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?)
@@ -207,7 +207,7 @@ pub fn attributes(file: BorrowedFd<'_>) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     Ok(attributes)
 }
 
-/// True for overlay's mark of a deleted entry.
+/// Whether an entry is an overlayfs whiteout, which marks a deleted file.
 pub fn is_whiteout(stat: &Stat) -> bool {
     FileType::from_raw_mode(stat.st_mode) == FileType::CharacterDevice && stat.st_rdev == 0
 }
@@ -218,7 +218,7 @@ fn relative(path: &Path) -> &Path {
     if inside.as_os_str().is_empty() { Path::new(".") } else { inside }
 }
 
-/// The real names in a path: no `/`, no `.`; `..` is kept for the kernel to bound.
+/// Returns a path's components without `/` and `.`. `..` is kept, because the kernel confines it.
 fn names(path: &Path) -> impl DoubleEndedIterator<Item = &OsStr> {
     path.components().filter_map(|component| match component {
         Component::Normal(name) => Some(name),

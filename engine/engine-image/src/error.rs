@@ -6,31 +6,31 @@ use std::path::PathBuf;
 use crate::digest::Digest;
 use crate::reference::ReferenceError;
 
-/// Of an archive that cannot be read. Docker unpacks in another process, whose status stands there.
+/// Docker's message for an unreadable archive. It mentions an exit status because Docker unpacks in a separate process.
 pub(crate) const NO_TAR: &str = "Error processing tar file(exit status 1)";
 
 /// Failure of a store operation.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
-    /// 404
+    /// The image does not exist (404).
     #[error("No such image: {0}")]
     NoSuchImage(String),
-    /// 404, with a text of its own (`reference does not exist`, `manifest unknown`).
+    /// Something else was not found (404), with a message such as `reference does not exist` or `manifest unknown`.
     #[error("{0}")]
     NotFound(String),
-    /// 409
+    /// The operation conflicts with the current state (409).
     #[error("{0}")]
     Conflict(String),
-    /// 400
+    /// The request is invalid (400).
     #[error("{0}")]
     Invalid(String),
-    /// 400
+    /// The image reference is malformed (400).
     #[error(transparent)]
     Reference(#[from] ReferenceError),
-    /// 500: what came was not what its digest promised.
+    /// The received data does not match its digest (500).
     #[error("{what} has digest {found}, not {expected}: the data was damaged on its way")]
     Mismatch { what: String, expected: Digest, found: Digest },
-    /// 500
+    /// A file operation failed (500).
     #[error("could not {action} {}", path.display())]
     File {
         action: &'static str,
@@ -38,14 +38,14 @@ pub enum ImageError {
         #[source]
         source: io::Error,
     },
-    /// 500: reading or writing an archive or a stream.
+    /// Reading or writing an archive or stream failed (500).
     #[error("{what}")]
     Stream {
         what: String,
         #[source]
         source: io::Error,
     },
-    /// 500, or what a registry said.
+    /// A registry request failed, with the registry's status or 500.
     #[error("{message}")]
     Registry { message: String, status: u16 },
 }
@@ -62,7 +62,7 @@ impl ImageError {
         }
     }
 
-    /// The message with its causes, one line.
+    /// Returns the message and its causes on one line.
     pub fn report(&self) -> String {
         engine_types::error::chain(self)
     }

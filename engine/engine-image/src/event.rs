@@ -1,6 +1,6 @@
-//! What long operations report as they go: one value per line of Docker's JSON progress stream.
+//! Progress events of long operations. Each event is one line of Docker's JSON progress stream.
 //!
-//! Serialises to exactly the object a Docker client expects; framing (CRLF) is the sender's.
+//! An event serialises to exactly the object that Docker clients expect. The sender adds the CRLF.
 
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
@@ -10,25 +10,25 @@ pub(crate) const RETRYING: &str = "Retrying in";
 /// One message of a pull, push, load, import or build.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
-    /// `{"status":…,"id":…}`
+    /// A status line: `{"status":…,"id":…}`.
     Status { id: Option<String>, status: String },
     /// A layer's state without figures: `{"status":…,"progressDetail":{},"id":…}`
     Layer { id: String, status: &'static str },
-    /// Bytes done of a total (0 = unknown), drawn as Docker draws its bar.
+    /// The bytes transferred out of `total`, drawn as Docker's progress bar. A total of 0 means unknown.
     Progress { id: Option<String>, status: &'static str, current: u64, total: u64 },
-    /// `{"stream":…}`
+    /// Text output: `{"stream":…}`.
     Stream(String),
-    /// `{"aux":…}`; a push's carries `"progressDetail":{}` as well.
+    /// A structured result: `{"aux":…}`. For a push, the object also has `"progressDetail":{}`.
     Aux { push: bool, value: serde_json::Value },
-    /// The end of a failed operation whose head already said 200.
+    /// The final message of an operation that failed after status 200 was sent.
     Error { message: String, code: Option<i32> },
 }
 
-/// Where events go. Called from several threads; must not block for long.
+/// Receives events from several threads. Implementations must not block for long.
 pub trait Sink: Send + Sync {
     fn event(&self, event: Event);
 
-    /// A problem that does not end the operation, and that Docker's stream of events has no place for.
+    /// Reports a non-fatal problem for which Docker's event stream has no message.
     fn warning(&self, _message: String) {}
 }
 
@@ -51,7 +51,7 @@ impl Event {
         Self::Layer { id: id.into(), status }
     }
 
-    /// The layer, if this is the countdown to another attempt at it.
+    /// Returns the layer's ID if this event is the countdown to a retry.
     pub fn retried_layer(&self) -> Option<&str> {
         match self {
             Self::Layer { id, status } if status.starts_with(RETRYING) => Some(id),
@@ -116,7 +116,7 @@ fn detail(current: u64, total: u64) -> serde_json::Value {
     }
 }
 
-/// `[=====>      ]  1.2MB/3.4MB`, fifty characters wide.
+/// Draws a progress bar that is fifty characters wide, followed by sizes such as `1.2MB/3.4MB`.
 fn bar(current: u64, total: u64) -> String {
     if total == 0 {
         return format!("{:>8}", human_size(current));
@@ -131,7 +131,7 @@ fn bar(current: u64, total: u64) -> String {
     format!("[{}>{}] {sizes}", "=".repeat(half), " ".repeat(spaces))
 }
 
-/// Decimal units with four significant digits, as Docker prints sizes (`1.234MB`).
+/// Formats a size as Docker does, with a decimal unit and four significant digits (`1.234MB`).
 pub fn human_size(bytes: u64) -> String {
     engine_api::size::human(bytes)
 }

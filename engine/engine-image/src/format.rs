@@ -1,4 +1,4 @@
-//! The format version of a directory: a number in its file `format`. Without one it is version 1.
+//! The format version of a directory, stored in its file `format`. A directory without that file has version 1.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -8,11 +8,11 @@ use crate::files;
 
 const FILE: &str = "format";
 
-/// The newest format of a kind of directory that this release reads, and the one it writes.
+/// The format version that this release writes for a kind of directory, which is also the newest that it reads.
 #[derive(Debug, Clone, Copy)]
 pub struct Format(pub u32);
 
-/// That of the image store.
+/// The format version of the image store.
 pub const IMAGE_STORE: Format = Format(1);
 
 impl Format {

@@ -1,5 +1,5 @@
-//! Reads what registries and image tools wrote as Go reads it, since that is all they are tested against: field names
-//! in any case, `null` for any absent value, and U+FFFD for invalid UTF-8.
+//! Decodes JSON as Go does, because registries and image tools are tested only against Go: field names match in any
+//! case, `null` means absent, and invalid UTF-8 becomes U+FFFD.
 
 use engine_api::lenient::{self, Unreadable};
 use serde::de::{DeserializeOwned, Error as _};

@@ -38,5 +38,5 @@ pub use store::{
 };
 pub use transfer::{ImportOptions, SaveItem};
 
-/// What new images say they were made with: the Docker whose behaviour we have.
+/// The Docker version recorded in new images. It is the release whose behaviour this crate follows.
 pub const DOCKER_VERSION: &str = "20.10.24";

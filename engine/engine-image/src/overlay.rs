@@ -1,5 +1,5 @@
-//! Overlay mounts that no other process sees: made with the new mount API, reached only through their descriptor,
-//! gone with it. For looking into images and for filling build steps; containers' mounts are the runtime's.
+//! Private overlay mounts for reading images and filling build steps. They use the new mount API, are reachable only
+//! through their descriptor, and disappear when it is closed. The runtime creates the mounts of containers.
 
 use std::fs;
 use std::io;
@@ -12,15 +12,15 @@ use rustix::mount::{
     fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen, mount, move_mount, unmount,
 };
 
-/// Where changes go; `work` must be an empty directory on the same file system.
+/// The writable directories of an overlay. `work` must be empty and on the same file system as `upper`.
 pub struct Upper<'a> {
     pub upper: &'a Path,
     pub work: &'a Path,
 }
 
-/// The root directory of these layers, topmost first, mounted nowhere. Read-only without an upper.
+/// Creates a detached overlay of `lowers` (topmost first), and returns its root. It is read-only without `upper`.
 ///
-/// The mount is `volatile`: a caller that keeps the upper directory syncs it himself and throws `work` away.
+/// The mount is `volatile`, so a caller that keeps the upper directory must sync it and discard `work`.
 pub fn mount_detached(lowers: &[PathBuf], upper: Option<Upper<'_>>, scratch: &Path) -> io::Result<OwnedFd> {
     match (lowers, &upper) {
         ([], Some(upper)) => return open_directory(upper.upper),
@@ -41,8 +41,8 @@ pub fn mount_detached(lowers: &[PathBuf], upper: Option<Upper<'_>>, scratch: &Pa
     }
 }
 
-/// Mounts these layers, topmost first, on a new directory, for a runtime that takes paths. The caller unmounts it.
-/// Without an upper there must be at least two.
+/// Mounts `lowers` (topmost first) on a new directory, for a runtime that needs a path. The caller unmounts it. Without
+/// `upper`, at least two layers are required.
 pub fn mount_at(lowers: &[PathBuf], upper: Option<Upper<'_>>, mount_point: &Path) -> io::Result<()> {
     fs::create_dir(mount_point)?;
     if takes_lowers_one_by_one(&rustix::system::uname().release().to_string_lossy())
@@ -59,7 +59,7 @@ pub fn mount_at(lowers: &[PathBuf], upper: Option<Upper<'_>>, mount_point: &Path
     mount_by_options(lowers, upper.as_ref(), mount_point)
 }
 
-/// Whether a kernel of this release should; one that does not say is tried.
+/// Whether a kernel release should accept lower directories one at a time. An unrecognised release is assumed to.
 fn takes_lowers_one_by_one(release: &str) -> bool {
     let mut numbers = release.split(['.', '-']).map_while(|word| word.parse::<u32>().ok());
     numbers.next().zip(numbers.next()).is_none_or(|version| version >= (6, 5))
@@ -95,15 +95,15 @@ fn mount_by_descriptor(lowers: &[PathBuf], upper: Option<&Upper<'_>>) -> rustix:
     fsmount(context.as_fd(), FsMountFlags::FSMOUNT_CLOEXEC, attributes)
 }
 
-/// Off whatever the kernel's defaults are: our layers must mean the same on every machine.
+/// The options that are disabled regardless of the kernel's defaults, so that layers mean the same on every machine.
 const FIXED_OPTIONS: &[(&str, &str)] = &[("redirect_dir", "off"), ("metacopy", "off"), ("index", "off")];
 
-/// `fsmount` gives an O_PATH descriptor; listing needs a real one.
+/// Reopens the `O_PATH` descriptor from `fsmount`, so that the directory can be listed.
 fn readable(mounted: OwnedFd) -> rustix::io::Result<OwnedFd> {
     rustix::fs::openat(mounted, ".", OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
 }
 
-/// The old way: mount on a directory of our own, open it, detach it again.
+/// Creates a detached overlay with the old mount API: mounts it on a scratch directory, opens it, and detaches it.
 fn mount_aside(lowers: &[PathBuf], upper: Option<&Upper<'_>>, scratch: &Path) -> io::Result<OwnedFd> {
     fs::create_dir_all(scratch)?;
     mount_by_options(lowers, upper, scratch)?;

@@ -33,7 +33,7 @@ pub fn pipe() -> (PipeSender, PipeReader) {
 }
 
 impl PipeSender {
-    /// False when the reader is gone.
+    /// Sends a chunk. Returns false if the reader is gone.
     pub async fn send(&self, bytes: Bytes) -> bool {
         bytes.is_empty() || self.sender.send(Piece::Data(bytes)).await.is_ok()
     }
@@ -75,7 +75,7 @@ impl Read for PipeReader {
     }
 }
 
-/// Blocking code's end of a stream that async code sends on. Flush before dropping it.
+/// The blocking end of a pipe whose data async code receives. Flush it before dropping it.
 pub struct PipeWriter {
     pieces: mpsc::Sender<io::Result<Bytes>>,
     buffer: BytesMut,
@@ -88,7 +88,7 @@ pub fn pipe_out() -> (PipeWriter, mpsc::Receiver<io::Result<Bytes>>) {
 }
 
 impl PipeWriter {
-    /// Ends the stream with an error, so that the other side does not take it for whole.
+    /// Ends the stream with an error, so that the receiver does not treat it as complete.
     pub fn fail(self, error: io::Error) {
         let _ = self.pieces.blocking_send(Err(error));
     }

@@ -1,4 +1,4 @@
-//! Which machine an image is for.
+//! Parses and matches image platforms.
 
 use std::borrow::Cow;
 
@@ -64,7 +64,7 @@ const ARCHITECTURES: [&str; 24] = [
 ];
 
 impl Platform {
-    /// This machine.
+    /// Returns this machine's platform.
     pub fn here() -> Self {
         let (architecture, variant) = match std::env::consts::ARCH {
             "x86_64" => ("amd64", ""),
@@ -76,7 +76,8 @@ impl Platform {
         Self { os: "linux".into(), architecture: architecture.into(), variant: variant.into() }
     }
 
-    /// This machine with the best that its processor can run: `amd64/v3` where [`Platform::here`] is `amd64`.
+    /// Returns this machine's platform with the best variant that its CPU supports, such as `amd64/v3` where
+    /// [`Platform::here`] is `amd64`.
     pub fn best_here() -> Self {
         let here = Self::here();
         let variant = if here.architecture == "amd64" { amd64_level() } else { &here.variant };
@@ -118,16 +119,16 @@ impl Platform {
         Ok(platform)
     }
 
-    /// Whether an image for `other` is what a user who wants `self` means. An image that does not say its variant
-    /// is taken for any of its architecture.
+    /// Whether an image for `other` satisfies a request for `self`. An image without a variant matches every variant of
+    /// its architecture.
     pub fn runs(&self, other: &Self) -> bool {
         let unsaid =
             other.variant.is_empty() && self.os == other.os && self.architecture == other.architecture;
         unsaid || self.rank(other).is_some()
     }
 
-    /// How well an image for `other` suits `self`: 0 is exact, none is not at all. A processor also runs what its
-    /// predecessors ran: `arm/v7` takes v6 and v5, `amd64/v3` takes v2, v1 and `386`.
+    /// Ranks how well an image for `other` suits `self`: 0 is exact, and `None` is incompatible. A CPU also runs older
+    /// variants: `arm/v7` accepts v6 and v5, and `amd64/v3` accepts v2, v1 and `386`.
     pub fn rank(&self, other: &Self) -> Option<usize> {
         if self.os != other.os {
             return None;
@@ -138,7 +139,7 @@ impl Platform {
     }
 }
 
-/// Architectures with variants that a processor runs, the best first.
+/// Returns the architectures and variants that a CPU can run, best first.
 fn choices(architecture: &str, variant: &str) -> Vec<(Cow<'static, str>, Cow<'static, str>)> {
     let (architecture, variant) = normal(architecture, variant);
     let level: usize =
@@ -165,8 +166,7 @@ fn choices(architecture: &str, variant: &str) -> Vec<(Cow<'static, str>, Cow<'st
     choices
 }
 
-/// The level of the x86-64 psABI that this processor has: images built for a higher one end with an illegal
-/// instruction.
+/// Returns this CPU's x86-64 psABI level. Images built for a higher level crash with an illegal instruction.
 #[cfg(target_arch = "x86_64")]
 fn amd64_level() -> &'static str {
     macro_rules! has {
@@ -210,7 +210,7 @@ fn as_shown(architecture: &str, given: &str) -> (String, String) {
     (architecture, variant)
 }
 
-/// One name for each architecture and variant: `x86_64`, `amd64/v1` and `amd64` are the same.
+/// Normalises an architecture and variant, so that `x86_64`, `amd64/v1` and `amd64` are equal.
 fn normal(architecture: &str, variant: &str) -> (String, String) {
     let (architecture, variant) = match (architecture, variant) {
         ("x86_64" | "x86-64" | "amd64", "v1") => ("amd64", ""),

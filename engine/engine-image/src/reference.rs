@@ -101,7 +101,7 @@ impl Reference {
         format!("{}/{}", self.domain, self.path)
     }
 
-    /// Everything in full, as stored: `docker.io/library/busybox:latest`.
+    /// Returns the full reference as it is stored: `docker.io/library/busybox:latest`.
     pub fn canonical(&self) -> String {
         self.render(self.name())
     }
@@ -129,7 +129,7 @@ impl Reference {
         Self { tag: None, digest: Some(digest), ..self.clone() }
     }
 
-    /// True for a bare repository.
+    /// Whether the reference has neither a tag nor a digest.
     pub fn is_name_only(&self) -> bool {
         self.tag.is_none() && self.digest.is_none()
     }
@@ -147,7 +147,7 @@ impl Reference {
     }
 }
 
-/// Docker's rule for `repo` and `tag` of commit, import, tag and build: the tag parameter wins nothing, it adds.
+/// Combines the `repo` and `tag` parameters of commit, import, tag and build, as Docker does.
 pub fn with_optional_tag(repository: &str, tag: &str) -> Result<Reference, ReferenceError> {
     let reference = Reference::parse(repository)?;
     if tag.is_empty() {
@@ -156,7 +156,7 @@ pub fn with_optional_tag(repository: &str, tag: &str) -> Result<Reference, Refer
     reference.with_tag(tag)
 }
 
-/// The same for a pull, where clients send a digest as the tag.
+/// Combines the repository and tag parameters of a pull, where clients may send a digest as the tag.
 pub fn with_tag_or_digest(repository: &str, tag: &str) -> Result<Reference, ReferenceError> {
     match tag.parse() {
         Ok(digest) => Ok(Reference::parse(repository)?.with_digest(digest)),
@@ -215,7 +215,7 @@ fn is_identifier(text: &str) -> bool {
     text.len() == 64 && text.bytes().all(|byte| matches!(byte, b'a'..=b'f' | b'0'..=b'9'))
 }
 
-/// A name or an address, and a port; IPv6 addresses stand in brackets.
+/// Whether text is a host name or address with an optional port. IPv6 addresses are in brackets.
 fn is_domain(text: &str) -> bool {
     let (address, rest) = match text.strip_prefix('[').and_then(|inside| inside.split_once(']')) {
         Some((address, rest)) => (Some(address), rest),
@@ -240,7 +240,7 @@ fn is_domain_component(text: &str) -> bool {
         && !text.ends_with('-')
 }
 
-/// Lower-case letters and digits, joined by `.`, `_`, `__` or any number of `-`.
+/// Whether text consists of lower-case letters and digits, joined by `.`, `_`, `__` or any number of `-`.
 fn is_path_component(text: &str) -> bool {
     let alnum = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let bytes = text.as_bytes();

@@ -1,5 +1,5 @@
-//! Deletes trees of any depth. `std::fs::remove_dir_all` takes a stack frame and a descriptor for each level, so a
-//! container could end the engine with `mkdir`.
+//! Deletes trees of any depth. `std::fs::remove_dir_all` uses a stack frame and a descriptor per level, so a container
+//! could crash the engine by nesting directories.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -14,7 +14,7 @@ use crate::dirfd::entries;
 /// A directory that is being emptied.
 struct Level {
     name: OsString,
-    /// Device and inode.
+    /// The directory's device and inode.
     identity: (u64, u64),
     remaining: Vec<OsString>,
 }
@@ -29,8 +29,8 @@ pub fn remove_all(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
     remove_with(parent, name, unlink)
 }
 
-/// The same, but fails at a mount point. The kernel protects only those of the caller's namespace: a container's would
-/// be detached.
+/// Deletes an entry and everything below it, but fails at a mount point. The kernel protects only mount points in the
+/// caller's namespace, and would detach a container's.
 pub(crate) fn remove_unless_mounted(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
     remove_with(parent, name, |parent, name| {
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -75,7 +75,7 @@ fn remove_with(
     }
 }
 
-/// False if it is a directory.
+/// Unlinks an entry. Returns false if the entry is a directory.
 fn unlink(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<bool> {
     match rustix::fs::unlinkat(parent, name, AtFlags::empty()) {
         Ok(()) | Err(Errno::NOENT) => Ok(true),

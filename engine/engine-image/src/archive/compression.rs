@@ -1,4 +1,4 @@
-//! Which compression a stream has, detected by its first bytes, and the stream without it.
+//! Detects a stream's compression from its first bytes, and decompresses it.
 
 use std::io::{self, BufRead, BufReader, Read as _};
 
@@ -13,7 +13,7 @@ pub enum Compression {
 }
 
 impl Compression {
-    /// Looks at the beginning of a stream.
+    /// Detects the compression from the first bytes of a stream.
     pub fn of(start: &[u8]) -> Self {
         match start {
             [0x1f, 0x8b, ..] => Self::Gzip,
@@ -27,10 +27,10 @@ impl Compression {
 }
 
 const BUFFER: usize = 256 * 1024;
-/// Up to `zstd --long=29`, which takes 512 MiB to unpack.
+/// The largest accepted zstd window, that of `zstd --long=29`, which needs 512 MiB to unpack.
 const ZSTD_WINDOW_LOG: u32 = 29;
 
-/// The stream again after a look at its first bytes.
+/// A stream whose first bytes were read and put back.
 pub(crate) type Peeked<R> = io::Chain<io::Cursor<Vec<u8>>, R>;
 
 /// Detects the compression of a stream, however small its first buffer is.
@@ -40,7 +40,7 @@ pub(crate) fn peek<R: BufRead>(mut inner: R) -> io::Result<(Compression, Peeked<
     Ok((Compression::of(&start), io::Cursor::new(start).chain(inner)))
 }
 
-/// The uncompressed stream, whatever the compression was.
+/// Returns the decompressed stream, detecting the compression automatically.
 pub fn decompress<'a, R: BufRead + Send + 'a>(
     inner: R,
 ) -> io::Result<(Compression, Box<dyn BufRead + Send + 'a>)> {
@@ -81,7 +81,7 @@ mod tests {
         }
     }
 
-    /// `hello\n` twice, each packed alone and one behind the other, as parallel compressors write.
+    /// Each input is `hello\n` compressed twice separately and concatenated, as parallel compressors write it.
     #[test]
     fn every_compression_is_undone() {
         for (packed, expected) in [

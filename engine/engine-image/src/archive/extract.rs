@@ -1,7 +1,7 @@
 //! Unpacking a tar stream below a root descriptor.
 //!
-//! Nothing an archive says reaches outside the root: names are cleaned, each look-up is bounded by the kernel
-//! (`openat2`, as if chrooted), a final link is never followed, `trusted.overlay.*` attributes are ignored.
+//! An archive cannot affect anything outside the root. Names are normalised, the kernel confines each lookup
+//! (`openat2`, as if chrooted), a final link is never followed, and `trusted.overlay.*` attributes are ignored.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -17,18 +17,18 @@ use super::reader::{Reader, Watch};
 use crate::dirfd;
 use crate::remove::remove_unless_mounted;
 
-/// How to unpack.
+/// The options for extracting an archive.
 #[derive(Debug, Clone)]
 pub struct ExtractOptions {
-    /// `.wh.` entries become overlay's whiteouts and opaque directories.
+    /// Whether `.wh.` entries become overlayfs whiteouts and opaque directories.
     pub layer: bool,
-    /// Everything belongs to this user and group instead of the archive's.
+    /// The UID and GID that replace the owners in the archive.
     pub owner: Option<(u32, u32)>,
-    /// `docker cp`: refuse to replace a directory by something else, and the reverse.
+    /// Whether to refuse to replace a directory with a non-directory, and the reverse. Used by `docker cp`.
     pub keep_folders: bool,
-    /// A name that climbs out means the root, as after a chroot, instead of being refused.
+    /// Whether a name that climbs above the root is clamped to the root, as after a chroot, instead of being rejected.
     pub rooted: bool,
-    /// Give up after this many bytes of content.
+    /// The maximum bytes of content to extract before failing.
     pub most_bytes: u64,
 }
 
@@ -38,11 +38,11 @@ impl Default for ExtractOptions {
     }
 }
 
-/// What was unpacked.
+/// The totals of an extraction.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Extracted {
     pub entries: u64,
-    /// Bytes of regular files.
+    /// The total size of the regular files, in bytes.
     pub bytes: u64,
 }
 
@@ -59,7 +59,7 @@ pub fn extract<R: io::BufRead, W: Watch>(
     extract_all(root, reader, options, false)
 }
 
-/// As [`extract`], but an entry below a link that leads nowhere inside the root is an error.
+/// Works like [`extract`], but fails for an entry below a link that has no target inside the root.
 pub fn extract_strictly<R: io::BufRead, W: Watch>(
     root: BorrowedFd<'_>,
     reader: &mut Reader<R, W>,
@@ -146,7 +146,7 @@ impl Extractor<'_> {
         Ok(())
     }
 
-    /// `./` itself: only its metadata.
+    /// Applies the entry `./`, which only sets the root's metadata.
     fn root_entry(&mut self, entry: &Entry) -> io::Result<()> {
         if entry.kind == Kind::Folder && self.options.layer {
             let (uid, gid) = self.options.owner.unwrap_or((entry.uid, entry.gid));
@@ -157,7 +157,7 @@ impl Extractor<'_> {
         Ok(())
     }
 
-    /// Makes `directory` the current one, creating what is missing.
+    /// Makes `directory` the current parent directory, creating its missing components.
     fn enter(&mut self, directory: &Path) -> io::Result<()> {
         if self.parent.as_ref().is_some_and(|(path, _)| path == directory) {
             return Ok(());
@@ -180,7 +180,7 @@ impl Extractor<'_> {
         self.parent.as_ref().map_or(self.root, |(_, directory)| directory.as_fd())
     }
 
-    /// Removes what stands where the entry goes. True if it was a whiteout of this layer.
+    /// Removes whatever is at the entry's path. Returns true if that was a whiteout of this layer.
     fn make_room<R: io::BufRead, W: Watch>(
         &mut self,
         path: &Path,
@@ -278,7 +278,7 @@ impl Extractor<'_> {
         self.metadata(name, entry)
     }
 
-    /// Owner, mode, attributes and time of something that is not an open file.
+    /// Sets the owner, mode, attributes and time of an entry by name, without opening it.
     fn metadata(&self, name: &OsStr, entry: &Entry) -> io::Result<()> {
         let parent = self.current();
         let (uid, gid) = self.options.owner.unwrap_or((entry.uid, entry.gid));
@@ -294,7 +294,8 @@ impl Extractor<'_> {
         Ok(rustix::fs::utimensat(parent, name, &times(entry), AtFlags::SYMLINK_NOFOLLOW)?)
     }
 
-    /// `.wh.NAME` hides NAME of the layers below; `.wh..wh..opq` all of the directory.
+    /// Applies a whiteout. `.wh.NAME` hides NAME in lower layers, and `.wh..wh..opq` hides the directory's whole lower
+    /// content.
     fn whiteout(&mut self, directory: &Path, hidden: &[u8]) -> io::Result<()> {
         if hidden == b".wh..opq" {
             self.enter(directory)?;
@@ -328,7 +329,7 @@ impl Extractor<'_> {
         Ok(rustix::fs::fsetxattr(&directory, "trusted.overlay.opaque", b"y", XattrFlags::empty())?)
     }
 
-    /// Directories get their times last, as filling them changes them.
+    /// Sets the times of directories. This comes last, because filling a directory changes its time.
     fn finish(&mut self) -> io::Result<()> {
         for (path, times) in self.directory_times.drain(..).rev() {
             match dirfd::open_in(self.root, &path, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW) {
@@ -341,7 +342,7 @@ impl Extractor<'_> {
     }
 }
 
-/// The entry's path below the root; one that climbs out is an attack, not a mistake, unless it is `rooted`.
+/// Returns an entry's path below the root. A path that escapes is rejected as an attack, unless `rooted` is set.
 fn inside(raw: &[u8], rooted: bool) -> io::Result<PathBuf> {
     let path = Path::new(OsStr::from_bytes(raw));
     let mut depth: i64 = 0;
@@ -404,7 +405,7 @@ fn apply_to_file(file: &OwnedFd, entry: &Entry, owner: Option<(u32, u32)>) -> io
     Ok(rustix::fs::futimens(file, &times(entry))?)
 }
 
-/// Attributes that the file system or our rights do not allow are left out, as Docker does.
+/// Sets extended attributes. As in Docker, attributes that the file system or our privileges do not allow are skipped.
 fn set_xattrs(file: &OwnedFd, entry: &Entry) -> io::Result<()> {
     for (name, value) in &entry.xattrs {
         if name.starts_with(b"trusted.overlay.") || name.starts_with(b"user.overlay.") {

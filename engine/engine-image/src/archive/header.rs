@@ -4,7 +4,7 @@ use std::io;
 
 pub(crate) const BLOCK: usize = 512;
 
-/// What an entry is.
+/// The type of a tar entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     File,
@@ -14,7 +14,7 @@ pub enum Kind {
     BlockDevice,
     Folder,
     Fifo,
-    /// Anything else by its type flag; extractors skip or refuse it.
+    /// Any other type, with its type flag. Extractors skip or reject such entries.
     Other(u8),
 }
 
@@ -27,7 +27,7 @@ pub struct Entry {
     pub mode: u32,
     pub uid: u32,
     pub gid: u32,
-    /// Bytes of content that follow (for a sparse file: the size it will have).
+    /// The size of the content in bytes. For a sparse file, the size after extraction.
     pub size: u64,
     pub mtime: i64,
     pub mtime_nanos: u32,
@@ -61,7 +61,7 @@ pub(crate) fn bad(message: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message.into())
 }
 
-/// The plain fields of a header block.
+/// Parses the basic fields of a header block.
 pub(super) fn parse(block: &[u8; BLOCK]) -> io::Result<Entry> {
     if !checksum_fits(block) {
         return Err(bad("archive/tar: invalid tar header"));
@@ -121,7 +121,7 @@ pub(super) fn text(field: &[u8]) -> &[u8] {
     field.split(|&byte| byte == 0).next().unwrap_or_default()
 }
 
-/// Octal text, or GNU's base 256 when the first bit is set.
+/// Parses a numeric field: octal text, or GNU's base 256 if the first bit is set.
 pub(super) fn number(field: &[u8]) -> io::Result<i64> {
     if field[0] & 0x80 != 0 {
         let negative = field[0] & 0x40 != 0;
@@ -144,7 +144,7 @@ pub(super) fn number(field: &[u8]) -> io::Result<i64> {
     i64::from_str_radix(digits, 8).map_err(|_| bad("archive/tar: invalid tar header"))
 }
 
-/// A header block; false where a field does not fit and a PAX record must say it.
+/// An encoded header block, and which fields did not fit and need a PAX record.
 pub(super) struct Encoded {
     pub block: [u8; BLOCK],
     pub name_fits: bool,
@@ -184,7 +184,7 @@ pub(super) fn encode(entry: &Entry, flag: u8) -> Encoded {
     }
 }
 
-/// As ustar stores a long path: up to 155 bytes before a slash, up to 100 after.
+/// Splits a long path for ustar: up to 155 bytes before a slash, and up to 100 after it.
 fn split_name(path: &[u8]) -> Option<(&[u8], &[u8])> {
     if path.len() <= 100 {
         return Some((b"", path));

@@ -1,4 +1,4 @@
-//! Tar archives of file trees, in and out, over directory descriptors.
+//! Packs and extracts tar archives relative to directory descriptors.
 
 mod compression;
 mod extract;

@@ -15,7 +15,7 @@ use super::header::{Entry, Kind};
 use super::writer::Writer;
 use crate::dirfd;
 
-/// How to pack.
+/// The kind of tree that is packed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PackMode {
     /// An overlay upper directory: whiteouts and opaque directories become `.wh.` entries.
@@ -29,7 +29,7 @@ pub enum PackMode {
 pub(crate) enum Precision {
     /// Whole seconds and capabilities, as Docker packs.
     Usual,
-    /// Also the nanoseconds of files, and all of [`dirfd::attributes`].
+    /// The usual metadata, plus nanosecond file times and all of [`dirfd::attributes`].
     Exact,
 }
 
@@ -38,7 +38,7 @@ pub fn pack<W: Write>(root: BorrowedFd<'_>, mode: PackMode, out: &mut Writer<W>)
     pack_announcing(root, mode, Precision::Usual, out, &mut |_| Ok(()))
 }
 
-/// As [`pack`], calling back between the header and the content of each regular file.
+/// Works like [`pack`], and runs a callback between the header and the content of each regular file.
 pub(crate) fn pack_announcing<W: Write>(
     root: BorrowedFd<'_>,
     mode: PackMode,
@@ -97,7 +97,7 @@ struct Packer<'a, W> {
     out: &'a mut Writer<W>,
     mode: PackMode,
     precision: Precision,
-    /// First name of files with several.
+    /// The first packed name of each hard-linked file, by device and inode.
     links: HashMap<(u64, u64), Vec<u8>>,
     announce: &'a mut dyn FnMut(&Entry) -> io::Result<()>,
 }
@@ -213,7 +213,7 @@ fn describe(path: &[u8], kind: Kind, stat: &Stat) -> Entry {
     entry
 }
 
-/// The one extended attribute that images carry.
+/// Reads a file's capabilities, the only extended attribute that images carry.
 fn capability(file: BorrowedFd<'_>) -> Vec<(Vec<u8>, Vec<u8>)> {
     const NAME: &str = "security.capability";
     let mut value = [0; 64];

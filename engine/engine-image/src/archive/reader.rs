@@ -1,4 +1,4 @@
-//! Reading a tar stream entry by entry, with bounds on everything an archive says about itself.
+//! Reads a tar stream entry by entry, enforcing limits on all sizes that the archive declares.
 //!
 //! Every byte consumed can be watched ([`Watch`]), which is how a layer's framing is recorded without its contents.
 
@@ -9,16 +9,16 @@ use std::path::Path;
 
 use super::header::{self, BLOCK, Entry, Kind, bad};
 
-/// Longest PAX header or GNU long name taken.
+/// The maximum size of a PAX header or GNU long name.
 const LONGEST_EXTENSION: u64 = 1 << 20;
 const MAX_SEGMENTS: usize = 100_000;
 
-/// Sees what passes: framing bytes as they are; contents of regular files only by length.
+/// Observes a tar stream. It sees all framing bytes, but only the length of each regular file's content.
 pub trait Watch {
     fn framing(&mut self, bytes: &[u8]) -> io::Result<()>;
-    /// `size` bytes of content of the file just announced follow in the stream.
+    /// Reports that `size` bytes of content for `entry` follow in the stream.
     fn content(&mut self, entry: &Entry, size: u64) -> io::Result<()>;
-    /// The extractor is about to remove `name` in `parent` (`path` from the root) to make room.
+    /// Reports that the extractor is about to replace `name` in `parent`. `path` is relative to the root.
     fn replaced(&mut self, path: &Path, parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
         let _ = (path, parent, name);
         Ok(())
@@ -38,14 +38,14 @@ impl Watch for NoWatch {
     }
 }
 
-/// A tar stream.
+/// A reader for a tar stream.
 pub struct Reader<R, W = NoWatch> {
     inner: R,
     pub watch: W,
-    /// Content of the current entry still in the stream, and padding after it.
+    /// The unread bytes of the current entry's content.
     left: u64,
     padding: u64,
-    /// Content that is watched as framing (of a sparse file).
+    /// Whether the content is reported to the watcher as framing, as for a sparse file.
     embed: bool,
     ended: bool,
 }
@@ -63,7 +63,7 @@ impl<R: BufRead, W: Watch> Reader<R, W> {
         Self { inner, watch, left: 0, padding: 0, embed: false, ended: false }
     }
 
-    /// The next entry; what was not read of the one before is skipped.
+    /// Returns the next entry, skipping the unread content of the previous entry.
     pub fn next_entry(&mut self) -> io::Result<Option<Entry>> {
         self.skip_rest()?;
         if self.ended {
@@ -129,7 +129,7 @@ impl<R: BufRead, W: Watch> Reader<R, W> {
         Ok(entry)
     }
 
-    /// Hands the current entry's stored content on in pieces, as they lie in the buffer.
+    /// Passes the current entry's stored content to `take`, one buffered chunk at a time.
     pub fn content(&mut self, mut take: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
         while self.left > 0 {
             let buffer = self.inner.fill_buf()?;
@@ -229,7 +229,7 @@ impl<R: BufRead, W: Watch> Reader<R, W> {
         Ok(bytes)
     }
 
-    /// GNU's old sparse form: segments in the header, and in blocks after it.
+    /// Reads GNU's old sparse format, whose segments are in the header and in the blocks after it.
     fn old_sparse(&mut self, entry: &mut Entry, block: &[u8; BLOCK]) -> io::Result<()> {
         let mut segments = Vec::new();
         push_segments(&block[386..482], &mut segments)?;
@@ -247,7 +247,7 @@ impl<R: BufRead, W: Watch> Reader<R, W> {
         Ok(())
     }
 
-    /// PAX sparse forms: 0.x has the map in records, 1.0 at the beginning of the content.
+    /// Reads a PAX sparse map. Versions 0.x store it in records, and 1.0 at the start of the content.
     fn pax_sparse(&mut self, entry: &mut Entry, sparse: SparsePax) -> io::Result<()> {
         entry.size = sparse.real_size.ok_or_else(|| bad("archive/tar: sparse file without a size"))?;
         if let Some(name) = sparse.name {
@@ -383,7 +383,7 @@ fn apply(entry: &mut Entry, key: &[u8], value: &[u8], sparse: &mut SparsePax) ->
     Ok(())
 }
 
-/// `LENGTH KEY=VALUE\n`, many times.
+/// Parses a sequence of `LENGTH KEY=VALUE\n` records.
 fn pax_records(mut bytes: &[u8]) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     let invalid = || bad("archive/tar: invalid PAX record");
     let mut records = Vec::new();
@@ -408,7 +408,7 @@ fn parse_decimal(text: &[u8]) -> io::Result<u64> {
         .ok_or_else(|| bad("archive/tar: invalid number in a PAX record"))
 }
 
-/// Seconds with an optional fraction, possibly negative.
+/// Parses a possibly negative number of seconds with an optional fraction.
 fn parse_time(text: &[u8]) -> io::Result<(i64, u32)> {
     let invalid = || bad("archive/tar: invalid time in a PAX record");
     let text = std::str::from_utf8(text).map_err(|_| invalid())?;
@@ -474,7 +474,7 @@ fn read_full(reader: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
     Ok(filled)
 }
 
-/// In Docker's words, which programs look for.
+/// Returns the error for a truncated archive, in Docker's wording, which programs match on.
 fn cut_off() -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "unexpected EOF")
 }

@@ -1,4 +1,4 @@
-//! How much a tree holds, counting each file once however many names it has.
+//! Measures the size of a tree, counting hard-linked files once.
 
 use std::collections::HashSet;
 use std::io;

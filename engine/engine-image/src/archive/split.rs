@@ -1,8 +1,8 @@
-//! A layer's tar without the contents of its files: with the unpacked files, the very same bytes again.
+//! A split is a layer's tar without the file contents. Together with the unpacked files, it reproduces the tar exactly.
 //!
-//! Kept for layers of which no compressed blob is kept. Encoding (zstd): records `0 len bytes` (framing) and
-//! `1 size pathlen path` (a file's content) and `2 len bytes` (content that is no longer in a file), then `9`.
-//! Numbers are little-endian u64.
+//! A split is stored for each layer that has no compressed blob. It is a zstd stream of records: `0 len bytes` for
+//! framing, `1 size pathlen path` for a file's content, `2 len bytes` for content that is no longer in a file, and a
+//! final `9`. Numbers are little-endian u64.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -18,7 +18,7 @@ use super::header::{Entry, bad};
 use super::reader::Watch;
 use crate::dirfd;
 
-/// Contents replaced later in the same layer are kept in memory up to this.
+/// The memory limit for the contents of files that a later entry of the same layer replaces.
 const MAX_REPLACED: usize = 16 << 20;
 
 enum Record {
@@ -27,7 +27,7 @@ enum Record {
     Embedded(Vec<u8>),
 }
 
-/// Records while a layer is unpacked.
+/// Records a split while a layer is unpacked.
 #[derive(Default)]
 pub struct Recorder {
     records: Vec<Record>,
@@ -77,7 +77,7 @@ impl Watch for Recorder {
 }
 
 impl Recorder {
-    /// The encoded form.
+    /// Encodes the recorded split.
     pub fn encode(self) -> io::Result<Vec<u8>> {
         let mut out = zstd::Encoder::new(Vec::new(), 1)?;
         for record in self.records {

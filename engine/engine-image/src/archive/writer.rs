@@ -44,14 +44,14 @@ impl<W: Write> Writer<W> {
         self.pad_if_done()
     }
 
-    /// A whole small file.
+    /// Writes a file entry whose content is in memory.
     pub fn file(&mut self, entry: &Entry, content: &[u8]) -> io::Result<()> {
         self.entry(&Entry { size: content.len() as u64, ..entry.clone() })?;
         self.write_all(content)
     }
 
-    /// Copies the content of the current entry; a source that ends early or changes is filled with zeros, as the
-    /// header cannot be taken back.
+    /// Copies the content of the current entry. A source that ends early is padded with zeros, because the header is
+    /// already written.
     pub fn content(&mut self, source: &mut impl io::Read) -> io::Result<()> {
         let mut buffer = vec![0; self.left.min(256 * 1024) as usize];
         while self.left > 0 {
@@ -147,7 +147,7 @@ fn format_time(seconds: i64, nanos: u32) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// The length counts itself.
+/// Encodes a PAX record, whose length field includes its own digits.
 fn record(key: &[u8], value: &[u8]) -> Vec<u8> {
     let body = key.len() + value.len() + 3;
     let mut length = body + body.to_string().len();

@@ -16,15 +16,15 @@ use crate::error::ImageError;
 pub struct Auth {
     pub username: String,
     pub password: String,
-    /// `user:password` in base64, instead of the two.
+    /// `user:password` in base64, as an alternative to the separate fields.
     pub auth: String,
     pub identity_token: String,
     pub registry_token: String,
     pub server_address: String,
 }
 
-/// Keys in any case and `null` for an absent value, as Go's decoder reads them: docker-py sends `Username` and
-/// `IdentityToken`, Docker's client `username` and `identitytoken`.
+/// Accepts keys in any case and `null` for absent values, as Go does. docker-py sends `Username` and `IdentityToken`,
+/// while Docker's client sends `username` and `identitytoken`.
 impl<'de> Deserialize<'de> for Auth {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let fields = Option::<BTreeMap<String, Value>>::deserialize(deserializer)?.unwrap_or_default();
@@ -57,8 +57,8 @@ impl<'de> Deserialize<'de> for Auth {
 }
 
 impl Auth {
-    /// From the header's value: base64 (either alphabet, padded or not) of JSON. What cannot be read counts as
-    /// anonymous, because some clients always send something.
+    /// Decodes a header with JSON in base64 (either alphabet, padded or not). An unreadable value counts as anonymous,
+    /// because some clients always send something.
     pub fn from_header(value: &str) -> Self {
         Self::from_json(&decode_header(value)).unwrap_or_default()
     }
@@ -67,7 +67,8 @@ impl Auth {
         serde_json::from_slice(bytes)
     }
 
-    /// From `HOST/auth.json` in `certs.d`: clients send only Docker Hub's credentials with a pull.
+    /// Reads a mirror's credentials from `HOST/auth.json` in `certs.d`, since clients send only Docker Hub's
+    /// credentials with a pull.
     pub(super) fn of_mirror(certificates: &Path, host: &str) -> Result<Self, ImageError> {
         let path = certificates.join(host).join("auth.json");
         let text = match text_input::read(&path) {
@@ -94,13 +95,14 @@ pub struct AuthConfigs {
 }
 
 impl AuthConfigs {
-    /// As [`Auth::from_header`], with an object of credentials. One entry that cannot be read spoils no other.
+    /// Decodes a header like [`Auth::from_header`], but as a map of credentials. An unreadable entry does not affect
+    /// the others.
     pub fn from_header(value: &str) -> Self {
         serde_json::from_slice::<Value>(&decode_header(value)).map(Self::from).unwrap_or_default()
     }
 
-    /// Those for a registry. Clients name it as the user did at login: `host`, `https://host` or
-    /// `https://host/v1/`; the bare name counts first.
+    /// Returns the credentials for a registry. The key may be `host`, `https://host` or `https://host/v1/`, as typed at
+    /// login. The bare host name is preferred.
     pub fn of(&self, domain: &str) -> Auth {
         let names: &[&str] = match domain {
             "docker.io" => {
@@ -124,7 +126,7 @@ pub fn host_of(address: &str) -> &str {
     bare.split('/').next().unwrap_or_default()
 }
 
-/// From an object of credentials, as `auths` in config.json is one. What is none has no entries.
+/// Converts a JSON object of credentials, such as `auths` in config.json. Any other value gives an empty map.
 impl From<Value> for AuthConfigs {
     fn from(entries: Value) -> Self {
         let Value::Object(entries) = entries else { return Self::default() };
@@ -142,7 +144,7 @@ fn decode_header(value: &str) -> Vec<u8> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Challenge {
     Basic,
-    /// `error` says why a token that was sent is not enough (RFC 6750).
+    /// A request for a bearer token. `error` says why the previous token was insufficient (RFC 6750).
     Bearer {
         realm: String,
         service: String,
@@ -169,7 +171,7 @@ pub(super) fn challenge(header: &str) -> Option<Challenge> {
     })
 }
 
-/// `name="value"` in a comma-separated list whose values may hold commas.
+/// Finds `name="value"` in a comma-separated list whose values may contain commas.
 fn parameter(list: &str, wanted: &str) -> Option<String> {
     let mut rest = list;
     while let Some((name, after)) = rest.split_once('=') {

@@ -1,6 +1,6 @@
 //! Files fetched over HTTP for `ADD URL`, `docker import URL` and remote build contexts.
 //!
-//! The same TLS, names and redirects as for registries; no credentials are ever sent along.
+//! Downloads use the same TLS, name resolution and redirect rules as registries, but never send credentials.
 
 use bytes::Bytes;
 use reqwest::header;
@@ -14,14 +14,14 @@ use crate::error::Result;
 /// How much of a rejection's body is shown.
 const SHOWN: usize = 16 << 10;
 
-/// A file on its way.
+/// A download in progress.
 pub struct Download {
     response: Response,
-    /// Bytes to come; 0 when the server does not say.
+    /// The expected size in bytes, or 0 if the server does not declare it.
     pub total: u64,
-    /// What to call it: the end of the URL's path, or what the server says. May be empty.
+    /// The file name, from the end of the URL's path or from the server. May be empty.
     pub name: String,
-    /// When it was last changed, in seconds since 1970.
+    /// The modification time, in seconds since 1970.
     pub modified: Option<i64>,
 }
 
@@ -37,7 +37,7 @@ impl Registry {
         self.client(&super::Endpoint { url: format!("https://{host}"), host: host.to_owned(), verify: true })
     }
 
-    /// Requests a file; the answer's head is here when this returns.
+    /// Requests a file, and returns once the response headers have arrived.
     pub async fn download(&self, address: &str) -> Result<Download> {
         let url = parse_url(address)?;
         let host = url.host_str().unwrap_or_default().to_owned();
@@ -67,7 +67,7 @@ impl Registry {
 }
 
 impl Download {
-    /// The next piece; `None` at the end.
+    /// Returns the next chunk, or `None` at the end.
     pub async fn chunk(&mut self) -> Result<Option<Bytes>> {
         self.response.chunk().await
     }
@@ -94,7 +94,8 @@ fn name_of(path: &str, disposition: Option<&str>) -> String {
     file.map(|(_, value)| last(value.trim().trim_matches('"'))).unwrap_or_default()
 }
 
-/// HTTP has three formats of dates, and some servers send that of mail, or call the zone UTC.
+/// Parses a date in one of HTTP's three formats. Also accepts the email format and the zone `UTC`, which some servers
+/// send.
 fn parse_date(text: &str) -> Option<OffsetDateTime> {
     let text = &text.replace(" UTC", " GMT");
     let of_http = httpdate::parse_http_date(text).map(OffsetDateTime::from);

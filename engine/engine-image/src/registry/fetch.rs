@@ -1,4 +1,4 @@
-//! Downloads the blobs of an image. A layer is unpacked while it comes, and resumes where a connection broke.
+//! Downloads the blobs of an image. Layers are unpacked as they arrive, and a broken download is resumed.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,7 +25,7 @@ pub(super) struct Fetch {
     pub registry: Registry,
     pub store: Store,
     pub session: Session,
-    /// With its domain.
+    /// The repository's name, including its domain.
     pub repository: String,
 }
 
@@ -40,7 +40,7 @@ impl Fetch {
         }
     }
 
-    /// The layer from the store, from a download that is running, or from a new one.
+    /// Returns a layer from the store, joining a running download or starting a new download if necessary.
     pub(super) async fn layer(
         self: Arc<Self>,
         layer: Descriptor,
@@ -169,7 +169,7 @@ fn progress(layer: &Descriptor, status: &'static str, current: u64) -> Event {
 }
 
 impl Session {
-    /// An image's configuration, verified.
+    /// Downloads and verifies an image's configuration.
     pub(super) async fn config(&self, descriptor: &Descriptor) -> Result<Vec<u8>> {
         let url = self.url(&format!("blobs/{}", descriptor.digest));
         let response = self.request(Method::GET, &url, |request| request).await?;

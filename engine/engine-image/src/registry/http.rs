@@ -1,4 +1,4 @@
-//! Requests and responses that end only for lack of progress.
+//! HTTP requests and responses that time out only when they stop making progress.
 //!
 //! Redirects are followed here and in `session`, not by reqwest, because credentials are decided at each hop.
 
@@ -35,7 +35,7 @@ pub(super) struct Response {
 }
 
 impl Http {
-    /// Sends a request and follows its redirects. Its credentials and its body stay with its first origin.
+    /// Sends a request and follows redirects. Credentials and the body are sent only to the original origin.
     pub(super) async fn send(&self, request: RequestBuilder) -> Result<Response> {
         let mut request = build(request)?;
         for _ in 0..=MAX_REDIRECTS {
@@ -53,12 +53,12 @@ impl Http {
         Err(too_many_redirects(request.method(), request.url()))
     }
 
-    /// For the head of a response.
+    /// Returns the timeout for receiving the response headers.
     pub(super) fn timeout(&self) -> StallTimeout {
         StallTimeout::new(self.timing.response)
     }
 
-    /// Sends a request to its URL and no further.
+    /// Sends a request without following redirects.
     pub(super) async fn hop(&self, mut request: Request, timeout: &StallTimeout) -> Result<Response> {
         let (method, url) = (request.method().clone(), request.url().clone());
         let proxy =
@@ -77,7 +77,7 @@ impl Http {
         Err(request_error(&method, &url, &reason, 500))
     }
 
-    /// A NAT or proxy may have dropped every idle connection, which shows only when it is used.
+    /// Executes a request, allowing for idle connections that a NAT or proxy has dropped, which shows only on use.
     async fn execute(&self, request: Request) -> reqwest::Result<reqwest::Response> {
         let is_dropped =
             |error: &reqwest::Error| error.is_request() && !error.is_connect() && !error.is_timeout();
@@ -97,7 +97,7 @@ impl Response {
         self.inner.status()
     }
 
-    /// That of the last hop.
+    /// Returns the final URL after redirects.
     pub(super) fn url(&self) -> &Url {
         &self.url
     }
@@ -123,7 +123,7 @@ impl Response {
         headers.iter().find_map(|value| challenge(value.to_str().ok()?))
     }
 
-    /// The next hop, if there is one.
+    /// Returns the URL that this response redirects to, if any.
     pub(super) fn redirect(&self) -> Result<Option<Url>> {
         if !origin::is_redirect(&self.method, self.status()) {
             return Ok(None);
@@ -154,7 +154,7 @@ impl Response {
         Ok(bytes)
     }
 
-    /// What a registry's rejection says: `manifest unknown: manifest unknown`.
+    /// Converts a registry's rejection to an error such as `manifest unknown: manifest unknown`.
     pub(super) async fn into_error(self) -> ImageError {
         let status = self.status();
         let lacks_scope = matches!(self.challenge(), Some(Challenge::Bearer { error, .. }) if error == "insufficient_scope");
@@ -190,18 +190,18 @@ fn stalled(limit: Duration) -> String {
     format!("timed out after {limit:?} without progress")
 }
 
-/// As Go writes it: `Get "URL": reason`.
+/// Builds an error in Go's format: `Get "URL": reason`.
 fn request_error(method: &Method, url: &Url, reason: &str, status: u16) -> ImageError {
     let (first, rest) = method.as_str().split_at(1);
     registry_error(format!("{first}{} \"{}\": {reason}", rest.to_lowercase(), without_secrets(url)), status)
 }
 
-/// The query of a storage's URL holds its signature.
+/// Formats a URL for messages without its query, which in a storage URL holds the signature.
 fn without_secrets(url: &Url) -> String {
     format!("{}{}", url.origin().ascii_serialization(), url.path())
 }
 
-/// `application/x-www-form-urlencoded` behind a URL.
+/// Appends form-encoded parameters to a URL.
 pub(super) fn with_query(url: &str, pairs: &[(&str, &str)]) -> String {
     let encode = |text: &str| {
         let byte = |byte: u8| match byte {

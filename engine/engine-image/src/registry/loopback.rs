@@ -1,5 +1,5 @@
-//! On a machine of a workstation, a registry at `localhost` is the machine's if one listens there, and otherwise the
-//! workstation's. The name simply has both addresses, so image names, logins and redirects stay as they are.
+//! On a machine that runs on a workstation, `localhost` means the machine's registry if one is listening, and otherwise
+//! the workstation's. The name resolves to both addresses, so image names, logins and redirects need no changes.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -32,7 +32,8 @@ pub(super) fn extend(client: ClientBuilder, host: &str) -> ClientBuilder {
     client.resolve_to_addrs(NAME, &all).resolve_to_addrs(host_name(host), &all)
 }
 
-/// An address is never resolved, so a request for it connects by the name. The server still sees the address.
+/// Replaces a loopback address in a request's URL with the name, because literal addresses bypass the resolver. The
+/// server still sees the address.
 pub(super) fn connect_by_name(request: &mut Request) {
     if request.url().host_str() == Some(ADDRESS)
         && let Ok(host) = HeaderValue::from_str(request.url().authority())

@@ -1,4 +1,4 @@
-//! Manifests and indexes: fetched, verified, and chosen from by platform.
+//! Fetches and verifies manifests and indexes, and selects an image by platform.
 
 use reqwest::{Method, StatusCode, header};
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,8 @@ pub(super) const OCI_CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 const CONFIGS: [&str; 6] =
     [CONFIG, OCI_CONFIG, "application/octet-stream", "application/json", "text/html", ""];
 const LARGEST: usize = 4 << 20;
-/// No repository has so many; a registry that goes on and on is left.
+/// The number of tags after which listing stops, in case a registry paginates endlessly. No real repository has this
+/// many.
 const MAX_TAGS: usize = 100_000;
 
 /// A part of an image as a manifest names it.
@@ -60,14 +61,14 @@ struct Index {
 #[serde(rename_all = "camelCase")]
 struct IndexItem {
     digest: Digest,
-    /// Optional in the image specification.
+    /// The entry's platform, which the image specification makes optional.
     #[serde(default)]
     platform: Option<Platform>,
 }
 
 impl Index {
-    /// The entry that suits a platform best: exact ones before those that it also runs, in the index's order, and
-    /// those that name no platform last.
+    /// Chooses the best entry for a platform: exact matches first, then compatible platforms, then entries without a
+    /// platform. Ties follow the index's order.
     fn choose(&self, wanted: &Platform) -> Option<&IndexItem> {
         let rank = |item: &IndexItem| match &item.platform {
             Some(platform) => wanted.rank(platform),
@@ -78,7 +79,7 @@ impl Index {
     }
 }
 
-/// What a reference means at its registry, for `GET /distribution/NAME/json`.
+/// The result of resolving a reference at its registry, for `GET /distribution/NAME/json`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resolved {
     pub media_type: String,
@@ -95,8 +96,8 @@ pub(super) struct Raw {
 }
 
 impl Session {
-    /// The digest of what a tag names, without fetching it: registries count downloads of manifests, and limit
-    /// them. None when the registry does not say.
+    /// Returns a tag's manifest digest, or `None` if the registry does not send it. Avoids downloading the manifest,
+    /// because registries limit such downloads.
     pub(super) async fn digest_of(&self, name: &str) -> Result<Option<Digest>> {
         let url = self.url(&format!("manifests/{name}"));
         let accept = accepted();
@@ -108,7 +109,7 @@ impl Session {
         Ok(response.header("docker-content-digest").and_then(|digest| digest.parse().ok()))
     }
 
-    /// Fetches what a tag or digest names.
+    /// Fetches the manifest or index for a tag or digest.
     pub(super) async fn manifest(&self, name: &str, expected: Option<&Digest>) -> Result<Raw> {
         let url = self.url(&format!("manifests/{name}"));
         let accept = accepted();
@@ -147,7 +148,8 @@ impl Session {
     }
 }
 
-/// The type that the server names, or what the content is: static file servers call everything JSON or text.
+/// Returns the media type from the server, or detects it from the content, because static file servers label everything
+/// JSON or text.
 fn media_type(named: String, bytes: &[u8]) -> String {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -174,7 +176,7 @@ fn accepted() -> String {
 /// A page of `tags/list`.
 #[derive(Deserialize)]
 struct Tags {
-    /// Null for a repository that has lost them all.
+    /// The tags. Null for a repository whose tags were all deleted.
     tags: Option<Vec<String>>,
 }
 
@@ -238,7 +240,7 @@ fn read<T: serde::de::DeserializeOwned>(raw: &Raw) -> Result<T> {
         .map_err(|error| registry_error(format!("invalid manifest {}: {error}", raw.digest), 500))
 }
 
-/// A pull's errors in Docker's words, all of them 404.
+/// Rewrites a pull's not-found and access errors in Docker's wording, with status 404.
 pub(super) fn pull_failure(error: ImageError, reference: &Reference) -> ImageError {
     let ImageError::Registry { message, status } = error else { return error };
     if message.ends_with(super::session::NO_CREDENTIALS) {

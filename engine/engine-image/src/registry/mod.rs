@@ -37,35 +37,36 @@ use crate::error::{ImageError, Result};
 
 const HUB: &str = "docker.io";
 const HUB_HOST: &str = "registry-1.docker.io";
-/// For the address of a registry, when that decides whether it is insecure.
+/// The timeout for resolving a registry's address in order to decide whether the registry is insecure.
 const LOOKUP: Duration = Duration::from_secs(10);
 
 /// How to reach registries.
 #[derive(Debug, Clone)]
 pub struct RegistryConfig {
-    /// For the hub: URLs tried before it, in order.
+    /// The URLs of Docker Hub mirrors, which are tried in order before Docker Hub.
     pub mirrors: Vec<String>,
-    /// Hosts (`name[:port]`) and networks (`10.0.0.0/8`) where TLS may be missing or wrong. 127.0.0.0/8 always is.
+    /// The hosts (`name[:port]`) and networks (`10.0.0.0/8`) for which TLS may be missing or unverified. 127.0.0.0/8 is
+    /// always included.
     pub insecure: Vec<String>,
-    /// `HOST/ca.crt` and so on.
+    /// The directory of per-registry certificates, such as `HOST/ca.crt`.
     pub certificates: PathBuf,
-    /// Layers fetched at once, by all pulls together.
+    /// The maximum number of concurrent layer downloads across all pulls.
     pub downloads: usize,
-    /// Layers sent at once, by all pushes together.
+    /// The maximum number of concurrent layer uploads across all pushes.
     pub uploads: usize,
-    /// Tries for each layer of a pull.
+    /// The maximum number of attempts for each layer of a pull.
     pub attempts: u32,
     pub proxies: Proxies,
 }
 
-/// How hosts are reached; an empty address is directly. This machine itself always is.
+/// The proxy settings. An empty address means no proxy. The local machine is always reached directly.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Proxies {
-    /// For plain HTTP.
+    /// The proxy for plain HTTP.
     pub http: String,
-    /// For TLS.
+    /// The proxy for HTTPS.
     pub https: String,
-    /// Hosts, domains and networks reached directly, by commas.
+    /// A comma-separated list of the hosts, domains and networks that bypass the proxy.
     pub except: String,
 }
 
@@ -88,11 +89,12 @@ impl Default for RegistryConfig {
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Timing {
-    /// Before another attempt, times the number of those that failed.
+    /// The pause before a retry, which is multiplied by the number of failed attempts.
     pub pause: Duration,
-    /// From the last progress of a request to the head of its response. A cache may first fetch a whole layer.
+    /// The timeout from a request's last progress to the response headers. A caching registry may first fetch a whole
+    /// layer.
     pub response: Duration,
-    /// Between two pieces of a response.
+    /// The timeout between two chunks of a response.
     pub stall: Duration,
 }
 
@@ -110,30 +112,30 @@ impl Default for Timing {
 #[derive(Clone)]
 pub struct Registry {
     inner: Arc<Inner>,
-    /// Whether a pull points the name at its image.
+    /// Whether a pull tags the image that it fetched.
     names_images: bool,
     timing: Timing,
 }
 
 struct Inner {
     config: RegistryConfig,
-    /// Each with the stamp of the certificate files that it was built from.
+    /// The cached HTTP clients, each with a stamp of the certificate files that it was built from.
     clients: Mutex<HashMap<(String, bool), (u64, reqwest::Client)>>,
     transfers: transfers::Transfers,
 }
 
-/// Credentials that are good.
+/// The result of a successful login.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Login {
     pub status: String,
-    /// To be kept instead of the password, where the registry's authorization server gives one out.
+    /// The token to store instead of the password, if the authorization server issues one.
     pub identity_token: String,
 }
 
 /// One base URL to try.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Endpoint {
-    /// Without a slash at the end: `https://host[:port]`. A mirror may have a path.
+    /// The base URL `https://host[:port]`, without a trailing slash. A mirror's URL may have a path.
     url: String,
     host: String,
     verify: bool,
@@ -158,7 +160,7 @@ impl Registry {
         Self { names_images: false, ..self.clone() }
     }
 
-    /// Who else may have a domain's images, in the order to try.
+    /// Returns the mirrors of a domain, in the order to try them.
     async fn mirrors(&self, domain: &str) -> Vec<Endpoint> {
         if domain != HUB {
             return Vec::new();
@@ -170,7 +172,7 @@ impl Registry {
         mirrors
     }
 
-    /// Where a domain's images are, in the order to try.
+    /// Returns the endpoints of a domain's registry, in the order to try them.
     async fn endpoints(&self, domain: &str) -> Vec<Endpoint> {
         let mut endpoints = Vec::new();
         let host = if domain == HUB { HUB_HOST } else { domain };
@@ -191,8 +193,8 @@ impl Registry {
         Endpoint { url: url.trim_end_matches('/').to_owned(), host, verify }
     }
 
-    /// Whether plain HTTP and unknown certificates are taken from this host. A network covers the names that lead
-    /// into it; one that leads nowhere is secure.
+    /// Whether plain HTTP and unverified certificates are accepted from this host. An insecure network covers the names
+    /// that resolve into it. A name that does not resolve is treated as secure.
     pub async fn is_insecure(&self, host: &str) -> bool {
         let name = host_name(host);
         let entries = &self.inner.config.insecure;
@@ -225,7 +227,7 @@ impl Registry {
         Ok(client)
     }
 
-    /// `POST /auth`: whether the credentials are good, in Docker's words.
+    /// Verifies credentials for `POST /auth`. Errors use Docker's wording.
     pub async fn login(&self, auth: &Auth) -> Result<Login> {
         let host = auth::host_of(&auth.server_address);
         let domain = if host.is_empty() || host == "index.docker.io" { HUB } else { host };

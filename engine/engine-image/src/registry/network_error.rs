@@ -13,7 +13,7 @@ pub(super) fn is_of_tls(error: &ImageError) -> bool {
     error.to_string().contains(&format!(": {TLS_PREFIX}"))
 }
 
-/// The innermost reasons of a failed request, without the URL again.
+/// Describes the root cause of a failed request, without repeating the URL.
 pub(super) fn describe(error: &reqwest::Error) -> String {
     let mut source = std::error::Error::source(error);
     let mut reason = if error.is_timeout() { "timed out".to_owned() } else { error.to_string() };
@@ -32,7 +32,7 @@ pub(super) fn describe(error: &reqwest::Error) -> String {
     }
 }
 
-/// The same for a request through a proxy, which is named unless the failure is the server's.
+/// Describes a failed request that used a proxy. The proxy is named unless the server caused the failure.
 pub(super) fn describe_proxied(error: &reqwest::Error, proxy: &str) -> String {
     let causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
     let causes: Vec<String> = causes.map(ToString::to_string).collect();
@@ -50,7 +50,7 @@ pub(super) fn describe_proxied(error: &reqwest::Error, proxy: &str) -> String {
     format!("proxyconnect tcp: proxy {proxy}: {reason}")
 }
 
-/// What is wrong with a server's TLS.
+/// Translates known TLS errors into Docker's wording.
 fn known(reason: String) -> String {
     let words = [
         (
@@ -88,7 +88,7 @@ fn known(reason: String) -> String {
     }
 }
 
-/// The kernel's sentence without Rust's number behind it, in small letters as Go has it.
+/// Formats an OS error as Go does: in lower case, and without Rust's error number.
 fn plain(reason: &str) -> String {
     let Some((text, number)) = reason.rsplit_once(" (os error ") else { return reason.to_owned() };
     if !number.trim_end_matches(')').bytes().all(|digit| digit.is_ascii_digit()) {

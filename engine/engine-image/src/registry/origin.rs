@@ -1,4 +1,4 @@
-//! Where a request may be redirected to, and who may get a user's credentials. Decisions only.
+//! Decides where a request may be redirected, and which servers may receive a user's credentials. No I/O.
 //!
 //! Credentials answer the challenges of the registry's origin (scheme, host and port), and of the origin that the
 //! registry redirects `/v2/` itself to. An answer is sent only below the `/v2/` root that demanded it: storage behind
@@ -6,7 +6,7 @@
 
 use reqwest::{Method, StatusCode, Url};
 
-/// The origin and the path up to the first `/v2/`; without one, the origin alone.
+/// Returns a URL's origin and its path up to the first `/v2/`, or only the origin if the path has no `/v2/`.
 pub(super) fn root(url: &Url) -> String {
     let origin = url.origin().ascii_serialization();
     match format!("{}/", url.path()).split_once("/v2/") {
@@ -15,7 +15,7 @@ pub(super) fn root(url: &Url) -> String {
     }
 }
 
-/// Whether a registry whose `/v2/` leads `to` there has moved, with its users.
+/// Whether a redirect of `/v2/` means that the registry has moved, so that its credentials apply at the new URL.
 pub(super) fn is_move(from: &Url, to: &Url) -> bool {
     let loses_tls = from.scheme() == "https" && to.scheme() != "https";
     !loses_tls && to.path().trim_end_matches('/').ends_with("/v2")
@@ -28,8 +28,8 @@ pub(super) fn repository(url: &Url) -> Option<&str> {
     Some(&path[..end])
 }
 
-/// Whether to repeat a request at the response's location. A write never becomes a GET, whose success would pass
-/// for that of the write.
+/// Whether to repeat a request at the response's location. A write is never turned into a GET, whose success would be
+/// mistaken for a successful write.
 pub(super) fn is_redirect(method: &Method, status: StatusCode) -> bool {
     match status.as_u16() {
         301 | 302 | 307 | 308 => true,
@@ -38,7 +38,8 @@ pub(super) fn is_redirect(method: &Method, status: StatusCode) -> bool {
     }
 }
 
-/// Link-local addresses are refused, because clouds serve a machine's secrets there.
+/// Whether a redirect may be followed. Link-local addresses are rejected, because clouds serve a machine's secrets
+/// there.
 pub(super) fn may_follow(to: &Url) -> bool {
     let is_link_local = to.host_str().is_some_and(|host| host.starts_with("169.254."));
     matches!(to.scheme(), "http" | "https") && !is_link_local

@@ -1,4 +1,4 @@
-//! Which proxy a request takes, so that a broken one fails only its own requests, and is named.
+//! Determines each request's proxy, so that a broken proxy fails only its own requests and is named in the error.
 
 use std::net::IpAddr;
 
@@ -38,7 +38,7 @@ impl Routes {
         Ok(Some(name))
     }
 
-    /// Reads the list as reqwest does, which does not tell what it has decided.
+    /// Whether a URL bypasses the proxy. This mirrors reqwest's logic, because reqwest does not expose its decision.
     fn is_bypassed(&self, url: &Url) -> bool {
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         self.bypassed.split(',').any(|entry| match (host.parse::<IpAddr>(), entry.split_once('/')) {
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
     use crate::registry::{Registry, RegistryConfig};
 
-    /// Answers one request, and returns its address.
+    /// Starts a server that answers one request, and returns the server's address.
     async fn server(status: &'static str) -> String {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();

@@ -1,4 +1,4 @@
-//! Pull: from a name to a manifest, by way of mirrors, and from its blobs to an image in the store.
+//! Pulls images: resolves a name to a manifest, trying mirrors first, and stores its blobs as an image.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::store::Store;
 
 struct Pulled {
     id: ImageId,
-    /// The name meant another image before, or none.
+    /// Whether the name was new or previously referred to another image.
     is_new: bool,
 }
 
@@ -29,7 +29,8 @@ fn summary(is_new: bool, name: &str) -> String {
 }
 
 impl Registry {
-    /// Pulls an image and names it. Dropping the future abandons the pull, and the downloads that no other needs.
+    /// Pulls and tags an image. Dropping the future cancels the pull, along with any downloads that no other pull
+    /// needs.
     pub async fn pull(
         &self,
         store: &Store,
@@ -209,7 +210,7 @@ impl Registry {
         tags.await.map_err(|error| pull_failure(error, reference))
     }
 
-    /// What a reference means at its registry.
+    /// Resolves a reference at its registry.
     pub async fn resolve(&self, reference: &Reference, auth: &Auth) -> Result<Resolved> {
         let reference = reference.clone().with_default_tag();
         let name = reference.digest().map(ToString::to_string);

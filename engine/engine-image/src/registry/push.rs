@@ -1,4 +1,5 @@
-//! Push: what the registry has is not sent again; what it has elsewhere is mounted.
+//! Pushes images. Blobs that the repository has are skipped, and blobs in the registry's other repositories are
+//! mounted.
 //!
 //! The images of a build for several platforms become one index.
 
@@ -29,9 +30,9 @@ use crate::transfer::LAYER_GZIP;
 const OCI_LAYER_GZIP: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
 const OCI_LAYER_ZSTD: &str = "application/vnd.oci.image.layer.v1.tar+zstd";
 const PIECE: usize = 256 * 1024;
-/// Tries for each part of a push, as in Docker.
+/// The number of attempts for each part of a push, as in Docker.
 const ATTEMPTS: u32 = 5;
-/// Repositories that a layer is tried to be mounted from.
+/// The maximum number of repositories from which mounting a layer is attempted.
 const MAX_MOUNTS: usize = 4;
 
 impl Registry {
@@ -158,7 +159,7 @@ fn mount_sources<'a>(layer: &'a Layer, reference: &'a Reference) -> impl Iterato
     here.filter(|path| *path != reference.path()).take(MAX_MOUNTS)
 }
 
-/// Docker says this alone in a push, and after the request in a pull.
+/// Strips the request from a missing-credentials error. Docker includes the request in that message only for a pull.
 fn push_failure(error: ImageError) -> ImageError {
     match error {
         ImageError::Registry { message, status } if message.ends_with(NO_CREDENTIALS) => {
@@ -168,11 +169,11 @@ fn push_failure(error: ImageError) -> ImageError {
     }
 }
 
-/// What became of mounting a layer from another repository.
+/// The result of mounting a layer from another repository.
 enum Mount {
-    /// From this repository.
+    /// The layer was mounted from the named repository.
     Done(String),
-    /// The registry began an upload there instead.
+    /// The registry started an upload at this URL instead.
     Upload(String),
     Refused,
 }
@@ -234,7 +235,7 @@ impl Push {
         Ok((layer.diff_id, descriptor))
     }
 
-    /// A blob of which the digest is known; the bytes may have to be made again.
+    /// Pushes a blob whose digest is known. Its bytes may have to be compressed again.
     async fn known_blob(&self, layer: &Arc<Layer>, blob: &BlobInfo) -> Result<Sent> {
         let compressed = tokio::sync::Mutex::new(None);
         let locate_blob = async || {
@@ -292,7 +293,7 @@ impl Push {
         begun.map_or(Mount::Refused, Mount::Upload)
     }
 
-    /// Tries again what a broken connection or a busy registry ended.
+    /// Runs `work`, retrying after a broken connection or a busy registry.
     async fn retrying<T>(&self, part: &Digest, work: impl AsyncFn() -> Result<T>) -> Result<T> {
         let mut retries = Retries::new(ATTEMPTS, self.registry.timing.pause, part.short(), &*self.sink);
         loop {
@@ -303,8 +304,8 @@ impl Push {
         }
     }
 
-    /// Has the registry take a layer over from another of its repositories. A rejection is not a failure, for the layer
-    /// can be uploaded: this user may not read that repository, or it is gone.
+    /// Requests that the registry mount a layer from another repository. That repository may be unreadable or gone, so
+    /// a rejection is not a failure, and the layer is uploaded instead.
     async fn mount(&self, digest: &Digest, source: &str) -> Mount {
         let url = self.session.url(&format!("blobs/uploads/?mount={digest}&from={source}"));
         match self.session.mount(&url, source).await {
@@ -326,14 +327,15 @@ impl Push {
         Mount::Refused
     }
 
-    /// A rejection counts as no: it has no body, and the upload that follows gets the reason.
+    /// Whether the repository has a blob. A rejection counts as false, because it has no body and the following upload
+    /// will report the reason.
     async fn has(&self, digest: &Digest) -> Result<bool> {
         let url = self.session.url(&format!("blobs/{digest}"));
         let response = self.session.request(Method::HEAD, &url, |request| request).await?;
         Ok(response.status() == StatusCode::OK)
     }
 
-    /// Where to upload a blob to.
+    /// Starts an upload and returns its URL.
     async fn begin_upload(&self) -> Result<String> {
         let url = self.session.url("blobs/uploads/");
         let response = self
@@ -363,7 +365,7 @@ impl Push {
         self.put(location, &blob.digest, blob.size, body).await
     }
 
-    /// Sends a blob that is in memory, unless it is there.
+    /// Uploads a blob from memory, unless the repository already has it.
     async fn bytes(&self, bytes: &[u8], descriptor: &Descriptor) -> Result<()> {
         self.retrying(&descriptor.digest, async || {
             if self.has(&descriptor.digest).await? {
@@ -405,7 +407,7 @@ impl Push {
         .await
     }
 
-    /// Makes the gzip form of a layer, always the same for the same layer.
+    /// Compresses a layer with gzip, deterministically.
     async fn compress(&self, layer: &Arc<Layer>) -> Result<(tempfile::NamedTempFile, BlobInfo)> {
         let (store, layer) = (self.store.clone(), layer.clone());
         let work = tokio::task::spawn_blocking(move || compress(&store, &layer));
@@ -413,7 +415,7 @@ impl Push {
     }
 }
 
-/// Reads by offset, so that a redirect can send the same file again.
+/// Streams a file by offset, so that the same file can be sent again after a redirect.
 fn pieces(file: Arc<File>, size: u64) -> impl Stream<Item = io::Result<Vec<u8>>> {
     stream::iter((0..size).step_by(PIECE)).then(move |offset| {
         let file = file.clone();
@@ -437,7 +439,7 @@ fn compress(store: &Store, layer: &Layer) -> Result<(tempfile::NamedTempFile, Bl
     Ok((file, BlobInfo { digest, size, media_type: LAYER_GZIP.into() }))
 }
 
-/// The manifest's bytes: Docker's form, or OCI's as soon as one layer needs it.
+/// Encodes a manifest in Docker's format, or in OCI's format if any layer requires that.
 fn manifest_of(mut config: Descriptor, mut layers: Vec<Descriptor>) -> Result<(&'static str, Vec<u8>)> {
     let is_oci = layers.iter().any(|layer| layer.media_type.starts_with("application/vnd.oci."));
     for layer in &mut layers {

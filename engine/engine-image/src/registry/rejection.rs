@@ -1,4 +1,4 @@
-//! The reason that a registry, or a proxy before it, gives in the body of a rejection.
+//! Extracts the reason from an error response of a registry or of a proxy in front of it.
 
 use reqwest::StatusCode;
 use serde::Deserialize;
@@ -7,18 +7,18 @@ use crate::go_json;
 
 const DENIED: &str = "denied: requested access to the resource is denied";
 const UNAUTHORIZED: &str = "unauthorized: authentication required";
-/// Characters shown of a response that is not a registry's.
+/// The maximum number of characters shown from a response that is not in the registry format.
 const LONGEST_PAGE: usize = 1000;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Body {
     errors: Vec<Item>,
-    /// Of Docker Hub's authorization server.
+    /// The reason as Docker Hub's authorization server sends it.
     details: String,
-    /// Of API gateways.
+    /// The reason as API gateways send it.
     message: String,
-    /// Of OAuth.
+    /// The reason as OAuth servers send it.
     error_description: String,
     error: String,
 }
@@ -55,7 +55,7 @@ pub(super) fn describe(status: StatusCode, body: &[u8]) -> String {
     }
 }
 
-/// For a valid token that does not cover the request.
+/// Returns the message for a valid token whose scope does not cover the request.
 pub(super) fn denial(body: &[u8]) -> String {
     with_reason(DENIED, StatusCode::FORBIDDEN, body)
 }

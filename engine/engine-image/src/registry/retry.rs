@@ -19,17 +19,17 @@ pub(super) struct Retries<'a> {
 }
 
 impl<'a> Retries<'a> {
-    /// The countdown appears in the line `id` of the client's display.
+    /// Creates the retry state. The countdown appears in the line `id` of the client's display.
     pub(super) fn new(attempts: u32, pause: Duration, id: String, sink: &'a dyn Sink) -> Self {
         Self { attempts, pause, failures: 0, id, sink }
     }
 
-    /// Earlier failures no longer count.
+    /// Resets the count of failures after the transfer has made progress.
     pub(super) fn note_progress(&mut self) {
         self.failures = 0;
     }
 
-    /// Waits until the next attempt is due, or returns the error if there is none.
+    /// Waits until the next attempt is due, or returns the error if there will be no retry.
     pub(super) async fn after(&mut self, error: ImageError) -> Result<()> {
         let Some(mut left) = self.next_pause(&error) else { return Err(error) };
         tracing::warn!(id = self.id, error = %error.report(), attempt = self.failures, "retrying a transfer");
@@ -50,7 +50,7 @@ impl<'a> Retries<'a> {
 
 /// Whether the same request may succeed a little later.
 pub(super) fn is_transient(error: &ImageError) -> bool {
-    /// What a registry says of an upload that it lost, or that came damaged.
+    /// The errors with which a registry reports a lost or damaged upload.
     const UPLOADS: [&str; 4] =
         ["blob upload unknown", "blob upload invalid", "digest invalid", "size invalid"];
     match error {
@@ -61,7 +61,7 @@ pub(super) fn is_transient(error: &ImageError) -> bool {
     }
 }
 
-/// From a table, because [`Event::Layer`] takes static text.
+/// Returns the countdown message. It comes from a table, because [`Event::Layer`] takes static text.
 fn countdown(left: Duration) -> &'static str {
     static LINES: LazyLock<Vec<String>> = LazyLock::new(|| {
         let line = |seconds| match seconds {

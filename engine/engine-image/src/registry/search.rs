@@ -17,7 +17,7 @@ const DEFAULT_LIMIT: i64 = 25;
 const LARGEST: usize = 4 << 20;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A repository that was found, with the index's names of the fields, which are also the API's.
+/// A repository that a search found. The index and the Docker API use the same field names.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SearchResult {
@@ -40,8 +40,8 @@ struct Page {
 }
 
 impl Registry {
-    /// Repositories that fit a term: `busy`, or `registry.example/busy` for the index of another registry. A limit
-    /// of 0 is the usual one.
+    /// Searches for repositories. `term` is a word such as `busy`, or `registry.example/busy` for another registry's
+    /// index. A limit of 0 selects the default.
     pub async fn search(&self, term: &str, limit: i64, auth: &Auth) -> Result<Vec<SearchResult>> {
         if term.contains("://") {
             let message = "Invalid repository name (ex: \"registry.domain.tld/myrepos\")";
@@ -82,7 +82,7 @@ impl Registry {
         Ok(page.results.unwrap_or_default())
     }
 
-    /// Where a private registry has its index: by TLS, or without for one that is declared insecure.
+    /// Finds a private registry's index, using TLS, or plain HTTP if the registry is declared insecure.
     async fn index(&self, domain: &str) -> Result<Endpoint> {
         let mut failures = Vec::new();
         for endpoint in self.endpoints(domain).await {
@@ -107,7 +107,7 @@ impl Registry {
     }
 }
 
-/// The registry and what to look for there.
+/// Splits a search term into the registry and the query.
 fn split(term: &str) -> (&str, &str) {
     let (domain, wanted) = match term.split_once('/') {
         Some((first, rest)) if first.contains(['.', ':']) || first == "localhost" => (first, rest),

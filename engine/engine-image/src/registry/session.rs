@@ -17,7 +17,7 @@ use crate::error::{ImageError, Result};
 
 const PING_TIMEOUT: Duration = Duration::from_secs(60);
 const DOCUMENT_RETRIES: u32 = 3;
-/// What users of registries with passwords search for when they forgot to log in.
+/// Docker's well-known message for using a password-protected registry without logging in.
 pub(super) const NO_CREDENTIALS: &str = "no basic auth credentials";
 
 /// A repository at an endpoint that answered.
@@ -26,25 +26,26 @@ pub(super) struct Session {
     pub endpoint: Endpoint,
     repository: String,
     auth: Auth,
-    /// What we want to do: `pull` or `pull,push`; without a repository, a whole scope.
+    /// The requested actions, `pull` or `pull,push`. Without a repository, this is a complete scope.
     actions: String,
-    /// The endpoint's `/v2/`.
+    /// The URL of the endpoint's `/v2/`.
     home: Url,
     ping: Ping,
     is_mirror: bool,
     authorizations: Mutex<HashMap<Purpose, String>>,
-    /// For a login: the token that stands for the password from now on.
+    /// The identity token that replaces the password. Present only during a login.
     login: Option<Mutex<String>>,
 }
 
-/// What `/v2/` answered.
+/// The response to the initial request for `/v2/`.
 struct Ping {
-    /// After redirects.
+    /// The final URL after redirects.
     url: Url,
     status: StatusCode,
-    /// Answered from the first request on: some registries hide a repository from anonymous users.
+    /// The challenge, which is answered from the first request on, because some registries hide repositories from
+    /// anonymous users.
     challenge: Option<Challenge>,
-    /// Where the challenge applies.
+    /// The URL prefix to which the challenge applies.
     root: String,
 }
 
@@ -58,8 +59,8 @@ struct Purpose {
 /// A request that can be sent again, to any hop.
 struct Call<'a> {
     method: Method,
-    /// The repository that a layer is mounted from, else empty. It gets a token of its own: one for a source that this
-    /// user may not read is refused, which must not end the push.
+    /// The repository that a layer is mounted from, or empty. A mount uses a separate token, so that being denied
+    /// access to the source does not fail the push.
     mount_source: &'a str,
     shape: &'a (dyn Fn(RequestBuilder, &StallTimeout) -> RequestBuilder + Sync),
 }
@@ -98,14 +99,14 @@ impl Session {
         Err(failure.unwrap_or_else(|| registry_error("no registry endpoint", 500)))
     }
 
-    /// At a mirror. It gets its own login, never that of the registry that it mirrors.
+    /// Opens a session at a mirror, using the mirror's own credentials and never those of the upstream registry.
     pub(super) async fn at_mirror(registry: &Registry, mirror: Endpoint, repository: &str) -> Result<Self> {
         let auth = Auth::of_mirror(&registry.inner.config.certificates, &mirror.host)?;
         Ok(Self { is_mirror: true, ..Self::at(registry, mirror, repository, &auth, "pull").await? })
     }
 
-    /// At this endpoint. Whatever the status of `/v2/`, the server is taken for a registry: static ones lack it,
-    /// guarded ones forbid it, and one that throttles may still serve the image.
+    /// Opens a session at an endpoint. Any status of `/v2/` is accepted: static registries lack the path, some
+    /// registries forbid it, and a throttling registry may still serve the image.
     pub(super) async fn at(
         registry: &Registry,
         endpoint: Endpoint,
@@ -136,13 +137,14 @@ impl Session {
         })
     }
 
-    /// For `/v1/search`, which takes the tokens of `/v2/` and does not demand them.
+    /// Adapts the session to `/v1/search`, which accepts the tokens of `/v2/` but sends no challenge.
     pub(super) fn for_search(mut self) -> Self {
         self.ping.root = self.ping.url.origin().ascii_serialization();
         self
     }
 
-    /// Requests with the credentials, for `docker login`. What comes back may be kept instead of the password.
+    /// Verifies the credentials for `docker login`. Returns the identity token, which may be stored instead of the
+    /// password.
     pub(super) async fn check_login(&mut self) -> Result<String> {
         self.login = Some(Mutex::default());
         let url = format!("{}/v2/", self.endpoint.url);
@@ -178,10 +180,10 @@ impl Session {
         self.follow(url, Call { method, mount_source: "", shape: &|request, _| shape(request) }).await
     }
 
-    /// The same for the GET of a manifest or a list of tags, which is repeated after an error of the server.
+    /// Sends a GET for a manifest or tag list, retrying after server errors.
     ///
-    /// The pauses are BuildKit's, and shorter than those for blobs: no work is lost yet, and the client sees no
-    /// progress. A mirror gets one attempt, because there is a next server.
+    /// The pauses match BuildKit's. They are shorter than for blobs, because no work is lost yet and the client sees no
+    /// progress. A mirror gets one attempt, since another server can be tried.
     pub(super) async fn get_document(
         &self,
         url: &str,
@@ -203,13 +205,13 @@ impl Session {
         }
     }
 
-    /// The same for a POST that mounts a layer from another repository.
+    /// Sends the POST that mounts a layer from another repository.
     pub(super) async fn mount(&self, url: &str, mount_source: &str) -> Result<Response> {
         let shape = |request: RequestBuilder, _: &StallTimeout| request.header(header::CONTENT_LENGTH, 0);
         self.follow(url, Call { method: Method::POST, mount_source, shape: &shape }).await
     }
 
-    /// The same for a PUT whose body reports its progress.
+    /// Sends a PUT whose body reports its progress.
     pub(super) async fn upload(
         &self,
         url: &str,
@@ -228,7 +230,7 @@ impl Session {
         Err(http::too_many_redirects(&call.method, &url))
     }
 
-    /// Sends to one URL, and again if there is a new answer to its challenge.
+    /// Sends a request to one URL, and repeats it if a challenge yields a new authorization.
     async fn hop(&self, url: &Url, call: &Call<'_>) -> Result<Response> {
         let purpose = call.purpose(url);
         let sent = match &self.ping.challenge {
@@ -259,14 +261,15 @@ impl Session {
         self.http.hop(http::build(request)?, &timeout).await
     }
 
-    /// Whether the user's credentials may answer a challenge from there.
+    /// Whether the user's credentials may answer a challenge from `url`.
     fn is_trusted(&self, url: &Url) -> bool {
         let has_moved_there =
             url.origin() == self.ping.url.origin() && origin::is_move(&self.home, &self.ping.url);
         url.origin() == self.home.origin() || has_moved_there
     }
 
-    /// The answer to a challenge from `url`; none if it takes a password that we lack or may not send there.
+    /// Returns the authorization for a challenge from `url`. Returns `None` if that needs a password that is missing or
+    /// must not be sent there.
     ///
     /// Layers go in parallel, so several requests may be challenged at once: the first gets the
     /// authorization while the others wait, and they try again with it.

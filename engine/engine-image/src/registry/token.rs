@@ -18,7 +18,7 @@ pub(super) struct TokenRequest<'a> {
     pub service: &'a str,
     pub scopes: &'a [String],
     pub auth: &'a Auth,
-    /// Also requests a refresh token.
+    /// Whether this is a login, which also requests a refresh token.
     pub is_login: bool,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct Token {
     pub token: String,
     /// OAuth's name for `token`.
     access_token: String,
-    /// Stands for the password from now on.
+    /// The token that replaces the password in later requests.
     pub refresh_token: String,
 }
 

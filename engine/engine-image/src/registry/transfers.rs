@@ -1,7 +1,8 @@
 //! The table of running transfers, which all pulls, builds, pods and pushes of an engine share.
 //!
-//! A download is a future that each pull of its layer polls. So it outlives the pull that began it, ends with the last
-//! one, and needs no task. Uploads of one layer to one registry take turns, and the later ones find it there.
+//! A download is a shared future that every pull of its layer polls. It therefore needs no task, and lives until the
+//! last of those pulls ends. Uploads of the same layer to one registry are serialised, so that later pushes find the
+//! layer already there.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -20,7 +21,8 @@ use crate::error::{ImageError, Result};
 use crate::event::{Event, Sink};
 use crate::store::LayerHold;
 
-/// How often a transfer repeats that it waits. Swarm's agent gives up a pull that is silent for five minutes.
+/// The interval at which a queued transfer repeats its "Waiting" status. Swarm's agent cancels a pull that is silent
+/// for five minutes.
 const WAITING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Begins a download that reports to this sink.
@@ -31,12 +33,12 @@ type Turn = tokio::sync::Mutex<()>;
 pub(super) struct Transfers {
     downloads: Mutex<HashMap<DownloadKey, Running>>,
     download_slots: Semaphore,
-    /// By registry and layer.
+    /// The locks that serialise uploads, by registry and layer.
     uploads: Mutex<HashMap<(String, DiffId), Weak<Turn>>>,
     upload_slots: Semaphore,
 }
 
-/// What makes two downloads the same.
+/// The key under which identical downloads are shared.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct DownloadKey {
     pub store: PathBuf,
@@ -86,8 +88,8 @@ impl Transfers {
         }
     }
 
-    /// Waits for the running download of a layer, or for one from `start`. A pull does not fail for the credentials,
-    /// repository or registry of another: it then tries its own.
+    /// Joins the running download of a layer, or begins a download with `start`. If another pull's download fails
+    /// because of its credentials, repository or registry, this pull tries its own.
     pub(super) async fn download(
         &self,
         key: &DownloadKey,
@@ -138,12 +140,13 @@ impl Transfers {
         (work, Starter::ThisPull)
     }
 
-    /// One of `--max-concurrent-downloads`.
+    /// Waits for one of the `--max-concurrent-downloads` slots.
     pub(super) async fn download_slot(&self, blob: &Digest, sink: &dyn Sink) -> SemaphorePermit<'_> {
         wait(self.download_slots.acquire(), blob, sink).await.expect("it is never closed")
     }
 
-    /// One of `--max-concurrent-uploads`, once no other push sends this layer to this registry.
+    /// Waits until no other push is sending this layer to this registry, and then for one of the
+    /// `--max-concurrent-uploads` slots.
     pub(super) async fn upload_slot(
         &self,
         domain: &str,

@@ -1,4 +1,5 @@
-//! HTTP clients for registries: TLS by rustls with the machine's roots and `certs.d`, names by our own resolver.
+//! HTTP clients for registries. They use rustls with the machine's root certificates and `certs.d`, and our own DNS
+//! resolver.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,14 +13,15 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use super::{Proxies, RegistryConfig, loopback};
 use crate::error::{ImageError, Result};
 
-/// For each host.
+/// The maximum number of idle connections per host.
 pub(super) const IDLE_CONNECTIONS: usize = 5;
-/// Short, because a request on a connection that a NAT has silently dropped waits for a timeout.
+/// How long an idle connection is kept. It is short, because a request on a connection that a NAT has silently dropped
+/// waits for a timeout.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
-/// For sent bytes. With reqwest's 30 seconds, a short outage would make an upload start over.
+/// How long sent bytes may remain unacknowledged. With reqwest's 30 seconds, a short outage would restart an upload.
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Changes when a client for this host would be built from other certificates.
+/// Returns a value that changes whenever the certificates for this host change.
 pub(super) fn stamp(host: &str, config: &RegistryConfig) -> u64 {
     hostos_trust::stamp(Sources::system().files.iter().chain(&host_files(host, &config.certificates)))
 }
@@ -44,7 +46,7 @@ pub(super) fn client(host: &str, config: &RegistryConfig, verify: bool) -> Resul
         })
 }
 
-/// The proxies of the configuration and no others. `Routes` stops the requests that need an unusable one.
+/// Returns only the configured proxies. `Routes` rejects the requests that would need an unusable proxy.
 fn proxies(proxies: &Proxies, host: &str) -> Vec<reqwest::Proxy> {
     let direct = bypassed(&proxies.except, host);
     // As in Go, a SOCKS proxy resolves the names.
@@ -56,7 +58,7 @@ fn proxies(proxies: &Proxies, host: &str) -> Vec<reqwest::Proxy> {
         .collect()
 }
 
-/// `NO_PROXY` as Go reads it, in the forms that reqwest knows. An entry with a port counts if `host` has that port.
+/// Converts `NO_PROXY` from Go's syntax to reqwest's. An entry with a port applies only if `host` has that port.
 pub(super) fn bypassed(except: &str, host: &str) -> String {
     fn split(text: &str) -> (&str, Option<&str>) {
         match text.rsplit_once(':') {
@@ -112,7 +114,7 @@ fn with_extension<'a>(files: &'a [PathBuf], extension: &'a str) -> impl Iterator
     files.iter().filter(move |path| path.extension().is_some_and(|found| found == extension))
 }
 
-/// `NAME.cert` with `NAME.key`, as Docker finds them.
+/// Loads a client certificate `NAME.cert` and its key `NAME.key`, following Docker's convention.
 fn client_identity(path: &Path) -> Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
     Some((hostos_trust::read(path).ok()?, PrivateKeyDer::from_pem_file(path.with_extension("key")).ok()?))
 }

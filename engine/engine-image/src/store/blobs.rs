@@ -1,4 +1,4 @@
-//! Compressed layers as they came: written to `tmp/`, kept under their digest once complete.
+//! Stores compressed layers as received. A blob is written to `tmp/` and renamed to its digest once complete.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -33,7 +33,7 @@ impl Store {
         Ok(BlobWriter { file: Some(file), path, hasher: Hasher::new(), size: 0 })
     }
 
-    /// The bytes of a kept blob.
+    /// Opens a stored blob.
     pub fn open_blob(&self, digest: &Digest) -> Result<File> {
         let path = self.blob_file(digest);
         File::open(&path).map_err(ImageError::file("open", path))
@@ -59,7 +59,7 @@ impl BlobWriter {
         Err(ImageError::Mismatch { what: what.to_owned(), expected: *expected, found })
     }
 
-    /// Moves the blob to its place; no index entry yet.
+    /// Moves the blob to its final path, without adding it to the index.
     pub(super) fn keep(mut self, store: &Store) -> Result<Digest> {
         let digest = self.digest();
         self.file = None;

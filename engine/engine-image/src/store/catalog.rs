@@ -1,6 +1,7 @@
-//! Who may change the list of images and their names, and which images must stay meanwhile.
+//! Serialises changes to images and their names, and protects images that are in use.
 //!
-//! All such changes are made through the one [`Editor`], so each sees the result of the last. Readers do not wait for it.
+//! All changes to images and names go through the single [`Editor`], so each change sees the result of the previous
+//! one. Readers do not wait for the editor.
 //!
 //! An operation of several steps works on a [`Lease`]. Finding or adding an image there also protects it, so no removal
 //! comes between a pull and its tag, or between the lookup of an image and the record of its container.
@@ -22,12 +23,12 @@ pub(super) struct Catalog {
 #[derive(Default)]
 struct Leases {
     next: u64,
-    /// By the number of each lease that has not ended.
+    /// The protected images of each active lease, by lease number.
     images: HashMap<u64, HashSet<ImageId>>,
 }
 
-/// The store as one operation uses it. Images that are looked up or added through it, or through a clone of its
-/// [`Store`], stay until it is dropped.
+/// A handle to the store for one operation. Images that are looked up or added through it, or through a clone of its
+/// [`Store`], cannot be removed until it is dropped.
 #[must_use]
 pub struct Lease {
     store: Store,
@@ -36,7 +37,7 @@ pub struct Lease {
 
 /// The exclusive right to add, name and remove images.
 pub(super) struct Editor<'a> {
-    /// Without a lease, so that its lookups do not wait for this editor.
+    /// A store handle without a lease, so that its lookups do not wait for this editor.
     store: Store,
     lease: Option<u64>,
     leases: MutexGuard<'a, Leases>,
@@ -44,7 +45,7 @@ pub(super) struct Editor<'a> {
 }
 
 impl Store {
-    /// Begins an operation whose images must not be removed under it.
+    /// Starts an operation whose images must not be removed while it runs.
     pub fn lease(&self) -> Lease {
         let leases = &mut self.edit().leases;
         let number = leases.next;
@@ -90,7 +91,8 @@ impl Editor<'_> {
         self.leases.images.values().any(|images| images.contains(id))
     }
 
-    /// Lets others edit until a lease ends, or for `limit`. What was read before must be read again.
+    /// Releases the editor until a lease ends or `limit` passes. The caller must then reread any state that it read
+    /// before.
     pub(super) fn wait_for_lease(self, limit: Duration) -> Self {
         let waited = self.lease_ended.wait_timeout(self.leases, limit);
         Editor { leases: waited.unwrap_or_else(PoisonError::into_inner).0, ..self }

@@ -1,4 +1,4 @@
-//! Garbage: layers and blobs that no image, writable layer or running operation needs.
+//! Garbage-collects the layers and blobs that no image, writable layer or running operation needs.
 
 use std::collections::HashSet;
 use std::fs;
@@ -54,7 +54,7 @@ impl Store {
         self.sweep("rw", |name| writables.contains(name));
     }
 
-    /// Temporary files go whatever `keep` says.
+    /// Removes the entries of a directory that `keep` rejects. Temporary files are always removed.
     fn sweep(&self, directory: &str, keep: impl Fn(&str) -> bool) {
         let Ok(entries) = fs::read_dir(self.inner.root.join(directory)) else { return };
         for entry in entries.flatten() {
@@ -93,7 +93,7 @@ impl Index {
     }
 }
 
-/// Empties a directory by moving it away and deleting behind the caller's back.
+/// Empties a directory by renaming it and deleting the old contents in the background.
 pub(super) fn empty_in_background(
     directory: &std::path::Path,
     aside: &std::path::Path,

@@ -1,4 +1,4 @@
-//! Images: configurations kept byte for byte, and what is said of them.
+//! Stores image configurations byte for byte, along with their local metadata.
 
 use std::collections::HashSet;
 use std::fs;
@@ -21,16 +21,16 @@ pub struct Image {
     /// The configuration's bytes; their digest is the ID.
     pub raw: Vec<u8>,
     pub config: ImageConfig,
-    /// The image this one was built on here, if it was.
+    /// The parent image, if this image was built locally.
     pub parent: Option<ImageId>,
-    /// When a reference last came to point at it (RFC 3339), empty if never.
+    /// The time when the image was last tagged, in RFC 3339. Empty if it never was.
     pub last_tagged: String,
-    /// Bytes of the files of all layers.
+    /// The total size of the files in all layers, in bytes.
     pub size: u64,
 }
 
 impl Image {
-    /// What the configuration says it is for.
+    /// Returns the platform that the image's configuration declares.
     pub fn platform(&self) -> Platform {
         Platform {
             os: self.config.os.clone(),
@@ -40,14 +40,14 @@ impl Image {
     }
 }
 
-/// The layers to mount, topmost first. One that occurs again below hides its lower self, and overlay takes
-/// no directory twice.
+/// Returns the layers to mount, topmost first. A repeated layer appears once, because overlayfs rejects duplicates and
+/// the upper copy hides the lower.
 pub(super) fn stacked(layers: &[DiffId]) -> impl Iterator<Item = &DiffId> {
     let mut seen = HashSet::new();
     layers.iter().rev().filter(move |layer| seen.insert(**layer))
 }
 
-/// What is ours to know about an image.
+/// The local metadata of an image, which is not part of its configuration.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct ImageMeta {
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -59,7 +59,7 @@ pub(super) struct ImageMeta {
 /// One line of `docker history`, newest first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HistoryLine {
-    /// `<missing>` for lines that are no image here.
+    /// The image ID, or `<missing>` if the entry has no local image.
     pub id: String,
     pub created: i64,
     pub created_by: String,
@@ -78,7 +78,7 @@ impl Store {
         self.index().images.values().cloned().collect()
     }
 
-    /// The images built on this one here.
+    /// Returns the images that were built locally on the image `id`.
     pub fn children(&self, id: &ImageId) -> Vec<ImageId> {
         self.index().children(id)
     }
@@ -96,13 +96,14 @@ impl Store {
             .collect()
     }
 
-    /// Makes an image of a new configuration. All its layers must be here (and held by the caller).
+    /// Creates an image from a new configuration. All its layers must be in the store and held by the caller.
     pub fn create_image(&self, config: &ImageConfig, parent: Option<ImageId>) -> Result<Arc<Image>> {
         let raw = serde_json::to_vec(config).expect("a configuration is a plain value");
         self.add_image(raw, parent)
     }
 
-    /// Enters a configuration as it came. Durable when it returns, but for files of layers younger than a moment.
+    /// Adds an image with its configuration unchanged. The image is durable on return, except for the files of very
+    /// recent layers.
     pub fn add_image(&self, raw: Vec<u8>, parent: Option<ImageId>) -> Result<Arc<Image>> {
         let id = Digest::of(&raw);
         let mut editor = self.edit();
@@ -127,7 +128,7 @@ impl Store {
         Ok(image)
     }
 
-    /// Notes which image this one was built on, if that one is here and nothing is noted yet.
+    /// Records an image's parent, if the parent is in the store and none is recorded yet.
     pub fn set_parent(&self, id: &ImageId, parent: &ImageId) -> Result<()> {
         let editor = self.edit();
         let mut index = editor.index();
@@ -148,7 +149,7 @@ impl Store {
         files::replace_lazily(&path, &bytes).map_err(ImageError::file("write", path))
     }
 
-    /// Removes an image's files; the index entry is the caller's.
+    /// Removes an image's files. The caller removes its index entry.
     pub(super) fn erase_image(&self, id: &ImageId) {
         for extension in ["json", "meta"] {
             let path = self.path("images", &format!("{}.{extension}", id.hex()));
@@ -160,7 +161,7 @@ impl Store {
         }
     }
 
-    /// `docker history`: newest first.
+    /// Returns the entries for `docker history`, newest first.
     pub fn history(&self, image: &Image) -> Vec<HistoryLine> {
         let index = self.index();
         let mut layers = image.config.rootfs.diff_ids.iter();

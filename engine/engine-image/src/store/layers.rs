@@ -1,4 +1,4 @@
-//! Unpacked layers: made in `tmp/`, renamed to their place, held by the code that works with them.
+//! Unpacked layers. Each is built in `tmp/`, renamed to its final path, and held by the code that uses it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,16 +16,16 @@ use crate::files;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Layer {
     pub diff_id: DiffId,
-    /// Directory below `l/`.
+    /// The name of the layer's directory below `l/`.
     pub name: String,
-    /// Bytes of its files, as `docker images` counts them.
+    /// The size of the layer's files in bytes, as `docker images` counts it.
     pub size: u64,
-    /// Bytes of its uncompressed tar.
+    /// The size of the layer's uncompressed tar in bytes.
     pub tar_size: u64,
-    /// The compressed form it came in, when that is kept in `blobs/`.
+    /// The compressed blob that the layer came from, if it is kept in `blobs/`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blob: Option<BlobInfo>,
-    /// The compressed form a push made of it; the bytes are made again when needed.
+    /// The compressed blob that a push created. Its bytes are regenerated when needed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pushed: Option<BlobInfo>,
     /// Repositories (canonical names) known to hold `blob` or `pushed`: candidates for a mount.
@@ -45,7 +45,7 @@ pub struct LayerHold {
     layer: Arc<Layer>,
 }
 
-/// What is known of a finished layer.
+/// The metadata of a finished layer.
 pub(crate) struct LayerFacts {
     pub diff_id: DiffId,
     pub size: u64,
@@ -63,12 +63,12 @@ impl Store {
         Ok(LayerWriter { store: self.clone(), path: Some(path) })
     }
 
-    /// A layer of which the directory exists already (a build step's upper directory).
+    /// Starts a layer from an existing directory, such as a build step's upper directory.
     pub(crate) fn adopt_layer(&self, directory: PathBuf) -> LayerWriter {
         LayerWriter { store: self.clone(), path: Some(directory) }
     }
 
-    /// The layer, held, if it is here.
+    /// Holds a layer, or returns `None` if it is not in the store.
     pub fn hold_layer(&self, diff_id: &DiffId) -> Option<LayerHold> {
         let mut index = self.index();
         let layer = index.layers.get(diff_id)?.clone();
@@ -86,7 +86,7 @@ impl Store {
         self.path("l", &layer.name)
     }
 
-    /// Changes what is known of a layer (a push learned something).
+    /// Updates a layer's metadata, for example after a push.
     pub(crate) fn update_layer(&self, diff_id: &DiffId, change: impl FnOnce(&mut Layer)) -> Result<()> {
         let mut index = self.index();
         let Some(old) = index.layers.get(diff_id) else { return Ok(()) };
@@ -116,12 +116,12 @@ impl LayerWriter {
         self.path.as_deref().expect("a layer writer has its directory until it is finished")
     }
 
-    /// The directory, now the caller's.
+    /// Returns the directory and passes its ownership to the caller.
     pub(crate) fn into_path(mut self) -> PathBuf {
         self.path.take().expect("a layer writer has its directory until it is finished")
     }
 
-    /// Gives the layer its name and place. If the same content is here already, that one is used.
+    /// Moves the layer into the store. If a layer with the same content exists, that layer is used instead.
     pub(crate) fn finish(mut self, facts: LayerFacts) -> Result<LayerHold> {
         let store = self.store.clone();
         let _publishing = store.inner.publishing.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
@@ -159,7 +159,7 @@ impl LayerWriter {
 }
 
 impl Store {
-    /// Enters a layer whose files are in place.
+    /// Adds a layer whose files are in place to the index.
     fn publish(&self, layer: Layer) -> LayerHold {
         let mut index = self.index();
         *index.holds.entry(layer.diff_id).or_default() += 1;
@@ -168,7 +168,7 @@ impl Store {
         LayerHold { store: self.clone(), layer }
     }
 
-    /// Takes a directory of the store's file system out of sight at once and deletes it in the background.
+    /// Renames a directory on the store's file system out of the way, and deletes it in the background.
     pub fn discard(&self, directory: &Path) {
         let aside = self.temporary();
         if let Err(error) = fs::rename(directory, &aside) {
@@ -181,7 +181,7 @@ impl Store {
     }
 }
 
-/// Deletes a tree on a thread of its own, or here if no thread can be had.
+/// Deletes a tree on a new thread, or on the current thread if spawning fails.
 pub(super) fn remove_in_background(directory: PathBuf) {
     let remove = move |directory: &Path| {
         if let Err(error) = crate::dirfd::remove_tree(directory) {
@@ -229,7 +229,7 @@ impl Drop for LayerHold {
 
 const SYNC_DELAY: std::time::Duration = std::time::Duration::from_millis(700);
 
-/// One background sync at a time; layers it covers lose their `unsynced` marker.
+/// Runs one background sync at a time, and removes the `unsynced` markers of the layers that it covered.
 #[derive(Default)]
 pub(super) struct Syncer {
     running: AtomicBool,
@@ -270,8 +270,8 @@ impl Store {
         }
     }
 
-    /// Waits until a power cut can damage none of these layers any more, for what relies on them is about to be
-    /// acknowledged. After `limit` the sync goes on without the caller.
+    /// Waits until the layers are durable, before something that relies on them is acknowledged. After `limit`, the
+    /// sync continues in the background.
     pub fn settle(&self, layers: &[DiffId], limit: std::time::Duration) {
         if !layers.iter().any(|diff_id| self.path("unsynced", &diff_id.hex()).exists()) {
             return;
@@ -322,7 +322,7 @@ impl Store {
     }
 }
 
-/// The kernel's ID of this boot: a marker from another boot means the power went before the sync.
+/// Returns the kernel's boot ID. A marker from another boot means that the power failed before the sync.
 pub(super) fn boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").map(|id| id.trim().to_owned()).unwrap_or_default()
 }

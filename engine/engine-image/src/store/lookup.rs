@@ -1,4 +1,4 @@
-//! From what a user typed to an image: reference, ID, beginning of an ID.
+//! Finds an image by reference, ID or ID prefix.
 
 use std::sync::Arc;
 
@@ -48,7 +48,7 @@ impl Store {
         self.image(&id).or_else(|| self.image(&named()?))
     }
 
-    /// `name@sha256:…`: the digest decides, whatever tag stands before it.
+    /// Finds an image by `name@sha256:…`. A tag before the digest is ignored.
     fn by_digest(&self, reference: &Reference) -> Option<Arc<Image>> {
         let digest = reference.digest()?;
         self.by_reference(&reference.with_digest(*digest))

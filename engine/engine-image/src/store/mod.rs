@@ -15,10 +15,11 @@
 //! tmp/               work in progress; emptied at start, so a killed process leaves no half image
 //! ```
 //!
-//! Every change reaches the disk before the index, images last; what an interrupted operation left is not
-//! reachable and goes at the next start. Calls block on the disk: use a blocking thread. One process per root.
+//! Every change is written to disk before the index is updated, and images are written last. The leftovers of an
+//! interrupted operation are unreachable, and are removed at the next start. Calls block on the disk, so use a blocking
+//! thread. Only one process may use a root.
 //!
-//! Pull, load, import and commit end after their sync; the steps of a build share one in the background.
+//! Pull, load, import and commit return after their data is synced. The steps of a build share one background sync.
 
 mod blobs;
 mod catalog;
@@ -59,7 +60,7 @@ use crate::error::{ImageError, Result};
 use crate::format::IMAGE_STORE;
 use crate::reference::Reference;
 
-/// The store. Cheap to clone; all clones are one.
+/// The image store. Clones are cheap and share their state.
 #[derive(Clone)]
 pub struct Store {
     inner: Arc<Inner>,
@@ -69,14 +70,14 @@ pub struct Store {
 
 struct Inner {
     root: PathBuf,
-    /// Taken before the index.
+    /// The editor lock and the leases. Lock this before the index.
     catalog: catalog::Catalog,
-    /// Held while a layer's files are put in place: two layers of the same content have the same file names.
+    /// A lock held while a layer's files are moved into place, because layers with equal content have equal file names.
     publishing: Mutex<()>,
     index: Mutex<Index>,
     next_name: AtomicU64,
     next_temporary: AtomicU64,
-    /// Writable layers being made just now.
+    /// The number of writable layers that are being created.
     creating: AtomicU64,
     syncer: layers::Syncer,
     writeback: writeback::Writeback,
@@ -88,11 +89,11 @@ struct Index {
     references: BTreeMap<Reference, ImageId>,
     pulled: pulled::Pulled,
     layers: HashMap<DiffId, Arc<Layer>>,
-    /// Layers in use by something that is not an image yet (or no longer): running pulls and builds.
+    /// The number of holds on each layer, from operations such as running pulls and builds.
     holds: HashMap<DiffId, usize>,
     pins: HashSet<DiffId>,
     writables: HashMap<String, Arc<Writable>>,
-    /// Directories of mount points made for a stack of layers since the start.
+    /// The mount point directories created since startup, by stack of layers.
     inits: HashMap<Vec<DiffId>, String>,
 }
 
@@ -138,18 +139,18 @@ impl Store {
         self.inner.root.join(directory).join(name)
     }
 
-    /// A fresh name in `tmp/`; the caller makes the file or directory, and whatever is there dies with the process.
+    /// Returns an unused path in `tmp/`. The caller creates the file or directory, which does not survive a restart.
     pub(crate) fn temporary(&self) -> PathBuf {
         let number = self.inner.next_temporary.fetch_add(1, Ordering::Relaxed);
         self.path("tmp", &number.to_string())
     }
 
-    /// `tmp/` itself.
+    /// Returns the path of `tmp/`.
     pub(crate) fn temporary_directory(&self) -> PathBuf {
         self.inner.root.join("tmp")
     }
 
-    /// Where a kept blob is.
+    /// Returns the path of a stored blob.
     pub(crate) fn blob_path(&self, blob: &Digest) -> PathBuf {
         self.blob_file(blob)
     }

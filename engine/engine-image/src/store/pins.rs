@@ -1,4 +1,4 @@
-//! Layers that stay although no image has them, also over a restart: those of the build cache.
+//! Pins the layers of the build cache, so that they are kept without an image, even across restarts.
 
 use std::collections::HashSet;
 use std::fs;
@@ -12,7 +12,7 @@ use crate::files;
 const DIRECTORY: &str = "pinned";
 
 impl Store {
-    /// Keeps a layer until it is unpinned, however often it was pinned. A power cut may undo it.
+    /// Keeps a layer until it is unpinned. Pins are not counted, and a power cut may lose a pin.
     pub fn pin_layer(&self, layer: &LayerHold) -> Result<()> {
         let mut index = self.index();
         if !index.pins.contains(layer.diff_id()) {
@@ -26,7 +26,7 @@ impl Store {
         Ok(())
     }
 
-    /// Removes these layers too, unless something else needs them.
+    /// Unpins layers, and removes them unless something else needs them.
     pub fn unpin_layers(&self, layers: &[DiffId]) {
         let mut index = self.index();
         for layer in layers.iter().filter(|layer| index.pins.remove(layer)) {
@@ -38,7 +38,7 @@ impl Store {
         self.collect_layers(layers);
     }
 
-    /// In no particular order; a layer that a power cut has damaged is listed although it is gone.
+    /// Lists the pinned layers in no particular order. This may include layers that were lost in a power cut.
     pub fn pinned_layers(&self) -> Vec<DiffId> {
         self.index().pins.iter().copied().collect()
     }

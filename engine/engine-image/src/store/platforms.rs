@@ -1,8 +1,9 @@
 //! The images of one build for several platforms, which share a name and are pushed as one index.
 //!
-//! A name points at the first. Each one's configuration ends with the ID of the next, which is also its parent: so the
-//! others are hidden, outlive a prune and go with the first, as the intermediate images of a classic build do, and
-//! earlier releases need to know nothing. Parents never come from a registry, so a pulled image cannot claim local ones.
+//! A name points at the first image. Each image's configuration ends with the ID of the next image, which is also its
+//! parent. Like the intermediate images of a classic build, the other images are therefore hidden, survive a prune and
+//! are removed with the first, even by earlier releases. Parents never come from a registry, so a pulled image cannot
+//! claim local images.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use crate::digest::ImageId;
 use crate::error::{ImageError, Result};
 use crate::platform::Platform;
 
-/// What takes the place of a configuration's last brace.
+/// Returns the JSON that replaces a configuration's closing brace in order to link it to `next`.
 fn link_to(next: &ImageId) -> String {
     format!(r#","rmachine.index.next":"{next}"}}"#)
 }
@@ -24,7 +25,7 @@ impl Image {
 }
 
 impl Store {
-    /// As [`Store::add_image`], with one configuration for each platform. Returns the first, which stands for all.
+    /// Adds one image per platform, like [`Store::add_image`]. Returns the first image, which represents the group.
     pub fn add_platforms(&self, configs: Vec<Vec<u8>>) -> Result<Arc<Image>> {
         let mut next: Option<Arc<Image>> = None;
         for mut raw in configs.into_iter().rev() {
@@ -48,7 +49,7 @@ impl Store {
         std::iter::successors(Some(image), |image| self.image(&image.next_platform()?)).collect()
     }
 
-    /// The one of [`Store::platforms_of`] that suits `wanted` best.
+    /// Returns the image among [`Store::platforms_of`] that best matches `wanted`.
     pub fn for_platform(&self, image: Arc<Image>, wanted: &Platform) -> Option<Arc<Image>> {
         let fitting = self.platforms_of(image).into_iter().filter(|image| wanted.runs(&image.platform()));
         fitting.min_by_key(|image| wanted.rank(&image.platform()).unwrap_or(usize::MAX))

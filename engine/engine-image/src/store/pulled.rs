@@ -1,7 +1,7 @@
-//! What the manifests of earlier pulls meant, so that an unchanged image is recognised by its manifest's digest.
+//! Remembers the image for each pulled manifest, so that an unchanged image is recognised by its manifest's digest.
 //!
-//! An index means another image on each platform, so the platform is part of the question. All of this can be had
-//! from a registry again: a file that cannot be read is an empty one.
+//! An index resolves to a different image on each platform, so the platform is part of the key. This is only a cache,
+//! so an unreadable file counts as empty.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -15,7 +15,7 @@ use crate::files;
 
 const FILE: &str = "pulled.json";
 
-/// `DIGEST PLATFORM` → image.
+/// A map from `DIGEST PLATFORM` to an image ID.
 pub(super) type Pulled = BTreeMap<String, ImageId>;
 
 fn key(digest: &Digest, platform: &str) -> String {
@@ -32,7 +32,7 @@ fn retain_known(pulled: &mut Pulled, images: &HashMap<ImageId, Arc<Image>>) {
 }
 
 impl Store {
-    /// The image that the manifest or index with this digest meant for a platform, if it is still here.
+    /// Returns the image that a manifest or index digest resolved to for a platform, if it is still in the store.
     pub(crate) fn pulled(&self, digest: &Digest, platform: &str) -> Option<ImageId> {
         let id = self.index().pulled.get(&key(digest, platform)).copied()?;
         Some(self.image(&id)?.id)

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::mpsc::{self, Receiver, Sender};
 
 const CHUNK: usize = 256 * 1024;
-/// Chunks that may wait. They even out runs of small and of large files.
+/// The number of buffered chunks, which evens out runs of small and large files.
 const AHEAD: usize = 16;
 
 /// Calls `read`, which works like [`Read::read`], until the stream ends or `consume` has returned on its thread.
@@ -41,7 +41,7 @@ pub(super) fn read_ahead<T: Send>(
     })
 }
 
-/// The consumer's end.
+/// The consumer's end of the stream.
 pub(super) struct Stream {
     chunks: Receiver<io::Result<Chunk>>,
     used: Sender<Vec<u8>>,

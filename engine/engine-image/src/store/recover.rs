@@ -1,4 +1,4 @@
-//! Reading the store at start. Anything damaged or incomplete is left out, and said.
+//! Loads the store at startup. Anything damaged or incomplete is skipped and logged.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
@@ -36,7 +36,7 @@ pub(super) fn empty_temporary(root: &Path) -> Result<()> {
     fs::DirBuilder::new().mode(0o700).create(&directory).map_err(ImageError::file("create", &directory))
 }
 
-/// The index as the files report it, and the first free number for a layer's name.
+/// Rebuilds the index from disk, and also returns the first free number for a layer's name.
 pub(super) fn read_index(root: &Path) -> Result<(Index, u64)> {
     let layers = read_layers(root)?;
     let images = read_images(root, &layers)?;

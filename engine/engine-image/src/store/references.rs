@@ -16,7 +16,7 @@ impl Store {
         self.edit().set_reference(id, reference)
     }
 
-    /// The same for the image that `text` means at that moment, which is returned.
+    /// Tags the image that `text` currently refers to, and returns its ID.
     pub fn tag_named(&self, text: &str, reference: &Reference) -> Result<ImageId> {
         let editor = self.edit();
         let id = editor.lookup(text)?.id;
@@ -24,7 +24,7 @@ impl Store {
         Ok(id)
     }
 
-    /// What a reference points at, without guessing.
+    /// Returns the image that exactly this reference points at.
     pub fn resolve(&self, reference: &Reference) -> Option<ImageId> {
         self.index().references.get(reference).copied()
     }
@@ -62,7 +62,8 @@ impl Editor<'_> {
         self.replace_references(references)
     }
 
-    /// The index, which every start of a container reads, is not locked during the sync.
+    /// Replaces and syncs all references. The index stays unlocked during the sync, because every container start reads
+    /// it.
     pub(super) fn replace_references(&self, references: BTreeMap<Reference, ImageId>) -> Result<()> {
         let path = self.root().join("references.json");
         let bytes = serde_json::to_vec_pretty(&references).expect("references are strings");

@@ -1,4 +1,4 @@
-//! `rmi` and image prune, with Docker's rules of what may go and its words for what may not.
+//! `rmi` and image prune, with Docker's rules and error messages.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ const LEASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// One line of the answer to a removal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Removed {
-    /// A reference, familiar form.
+    /// A removed reference, in its familiar form.
     Untagged(String),
     /// An image ID or a layer's chain ID.
     Deleted(Digest),
@@ -24,12 +24,12 @@ pub enum Removed {
 /// A container that uses an image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Usage {
-    /// 64 hex digits.
+    /// The container ID, 64 hex digits.
     pub container: String,
     pub running: bool,
 }
 
-/// Which containers use an image; the daemon knows.
+/// A callback through which the daemon lists the containers that use an image.
 pub type UsedBy<'a> = &'a dyn Fn(&ImageId) -> Vec<Usage>;
 
 struct Conflict {
@@ -59,8 +59,8 @@ impl Store {
         }
     }
 
-    /// `image prune`: untagged images no container uses, or with `all` every unused one, as far as `wanted` says.
-    /// Returns what went and the bytes it freed.
+    /// Removes the unused images that `wanted` selects. Tagged images are included only with `all`. Returns the
+    /// removals and the bytes freed.
     pub fn prune(
         &self,
         all: bool,
@@ -130,7 +130,8 @@ impl Editor<'_> {
         Ok(records)
     }
 
-    /// Removes one reference and, with the last tag of a repository, its digests. True if others remain.
+    /// Removes one reference. Removing a repository's last tag also removes its digests. Returns true if other
+    /// references remain.
     fn untag_by_name(
         &self,
         image: &Image,
@@ -168,7 +169,7 @@ impl Editor<'_> {
         Ok(!self.references_to(&image.id).is_empty())
     }
 
-    /// An ID takes its references along when they are all of one repository.
+    /// Removes the references of an image that was given by ID, if they all belong to one repository.
     fn untag_by_id(
         &self,
         image: &Image,
@@ -217,7 +218,7 @@ impl Editor<'_> {
         }
     }
 
-    /// Takes the image out and returns the chain IDs of layers that went with it, topmost first.
+    /// Removes an image, and returns the chain IDs of the layers that were removed with it, topmost first.
     fn drop_image(&self, image: &Image) -> Vec<Digest> {
         let mut index = self.index();
         self.erase_image(&image.id);
@@ -302,7 +303,8 @@ impl Conflict {
     }
 }
 
-/// Docker's names of layer stacks: the first is the layer's own digest, each next one hashes the two.
+/// Computes Docker's chain IDs. The first is the lowest layer's digest, and each later ID hashes the previous ID with
+/// the next digest.
 pub fn chain_ids(diff_ids: &[Digest]) -> Vec<Digest> {
     let mut chains: Vec<Digest> = Vec::with_capacity(diff_ids.len());
     for diff_id in diff_ids {
@@ -315,7 +317,7 @@ pub fn chain_ids(diff_ids: &[Digest]) -> Vec<Digest> {
     chains
 }
 
-/// At most one tag, and all digests in the tag's repository.
+/// Whether there is at most one tag, and all digests are in that tag's repository.
 fn is_single(references: &[Reference]) -> bool {
     if references.len() <= 1 {
         return true;

@@ -1,11 +1,12 @@
-//! How much of an image is also in others.
+//! Computes how much of an image is shared with other images.
 
 use std::collections::HashMap;
 
 use super::{Image, Store, chain_ids};
 
 impl Store {
-    /// For each of these images the bytes of the layers that another of them has too, on the same layers below.
+    /// Returns the bytes that each image shares with another of `images`. A layer counts as shared only if the layers
+    /// below it match too.
     pub fn shared_sizes(&self, images: &[&Image]) -> Vec<u64> {
         let mut users = HashMap::new();
         let chains: Vec<_> = images.iter().map(|image| chain_ids(&image.config.rootfs.diff_ids)).collect();

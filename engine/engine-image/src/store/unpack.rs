@@ -1,4 +1,4 @@
-//! From tar streams to layers, and back to the very same tars.
+//! Unpacks tar streams into layers, and reproduces the identical tars from them.
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;
@@ -21,7 +21,7 @@ use crate::error::{ImageError, NO_TAR, Result};
 use crate::overlay::{self, Upper};
 
 const BUFFER: usize = 256 * 1024;
-/// What an unpacked archive must leave free on the disk.
+/// The disk space that unpacking must leave free.
 const RESERVE: u64 = 64 << 20;
 
 impl Store {
@@ -60,7 +60,7 @@ impl Store {
         Ok((watch, LayerFacts { diff_id, size: extracted.bytes, tar_size, blob: None, split: None }))
     }
 
-    /// Bytes that may still be unpacked here.
+    /// Returns the number of bytes that may still be unpacked on the store's disk.
     pub fn room(&self) -> u64 {
         match rustix::fs::statvfs(self.root()) {
             Ok(stat) => (stat.f_bavail * stat.f_frsize).saturating_sub(RESERVE),
@@ -87,19 +87,19 @@ impl Store {
         })
     }
 
-    /// Makes the upper directory itself a layer, without copying: a build step. The writable layer is gone then.
+    /// Turns a build step's upper directory into a layer without copying. This consumes the writable layer.
     pub fn turn_into_layer(&self, writable: &Arc<Writable>) -> Result<LayerHold> {
         let hold = self.adopt(&writable.upper, Precision::Usual)?;
         self.remove_writable(&writable.id);
         Ok(hold)
     }
 
-    /// Makes a directory (an overlay upper directory below the store's root) a layer. The directory is gone then.
+    /// Turns an overlay upper directory below the store's root into a layer. This consumes the directory.
     pub fn adopt_directory(&self, directory: &Path) -> Result<LayerHold> {
         self.adopt(directory, Precision::Exact)
     }
 
-    /// `needed` says how closely an existing layer must match to be used instead.
+    /// Turns a directory into a layer. `needed` says how closely an existing layer must match to be reused instead.
     fn adopt(&self, directory: &Path, needed: Precision) -> Result<LayerHold> {
         let writer = self.adopt_layer(directory.to_owned());
         let upper = overlay::open_directory(directory).map_err(ImageError::file("open", directory))?;
@@ -123,8 +123,8 @@ impl Store {
         self.adopt_directory(directory)
     }
 
-    /// Lets `fill` change the files of a stack (topmost first) and makes a layer of the changes.
-    /// The inner result is `fill`'s failure; nothing is left of it then.
+    /// Lets `fill` change the files of a stack of layers (topmost first), and stores the changes as a layer. If `fill`
+    /// fails, its changes are discarded and the inner result holds its error.
     pub fn layer_from<E>(
         &self,
         lowers: &[PathBuf],
@@ -143,7 +143,7 @@ impl Store {
         self.adopt_directory(&path).map(Ok)
     }
 
-    /// Writes the layer's uncompressed tar, byte for byte as it was; fails if that cannot be.
+    /// Writes the layer's original uncompressed tar. Fails if the tar cannot be reproduced exactly.
     pub fn write_layer_tar(&self, layer: &Layer, out: &mut impl Write) -> Result<()> {
         let failed = || ImageError::stream(format!("could not read layer {}", layer.diff_id));
         let mut out = Hashing::new(out);
@@ -288,7 +288,7 @@ impl<R: Read> Read for SharedTee<'_, R> {
 /// Hashes a tar while it is packed and records its framing; keeps none of it.
 struct RecordingSink<'a> {
     recorder: &'a RefCell<Recorder>,
-    /// Bytes of file content still to pass.
+    /// The remaining bytes of the current file's content.
     content: Cell<u64>,
     state: RefCell<(Hasher, u64)>,
 }

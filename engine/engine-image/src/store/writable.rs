@@ -1,4 +1,4 @@
-//! Containers' writable layers: an upper directory over an image, and what is made of it later.
+//! The writable layers of containers, each an overlay upper directory on top of an image.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::{self, DirBuilder};
@@ -21,7 +21,7 @@ use crate::error::{ImageError, Result};
 use crate::files;
 use crate::overlay::{self, Upper};
 
-/// A container's own layer and what lies below it.
+/// A container's writable layer and the layers below it.
 ///
 /// To mount: `lowerdir` = `lowers` joined by `:`, `upperdir` = `upper`, `workdir` = `work`, and
 /// `redirect_dir=off,metacopy=off,index=off`, without which a commit could not be read from `upper`.
@@ -31,7 +31,8 @@ pub struct Writable {
     pub image: Option<ImageId>,
     pub(super) layers: Vec<DiffId>,
     pub(super) init: String,
-    /// Topmost first; the first holds the mount points every container needs and counts in no diff.
+    /// The lower directories, topmost first. The first holds the mount points that every container needs, and is
+    /// excluded from diffs.
     pub lowers: Vec<PathBuf>,
     pub upper: PathBuf,
     pub work: PathBuf,
@@ -75,7 +76,7 @@ const MOUNT_POINTS: &[(&str, Point)] = &[
     ("sys", Point::Directory),
 ];
 
-/// Directories of mount points kept for stacks that no container has just now.
+/// The maximum number of mount point directories kept for layer stacks that no container uses.
 const MAX_INITS: usize = 64;
 
 #[derive(Clone, Copy)]
@@ -136,26 +137,26 @@ impl Store {
         self.index().writables.get(id).cloned()
     }
 
-    /// What to sync before a layer that was not made durable outlives a power cut: its record and the directories above.
+    /// Returns the paths to sync in order to make a writable layer durable: its record and the parent directories.
     pub fn writable_files(&self, id: &str) -> [PathBuf; 3] {
         let directory = self.path("rw", id);
         [directory.join("record.json"), directory, self.inner.root.join("rw")]
     }
 
-    /// All writable layers' IDs; what belongs to no container is the caller's to remove.
+    /// Returns the IDs of all writable layers. The caller must remove layers that belong to no container.
     pub fn writables(&self) -> Vec<String> {
         self.index().writables.keys().cloned().collect()
     }
 
-    /// Removes a writable layer. It must not be mounted. That it is gone already is fine.
+    /// Removes a writable layer, which must not be mounted. A missing layer is not an error.
     pub fn remove_writable(&self, id: &str) {
         let Some(writable) = self.index().writables.remove(id) else { return };
         self.discard(&self.path("rw", id));
         self.collect_layers(&writable.layers);
     }
 
-    /// The stack as its container sees it (the writable layer on top), read-only, mounted nowhere.
-    /// For a container that runs use the runtime's own mount: overlay does not promise to show later changes here.
+    /// Opens a detached, read-only view of a container's files. For a running container, use the runtime's mount
+    /// instead, because overlayfs may not show later changes in this view.
     pub fn view(&self, writable: &Writable) -> Result<OwnedFd> {
         let mut directories = vec![writable.upper.clone()];
         directories.extend(writable.lowers.iter().cloned());
@@ -163,14 +164,14 @@ impl Store {
             .map_err(ImageError::file("look into", &writable.upper))
     }
 
-    /// The stack with its upper directory writable. Only while the container does not run.
+    /// Opens a writable view of a container's files. The container must not be running.
     pub fn view_writable(&self, writable: &Writable) -> Result<OwnedFd> {
         let upper = Upper { upper: &writable.upper, work: &writable.work };
         overlay::mount_detached(&writable.lowers, Some(upper), &self.temporary())
             .map_err(ImageError::file("mount", &writable.upper))
     }
 
-    /// The files of an image, read-only.
+    /// Opens a read-only view of an image's files.
     pub fn view_image(&self, lowers: &[PathBuf]) -> Result<OwnedFd> {
         if lowers.is_empty() {
             let empty = self.temporary();
@@ -181,7 +182,7 @@ impl Store {
             .map_err(ImageError::file("look into", &lowers[0]))
     }
 
-    /// `docker diff`: sorted by path.
+    /// Returns the changes for `docker diff`, sorted by path.
     pub fn changes(&self, writable: &Writable) -> Result<Vec<Change>> {
         let upper =
             overlay::open_directory(&writable.upper).map_err(ImageError::file("open", &writable.upper))?;
@@ -254,7 +255,7 @@ impl Store {
     }
 }
 
-/// Counts the writable layers being made just now.
+/// A guard that counts one writable layer as being created.
 struct Creating<'a> {
     count: &'a AtomicU64,
 }
@@ -272,8 +273,8 @@ impl Drop for Creating<'_> {
     }
 }
 
-/// Makes one mount point unless the image has something there. A hostile image may have anything there:
-/// links are resolved inside, and what cannot be made is left to the runtime to refuse.
+/// Creates one mount point unless the image has an entry there. The image is untrusted, so links are resolved inside
+/// the root. A mount point that cannot be created is left for the runtime to reject.
 fn make_point(root: &OwnedFd, path: &Path, point: Point) -> io::Result<()> {
     if dirfd::lstat_in(root.as_fd(), path).is_ok() {
         return Ok(());
@@ -333,7 +334,7 @@ fn changes_below(
     Ok(())
 }
 
-/// A changed entry's directories count as modified.
+/// Marks the parent directories of a changed entry as modified.
 fn mark_parents(path: &Path, changes: &mut BTreeMap<PathBuf, ChangeKind>) {
     for parent in path.ancestors().skip(1).filter(|parent| !parent.as_os_str().is_empty()) {
         changes.entry(parent.to_owned()).or_insert(ChangeKind::Modified);
@@ -365,7 +366,7 @@ impl Record {
     }
 }
 
-/// Writable layers found on disk. One whose record cannot be read was never finished.
+/// Loads the writable layers from disk. A layer with an unreadable record counts as unfinished.
 pub(super) fn read_all(root: &Path) -> Result<HashMap<String, Arc<Writable>>> {
     let mut writables = HashMap::new();
     for id in recover::list(&root.join("rw"))? {

@@ -7,19 +7,20 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::Store;
 
-/// Bytes between two syncs, at least.
+/// The minimum number of bytes between two syncs.
 const STEP: u64 = 32 << 20;
 
 #[derive(Default)]
 pub(super) struct Writeback {
     pending: AtomicU64,
     running: AtomicBool,
-    /// The kernel reports a failed write to one sync only, so it is kept for the one that counts. Locked during a sync.
+    /// The error of a background sync, kept for the final sync because the kernel reports a failed write only once. The
+    /// lock is held during a sync.
     failure: Mutex<Option<io::Error>>,
 }
 
 impl Writeback {
-    /// Waits for a sync that is running, and reports an earlier one's failure once.
+    /// Waits for a running sync, and returns any earlier sync's error once.
     pub(super) fn finish(&self) -> io::Result<()> {
         self.failure().take().map_or(Ok(()), Err)
     }

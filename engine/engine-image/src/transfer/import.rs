@@ -10,13 +10,13 @@ use crate::platform::Platform;
 use crate::reference::Reference;
 use crate::store::Store;
 
-/// What to make of an imported tree.
+/// The settings of an imported image.
 #[derive(Debug, Clone, Default)]
 pub struct ImportOptions {
     pub reference: Option<Reference>,
-    /// `-m`; without one, Docker's `Imported from SOURCE`.
+    /// The comment from `-m`. The default is Docker's `Imported from SOURCE`.
     pub comment: String,
-    /// The configuration that `changes` made.
+    /// The configuration that results from the `changes` parameter.
     pub config: RunConfig,
     pub platform: Option<Platform>,
 }

@@ -1,7 +1,7 @@
 //! `docker load`: archives of `docker save` (with `manifest.json`), and OCI layouts.
 //!
-//! The stream is read once: layers are unpacked as they pass, before the manifest at the end says what they are
-//! for, and held until then. What no image of the archive uses goes again.
+//! The stream is read once. Layers are unpacked as they arrive, and held until the manifest at the end assigns them to
+//! images. Layers that no image uses are then removed.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -23,14 +23,14 @@ use crate::platform::Platform;
 use crate::reference::Reference;
 use crate::store::{LayerHold, Store};
 
-/// Largest JSON member taken.
+/// The maximum size of one JSON member.
 const LARGEST_JSON: u64 = 8 << 20;
-/// All JSON members together.
+/// The maximum total size of all JSON members.
 const LARGEST_SUM: usize = 64 << 20;
 /// How many digits of an id `docker images` shows.
 const SHORT_ID: usize = 12;
 
-/// What passed so far.
+/// The members of the archive that have been read so far.
 #[derive(Default)]
 pub(super) struct Parts {
     /// JSON members by cleaned name.
@@ -39,11 +39,11 @@ pub(super) struct Parts {
     pub layers: HashMap<PathBuf, LayerHold>,
     /// Why a blob could not be unpacked. That matters only if it is an image's layer, and not an attachment.
     failures: RefCell<HashMap<PathBuf, ImageError>>,
-    /// Links: old archives name a repeated layer by one.
+    /// The archive's links, which old archives use for a repeated layer.
     pub links: HashMap<PathBuf, PathBuf>,
-    /// Images for other platforms are skipped.
+    /// The platform to load. Images for other platforms are skipped.
     pub platform: Option<Platform>,
-    /// See [`Store::load_protecting`].
+    /// The protected names; see [`Store::load_protecting`].
     protected: Option<Vec<String>>,
 }
 
@@ -65,7 +65,7 @@ impl Store {
         self.load_for(archive, None, quiet, sink)
     }
 
-    /// [`Store::load`] for the images of one platform, of which the archive must have one.
+    /// Works like [`Store::load`], but loads only the images of one platform. Fails if the archive has none.
     pub fn load_for(
         &self,
         archive: impl BufRead + Send,
@@ -76,8 +76,8 @@ impl Store {
         self.load_protecting(archive, platform, None, quiet, sink)
     }
 
-    /// [`Store::load_for`]. With `protected`, the archive is not trusted: it sets no name whose last part is listed, none that
-    /// passes for a digest or an id, and none that was pulled from a registry.
+    /// Works like [`Store::load_for`]. With `protected`, the archive is untrusted: it cannot set a name whose last
+    /// component is listed, a name that looks like a digest or ID, or a name that was pulled from a registry.
     pub fn load_protecting(
         &self,
         archive: impl BufRead + Send,
@@ -188,7 +188,7 @@ impl Store {
         Ok(id)
     }
 
-    /// Enters an image of which configuration and layers passed by.
+    /// Adds an image whose configuration and layers have been read from the archive.
     pub(super) fn add_loaded(
         &self,
         config: &[u8],
@@ -278,7 +278,8 @@ impl Store {
 }
 
 impl Parts {
-    /// Whether the image with this configuration is to be loaded. One that cannot be read is, and fails then.
+    /// Whether to load the image with this configuration. An unreadable configuration gives true, so that loading
+    /// reports the error.
     pub(super) fn is_wanted(&self, config: &Path) -> bool {
         let Some(wanted) = &self.platform else { return true };
         let parsed = self.json_of(config).ok().and_then(|json| go_json::read::<ImageConfig>(json).ok());
@@ -323,7 +324,7 @@ fn looks_like_json(name: &Path, start: &[u8], size: u64) -> bool {
     size <= LARGEST_JSON && !is_tar && (brace || named)
 }
 
-/// `ID/VERSION`, `oci-layout` and the like are not layers.
+/// Whether a member may be a layer. `ID/VERSION`, `oci-layout` and similar files are not.
 fn looks_like_layer(name: &Path) -> bool {
     oci::blob_digest(name).is_some()
         || name.extension().is_some_and(|extension| extension == "tar" || extension == "gz")

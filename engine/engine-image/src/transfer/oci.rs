@@ -1,4 +1,4 @@
-//! OCI image layouts inside archives, and the media types of the two worlds.
+//! OCI image layouts inside archives, and the Docker and OCI media types.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -42,7 +42,7 @@ struct Manifest {
 }
 
 impl Manifest {
-    /// Whether it describes a signature, an SBOM or other files instead of an image.
+    /// Whether this describes an artifact, such as a signature or an SBOM, instead of an image.
     fn is_artifact(&self) -> bool {
         let config = &self.config.media_type;
         let is_foreign = |layer: &Descriptor| layer.media_type.ends_with("json");
@@ -107,8 +107,8 @@ impl Store {
     }
 }
 
-/// Those that `platform` runs, by default this machine, the best first. Images for a lesser architecture count only
-/// where there is none for its own.
+/// Returns the descriptors that can run on `platform` (by default this machine), best first. Images for an older
+/// compatible architecture are included only if there is no native image.
 fn fitting<'a>(descriptors: &'a [Descriptor], platform: Option<&Platform>) -> Vec<&'a Descriptor> {
     let here = platform.cloned().unwrap_or_else(Platform::best_here);
     let rank = |descriptor: &Descriptor| match &descriptor.platform {
@@ -149,7 +149,7 @@ pub(super) fn blob_path(digest: &Digest) -> PathBuf {
     Path::new("blobs/sha256").join(digest.hex())
 }
 
-/// The digest a member's name promises.
+/// Parses the digest in an archive member's name.
 pub(super) fn blob_digest(name: &Path) -> Option<Digest> {
     let hex = name.strip_prefix("blobs/sha256").ok()?.to_str()?;
     Digest::from_hex(hex).ok()

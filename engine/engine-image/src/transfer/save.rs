@@ -19,13 +19,13 @@ use crate::store::{Image, LayerHold, Store};
 pub struct SaveItem {
     image: Arc<Image>,
     references: BTreeSet<Reference>,
-    /// The image may be removed while it is written.
+    /// Holds on the layers, because the image may be removed while it is written.
     _layers: Vec<LayerHold>,
 }
 
 impl Store {
-    /// Finds what `names` mean: a repository (all its tags), a reference, or an ID (without names).
-    /// Separate from [`Store::save`] so that a bad name can still be answered with a status.
+    /// Resolves each of `names`: a repository with all its tags, a reference, or an ID, which is saved without names.
+    /// This is separate from [`Store::save`], so that a bad name can still get an HTTP error status.
     pub fn plan_save(&self, names: &[String]) -> Result<Vec<SaveItem>> {
         let mut order: Vec<ImageId> = Vec::new();
         let mut found: HashMap<ImageId, SaveItem> = HashMap::new();
@@ -132,12 +132,12 @@ fn descriptor(media_type: &str, digest: &Digest, size: u64) -> Value {
 struct Saver<'a, W: Write> {
     store: &'a Store,
     out: Writer<W>,
-    /// Blobs that the archive has.
+    /// The blobs that are already in the archive.
     written: BTreeSet<Digest>,
 }
 
 impl<W: Write> Saver<'_, W> {
-    /// Writes an image's blobs; what comes back describes its manifest.
+    /// Writes an image's blobs, and returns the descriptor of its manifest.
     fn image(&mut self, image: &Image) -> Result<Value> {
         let time = unix_seconds(&image.config.created).max(0);
         let mut layers = Vec::new();

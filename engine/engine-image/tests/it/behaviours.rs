@@ -1,4 +1,4 @@
-//! What the client makes of registries that are unlike Debian's: strict, static, flaky.
+//! Tests the client against strict, static and flaky registries, which behave unlike Debian's.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -162,7 +162,7 @@ fn a_registry_may_say_anything_to_the_greeting() {
     }
 }
 
-/// Some registries hide what they have from those whom they do not know, so that no challenge comes later.
+/// Some registries hide repositories from anonymous users instead of sending a challenge.
 #[test]
 fn credentials_go_along_from_the_first_request() {
     let Some(fixture) = fixture() else { return };

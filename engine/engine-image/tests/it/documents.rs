@@ -6,7 +6,7 @@ use engine_image::registry::Auth;
 use crate::fixture;
 use crate::mock::{Answer, Mock};
 
-/// The name of an image without layers.
+/// Serves an image without layers, and returns its name.
 fn serve(config: &'static str) -> String {
     let digest = Digest::of(config.as_bytes());
     let manifest =

@@ -271,7 +271,7 @@ fn skopeo_agrees() {
     skopeo(&["inspect", &format!("docker-archive:{}", saved.display())]);
 }
 
-/// bcrypt of `secret`.
+/// The bcrypt hash of `secret`.
 const PASSWORD_HASH: &str = "$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a";
 
 #[test]
@@ -302,7 +302,7 @@ fn passwords_are_requested() {
     assert!(fixture.runtime.block_on(fixture.client.login(&bad)).is_err());
 }
 
-/// A registry that lies: what it sends is not what its digests promise.
+/// Uses a registry whose blobs do not match their digests.
 #[test]
 fn damaged_layers_leave_nothing() {
     let Some(fixture) = fixture() else { return };
@@ -324,7 +324,7 @@ fn damaged_layers_leave_nothing() {
     }
 }
 
-/// Turns a byte in the middle of every layer blob.
+/// Corrupts a byte in the middle of every layer blob.
 fn damage_blobs(root: &Path) {
     let mut directories = vec![root.to_owned()];
     while let Some(directory) = directories.pop() {
@@ -346,7 +346,7 @@ fn damage_blobs(root: &Path) {
 
 const KILL_STORE: &str = "ENGINE_IMAGE_TEST_KILL_STORE";
 
-/// Not a test of its own: what the next one runs in another process and kills.
+/// This is not a test in itself. The next test runs it in a separate process and kills it.
 #[test]
 fn load_until_killed() {
     let Some(root) = std::env::var_os(KILL_STORE) else { return };

@@ -1,5 +1,5 @@
-//! Mirrors of the hub. The hub itself is never reached: what is not on this machine is sent to a proxy that is
-//! not there, and a pull that gets as far as contacting the hub has tried its mirrors.
+//! Tests Docker Hub mirrors. Docker Hub itself is never reached, because non-local requests go to a nonexistent proxy.
+//! A pull that tries to contact Docker Hub has therefore exhausted its mirrors.
 
 use engine_image::registry::{Auth, Registry, RegistryConfig};
 use engine_image::{Digest, Reference, Store};

@@ -11,11 +11,11 @@ use engine_image::Digest;
 #[derive(Debug, Clone)]
 pub(crate) struct Request {
     pub(crate) method: String,
-    /// With the query.
+    /// The request's path and query.
     pub(crate) target: String,
     pub(crate) authorization: String,
     pub(crate) body: Vec<u8>,
-    /// Its connection has had another one.
+    /// Whether the connection carried an earlier request.
     pub(crate) is_reused: bool,
 }
 
@@ -25,9 +25,9 @@ impl Request {
     }
 }
 
-/// What to answer instead of what a registry would.
+/// A response that overrides the normal behaviour of the registry.
 pub(crate) enum Answer {
-    /// Status, further header lines, body.
+    /// A response with this status, these extra header lines and this body.
     Say(&'static str, String, String),
     /// The connection breaks.
     HangUp,
@@ -50,7 +50,7 @@ type Hook = dyn Fn(&Request) -> Option<Answer> + Send + Sync;
 #[derive(Default)]
 struct Content {
     blobs: HashMap<String, Vec<u8>>,
-    /// By repository and tag or digest: type and bytes.
+    /// The media type and bytes of each manifest, by repository and tag or digest.
     manifests: HashMap<String, (String, Vec<u8>)>,
 }
 
@@ -60,7 +60,7 @@ pub(crate) struct Mock {
 }
 
 impl Mock {
-    /// Serves until the test's process ends; what `hook` answers goes before the content.
+    /// Serves until the test process exits. An answer from `hook` overrides the stored content.
     pub(crate) fn serve(hook: impl Fn(&Request) -> Option<Answer> + Send + Sync + 'static) -> Mock {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = listener.local_addr().expect("bound").port();
@@ -77,7 +77,7 @@ impl Mock {
         Mock { port, log }
     }
 
-    /// The requests since the last call, without the first greeting.
+    /// Returns the requests since the last call, except for the initial ping.
     pub(crate) fn requests(&self) -> Vec<Request> {
         let mut requests = std::mem::take(&mut *self.log.lock().expect("not poisoned"));
         requests.retain(|request| request.target != "/v2/");

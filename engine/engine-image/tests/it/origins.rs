@@ -30,7 +30,7 @@ fn redirect(to: &str, request: &Request) -> Answer {
     Answer::header("307 Temporary Redirect", &format!("Location: {to}{}", request.target))
 }
 
-/// Each different one since the last call.
+/// Returns the distinct authorization headers received since the last call.
 fn authorizations(mock: &Mock) -> Vec<String> {
     let mut seen: Vec<_> = mock.requests().into_iter().map(|request| request.authorization).collect();
     seen.sort();

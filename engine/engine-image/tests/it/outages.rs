@@ -121,7 +121,7 @@ fn an_upload_may_take_longer_than_any_timeout() {
     assert!(began.elapsed() > timing.response);
 }
 
-/// A port that passes 64 KiB on every 20 ms.
+/// Opens a port that forwards 64 KiB to `port` every 20 ms.
 fn slow_uplink_to(port: u16) -> u16 {
     let relay = move |mut client: TcpStream| -> io::Result<()> {
         let mut server = TcpStream::connect(("127.0.0.1", port))?;

@@ -13,7 +13,8 @@ use crate::{Fixture, fixture, image, layer};
 const IMAGES: u8 = 5;
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// A registry with images of a base and a layer of their own. It holds back the base until `gate` is set.
+/// A registry whose images each have a shared base layer and a layer of their own. The base is withheld until `gate` is
+/// set.
 struct World {
     fixture: Fixture,
     mock: Mock,
@@ -49,7 +50,7 @@ impl World {
         Some(Self { store: fixture.store("pulled"), fixture, mock, gate, base_requests })
     }
 
-    /// Returns when the pull has its own layer, and waits for the base.
+    /// Starts a pull, and returns once it has its own layer and is waiting for the base.
     fn pull(&self, number: u8) -> JoinHandle<bool> {
         let pull = self.fixture.start_pull(&self.store, &self.mock.name(&format!("app{number}:1")));
         self.fixture.wait_for("Pull complete");

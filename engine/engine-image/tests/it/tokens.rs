@@ -20,7 +20,7 @@ use crate::{Daemon, Fixture, fixture, image, registry, two_layers};
 
 const REFRESH: &str = "a-token-instead-of-a-password";
 
-/// What one request to the server requested.
+/// The parameters of one request to the authorization server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct SeenRequest {
     method: String,
@@ -161,7 +161,7 @@ fn decode(text: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// What was requested, to those who are known; others may pull what is below `open/`.
+/// Issues a token. Known users get the requested scopes, and others may only pull below `open/`.
 fn token(scopes: &[String], known: bool, key: &Path, certificate: &Path) -> String {
     let access: Vec<Value> = scopes
         .iter()
