@@ -1,4 +1,4 @@
-//! Shapes of containers: states, mounts, and the parts of a create request around image's `Config`.
+//! API types for containers: states, mounts, and the parts of a create request other than the image's `Config`.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::network::EndpointSettings;
 
-/// Where a container stands, as inspect shows it.
+/// The state of a container, as inspect shows it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct State {
@@ -26,11 +26,11 @@ pub struct State {
     pub health: Option<Health>,
 }
 
-/// What the health check found.
+/// The results of a container's health check.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Health {
-    /// `starting`, `healthy`, `unhealthy`.
+    /// The health status: `starting`, `healthy` or `unhealthy`.
     pub status: String,
     pub failing_streak: i64,
     pub log: Vec<HealthResult>,
@@ -82,7 +82,8 @@ pub struct ExecConfig {
     pub attach_stderr: bool,
     pub attach_stdout: bool,
     pub detach: bool,
-    /// Docker's Python SDK writes it small; Go reads either.
+    /// The key sequence that detaches. Docker's Python SDK starts the field's name in lower case, and Go accepts either
+    /// case.
     #[serde(alias = "detachKeys")]
     pub detach_keys: String,
     pub env: Option<Vec<String>>,

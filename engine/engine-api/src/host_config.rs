@@ -1,4 +1,4 @@
-//! `HostConfig`: what of the host a container gets. Its fields stand in Docker's order.
+//! `HostConfig`: the host resources that a container gets. The fields are in Docker's order.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub struct PortBinding {
     pub host_port: String,
 }
 
-/// `80/tcp` → where it is published.
+/// A map from a container port, such as `80/tcp`, to its host bindings.
 pub type PortMap = BTreeMap<String, Vec<PortBinding>>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,7 +124,7 @@ pub struct TmpfsOptions {
     pub size_bytes: i64,
     #[serde(skip_serializing_if = "is_zero_mode")]
     pub mode: u32,
-    /// Each a name, or a name and a value.
+    /// The mount options, each a name or a name and a value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub options: Option<Vec<Vec<String>>>,
 }
@@ -137,7 +137,7 @@ fn is_zero_mode(n: &u32) -> bool {
     *n == 0
 }
 
-/// The whole of it.
+/// The host-dependent settings of a container.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename(deserialize = "container.HostConfig"), rename_all = "PascalCase", default)]
 pub struct HostConfig {
@@ -227,7 +227,7 @@ pub struct HostConfig {
 }
 
 impl HostConfig {
-    /// `default` and nothing mean the default bridge.
+    /// Returns the network's name. `default` and an empty mode mean the default bridge.
     pub fn network(&self) -> &str {
         match self.network_mode.as_str() {
             "" | "default" => "bridge",

@@ -1,4 +1,4 @@
-//! Reading requests as Go reads them, since that is what clients were written against.
+//! Decodes requests as Go does, because clients depend on Go's behaviour.
 //!
 //! `null` is the same as absent, fields are found whatever the case of their letters, and a value of the
 //! wrong type is reported in the words of Go's decoder. Go's name of a type is given by `serde(rename)`.
@@ -16,13 +16,14 @@ use value::{FieldPath, Read};
 /// Why a request body could not be read.
 #[derive(Debug)]
 pub enum Unreadable {
-    /// It is not JSON.
+    /// The body is not valid JSON.
     Syntax(serde_json::Error),
-    /// A value is not of the type that stands there.
+    /// A value has the wrong type for its field.
     Type(WrongType),
 }
 
-/// `json: cannot unmarshal string into Go struct field HostConfig.Memory of type int64`
+/// A type error in Go's words, such as `json: cannot unmarshal string into Go struct field HostConfig.Memory of type
+/// int64`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WrongType {
     message: String,
@@ -42,12 +43,12 @@ pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Unreadable> {
     from_value(&value).map_err(Unreadable::Type)
 }
 
-/// Reads a value that was JSON.
+/// Decodes an already parsed JSON value.
 pub fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, WrongType> {
     read(value, &FieldPath::Top)
 }
 
-/// Reads the part of an object that stands in `field`; Go's name of the object's type is `owner`.
+/// Decodes one field of an object. `owner` is Go's name for the object's type.
 pub fn from_field<T: DeserializeOwned>(object: &Value, owner: &str, field: &str) -> Result<T, WrongType> {
     let found = object.as_object().and_then(|o| value::find(o, field)).unwrap_or(&Value::Null);
     read(found, &FieldPath::Field { of: &FieldPath::Top, owner, name: field })

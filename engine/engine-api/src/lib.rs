@@ -1,8 +1,8 @@
-//! Docker Remote API shapes: what travels in requests and replies, field by field as Docker has them.
+//! The request and response types of the Docker Remote API, with exactly Docker's fields.
 //!
-//! Null, empty and absent are different things to Docker's clients, so each field here says by its type
-//! what Docker sends: `Option` is written as `null` when nothing is there, and only fields marked to be
-//! skipped are left out. Requests are read leniently: see [`lenient`]. Nothing here does anything.
+//! Docker's clients distinguish null, empty and absent values, so each field's type mirrors what Docker sends. `None`
+//! is written as `null`, unless the field is marked to be skipped. Requests are decoded leniently: see [`lenient`].
+//! This crate has no side effects.
 
 pub mod container;
 pub mod host_config;
@@ -28,7 +28,7 @@ impl ApiVersion {
         ApiVersion { major: 1, minor }
     }
 
-    /// Reads `1.41`.
+    /// Parses a version such as `1.41`.
     pub fn parse(text: &str) -> Option<ApiVersion> {
         let (major, minor) = text.split_once('.')?;
         let digits = |s: &str| !s.is_empty() && s.bytes().all(|b| b.is_ascii_digit());

@@ -1,10 +1,10 @@
-//! Shapes of networks: how a container is connected, and how addresses are given out.
+//! API types for networks: container endpoints and address management.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// A container's connection to one network, requested or as it is.
+/// The requested or actual connection of a container to one network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename(deserialize = "network.EndpointSettings"), rename_all = "PascalCase", default)]
 pub struct EndpointSettings {
@@ -29,7 +29,7 @@ pub struct EndpointSettings {
     pub global_ipv6_prefix_len: u8,
     pub mac_address: String,
     pub driver_opts: Option<BTreeMap<String, String>>,
-    /// The network with the highest one leads out.
+    /// The gateway priority. The network with the highest priority provides the default route.
     #[serde(skip_serializing_if = "is_zero")]
     pub gw_priority: i64,
 }
@@ -38,7 +38,7 @@ fn is_zero(number: &i64) -> bool {
     *number == 0
 }
 
-/// An address requested.
+/// The addresses requested for an endpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename(deserialize = "network.EndpointIPAMConfig"), default)]
 pub struct EndpointIpam {
@@ -80,7 +80,7 @@ pub struct NetworkCreate {
     pub check_duplicate: bool,
     pub driver: String,
     pub scope: String,
-    /// On unless it says otherwise.
+    /// Whether the network has IPv4. The default is true.
     #[serde(rename = "EnableIPv4")]
     pub enable_ipv4: Option<bool>,
     #[serde(rename = "EnableIPv6")]
@@ -96,7 +96,7 @@ pub struct NetworkCreate {
     pub labels: BTreeMap<String, String>,
 }
 
-/// The configuration-only network that another one is made after.
+/// The configuration-only network from which a new network takes its settings.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename(deserialize = "network.ConfigReference"), rename_all = "PascalCase", default)]
 pub struct ConfigReference {

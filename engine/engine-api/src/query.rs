@@ -1,4 +1,4 @@
-//! The query of a request, read as Docker reads it. The engine and the swarm's servers word their own errors.
+//! Parses the query string of a request as Docker does. Error messages are left to the engine and the swarm's servers.
 
 use std::collections::BTreeMap;
 
@@ -9,22 +9,22 @@ pub struct Query {
 }
 
 impl Query {
-    /// An invalid escape stays as it was written.
+    /// Parses a query string. An invalid escape is kept as written.
     pub fn parse(text: &str) -> Query {
         Query { pairs: form_urlencoded::parse(text.as_bytes()).into_owned().collect() }
     }
 
-    /// Of a repeated parameter, the first value.
+    /// Returns the first value of a parameter.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.pairs.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str())
     }
 
-    /// All of them, as they came.
+    /// Returns all parameters in their original order.
     pub fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
         self.pairs.iter().map(|(k, v)| (k.as_str(), v.as_str()))
     }
 
-    /// Absent and empty are the same.
+    /// Returns the value of a parameter, or an empty string if it is absent.
     pub fn text(&self, key: &str) -> &str {
         self.get(key).unwrap_or_default()
     }
@@ -33,18 +33,18 @@ impl Query {
         self.pairs.iter().filter(move |(k, _)| k == key).map(|(_, v)| v.as_str())
     }
 
-    /// See [`is_true`].
+    /// Reads a boolean parameter by the rules of [`is_true`].
     pub fn flag(&self, key: &str) -> bool {
         self.flag_or(key, false)
     }
 
-    /// A flag that has a value of its own when it is absent.
+    /// Reads a boolean parameter, or returns `default` if it is absent.
     pub fn flag_or(&self, key: &str, default: bool) -> bool {
         self.get(key).map_or(default, is_true)
     }
 }
 
-/// Everything but "", 0, no, false and none is true.
+/// Whether a value counts as true: everything does except "", 0, no, false and none.
 pub fn is_true(value: &str) -> bool {
     !matches!(value.trim().to_ascii_lowercase().as_str(), "" | "0" | "no" | "false" | "none")
 }
@@ -55,7 +55,7 @@ pub fn parse_filters<V: FromIterator<String>>(text: &str) -> Option<BTreeMap<Str
     #[serde(untagged)]
     enum Values {
         List(Vec<String>),
-        /// A value counts even if it is marked false.
+        /// The values as the keys of an object. A key counts even if it maps to false.
         Set(BTreeMap<String, bool>),
     }
     let given: BTreeMap<String, Values> =

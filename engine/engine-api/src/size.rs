@@ -1,6 +1,6 @@
 //! Sizes as people write them: `64m`, `1.5GiB`, `512`.
 
-/// Bytes of a size; the units are powers of 1024, as for Docker's memory limits.
+/// Parses a size into bytes. Units are powers of 1024, as in Docker's memory limits.
 pub fn parse(text: &str) -> Option<u64> {
     let text = text.trim();
     let split = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
@@ -19,17 +19,17 @@ pub fn parse(text: &str) -> Option<u64> {
     Some((value * f64::from(1u32 << (shift % 30)) * f64::from(1u32 << (shift / 30 * 30))) as u64)
 }
 
-/// `1.234kB`: a size with a decimal unit and four significant digits, as Docker shows it.
+/// Formats a size as Docker does, with a decimal unit and four significant digits: `1.234kB`.
 pub fn human(bytes: u64) -> String {
     with_precision(bytes, 4)
 }
 
-/// The same with three significant digits, as in lists of images.
+/// Formats a size with a decimal unit and `digits` significant digits. Image lists use three.
 pub fn with_precision(bytes: u64, digits: usize) -> String {
     in_units(bytes, 1000.0, ["B", "kB", "MB", "GB", "TB", "PB", "EB"], digits)
 }
 
-/// `1.205MiB`: four significant digits in powers of 1024, as Docker shows memory.
+/// Formats a size as Docker shows memory, with a binary unit and four significant digits: `1.205MiB`.
 pub fn binary(bytes: u64) -> String {
     in_units(bytes, 1024.0, ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"], 4)
 }
@@ -44,7 +44,7 @@ fn in_units(bytes: u64, base: f64, units: [&str; 7], digits: usize) -> String {
     format!("{}{}", significant(value, digits), units[unit])
 }
 
-/// As C's `%.NG` for numbers from 0 to 1024: no trailing zeros.
+/// Formats a number from 0 to 1024 like C's `%.NG`, without trailing zeros.
 fn significant(value: f64, digits: usize) -> String {
     let whole = if value >= 1000.0 {
         4

@@ -1,7 +1,7 @@
-//! The three calls of containerd's API that cAdvisor makes, the metrics collector inside kubelet.
+//! The three containerd API calls that cAdvisor, kubelet's metrics collector, makes.
 //!
-//! cAdvisor reads cgroups itself, and asks whose they are. Without the answers its series have no names of pods or
-//! containers, and pods have no network figures. kubelet's `--containerd` flag points it to the CRI socket.
+//! cAdvisor reads cgroups itself, and uses these calls to find their owners. Without them, its series lack pod and
+//! container names, and pods lack network metrics. kubelet's `--containerd` flag points cAdvisor to the CRI socket.
 
 use std::sync::Arc;
 
@@ -10,9 +10,9 @@ use engine_grpc::{Code, Status};
 use crate::proto::{self, ContainerState, Text};
 use crate::{Cri, Result};
 
-/// cAdvisor reads network figures only of those that this label calls a `sandbox`.
+/// The label that marks a `sandbox`. cAdvisor reads network metrics only for sandboxes.
 const KIND: &str = "io.cri-containerd.kind";
-/// containerd's state of a task. cAdvisor retries while it is the zero value.
+/// containerd's status of a running task. cAdvisor retries while the status is zero.
 const RUNNING: i32 = 2;
 
 pub(crate) async fn version(_: &Arc<Cri>, (): ()) -> Result<Text> {
@@ -43,7 +43,8 @@ pub(crate) async fn container(
     Ok(proto::ContainerdContainerResponse { container: Some(container) })
 }
 
-/// cAdvisor asks as soon as a cgroup appears. So this waits for the start, after which cAdvisor need not try again.
+/// Returns a container's task. cAdvisor calls as soon as a cgroup appears, so this waits for the start to spare it a
+/// retry.
 pub(crate) async fn task(cri: &Arc<Cri>, Text { text: id }: Text) -> Result<proto::ContainerdTaskResponse> {
     let program = match cri.container(&id) {
         Ok(container) => {

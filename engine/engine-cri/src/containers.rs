@@ -1,4 +1,5 @@
-//! The life of a pod's container: created, running, exited, removed. It never goes back.
+//! The life cycle of a pod's container: created, running, exited, removed. A container never returns to an earlier
+//! state.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -78,7 +79,8 @@ pub(crate) fn watch(cri: &Arc<Cri>, container: &Arc<Container>, program: Program
     });
 }
 
-/// Records the exit, unless one is recorded, and then frees what the program had. The caller holds the lifecycle lock.
+/// Records the exit unless it is already recorded, and then frees the program's resources. The caller holds the
+/// lifecycle lock.
 pub(crate) async fn finish(cri: &Cri, container: &Container, ending: Ending) {
     if container.state() != ContainerState::ContainerExited {
         let started_at = container.live().started_at;

@@ -1,11 +1,12 @@
 //! CRI's image service, on the store that Docker uses.
 //!
-//! **A local name is not looked up in a registry.** kubelet pulls `app:latest` for every container, so an image that was
-//! just built would fail, or be replaced by a stranger's of the same name. A tag is local if its image has no digest in
-//! the tag's repository: it was built, loaded, imported or tagged here, and never pulled from there or pushed there.
-//! All other names go to their registry at each pull, with the pod's credentials.
+//! **A local name is not looked up in a registry.** kubelet pulls `app:latest` for every container, so an image that
+//! was just built would fail to pull, or be replaced by an unrelated image of the same name. A tag is local if its
+//! image has no digest in the tag's repository: it was built, loaded, imported or tagged here, and never pulled or
+//! pushed. All other names go to their registry at each pull, with the pod's credentials.
 //!
-//! kubelet deletes unused images when the disk fills. Those that it did not bring itself are reported as `pinned`.
+//! kubelet deletes unused images when the disk fills. Images that kubelet did not pull are therefore reported as
+//! `pinned`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,10 +20,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::proto::{self, ImageSpec, Int64Value, Text, UInt64Value};
 use crate::{Cri, Result, failure, invalid, now};
 
-/// A socket in the exec root. Its server reads a name in one line, may load an image of that name from another machine,
-/// and closes the connection.
+/// The image provider's socket in the exec root. The provider reads a line with an image name, may load that image from
+/// another machine, and closes the connection.
 const PROVIDER_SOCKET: &str = "cri-images.sock";
-/// Begins again with each byte that the provider sends.
+/// The idle timeout of the image provider. Each byte that the provider sends resets it.
 const PROVIDER_TIMEOUT: Duration = Duration::from_secs(600);
 
 type References = [(Reference, ImageId)];
@@ -42,7 +43,7 @@ pub(crate) async fn list(
     Ok(proto::ListImagesResponse { images: shown.map(|image| describe(cri, image, &references)).collect() })
 }
 
-/// A missing image is an empty answer.
+/// Returns an image's status. The response is empty if the image is missing.
 pub(crate) async fn status(
     cri: &Arc<Cri>,
     request: proto::ImageRequest,
@@ -84,7 +85,7 @@ pub(crate) async fn remove(cri: &Arc<Cri>, request: proto::ImageRequest) -> Resu
     tokio::task::spawn_blocking(work).await?
 }
 
-/// kubelet asks the file system of the directory for its capacity, and for the inodes.
+/// Reports the image store's directory and usage. kubelet queries that file system for capacity and inodes itself.
 pub(crate) async fn filesystem(cri: &Arc<Cri>, (): ()) -> Result<proto::ImageFsInfoResponse> {
     let store = cri.daemon.image_store();
     let images = store.images();
@@ -99,7 +100,8 @@ pub(crate) async fn filesystem(cri: &Arc<Cri>, (): ()) -> Result<proto::ImageFsI
     Ok(proto::ImageFsInfoResponse { image_filesystems: vec![usage] })
 }
 
-/// What a container's status shows: a name, and the digest in that name's repository. The id stands in for either.
+/// Returns the image name and repository digest for a container's status. The image ID replaces either if it is
+/// missing.
 pub(crate) fn names_for_container(store: &Store, id: &ImageId, requested: &ImageSpec) -> (String, String) {
     let references = store.references();
     let given = [&requested.user_specified_image, &requested.image].into_iter();
@@ -116,7 +118,7 @@ fn names<'a>(references: &'a References, id: &'a ImageId) -> impl Iterator<Item 
     references.iter().filter(move |(_, target)| target == id).map(|(name, _)| name)
 }
 
-/// The image of a tag that no registry has a say in.
+/// Returns the image of a local tag, which is not looked up in a registry.
 fn local_image(references: &References, tag: &Reference) -> Option<ImageId> {
     let (_, id) = references.iter().find(|(name, _)| name == tag && name.digest().is_none())?;
     let is_in_registry =

@@ -1,8 +1,8 @@
-//! What a container needs of the host: its layer, user, mounts, cgroup and shim.
+//! Sets up a container's layer, user, mounts, cgroup and shim.
 //!
-//! Its spec is made twice: at creation, so that a mistake is reported there, and at the start. In between, the whole
-//! configuration waits in the exec root. The record on disk has neither environment nor command line, because kubelet
-//! puts Secrets into both.
+//! A container's spec is built twice: at creation, to report errors early, and at start. In between, the full
+//! configuration is kept in the exec root. The record on disk omits the environment and the command line, because
+//! kubelet puts Secrets into both.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -30,12 +30,12 @@ use crate::translate::user::Accounts;
 use crate::translate::{self, container::Surroundings, resources};
 use crate::{Cri, Result, containers, failure, file_error, images, invalid, now};
 
-/// How long a killed program may take to be gone.
+/// How long to wait for a killed program to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_ACCOUNTS_FILE: u64 = 4 << 20;
 const MAX_CACHED_IMAGES: usize = 64;
 
-/// The users and groups of recently used images: reading them takes a mount.
+/// A cache of the users and groups of recently used images, because reading them requires a mount.
 #[derive(Default)]
 pub(crate) struct AccountCache {
     by_image: Mutex<BTreeMap<ImageId, Arc<Accounts>>>,
@@ -118,7 +118,7 @@ pub(crate) async fn start(
     Ok(program)
 }
 
-/// Makes the cgroup, and the spec that names it.
+/// Creates the cgroup, and returns the spec that refers to it.
 fn set_up(cri: &Cri, sandbox: &Sandbox, container: &Container) -> Result<Spec> {
     let path = config_path(cri, container);
     let bytes = fs::read(&path).map_err(|error| file_error("read", &path, &error))?;
@@ -172,7 +172,7 @@ fn config_path(cri: &Cri, container: &Container) -> PathBuf {
     cri.run_directory(&container.sandbox_id).join(&container.id)
 }
 
-/// The spec except its cgroup, and the cgroup's limits. Makes the sources of mounts that are missing.
+/// Builds the spec without its cgroup, and the cgroup's limits. Creates missing mount sources.
 fn describe(
     cri: &Cri,
     sandbox: &Sandbox,
@@ -226,7 +226,7 @@ fn target_pid(cri: &Cri, sandbox: &Sandbox, id: &str) -> Result<i32> {
     Ok(target.running()?.pid())
 }
 
-/// kubelet's mounts, and a directory in `volumes` for each `VOLUME` of the image that they do not cover.
+/// Adds kubelet's mounts, plus a directory in `volumes` for each image `VOLUME` that those mounts do not cover.
 fn add_mounts(
     cri: &Cri,
     spec: &mut Spec,
@@ -265,7 +265,7 @@ fn add_mounts(
     Ok(())
 }
 
-/// Copies the image's directory `target` to `inside` of a pod's volume, unless something is there.
+/// Copies the image's directory `target` to the path `inside` within a pod's volume, unless that path exists.
 fn create_nested_volume(cri: &Cri, id: &str, target: &str, volume: &Path, inside: &str) -> io::Result<()> {
     let volume = SafeRoot::open(volume)?;
     if volume.handle_nofollow(inside).is_ok() {
@@ -279,7 +279,7 @@ fn create_nested_volume(cri: &Cri, id: &str, target: &str, volume: &Path, inside
         .map_err(|error| io::Error::other(error.to_string()))
 }
 
-/// The target of a dangling link is not created: it may be on a disk that is not mounted.
+/// Creates a missing host path. The target of a dangling link is not created, because it may be on an unmounted disk.
 fn create_host_path(path: &Path) -> Result<()> {
     let Err(error) = fs::create_dir_all(path) else { return Ok(()) };
     let mut missing = path.ancestors().filter(|ancestor| !ancestor.exists());

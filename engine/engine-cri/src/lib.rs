@@ -25,7 +25,7 @@ mod status;
 mod streaming;
 mod translate;
 
-/// The messages of CRI, for clients too, and of the engine's records.
+/// The protobuf messages of CRI, which clients can use too, and of the engine's records.
 pub mod proto {
     include!(concat!(env!("OUT_DIR"), "/cri.rs"));
 }
@@ -51,14 +51,14 @@ pub struct Cri {
     accounts: launch::AccountCache,
     streaming: streaming::Server,
     layers: stats::Layers,
-    /// Held while an image is removed.
+    /// A lock that is held while an image is removed.
     image_removal: Mutex<()>,
-    /// Containers end because the machine does.
+    /// Whether containers are exiting because the machine is shutting down.
     is_going_down: AtomicBool,
 }
 
 impl Cri {
-    /// Takes over the pods that an earlier engine left. Without any, this is one failed look-up of a directory.
+    /// Takes over the pods of the previous engine process. If there are none, the cost is one failed directory lookup.
     pub fn open(daemon: Arc<Daemon>) -> BoxFuture<'static, Arc<Cri>> {
         Box::pin(async move {
             let cri = Arc::new(Cri {
@@ -76,13 +76,13 @@ impl Cri {
         })
     }
 
-    /// Serves a connection to its end.
+    /// Serves a connection until it closes.
     pub fn serve(self: Arc<Self>, stream: UnixStream) -> BoxFuture<'static, ()> {
         Box::pin(engine_grpc::serve(stream, move |call| methods::answer(self.clone(), call)))
     }
 }
 
-/// An error of the engine, with the closest status code.
+/// Converts an engine error to the closest gRPC status.
 fn failure(error: impl Into<engine_types::Error>) -> Status {
     let error = error.into();
     let code = match error.status.as_u16() {
@@ -98,7 +98,7 @@ fn invalid(message: impl Into<String>) -> Status {
     Status::new(Code::InvalidArgument, message)
 }
 
-/// A failed operation on a file.
+/// Returns the gRPC status for a failed file operation.
 fn file_error(action: &str, path: &std::path::Path, error: &std::io::Error) -> Status {
     Status::failed(format!("could not {action} {}: {error}", path.display()))
 }

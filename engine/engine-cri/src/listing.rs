@@ -1,4 +1,5 @@
-//! Lists and status of sandboxes and containers: nine of ten calls. They read no file and wait for nothing.
+//! The list and status calls for sandboxes and containers, which make up nine in ten calls. They read no files and
+//! never wait.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -134,12 +135,12 @@ pub(crate) async fn container_status(
     })
 }
 
-/// A filter that is present and empty means the state with the number 0.
+/// Whether a state passes a filter. A filter that is present but empty selects state 0.
 fn has_state(state: i32, filter: Option<StateValue>) -> bool {
     filter.is_none_or(|filter| filter.state == state)
 }
 
-/// For `crictl inspect`, whose users look for `.info.pid`.
+/// Returns the verbose status for `crictl inspect`, whose users look for `.info.pid`.
 fn info(verbose: bool, program: Option<Program>) -> BTreeMap<String, String> {
     let pid = program.map_or(0, |program| program.pid());
     verbose.then(|| ("info".to_owned(), format!("{{\"pid\":{pid}}}"))).into_iter().collect()

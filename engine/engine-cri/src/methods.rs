@@ -1,5 +1,5 @@
-//! The table of calls. Each takes one message, and all but the streamed lists return one. Other calls are
-//! `Unimplemented`, on which clients fall back or go without.
+//! The table of CRI calls. Each takes one message and, except for the streamed lists, returns one message. Unknown
+//! calls return `Unimplemented`, which clients tolerate.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use prost::Message;
 
 use crate::{Cri, Result, cadvisor, containers, images, listing, proto, sandboxes, stats, status, streaming};
 
-/// Calls that run to their end although the client has canceled them, so that nothing stays half made.
+/// The prefixes of calls that complete even if the client cancels them, so that no change is left half done.
 const CHANGES: [&str; 5] = ["Run", "Create", "Start", "Stop", "Remove"];
 
 pub(crate) async fn answer(cri: Arc<Cri>, call: Call) -> Result<()> {
@@ -47,7 +47,7 @@ macro_rules! methods {
     };
 }
 
-/// The lists with one message for each item, which newer clients request because no size limit applies to them.
+/// Serves a list call with one message per item. Newer clients use these calls to avoid the message size limit.
 async fn stream_list(cri: &Arc<Cri>, method: &str, request: Bytes, response: &mut Vec<u8>) -> Result<()> {
     match method {
         "/runtime.v1.RuntimeService/StreamPodSandboxes" => {

@@ -18,19 +18,19 @@ use crate::proto::{self, PortMapping};
 use crate::state::Sandbox;
 use crate::{Cri, Result, file_error, invalid};
 
-/// Opened at its first use.
+/// The pod network, which is opened on first use.
 #[derive(Default)]
 pub(crate) struct Network {
     current: Mutex<Option<Arc<PodNetwork>>>,
 }
 
-/// Whether pods can get a network, or why not. Also takes over the addresses and ports of an earlier engine's pods.
+/// Checks that pods can get a network. Also takes over the addresses and ports of the previous engine process's pods.
 pub(crate) async fn check(cri: &Arc<Cri>) -> Result<()> {
     let cri = cri.clone();
     spawn_blocking(move || open(&cri)?.check().map_err(|error| failed(&error))).await?
 }
 
-/// The node's pod range, from kubelet.
+/// Sets the node's pod address range, which comes from kubelet.
 pub(crate) async fn set_range(cri: &Arc<Cri>, range: String) -> Result<()> {
     let cri = cri.clone();
     spawn_blocking(move || open(&cri)?.set_range(&range).map_err(|error| failed(&error))).await?
@@ -62,7 +62,7 @@ pub(crate) fn attach(
     })
 }
 
-/// Frees namespace, addresses and ports, as far as there are any.
+/// Releases a sandbox's namespace, addresses and ports, if it has any.
 pub(crate) fn detach(cri: &Arc<Cri>, sandbox: &Arc<Sandbox>) -> JoinHandle<Result<()>> {
     let (cri, sandbox) = (cri.clone(), sandbox.clone());
     spawn_blocking(move || {
@@ -88,7 +88,8 @@ fn namespace_path(cri: &Cri, sandbox: &Sandbox) -> PathBuf {
     cri.daemon.config().exec_root.join("pod-netns").join(&sandbox.id)
 }
 
-/// kubelet also lists the ports that a container merely declares, with a host port of 0.
+/// Returns the host ports to publish. Skips mappings with host port 0, which kubelet sends for ports that are only
+/// declared.
 fn host_ports(mappings: &[PortMapping]) -> Result<Vec<HostPort>> {
     let convert = |mapping: &PortMapping| {
         let wrong = |what: &str| invalid(format!("hostPort {}: {what}", mapping.host_port));

@@ -1,8 +1,8 @@
 //! The records of sandboxes and containers: one file each, to which length-prefixed [`Entry`] messages are appended.
 //!
-//! A record exists before anything else of its subject, and is removed last, so whatever a killed engine leaves
-//! behind is found. Nothing is synced on the way to a running container: a power cut ends the pod anyway, and kubelet
-//! replaces what it does not find. An exit is synced, so that a Job that has completed does not run again.
+//! A record is created first and removed last, so anything that a killed engine leaves behind can be found. Nothing is
+//! synced while a container starts, because a power cut ends the pod anyway and kubelet recreates what is missing. An
+//! exit is synced, so that a completed Job does not run again.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
@@ -26,7 +26,8 @@ impl Cri {
             .map_err(|error| file_error("write", &path, &error))
     }
 
-    /// A failure is only logged: on a full disk, pods must still be stopped and their exits reported.
+    /// Appends an entry to a record. A failure is only logged, because pods must still stop and report their exits on a
+    /// full disk.
     pub(crate) fn append_to_record(&self, id: &str, entry: &Entry) {
         let append = || -> io::Result<()> {
             let mut file = File::options().append(true).open(self.daemon.pod_records().join(id))?;
@@ -66,7 +67,7 @@ impl Cri {
     }
 }
 
-/// Reads up to the first damaged entry.
+/// Merges the entries of a record, stopping at the first damaged entry.
 fn fold(mut bytes: &[u8]) -> Entry {
     let mut record = Entry::decode_length_delimited(&mut bytes).unwrap_or_default();
     while let Ok(entry) = Entry::decode_length_delimited(&mut bytes) {

@@ -1,5 +1,5 @@
-//! Taking over the pods of an earlier engine. What has a living shim runs on. After a reboot there are no shims: every
-//! sandbox is not ready, and every container has exited, until kubelet removes them.
+//! Takes over the pods of the previous engine process. Anything with a live shim keeps running. After a reboot there
+//! are no shims, so all sandboxes are reported as not ready and all containers as exited, until kubelet removes them.
 
 use std::sync::Arc;
 
@@ -73,7 +73,7 @@ async fn recover_container(cri: &Arc<Cri>, id: String, record: Entry) {
     }
 }
 
-/// The running program, or else its exit if that is known.
+/// Reconnects to a running program. If the program is gone, the error holds its exit, if known.
 async fn adopt(cri: &Cri, id: &str) -> Result<Program, Option<Exit>> {
     match cri.daemon.runtime().adopt(id).await {
         Ok(Adopted::Running(program)) => Ok(program),

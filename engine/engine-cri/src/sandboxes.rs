@@ -1,4 +1,4 @@
-//! The life of a sandbox: record, network, files, cgroup and init process, and the reverse.
+//! Sets up and tears down a sandbox's record, network, files, cgroup and init process.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -41,7 +41,8 @@ pub(crate) async fn run(cri: &Arc<Cri>, request: proto::RunPodSandboxRequest) ->
     outcome.map(|()| Text { text: sandbox.id.clone() })
 }
 
-/// Before its cgroup exists: cAdvisor asks about a new cgroup at once, and only once.
+/// Registers a sandbox. Call it before creating the cgroup, because cAdvisor queries a new cgroup immediately and only
+/// once.
 fn insert(cri: &Cri, sandbox: &Arc<Sandbox>) -> Result<()> {
     let mut index = cri.index();
     if let Some(twin) = index.sandboxes.values().find(|it| it.config.metadata == sandbox.config.metadata) {
@@ -79,7 +80,7 @@ async fn set_up(cri: &Arc<Cri>, sandbox: &Arc<Sandbox>, mut spec: Spec) -> Resul
     program.start().await.map_err(failure)
 }
 
-/// The files of /etc that the pod's containers share.
+/// Writes the files in /etc that the pod's containers share.
 fn write_files(cri: &Cri, sandbox: &Sandbox) -> Result<()> {
     let directory = cri.run_directory(&sandbox.id);
     let of_host = |path| fs::read_to_string(path).unwrap_or_default();
@@ -111,7 +112,7 @@ pub(crate) async fn remove(cri: &Arc<Cri>, id: Text) -> Result<()> {
     destroy(cri, &sandbox).await
 }
 
-/// Kills the pod, and frees its address and ports. Each step may have been done before.
+/// Kills the pod, and frees its address and ports. Every step is idempotent.
 async fn tear_down(cri: &Arc<Cri>, sandbox: &Arc<Sandbox>) -> Result<()> {
     for container in cri.containers_of(sandbox) {
         containers::end(cri, &container, 0).await?;

@@ -1,7 +1,9 @@
-//! The end of pods when their machine goes down. They stay on their node, and kubelet starts them again after the boot.
+//! Stops pods when their machine shuts down. The pods stay assigned to their node, and kubelet restarts them after the
+//! boot.
 //!
-//! kubelet has ended by then, so the engine runs each container's `preStop` command, sends its stop signal, and waits for
-//! its grace period. The exits are not recorded: a Job that answers the signal with 0 must not count as completed.
+//! kubelet has already exited during a shutdown, so the engine runs each container's `preStop` command, sends its stop
+//! signal, and waits for its grace period. The exits are not recorded, because a Job that exits with 0 on the signal
+//! must not count as completed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,19 +19,19 @@ use crate::proto::ExecSyncRequest;
 use crate::state::Container;
 use crate::{Cri, streaming};
 
-/// kubelet's annotations of a container.
+/// The annotation in which kubelet records a container's grace period.
 const GRACE_PERIOD: &str = "io.kubernetes.pod.terminationGracePeriod";
 const PRE_STOP: &str = "io.kubernetes.container.preStopHandler";
 const DEFAULT_GRACE: u64 = 30;
-/// No pod keeps a machine from going down for longer.
+/// The maximum number of seconds by which a pod can delay a shutdown.
 const LONGEST_GRACE: u64 = 300;
-/// What a container has after a `preStop` command that used up its grace period, as with kubelet.
+/// The time that a container still gets if its `preStop` command used up the grace period, as in kubelet.
 const SHORTEST_GRACE: Duration = Duration::from_secs(2);
-/// For the engine's own end.
+/// The extra time reserved for the engine's own shutdown.
 const MARGIN: Duration = Duration::from_secs(20);
 
 impl Cri {
-    /// Lets all containers end in order if the machine is going down; what is left then ends with it.
+    /// Stops all containers gracefully if the machine is shutting down. Any that remain end with the machine.
     ///
     /// `is_machine_stopping` is awaited only if containers run. `extend_timeout` gets the longest time this may take.
     pub fn wind_down(
@@ -83,7 +85,8 @@ fn grace(annotations: &BTreeMap<String, String>) -> Duration {
     Duration::from_secs(seconds.unwrap_or(DEFAULT_GRACE).min(LONGEST_GRACE))
 }
 
-/// Hooks that sleep or make a request serve a pod's clients, which lose the whole machine anyway.
+/// Returns a container's `preStop` command. Sleep and HTTP hooks are skipped, because they serve the pod's clients,
+/// which lose the whole machine anyway.
 fn pre_stop(annotations: &BTreeMap<String, String>) -> Option<Vec<String>> {
     let handler: Value = serde_json::from_str(annotations.get(PRE_STOP)?).ok()?;
     handler["exec"]["command"].as_array()?.iter().map(|word| word.as_str().map(str::to_owned)).collect()

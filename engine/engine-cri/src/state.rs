@@ -1,6 +1,7 @@
 //! Sandboxes and containers in memory.
 //!
-//! What changes a pod holds its sandbox's `lifecycle` lock, and then a container's. Readers take neither.
+//! Code that changes a pod takes the sandbox's `lifecycle` lock first, and then the container's. Readers take neither
+//! lock.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -30,7 +31,7 @@ pub(crate) struct Sandbox {
 
 #[derive(Default)]
 pub(crate) struct LiveSandbox {
-    /// Not while it is set up: kubelet would take it for a dead one.
+    /// Whether lists include the sandbox. False during setup, when kubelet would mistake it for a dead sandbox.
     pub(crate) is_listed: bool,
     pub(crate) program: Option<Program>,
     pub(crate) addresses: Vec<String>,
@@ -40,13 +41,13 @@ pub(crate) struct LiveSandbox {
 pub(crate) struct Container {
     pub(crate) id: String,
     pub(crate) sandbox_id: String,
-    /// Without the environment and the command line.
+    /// The container's configuration, without the environment and the command line.
     pub(crate) config: proto::ContainerConfig,
     pub(crate) image_id: String,
     pub(crate) image_name: String,
     pub(crate) image_ref: String,
     pub(crate) user: proto::LinuxContainerUser,
-    /// Absolute, or empty.
+    /// The absolute path of the log. Empty if there is no log.
     pub(crate) log_path: String,
     pub(crate) cgroup_parent: Option<String>,
     pub(crate) stop_signal: i32,
@@ -72,7 +73,7 @@ impl Sandbox {
         self.live.lock().expect("no code panics holding it")
     }
 
-    /// Its init process, while it is ready.
+    /// Returns the sandbox's init process while the sandbox is ready.
     pub(crate) fn program(&self) -> Option<Program> {
         self.live().program.clone().filter(Program::is_running)
     }
@@ -111,12 +112,12 @@ impl Container {
         self.live.lock().expect("no code panics holding it")
     }
 
-    /// Its program, until the exit is recorded.
+    /// Returns the container's program until its exit is recorded.
     pub(crate) fn program(&self) -> Option<Program> {
         self.live().program.clone()
     }
 
-    /// The same for calls that need it.
+    /// Returns the container's program, or an error if the container is not running.
     pub(crate) fn running(&self) -> Result<Program> {
         let error = || Status::new(Code::FailedPrecondition, format!("container {} is not running", self.id));
         self.program().ok_or_else(error)
@@ -142,12 +143,12 @@ impl Cri {
         self.index.lock().expect("no code panics holding it")
     }
 
-    /// By its id, or a prefix that only it has.
+    /// Finds a sandbox by its ID or a unique prefix.
     pub(crate) fn sandbox(&self, id: &str) -> Result<Arc<Sandbox>> {
         find(&self.index().sandboxes, id).ok_or_else(|| not_found("sandbox", id))
     }
 
-    /// By its id, or a prefix that only it has.
+    /// Finds a container by its ID or a unique prefix.
     pub(crate) fn container(&self, id: &str) -> Result<Arc<Container>> {
         find(&self.index().containers, id).ok_or_else(|| not_found("container", id))
     }
@@ -164,7 +165,7 @@ impl Cri {
         self.index().containers.values().filter(|it| it.sandbox_id == sandbox.id).cloned().collect()
     }
 
-    /// Where a pod has the files that need not outlive a reboot.
+    /// Returns the directory for a pod's files that need not survive a reboot.
     pub(crate) fn run_directory(&self, sandbox_id: &str) -> PathBuf {
         self.daemon.config().exec_root.join("pods").join(sandbox_id)
     }

@@ -1,11 +1,11 @@
-//! What the runtime says about itself, and the pod range that kubelet gives it.
+//! Reports the runtime's version and status, and receives the pod address range from kubelet.
 
 use std::sync::Arc;
 
 use crate::proto::{self, RuntimeCondition};
 use crate::{Cri, Result, network};
 
-/// The scheme of container ids in a pod's status.
+/// The runtime's name, which is the URL scheme of container IDs in a pod's status.
 const NAME: &str = "engined";
 
 pub(crate) async fn version(_: &Arc<Cri>, (): ()) -> Result<proto::VersionResponse> {

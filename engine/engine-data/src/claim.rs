@@ -1,11 +1,10 @@
-//! Making sure that one engine alone uses a data root, and saying who it is.
+//! Ensures that only one engine uses a data root, and writes that engine's pid file.
 //!
-//! A lock on a file in the data root decides; the pid file is for people and scripts. Both go when the
-//! process ends, however it ends: the lock by itself, a left-over pid file because its process is gone.
+//! A lock on a file in the data root provides the exclusion. The pid file is only for people and scripts. However the
+//! process ends, the kernel releases the lock, and a leftover pid file is ignored because its process is gone.
 //!
-//! The lock is the process's own (`fcntl`), not that of its open file (`flock`): a child that was being started
-//! when the engine was killed would hold on to the latter. No other code may open the file: the first close of it
-//! ends the lock.
+//! The lock uses `fcntl`, not `flock`, because a child that was being spawned when the engine was killed would inherit
+//! an `flock` lock. No other code may open the file, because closing any descriptor of it releases the lock.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -22,10 +21,10 @@ use rustix::io::Errno;
 /// The format of the records of containers, networks and volumes.
 const DATA_ROOT: Format = Format(1);
 
-/// How long an engine that was killed a moment ago may take to be gone.
+/// How long to wait for a recently killed engine to exit.
 const DYING: Duration = Duration::from_secs(1);
 
-/// Held as long as the engine runs.
+/// The exclusive claim on a data root, held for as long as the engine runs.
 pub struct Claim {
     pidfile: PathBuf,
     _lock: File,
@@ -88,7 +87,7 @@ fn lock(path: &Path, root: &Path) -> anyhow::Result<File> {
     }
 }
 
-/// A process that was killed stays listed until its parent has noticed.
+/// Whether a process is alive. A killed process stays listed until its parent reaps it.
 fn is_alive(pid: u32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with(['Z', 'X']))

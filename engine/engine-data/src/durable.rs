@@ -1,4 +1,4 @@
-//! State as JSON files that are whole or absent, whatever happens to the process or the power.
+//! Writes JSON state files atomically, so that a crash or power cut leaves them complete or absent.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -10,12 +10,12 @@ use replace_file::Durability;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// How much must survive.
+/// The kind of failure that a write must survive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Survive {
     /// A power cut: the file and its name are synced.
     PowerCut,
-    /// A crash of the engine: the new file replaces the old one at once.
+    /// A crash of the engine: the new file replaces the old file atomically.
     Crash,
 }
 
@@ -28,7 +28,7 @@ pub fn write<T: Serialize>(path: &Path, value: &T, survive: Survive) -> io::Resu
     replace_file::replace(path, serde_json::to_vec(value)?, 0o666, durability)
 }
 
-/// Replaces files of `dir` by their names, so that all outlive a power cut, in little more time than one takes.
+/// Replaces several files in `dir` so that they survive a power cut. This takes little longer than syncing one file.
 pub fn write_all<T: Serialize>(dir: &Path, values: &[(String, T)]) -> io::Result<()> {
     let temporary = |name: &str| dir.join(name).with_extension("new");
     let mut files = Vec::new();
@@ -44,10 +44,10 @@ pub fn write_all<T: Serialize>(dir: &Path, values: &[(String, T)]) -> io::Result
     File::open(dir)?.sync_all()
 }
 
-/// Writes a new file at `path` that outlives a power cut, and what it relies on with it: `before` is synced before the
-/// file gets its name, `directories` along with the file's own directory after.
+/// Writes a new file that survives a power cut, together with its dependencies. The paths in `before` are synced before
+/// the file gets its name. `directories` are synced afterwards, along with the file's own directory.
 ///
-/// Each sync makes the disk empty its cache, and syncs at the same time share that: so they run together.
+/// The syncs run concurrently, so that they can share one flush of the disk's cache.
 pub fn write_new<T: Serialize>(
     path: &Path,
     value: &T,
@@ -68,7 +68,7 @@ pub fn write_new<T: Serialize>(
     sync_together(directories)
 }
 
-/// Threads of the runtime help, if it has any to spare; starting new ones would take as long as the syncs.
+/// Syncs files concurrently on the runtime's spare threads. Starting new threads would take as long as the syncs.
 fn sync_together(files: Vec<File>) -> io::Result<()> {
     let count = files.len();
     let left = Arc::new(Mutex::new(files));
@@ -106,7 +106,7 @@ pub fn sync_filesystem(dir: &Path, limit: Duration) {
     }
 }
 
-/// Reads it; `None` when it is not there.
+/// Reads a JSON file. Returns `None` if the file does not exist.
 pub fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     match std::fs::read(path) {
         Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),

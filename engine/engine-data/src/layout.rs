@@ -1,15 +1,15 @@
 //! Docker's layout of the data root, for monitoring programs that read the disk: cAdvisor, and with it a kubelet.
 //!
-//! They take the name N from `image/overlay2/layerdb/mounts/ID/mount-id` and measure `overlay2/N/diff`. The image store
-//! keeps writable layers elsewhere; two links lead there, and N is the container's id.
+//! These programs read a name N from `image/overlay2/layerdb/mounts/ID/mount-id` and measure `overlay2/N/diff`. Two
+//! symbolic links redirect those paths to the image store's writable layers, and N is the container's ID.
 
 use std::io;
 use std::path::Path;
 
-/// Where the image store has writable layers, from the data root.
+/// The directory of writable layers, relative to the data root.
 const WRITABLES: &str = "image/rw";
 
-/// Makes the links. What is there already stays: the data root may have been Docker's.
+/// Creates the compatibility links. Existing entries are kept, because the data root may have been Docker's.
 pub fn make_links(root: &Path) -> io::Result<()> {
     let mounts = root.join("image/overlay2/layerdb");
     std::fs::create_dir_all(&mounts)?;
@@ -22,7 +22,7 @@ pub fn make_links(root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Notes the name of a container's writable layer, unless it is noted already.
+/// Writes a container's `mount-id` file, unless it exists.
 pub fn note(root: &Path, id: &str) -> io::Result<()> {
     let path = root.join(WRITABLES).join(id).join("mount-id");
     match path.metadata() {

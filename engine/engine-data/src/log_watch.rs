@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 
-/// The waiting side. Where the kernel refuses a watch, it polls.
+/// Waits for changes to a log. Falls back to polling if the kernel refuses an inotify watch.
 pub struct LogWatch {
     directory: PathBuf,
     wakeups: Receiver<()>,
@@ -20,7 +20,7 @@ pub struct LogWatch {
     is_armed: bool,
 }
 
-/// Ends a wait for another reason. Once it is dropped, its watch no longer waits for changes.
+/// Wakes a [`LogWatch`] without a change to the log. After the waker is dropped, the watch no longer waits for changes.
 pub struct Waker {
     sender: Arc<SyncSender<()>>,
 }
@@ -52,7 +52,7 @@ impl LogWatch {
     }
 }
 
-/// Its thread ends with the process.
+/// The shared inotify instance, whose thread runs until the process exits.
 static WATCHES: LazyLock<Option<Arc<Watches>>> = LazyLock::new(|| {
     let watches =
         Arc::new(Watches { inotify: inotify::init(CreateFlags::CLOEXEC).ok()?, waiters: Mutex::default() });

@@ -1,6 +1,6 @@
-//! Reading json-file logs: one line of JSON each, in a file and its older rotations.
+//! Reads json-file logs, which have one JSON object per line, from the current file and its rotated predecessors.
 //!
-//! Lines are taken apart by hand, because logs are big and their shape is ours.
+//! Lines are parsed without serde, because logs are large and the engine controls their format.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
@@ -14,20 +14,21 @@ use engine_core::timestamp::{self, Nanos};
 pub struct Entry {
     pub text: Vec<u8>,
     pub stderr: bool,
-    /// RFC 3339, as written.
+    /// The timestamp in RFC 3339, as it appears in the file.
     pub time: String,
-    /// `k=v,k=v`
+    /// The entry's attributes, as `k=v,k=v`.
     pub details: String,
 }
 
 impl Entry {
-    /// When it was written.
+    /// Returns the time when the entry was written.
     pub fn nanos(&self) -> Nanos {
         timestamp::parse(&self.time).unwrap_or(0)
     }
 }
 
-/// Takes a line apart into `entry`, reusing its buffers. False: it is not an entry (cut short by a power cut).
+/// Parses a line into `entry`, reusing its buffers. Returns false for an invalid line, such as one truncated by a power
+/// cut.
 pub fn parse_line(line: &[u8], entry: &mut Entry) -> bool {
     entry.text.clear();
     entry.time.clear();
@@ -44,7 +45,7 @@ pub fn parse_line(line: &[u8], entry: &mut Entry) -> bool {
     rest[end..].starts_with(b"\"}")
 }
 
-/// Any other order of the fields, and attributes.
+/// Parses a line that has attributes or an unusual field order.
 fn parse_slowly(line: &[u8], entry: &mut Entry) -> bool {
     let Ok(value) = serde_json::from_slice::<serde_json::Value>(line) else { return false };
     entry.text = value["log"].as_str().unwrap_or_default().as_bytes().to_vec();
@@ -60,7 +61,7 @@ fn parse_slowly(line: &[u8], entry: &mut Entry) -> bool {
     true
 }
 
-/// As in the query of a URL, so that a space ends the details and a comma ends a pair.
+/// Escapes text as in a URL query, because a space ends the details and a comma ends a pair.
 fn query_escape(text: &str) -> String {
     let escape = |byte: u8| match byte {
         b' ' => "+".to_owned(),
@@ -70,7 +71,7 @@ fn query_escape(text: &str) -> String {
     text.bytes().map(escape).collect()
 }
 
-/// Decodes a JSON string up to its closing quote; what follows the quote comes back.
+/// Decodes a JSON string up to its closing quote, and returns the text after the quote.
 fn unescape<'a>(mut text: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
         let stop = memchr::memchr2(b'"', b'\\', text)?;
@@ -169,9 +170,9 @@ fn last_lines(file: &mut File, wanted: usize) -> io::Result<Result<u64, usize>> 
 /// An open log file that remembers an unfinished line.
 pub struct Follower {
     reader: BufReader<File>,
-    /// A line that did not lie in the reader's buffer as a whole.
+    /// The buffer for a line that was not completely within the reader's buffer.
     line: Vec<u8>,
-    /// The length of the last line, if it did.
+    /// The length of the last line, if it was borrowed directly from the reader's buffer.
     lent: usize,
 }
 
@@ -183,7 +184,7 @@ impl Follower {
         Ok(Follower { reader: BufReader::with_capacity(256 * 1024, file), line: Vec::new(), lent: 0 })
     }
 
-    /// The next whole line; `None` at the end, where more may come.
+    /// Returns the next complete line, or `None` at the current end of the file.
     pub fn next_line(&mut self) -> io::Result<Option<&[u8]>> {
         if self.line.last() == Some(&b'\n') {
             self.line.clear();
@@ -199,7 +200,7 @@ impl Follower {
         Ok((self.line.last() == Some(&b'\n')).then_some(&self.line[..]))
     }
 
-    /// The path now leads to another file than this one, or this one has been truncated.
+    /// Whether `path` now refers to a different file, or the open file has been truncated.
     pub fn was_rotated(&self, path: &Path) -> bool {
         let mut file = self.reader.get_ref();
         match (file.stream_position(), file.metadata(), std::fs::metadata(path)) {
@@ -208,7 +209,7 @@ impl Follower {
         }
     }
 
-    /// After a rotation: the file that was begun after this one, or the oldest that is left.
+    /// Opens the next log file after a rotation, or else the oldest remaining file.
     pub fn successor(&self, path: &Path) -> io::Result<Follower> {
         let inode = |follower: &Self| follower.reader.get_ref().metadata().map(|file| file.ino());
         let own = inode(self)?;

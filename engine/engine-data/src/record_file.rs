@@ -1,8 +1,8 @@
 //! A container's record on disk: replaced at each change of its state, and seldom synced.
 //!
-//! A power cut can leave a file empty that has replaced another without a sync. So the last version that was synced
-//! stays beside it until the next one is, which happens in the background soon after each change. A container that
-//! was acknowledged is there again in any case; of its state at most the last moment is lost.
+//! A file that replaced another without a sync can be empty after a power cut. The last synced version is therefore
+//! kept until the new version is synced, which happens in the background soon after each change. An acknowledged
+//! container always survives, and loses at most its latest state changes.
 
 use std::fs::File;
 use std::io;
@@ -17,14 +17,14 @@ use tokio::sync::Semaphore;
 use crate::durable::{self, Survive};
 
 const NAME: &str = "container.json";
-/// The last version that was synced, while the file itself is not.
+/// The file with the last synced version, which exists while the current version is unsynced.
 const SYNCED: &str = "container.synced.json";
-/// Between a change and its sync: a start and its end come close together.
+/// The delay between a change and its sync, so that one sync covers a start and a quick exit.
 const DELAY: Duration = Duration::from_millis(500);
-/// Each sync makes the disk empty its cache, so those in the background take turns.
+/// Serialises background syncs, because each one flushes the disk's cache.
 static BACKGROUND: Semaphore = Semaphore::const_new(1);
 
-/// The file of one container.
+/// The record file of one container.
 #[derive(Debug)]
 pub struct RecordFile {
     dir: PathBuf,
@@ -35,19 +35,20 @@ pub struct RecordFile {
 struct State {
     /// Counts the versions written.
     version: u64,
-    /// Which of them is known to be on disk; it is the file itself, or stands beside it.
+    /// The latest version that is known to be on disk, in either the record file or its synced copy.
     synced: u64,
-    /// A sync is on its way.
+    /// Whether a background sync is scheduled.
     queued: bool,
 }
 
 impl RecordFile {
-    /// For a container's directory; touches nothing yet.
+    /// Creates the handle for the record in a container's directory, without any I/O.
     pub fn new(dir: PathBuf) -> RecordFile {
         RecordFile { dir, state: Arc::default() }
     }
 
-    /// What is on record in a container's directory. `None`: it was never finished, or is being removed.
+    /// Reads the record in a container's directory. Returns `None` if the container was never fully created or is being
+    /// removed.
     pub fn read<T: DeserializeOwned>(dir: &Path) -> io::Result<Option<T>> {
         match durable::read(&dir.join(NAME)) {
             Err(error) => match durable::read(&dir.join(SYNCED)) {
@@ -59,7 +60,7 @@ impl RecordFile {
         }
     }
 
-    /// Writes it for the first time, so that it outlives a power cut with all it relies on.
+    /// Writes the record for the first time, and syncs it together with the files in `relies_on`.
     pub fn create<T: Serialize>(&self, record: &T, relies_on: &[PathBuf], parent: &Path) -> io::Result<()> {
         let mut state = self.state();
         durable::write_new(&self.dir.join(NAME), record, relies_on, &[parent])?;
@@ -68,7 +69,7 @@ impl RecordFile {
         Ok(())
     }
 
-    /// Replaces the record. One that need only survive a crash is synced in the background.
+    /// Replaces the record. A write that only has to survive a crash is synced in the background.
     pub fn write<T: Serialize>(&self, record: &T, survive: Survive) -> io::Result<()> {
         let mut state = self.state();
         let path = self.dir.join(NAME);
@@ -93,7 +94,7 @@ impl RecordFile {
         self.state.lock().expect("no code panics holding it")
     }
 
-    /// Ends with the runtime; what it has not synced by then, the kernel writes in its own time.
+    /// Schedules a background sync. If the runtime shuts down first, the write is left to the kernel's writeback.
     fn sync_soon(&self, state: &mut State) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         if std::mem::replace(&mut state.queued, true) {
@@ -135,7 +136,7 @@ fn sync(dir: &Path, state: &Mutex<State>) {
 mod tests {
     use super::*;
 
-    /// What a power cut leaves of a file that has just replaced another.
+    /// Simulates a power cut right after the record was replaced.
     fn cut_power(dir: &Path) {
         std::fs::write(dir.join(NAME), "").unwrap();
     }

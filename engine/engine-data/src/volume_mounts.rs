@@ -1,8 +1,8 @@
 //! Filesystems of volumes: each is mounted for its first user and unmounted after its last.
 //!
-//! The system calls run on threads of their own, because a server that is away can block them for as long as it likes.
-//! Callers wait up to a deadline, and only for their own volume. Nothing is stored: after a restart the mount table
-//! says what is mounted, and the running containers say who uses it.
+//! The system calls run on dedicated threads, because an unreachable server can block them indefinitely. Callers wait
+//! up to a deadline, and only for their own volume. Nothing is stored: after a restart, the state is rebuilt from the
+//! mount table and the running containers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, unmount};
 
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(60);
-/// An unmount that takes longer continues in the background.
+/// How long to wait for an unmount. A slower unmount continues in the background.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a volume's filesystem cannot be used.
@@ -27,7 +27,7 @@ pub struct VolumeMountError {
 }
 
 impl VolumeMountError {
-    /// Whether the server is away, so that a later attempt may succeed.
+    /// Whether the server is unreachable, so that a later attempt may succeed.
     pub fn is_transient(&self) -> bool {
         self.is_transient
     }
@@ -56,9 +56,9 @@ struct Filesystem {
 struct State {
     users: BTreeSet<String>,
     is_mounted: bool,
-    /// A thread is bringing `is_mounted` in line with `users`.
+    /// Whether a thread is currently mounting or unmounting to match `users`.
     is_changing: bool,
-    /// Of the last attempt to mount.
+    /// The error of the last mount attempt.
     error: Option<VolumeMountError>,
 }
 
@@ -86,7 +86,7 @@ impl VolumeMounts {
         }))
     }
 
-    /// Removes a user from the filesystems that it has.
+    /// Removes a user from all filesystems that it uses.
     pub(crate) fn release(&self, user: &str) {
         for filesystem in self.all() {
             let mut state = filesystem.state();
@@ -110,8 +110,8 @@ impl VolumeMounts {
         }
     }
 
-    /// Removes the mount point of a volume that is being removed. Fails while anything is mounted there, so that what
-    /// the caller removes next is never a server's or a disk's files.
+    /// Removes the mount point of a volume that is being deleted. Fails while anything is mounted there, so that the
+    /// caller cannot go on to delete the files of a server or disk.
     pub(crate) fn remove_mount_point(&self, target: &Path) -> io::Result<()> {
         match fs::remove_dir(target) {
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => return Err(error),
@@ -161,7 +161,7 @@ impl Filesystem {
             .0
     }
 
-    /// Users may come and go during a system call, so this repeats until nothing is left to do.
+    /// Mounts or unmounts until the state matches the users, who may come and go during a system call.
     fn change(&self) {
         let mut state = self.state();
         while state.error.is_none() && state.is_mounted == state.users.is_empty() {
@@ -186,7 +186,7 @@ impl Filesystem {
     }
 }
 
-/// By the mount table: looking at the directory itself would call its server.
+/// Whether a path is a mount point. Uses the mount table, because accessing the directory would contact its server.
 fn is_mount_point(path: &Path) -> bool {
     let parent = path.parent().and_then(|parent| parent.canonicalize().ok()).unwrap_or_default();
     let real = parent.join(path.file_name().unwrap_or_default());

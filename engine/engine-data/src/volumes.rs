@@ -1,8 +1,8 @@
 //! Volumes of the local driver: directories below the data root that outlive containers, or filesystems that are mounted
 //! there while they are in use.
 //!
-//! The table of volumes also lists the containers that refer to each. So finding a volume and referring to it are one
-//! step, and so are finding it unused and removing it.
+//! The table of volumes also lists the containers that refer to each volume. Looking a volume up and referencing it is
+//! therefore atomic, and so is checking that it is unused and removing it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -28,12 +28,12 @@ pub struct Volume {
     pub created: Nanos,
     pub labels: Option<BTreeMap<String, String>>,
     pub options: Option<BTreeMap<String, String>>,
-    /// Was given no name by the user.
+    /// Whether the user gave the volume no name.
     pub anonymous: bool,
 }
 
 impl Volume {
-    /// As the API shows it; `root` is [`Volumes::root`].
+    /// Returns the volume as the API shows it. `root` is [`Volumes::root`].
     pub fn json(&self, root: &Path) -> Value {
         json!({
             "CreatedAt": timestamp::rfc3339(self.created / 1_000_000_000 * 1_000_000_000),
@@ -72,7 +72,7 @@ pub struct Volumes {
 #[derive(Default)]
 struct Table {
     entries: BTreeMap<String, Entry>,
-    /// The name of a volume, and the ID of a container that mounts it: running, stopped or being created.
+    /// Pairs of a volume's name and the ID of a container that mounts it, whether running, stopped or being created.
     references: BTreeSet<(String, String)>,
 }
 
@@ -86,7 +86,7 @@ impl Table {
 #[derive(Default)]
 struct Entry {
     volume: Volume,
-    /// The container that it was created for, until another request names it.
+    /// The container that the volume was created for. Cleared when another request names the volume.
     created_for: Option<String>,
     filling: Arc<Mutex<()>>,
 }
@@ -132,14 +132,16 @@ impl Volumes {
         self.root.join(name).join("_data")
     }
 
-    /// Adds a user to the volume's filesystem, and mounts that for the first. Blocks for about a minute at most.
+    /// Adds a user to the volume's filesystem, and mounts the filesystem for its first user. Blocks for about a minute
+    /// at most.
     pub fn acquire(&self, volume: &Volume, user: &str) -> Result<(), VolumeMountError> {
         volume
             .filesystem()
             .map_or(Ok(()), |mount| self.mounts.acquire(mount, &self.data_dir(&volume.name), user))
     }
 
-    /// Removes a user from all filesystems, and unmounts those that have no other. Blocks for a few seconds each at most.
+    /// Removes a user from all filesystems, and unmounts those that become unused. Blocks for at most a few seconds per
+    /// filesystem.
     pub fn release(&self, user: &str) {
         self.mounts.release(user);
     }
@@ -167,12 +169,12 @@ impl Volumes {
         if volume.has_filesystem() { 0 } else { directory_size(&self.data_dir(&volume.name)) }
     }
 
-    /// Makes a volume, or finds the one of that name. True when it is new.
+    /// Creates a volume unless its name exists. Returns the volume and whether it is new.
     pub fn create(&self, wanted: Volume) -> Result<(Volume, bool), VolumeError> {
         self.create_for(wanted, None)
     }
 
-    /// The same, and adds a container's reference to it.
+    /// Creates or finds a volume, and adds a container's reference to it.
     pub fn create_for(
         &self,
         mut wanted: Volume,
@@ -214,7 +216,7 @@ impl Volumes {
         self.table().references.insert((name.to_owned(), container.to_owned()));
     }
 
-    /// For a container that is removed.
+    /// Drops the reference of a removed container to a volume.
     pub fn remove_reference(&self, name: &str, container: &str) {
         self.table().references.remove(&(name.to_owned(), container.to_owned()));
     }
@@ -224,7 +226,8 @@ impl Volumes {
         self.table().containers_of(name)
     }
 
-    /// Undoes [`Volumes::create_for`] for a container that could not be created. Volumes that only it has requested go.
+    /// Undoes [`Volumes::create_for`] after a container's creation failed. Removes the volumes that only this container
+    /// requested.
     pub fn roll_back(&self, container: &str) {
         for Volume { name, .. } in self.list() {
             let mut all = self.table();
@@ -237,14 +240,15 @@ impl Volumes {
         }
     }
 
-    /// Runs `fill` while no other call does so for this volume, which therefore never looks half filled to it.
+    /// Runs `fill` under a per-volume lock, so that it never sees a half-filled volume.
     pub fn fill_alone<T>(&self, name: &str, fill: impl FnOnce() -> T) -> T {
         let filling = self.table().entries.get(name).map(|entry| entry.filling.clone()).unwrap_or_default();
         let _turn = filling.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         fill()
     }
 
-    /// As [`Volumes::remove`], but a conflict if a container refers to it. One that is not `wanted` counts as missing.
+    /// Removes a volume like [`Volumes::remove`], but reports a conflict if a container refers to it. A volume that
+    /// `wanted` rejects counts as missing.
     pub fn remove_unused(&self, name: &str, wanted: &dyn Fn(&Volume) -> bool) -> Result<(), Error> {
         let all = self.table();
         if !all.entries.get(name).is_some_and(|entry| wanted(&entry.volume)) {
@@ -257,7 +261,8 @@ impl Volumes {
         Ok(self.erase(all, name)?)
     }
 
-    /// Removes a volume and its data, but nothing on a filesystem of its own. Whether it is in use is the caller's to know.
+    /// Removes a volume and its data, except for data on the volume's own filesystem. The caller must ensure that the
+    /// volume is unused.
     pub fn remove(&self, name: &str) -> Result<(), VolumeError> {
         self.erase(self.table(), name)
     }
@@ -298,7 +303,7 @@ impl Volumes {
     }
 }
 
-/// The local driver's options: a filesystem to mount, or a directory of the host by another name.
+/// Validates the local driver's options, which describe a filesystem to mount or a host directory to bind.
 fn check_options(volume: &Volume) -> Result<(), VolumeError> {
     let Some(options) = volume.options.as_ref().filter(|o| !o.is_empty()) else { return Ok(()) };
     for key in options.keys() {
@@ -337,18 +342,18 @@ pub enum Backing {
 }
 
 impl Volume {
-    /// Whether the option `o` has `flag`, and not `opposite` after it.
+    /// Whether the option `o` contains `flag` without a later `opposite`.
     pub fn has_flag(&self, flag: &str, opposite: &str) -> bool {
         let all = self.options.as_ref().and_then(|options| options.get("o"));
         all.and_then(|all| all.split(',').rfind(|one| *one == flag || *one == opposite)) == Some(flag)
     }
 
-    /// Whether a filesystem is mounted on its directory while it is in use.
+    /// Whether a filesystem is mounted on the volume's directory while the volume is in use.
     pub fn has_filesystem(&self) -> bool {
         matches!(self.backing(), Backing::Tmpfs(_) | Backing::Other(_))
     }
 
-    /// Whether its files are on an NFS or CIFS server.
+    /// Whether the volume's files are on an NFS or CIFS server.
     pub fn is_remote(&self) -> bool {
         self.filesystem().is_some_and(|mount| mount.is_remote())
     }
@@ -391,7 +396,7 @@ impl From<VolumeError> for Error {
     }
 }
 
-/// Bytes of the files below a directory; what cannot be read counts nothing.
+/// Returns the total size of the files below a directory, skipping anything unreadable.
 pub fn directory_size(path: &Path) -> u64 {
     use std::os::fd::AsFd;
     std::fs::File::open(path).and_then(|dir| engine_image::archive::tree_size(dir.as_fd())).unwrap_or(0)

@@ -12,7 +12,7 @@ pub struct Channel {
     requests: SendRequest<Bytes>,
 }
 
-/// The future drives the connection, and resolves at its end.
+/// Opens a channel. The returned future drives the connection, and resolves when it closes.
 pub async fn connect(transport: impl Transport) -> Result<(Channel, impl Future<Output = ()>), Status> {
     let handshake = h2::client::Builder::new()
         .initial_window_size(STREAM_WINDOW)
@@ -49,7 +49,7 @@ impl Channel {
         Ok((Sender::new(stream), Receiver::of_response(response)))
     }
 
-    /// A call with one message each way.
+    /// Makes a call with one request message and one response message.
     pub async fn unary<M: Message + Default>(
         &self,
         method: &str,

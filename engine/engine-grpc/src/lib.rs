@@ -1,7 +1,8 @@
-//! As much of gRPC as BuildKit's clients and kubelet use, on any byte stream: no compression, deadlines or retries.
+//! The subset of gRPC that BuildKit's clients and kubelet use, on any byte stream. It has no compression, deadlines or
+//! retries.
 //!
-//! For BuildKit the engine is the server on a control connection and the client on a session, and both begin as
-//! something else (an HTTP/1.1 request, or a gRPC stream), so this sits directly on `h2`.
+//! For BuildKit, the engine is the server on a control connection and the client on a session. Both are carried by an
+//! upgraded HTTP/1.1 request or a gRPC stream, so this crate uses `h2` directly.
 
 mod client;
 mod server;
@@ -17,16 +18,17 @@ pub use server::{Call, serve};
 pub use status::{Any, Code, Status};
 pub use stream::{Data, Receiver, Sender, frame, relay};
 
-/// What a peer may send ahead on one stream, and on all streams of a connection.
+/// The HTTP/2 flow control window of one stream.
 const STREAM_WINDOW: u32 = 2 << 20;
 const CONNECTION_WINDOW: u32 = 8 << 20;
-/// Clients send one small frame per file, more than `h2` allows by default. The windows are the limit instead.
+/// A frame budget so high that only the flow control windows apply. Clients send one small frame per file, more than
+/// `h2` allows by default.
 const FRAME_BUDGET: usize = CONNECTION_WINDOW as usize * 256;
 const PING_INTERVAL: Duration = Duration::from_secs(15);
-/// A peer that is silent for this long is gone.
+/// The time after which a silent peer counts as gone.
 const PEER_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A connection of any kind.
+/// A byte stream that can carry gRPC.
 pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Transport for T {}

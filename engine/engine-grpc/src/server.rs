@@ -9,19 +9,19 @@ use super::{
     peer_lost,
 };
 
-/// Calls at once on one connection; a build has three or four.
+/// The maximum number of concurrent calls on one connection. A build uses three or four.
 const MAX_CALLS: u32 = 4096;
 
 /// A call that a client has begun.
 pub struct Call {
-    /// `/package.Service/Method`.
+    /// The method's path, as `/package.Service/Method`.
     pub method: String,
     pub metadata: HeaderMap,
     pub receiver: Receiver,
     pub sender: Sender,
 }
 
-/// Returns when the connection has ended.
+/// Serves calls until the connection closes.
 pub async fn serve<F>(transport: impl Transport, handle: impl Fn(Call) -> F)
 where
     F: Future<Output = Result<(), Status>> + Send + 'static,

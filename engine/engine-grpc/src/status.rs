@@ -46,7 +46,7 @@ impl Status {
         Status { code: code as i32, message: message.into(), details: Vec::new() }
     }
 
-    /// An error that clients print as it is.
+    /// Creates an error whose message clients print unchanged.
     pub fn failed(message: impl Into<String>) -> Status {
         Status::new(Code::Unknown, message)
     }
@@ -72,7 +72,7 @@ impl Status {
         trailers
     }
 
-    /// `None` if the headers have no status.
+    /// Reads a call's outcome from its trailers. Returns `None` if they contain no status.
     pub(crate) fn from_trailers(trailers: &HeaderMap) -> Option<Result<(), Status>> {
         let code = trailers.get("grpc-status")?.to_str().ok().and_then(|code| code.parse().ok());
         let message = trailers.get("grpc-message").map(HeaderValue::as_bytes).unwrap_or_default();

@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{Status, Transport};
 
-/// A flag for compression, and the length.
+/// The size of a message's prefix, which holds a compression flag and the length.
 const PREFIX: usize = 5;
 /// The largest message, as in BuildKit.
 const MAX_MESSAGE: usize = 16 << 20;
@@ -97,7 +97,7 @@ pub struct Receiver {
 
 enum State {
     Request(RecvStream),
-    /// Go's servers send the head of a response only with its first message.
+    /// The response headers have not arrived yet. Go's servers send them only with the first message.
     AwaitingResponse(ResponseFuture),
     Response(RecvStream),
     Ended,
@@ -117,7 +117,7 @@ impl Receiver {
         Ok(self.next_encoded().await?.map(M::decode).transpose()?)
     }
 
-    /// The same, for the caller to decode.
+    /// Returns the next message without decoding it, or `None` at a successful end.
     pub async fn next_encoded(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
             if let Some(message) = take_message(&mut self.buffer)? {
@@ -130,7 +130,7 @@ impl Receiver {
         }
     }
 
-    /// The next message, which must come.
+    /// Returns the next message, or an error if the stream ends first.
     pub async fn expect<M: Message + Default>(&mut self) -> Result<M, Status> {
         self.next().await?.ok_or_else(|| Status::failed("the client ended a call early"))
     }

@@ -8,10 +8,10 @@ use engine_core::{Error, Result, spec};
 use engine_types::limits::{BlkioDevice, DeviceRule, Resources};
 use engine_types::spec::Device;
 
-/// How deep directories of devices are looked through.
+/// The maximum depth to which device directories are searched.
 const DEPTH: u32 = 4;
 
-/// The nodes to make.
+/// Returns the device nodes to create in a container.
 pub fn nodes(host: &HostConfig) -> Result<Vec<Device>> {
     let mut nodes = Vec::new();
     if host.privileged {
@@ -24,7 +24,7 @@ pub fn nodes(host: &HostConfig) -> Result<Vec<Device>> {
     Ok(nodes)
 }
 
-/// The rules beyond the standard ones.
+/// Returns a container's device cgroup rules in addition to the standard rules.
 pub fn rules(host: &HostConfig) -> Result<Vec<DeviceRule>> {
     let mut rules = Vec::new();
     for mapping in host.devices.iter().flatten() {
@@ -117,7 +117,7 @@ pub fn numbers(path: &Path) -> Result<(u32, u32)> {
     Ok((nix::sys::stat::major(meta.rdev()) as u32, nix::sys::stat::minor(meta.rdev()) as u32))
 }
 
-/// `c 42:* rwm`
+/// Parses a device cgroup rule such as `c 42:* rwm`.
 fn parse_rule(text: &str) -> Option<DeviceRule> {
     let mut words = text.split_whitespace();
     let kind = words.next().filter(|k| matches!(*k, "a" | "b" | "c"))?.chars().next()?;
@@ -133,7 +133,7 @@ fn parse_rule(text: &str) -> Option<DeviceRule> {
     })
 }
 
-/// The limits of a container's cgroup, with the devices that they name looked up.
+/// Returns the limits of a container's cgroup, with their device paths resolved.
 pub fn resources(host: &HostConfig) -> Result<Resources> {
     Ok(Resources {
         blkio_read_bps: throttled(host.blkio_device_read_bps.as_deref())?,

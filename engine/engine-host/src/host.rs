@@ -28,7 +28,7 @@ fn parse_os_release(text: &str) -> OsRelease {
     }
 }
 
-/// As `uname -r` prints it.
+/// Returns the kernel's version as `uname -r` prints it.
 pub fn kernel_version() -> String {
     proc_line("sys/kernel/osrelease")
 }
@@ -47,12 +47,12 @@ pub fn sysctl_on(path: &str) -> bool {
     proc_line(&format!("sys/{path}")) == "1"
 }
 
-/// The processors that this process may use.
+/// Returns the number of CPUs that this process may use.
 pub fn cpus() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Bytes of memory.
+/// Returns the host's total memory in bytes.
 pub fn memory_total() -> u64 {
     let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let line = text.lines().find_map(|l| l.strip_prefix("MemTotal:")).unwrap_or_default();
@@ -64,7 +64,7 @@ pub fn open_files() -> usize {
     std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)
 }
 
-/// Memory of this process that is really there.
+/// Returns the resident memory of this process in bytes.
 pub fn resident_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|l| l.strip_prefix("VmRSS:"))?;
@@ -95,7 +95,7 @@ pub fn has_swap_limit() -> bool {
     is_pure_cgroup2() || Path::new("/sys/fs/cgroup/memory/memory.memsw.limit_in_bytes").exists()
 }
 
-/// The file system's name as Docker has it.
+/// Returns Docker's name for the type of the file system at `path`.
 pub fn filesystem_name(path: &Path) -> &'static str {
     let magic = nix::sys::statfs::statfs(path).map(|s| s.filesystem_type().0).unwrap_or_default();
     match magic as u64 {
@@ -114,17 +114,17 @@ pub fn now_rfc3339() -> String {
     timestamp::rfc3339(crate::clock::now())
 }
 
-/// CPUs or memory nodes, up to the last one that is online.
+/// Counts the CPUs or memory nodes up to the highest one that is online.
 fn count_online(kind: &str) -> Option<usize> {
     let online = std::fs::read_to_string(format!("/sys/devices/system/{kind}/online")).ok()?;
     Some(online.trim().rsplit([',', '-']).next()?.parse::<usize>().ok()? + 1)
 }
 
-/// This machine, for the decisions of engine-core.
+/// Provides the facts about this machine that engine-core's decisions need.
 pub struct LocalSystem;
 
 impl engine_core::system::System for LocalSystem {
-    /// All that containers can use, even if the engine itself is pinned to fewer.
+    /// Returns the number of CPUs that containers can use, even if the engine itself is pinned to fewer.
     fn cpus(&self) -> usize {
         count_online("cpu").unwrap_or_else(cpus)
     }
@@ -133,7 +133,7 @@ impl engine_core::system::System for LocalSystem {
         count_online("node").unwrap_or(1)
     }
 
-    /// Whether groups can have shares of a disk's time.
+    /// Whether cgroups support block I/O weights.
     fn has_blkio_weight(&self) -> bool {
         let v1 = |file: &str| Path::new("/sys/fs/cgroup/blkio").join(file).exists();
         if is_pure_cgroup2() { has_controller("io") } else { v1("blkio.weight") || v1("blkio.bfq.weight") }

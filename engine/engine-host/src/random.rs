@@ -1,6 +1,6 @@
 //! Random ids and names.
 
-/// 64 hexadecimal digits that are not all decimal, so that a short id cannot be taken for one.
+/// Generates 64 hex digits whose short form is not all decimal, so that it cannot be mistaken for a number.
 pub fn id() -> String {
     loop {
         let id = hex::encode(rand::random::<[u8; 32]>());
@@ -25,7 +25,7 @@ const PEOPLE: [&str; 48] = [
     "raman", "ride", "shannon", "tesla", "turing", "volta", "wing",
 ];
 
-/// A name for a container that was given none. `attempt` makes later tries longer.
+/// Generates a name for an unnamed container. Later attempts give longer names.
 pub fn name(attempt: u32) -> String {
     let pick = |list: &'static [&str]| list[usize::from(rand::random::<u8>()) % list.len()];
     let name = format!("{}_{}", pick(&MOODS), pick(&PEOPLE));

@@ -14,9 +14,9 @@ use tokio::sync::oneshot;
 use crate::BoxRead;
 use crate::head::Framing;
 
-/// The longest line of a chunk's size with its extensions, and of a trailer.
+/// The maximum length of a trailer, or of a chunk's size line including extensions.
 const MAX_LINE: usize = 4096;
-/// Reads of at least this size go past the buffer: large bodies are not copied once more.
+/// The read size from which the buffer is bypassed, to avoid an extra copy of large bodies.
 const DIRECT: usize = 16 * 1024;
 
 /// The reading end of a connection with the bytes already taken from it.
@@ -37,7 +37,7 @@ impl Source {
         Poll::Ready(Ok(n))
     }
 
-    /// Reads past the buffer, which must be empty; at most `max_bytes` bytes.
+    /// Reads up to `max_bytes` directly, bypassing the buffer, which must be empty.
     fn poll_read_into(
         &mut self,
         cx: &mut Context<'_>,
@@ -110,7 +110,7 @@ impl Body {
         self.source.as_mut().expect("the source leaves only when the body is dropped or taken apart")
     }
 
-    /// The reading end, for a hijacked connection. Whatever was not read of the body comes first.
+    /// Returns the reading end for a hijacked connection. It starts with the unread part of the body.
     pub(crate) fn into_source(mut self) -> Source {
         self.home = None;
         self.source.take().expect("the source leaves only when the body is dropped or taken apart")

@@ -15,16 +15,16 @@ use crate::body::{Body, Source};
 use crate::head::{Framing, Head};
 use crate::{BoxRead, BoxWrite, Drained};
 
-/// A client that takes nothing for this long is gone.
+/// The time after which a client that reads nothing counts as gone.
 const WRITE_LIMIT: Duration = Duration::from_secs(300);
-/// What a client may send ahead while a reply streams, before we stop reading it.
+/// The maximum bytes that are read from a client while a reply is streaming.
 const READ_AHEAD: usize = 64 * 1024;
 /// How long a client may take to read the head of a hijack before the stream begins.
 const HEAD_LIMIT: Duration = Duration::from_millis(500);
-/// What it gets where reading cannot be seen.
+/// The fixed delay after a hijack's head, on transports that cannot tell whether the client has read it.
 const HEAD_GRACE: Duration = Duration::from_millis(3);
 
-/// What became of the connection.
+/// The state of the connection after an exchange.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Unanswered,
@@ -35,9 +35,9 @@ pub(crate) enum Outcome {
 /// A request, and the means to answer it once.
 pub struct Exchange {
     pub head: Head,
-    /// Sent with every reply of this exchange.
+    /// The headers that are sent with any reply of this exchange.
     pub headers: HeaderMap,
-    /// The connection ends with the reply, whatever the client requested.
+    /// Whether the connection closes after the reply, regardless of what the client requested.
     pub last: bool,
     pub(crate) body: Option<Body>,
     pub(crate) back: Option<oneshot::Receiver<(Source, bool)>>,
@@ -49,29 +49,29 @@ pub struct Exchange {
 
 /// A connection taken over: raw bytes both ways.
 pub struct Hijacked {
-    /// Starts with what the client had already sent after its request.
+    /// The reading end, which starts with any bytes that the client sent after its request.
     pub reader: BoxRead,
     pub writer: BoxWrite,
     drained: Option<Drained>,
 }
 
 impl Hijacked {
-    /// The two ends, and what to wait for before the first byte is sent.
+    /// Returns the reader, the writer, and the [`HeadRead`] to wait for before sending the first byte.
     pub fn into_parts(self) -> (BoxRead, BoxWrite, HeadRead) {
         (self.reader, self.writer, HeadRead { pending: Some(self.drained) })
     }
 }
 
-/// The client's reading of a hijack's head.
+/// Waits until the client has read the response head of a hijack.
 ///
-/// Docker's Python SDK reads the head through a buffer and the stream past it: what is sent along with the
-/// head is lost to it. Docker never meets this, because it is slow.
+/// Docker's Python SDK reads the head through a buffer, but reads the stream directly, so it loses data that arrives
+/// with the head. Docker is too slow to trigger this.
 pub struct HeadRead {
     pending: Option<Option<Drained>>,
 }
 
 impl HeadRead {
-    /// Resolves when the client has read the head, or when it has had long enough.
+    /// Resolves when the client has read the head, or after a timeout.
     pub async fn wait(&mut self) {
         let Some(first) = self.pending.take() else { return };
         let Some(drained) = first else { return tokio::time::sleep(HEAD_GRACE).await };
@@ -88,7 +88,7 @@ impl HeadRead {
 }
 
 impl Exchange {
-    /// The whole body, at most `limit` bytes.
+    /// Reads the whole body, which may have at most `limit` bytes.
     pub async fn body(&mut self, limit: usize) -> io::Result<Vec<u8>> {
         self.send_continue().await?;
         match self.body.as_mut() {
@@ -103,7 +103,7 @@ impl Exchange {
         Ok(self.body.take())
     }
 
-    /// How long the body says it is; `None` when it does not say.
+    /// Returns the declared length of the body, if there is one.
     pub fn body_length(&self) -> Option<u64> {
         match self.head.framing() {
             Ok(Framing::Sized(length)) => Some(length),
@@ -193,7 +193,7 @@ impl Exchange {
         Ok(Hijacked { reader: Box::new(Leftover { source }), writer, drained: self.drained.take() })
     }
 
-    /// Resolves when the client has closed its side. It is not an error to have sent more before.
+    /// Resolves when the client closes its side. The client may send further data before that.
     pub async fn closed(&mut self) {
         self.take_body_back().await;
         let Some(body) = self.body.as_mut() else { return std::future::pending().await };
@@ -208,7 +208,8 @@ impl Exchange {
         }
     }
 
-    /// Waits for the task that took the body to drop it. Only one that was read to its end is taken back.
+    /// Waits until the task that took the body drops it. The reading end is reclaimed only if the body was read
+    /// completely.
     async fn take_body_back(&mut self) {
         let (None, Some(back)) = (&self.body, &mut self.back) else { return };
         let returned = back.await;
@@ -251,8 +252,8 @@ impl Exchange {
     }
 }
 
-/// A reply sent piece by piece. Dropped without [`StreamReply::end`], the connection is cut, so that
-/// the client knows that it has not got everything.
+/// A streamed reply. Dropping it without [`StreamReply::end`] closes the connection, so that the client knows that the
+/// reply is incomplete.
 pub struct StreamReply<'a> {
     ex: &'a mut Exchange,
     chunked: bool,
@@ -265,7 +266,8 @@ impl StreamReply<'_> {
         self.send_messages(piece, &[]).await
     }
 
-    /// The same, with a new chunk at each of these ascending offsets. Many of Docker's clients take a chunk for one message.
+    /// Sends and flushes a piece, starting a new chunk at each of the ascending `offsets`. Many Docker clients treat
+    /// each chunk as one message.
     pub async fn send_messages(&mut self, piece: &[u8], offsets: &[usize]) -> io::Result<()> {
         if piece.is_empty() || self.ex.head.method == Method::HEAD {
             return Ok(());
@@ -294,7 +296,7 @@ impl StreamReply<'_> {
         self.ex.closed().await;
     }
 
-    /// Says that this was all.
+    /// Marks the reply as complete.
     pub async fn end(self) -> io::Result<()> {
         if self.chunked && self.ex.head.method != Method::HEAD {
             write(self.ex.writer_mut(), b"0\r\n\r\n").await?;
@@ -345,7 +347,7 @@ fn push_field(head: &mut BytesMut, name: &str, value: &[u8]) {
     head.extend_from_slice(b"\r\n");
 }
 
-/// `api-version` as `Api-Version`: the form that Go writes, and that people grep for.
+/// Converts `api-version` to `Api-Version`, the form that Go writes and that people grep for.
 fn title_case(name: &HeaderName) -> String {
     let mut up = true;
     let raise = |c: char| {
@@ -356,7 +358,7 @@ fn title_case(name: &HeaderName) -> String {
     name.as_str().chars().map(raise).collect()
 }
 
-/// A header value of text; what a header cannot carry is replaced by a question mark.
+/// Sets headers from text. Characters that are invalid in a header become question marks.
 impl Exchange {
     pub fn set_header(&mut self, name: &'static str, value: &str) {
         let clean: String =

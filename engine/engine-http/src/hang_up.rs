@@ -1,8 +1,9 @@
 //! Whether a client that has ended its input still waits for output, or is gone.
 //!
-//! Reading cannot show that, but a write of no bytes can: it fails on a unix socket that the peer has closed, and on a TCP
-//! connection whose keepalive has failed. TLS would swallow such a write, but it passes a flush on. So [`Probed`] wraps the
-//! socket itself, and turns the flush of a quiet connection into that write.
+//! A read cannot detect that a half-closed client is gone, but an empty write can. It fails on a Unix socket that the
+//! peer has closed, and on a TCP connection whose keepalive has failed. TLS swallows empty writes but passes on
+//! flushes. [`Probed`] therefore wraps the socket itself, and turns the flush of an idle connection into an empty
+//! write.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -17,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use crate::BoxWrite;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// Linux forgets a connection that its program has closed after this long, and then refuses a keepalive.
+/// The idle time before a keepalive. By then, a Linux peer has forgotten a closed connection and rejects the keepalive.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// Returns when the client is gone, if the writer leads to a [`Probed`] socket.
@@ -33,19 +34,19 @@ pub async fn hung_up(writer: &mut BoxWrite) {
 /// A socket for which [`hung_up`] works.
 pub struct Probed<S> {
     socket: S,
-    /// `None` after a shutdown, when every write would fail.
+    /// The time of the last write. `None` after a shutdown, when every write would fail.
     last_write: Option<Instant>,
 }
 
 impl<S> Probed<S> {
-    /// For a unix socket, or its writing half.
+    /// Wraps a Unix socket or its writing half.
     pub fn new(socket: S) -> Self {
         Self { socket, last_write: Some(Instant::now()) }
     }
 }
 
 impl Probed<TcpStream> {
-    /// Also turns keepalives on.
+    /// Wraps a TCP socket and enables keepalives.
     pub fn tcp(socket: TcpStream) -> Self {
         let set = sockopt::set_tcp_keepidle(&socket, KEEPALIVE)
             .and_then(|()| sockopt::set_socket_keepalive(&socket, true));

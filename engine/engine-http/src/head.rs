@@ -11,10 +11,10 @@ pub struct Head {
     pub method: Method,
     /// The path as sent: still percent-encoded, without the query.
     pub path: String,
-    /// What follows the question mark, as sent; empty when there is none.
+    /// The raw query string after the question mark. Empty if there is none.
     pub query: String,
     pub headers: HeaderMap,
-    /// False for HTTP/1.0: such a client gets no chunks and no second request.
+    /// Whether the request uses HTTP/1.1. An HTTP/1.0 client gets neither chunked replies nor keep-alive.
     pub http11: bool,
 }
 
@@ -35,7 +35,7 @@ pub(crate) enum HeadError {
 }
 
 impl Head {
-    /// Parses the head at the start of `buf`. `Ok(None)` requests more bytes; else the head and its length.
+    /// Parses the head at the start of `buf`, and returns it with its length. Returns `None` if more bytes are needed.
     pub(crate) fn parse(buf: &[u8]) -> Result<Option<(Head, usize)>, HeadError> {
         let mut fields = [httparse::EMPTY_HEADER; MAX_HEADERS];
         let mut raw = httparse::Request::new(&mut fields);
@@ -57,17 +57,17 @@ impl Head {
         Ok(Some((Head { method, path, query, headers, http11 }, used)))
     }
 
-    /// A header's value when it is there once (or its first) and is text.
+    /// Returns the first value of a header, if it is valid text.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).and_then(|v| v.to_str().ok())
     }
 
-    /// The client requested the connection to become a raw stream with `101`.
+    /// Whether the client requested an upgrade to a raw stream with status `101`.
     pub fn wants_upgrade(&self) -> bool {
         self.headers.contains_key(http::header::UPGRADE)
     }
 
-    /// How the body ends. Both framings at once, or a size that is not a number, is request smuggling.
+    /// Determines the body's framing. Rejects both framings at once, or a non-numeric size, as request smuggling.
     pub(crate) fn framing(&self) -> Result<Framing, HeadError> {
         let coded = self.headers.get_all(http::header::TRANSFER_ENCODING);
         let mut lengths = self.headers.get_all(http::header::CONTENT_LENGTH).iter();

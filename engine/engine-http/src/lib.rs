@@ -6,7 +6,7 @@
 //! are parsed with httparse, bodies are sized or chunked, replies are sized, chunked (each chunk is
 //! flushed) or hijacked, connections are kept alive.
 //!
-//! It deliberately knows nothing of routes, of Docker, or of TLS: it serves any byte stream.
+//! The crate deliberately knows nothing of routes, Docker or TLS, and serves any byte stream.
 
 mod body;
 mod exchange;

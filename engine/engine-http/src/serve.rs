@@ -16,13 +16,13 @@ use crate::exchange::{Exchange, Outcome, write};
 use crate::head::{Head, HeadError};
 use crate::{BoxRead, BoxWrite, Drained};
 
-/// How much is thrown away of a body that the handler did not want, to save the connection.
+/// The maximum bytes of an unread body that are discarded in order to keep the connection alive.
 const DRAIN_LIMIT: u64 = 256 * 1024;
 
-/// How long a client that sends more has to notice its answer.
+/// The time that a client that is still sending gets to read its response.
 const LINGER: Duration = Duration::from_millis(500);
 
-/// What a connection may take.
+/// The time and size limits of a connection.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
     /// How long a connection may idle between requests.
@@ -44,7 +44,8 @@ pub trait Handler: Send + Sync + 'static {
     fn handle(&self, exchange: &mut Exchange) -> impl Future<Output = io::Result<()>> + Send;
 }
 
-/// Serves one connection to its end. `drained` is for hijacks; a transport that cannot know gives none.
+/// Serves one connection until it closes. `drained` is used for hijacks, and is `None` if the transport cannot provide
+/// it.
 pub async fn serve_connection<H: Handler>(
     reader: BoxRead,
     mut writer: BoxWrite,
@@ -109,8 +110,8 @@ async fn reclaim(mut exchange: Exchange) -> io::Result<Option<(Source, BoxWrite)
     }
 }
 
-/// A client that is still sending reads its answer only if nothing breaks meanwhile: it learns that this is
-/// all, and what it sends is thrown away for a moment.
+/// Shuts down the writing side and discards input for a moment, so that a client that is still sending can read its
+/// response.
 async fn linger(mut source: Source, mut writer: BoxWrite) {
     // It may have left already.
     let _ = writer.shutdown().await;
@@ -237,7 +238,7 @@ mod tests {
         assert!(got.ends_with("\r\n\r\nearly"), "{got}");
     }
 
-    /// Over a real socket, where to close on what was not read would take the answer away.
+    /// Uses a real socket, where closing with unread input would discard the response.
     #[tokio::test]
     async fn a_client_that_still_sends_reads_its_answer() {
         let (near, far) = tokio::net::UnixStream::pair().unwrap();

@@ -1,19 +1,19 @@
 //! Encrypted overlays: how they are marked, and which addresses call for them.
 //!
-//! Their VXLAN packets travel through WireGuard. Each node has its own key pair. The private key stays in its kernel,
-//! and only the public key passes through the agent and the store.
+//! The VXLAN packets of encrypted overlays travel through WireGuard. Each node has its own key pair. The private key
+//! stays in the node's kernel, and only the public key passes through the agent and the store.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// The option of a network.
+/// The network option that controls encryption.
 pub const OPTION: &str = "encrypted";
 
 /// The network plugin that a node reports if it can encrypt.
 pub const PLUGIN: &str = "overlay-encrypted";
 
-/// Set in the stored VNI of an encrypted network. A VNI has 24 bits, so the kernel rejects the tunnel of a release
-/// that does not know this mark, and that release cannot send in the clear.
+/// The bit that marks the stored VNI of an encrypted network. A VNI has 24 bits, so the kernel rejects the tunnel of an
+/// older release that does not know the mark. That release therefore cannot send in the clear.
 pub const MARK: u32 = 1 << 24;
 
 /// The public keys of other nodes in hexadecimal, by their data path addresses.

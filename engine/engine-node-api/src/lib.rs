@@ -1,4 +1,4 @@
-//! The wire between the swarm agent and the engine of its machine: what the Docker API has no calls for.
+//! The protocol between the swarm agent and its machine's engine, for operations that the Docker API lacks.
 //!
 //! | call on the engine's socket | body | response |
 //! | --- | --- | --- |
@@ -24,44 +24,44 @@ use serde::{Deserialize, Serialize};
 /// The label that holds the id of a container's task.
 pub const TASK_LABEL: &str = "com.docker.swarm.task.id";
 
-/// In [`NetworkErrors`]: the network is set up as soon as a removed one has released its name or VNI.
+/// The entry in [`NetworkErrors`] for a network that waits for a removed network to release its name or VNI.
 pub const NETWORK_PENDING: &str =
     "the tasks in a removed network of the same name or VXLAN id are still stopping";
 
-/// What the warning of `GET /info` about a full data root begins with.
+/// The prefix of the warning in `GET /info` about a full data root.
 pub const DISK_FULL: &str = "WARNING: The disk of ";
 
 /// The swarm networks that a machine takes part in.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Networks {
-    /// By id.
+    /// The networks, by ID.
     pub networks: BTreeMap<String, Network>,
-    /// Why [`Attachments`] get no address, by their keys.
+    /// The reasons why [`Attachments`] were denied an address, by attachment key.
     pub denied: BTreeMap<String, String>,
 }
 
 /// What the engine could not set up, by network id, or by service id for a published port.
 pub type NetworkErrors = BTreeMap<String, String>;
 
-/// A swarm network. One whose driver is not `overlay` is local to each machine and has only a spec.
+/// A swarm network. Unless its driver is `overlay`, it is local to each machine and has only a spec.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Network {
     pub spec: NetworkCreate,
-    /// Nanoseconds since 1970.
+    /// The creation time, in nanoseconds since 1970.
     pub created: i64,
     /// The VXLAN network identifier, with [`encryption::MARK`] if the network is encrypted.
     pub vni: u32,
     /// The UDP port of VXLAN.
     pub port: u16,
-    /// Of all machines.
+    /// The network's endpoints on all machines.
     pub endpoints: Vec<Endpoint>,
     pub services: Vec<Service>,
 }
 
 impl Network {
-    /// Whether it spans machines.
+    /// Whether the network spans machines.
     pub fn is_overlay(&self) -> bool {
         self.spec.driver == "overlay"
     }
@@ -74,7 +74,7 @@ impl Network {
             .map(|found| found.address)
     }
 
-    /// Whether a container of this machine has an address in it.
+    /// Whether a container of this machine has an address in the network.
     pub fn has_local_containers(&self) -> bool {
         self.endpoints.iter().any(|endpoint| endpoint.local && endpoint.owner != Owner::Balancer)
     }
@@ -90,19 +90,19 @@ impl Network {
 pub struct Endpoint {
     pub address: Ipv4Addr,
     pub owner: Owner,
-    /// The data path address of its machine.
+    /// The data path address of the endpoint's machine.
     pub host: IpAddr,
-    /// That machine is this one.
+    /// Whether the endpoint is on this machine.
     pub local: bool,
     /// The container's name, then its aliases.
     pub names: Vec<String>,
 }
 
-/// What holds an [`Endpoint`].
+/// The owner of an [`Endpoint`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Owner {
-    /// By task id.
+    /// A task, by its ID.
     Task(String),
     /// A plain container, by its key in [`Attachments`].
     Attachment(String),
@@ -117,9 +117,9 @@ pub struct Service {
     pub id: String,
     pub name: String,
     pub aliases: Vec<String>,
-    /// Without one its names resolve to the backends.
+    /// The service's virtual IP. If there is none, the service's names resolve to its backends.
     pub virtual_ip: Option<Ipv4Addr>,
-    /// Only in the ingress network.
+    /// The published ports, which exist only in the ingress network.
     pub ports: Vec<Port>,
     /// The tasks that take new connections.
     pub backends: Vec<Ipv4Addr>,
@@ -128,7 +128,7 @@ pub struct Service {
 /// A port of the routing mesh.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Port {
-    /// Otherwise TCP.
+    /// Whether the protocol is UDP rather than TCP.
     pub udp: bool,
     pub published: u16,
     pub target: u16,
@@ -150,12 +150,12 @@ pub type Attachments = BTreeMap<String, Attachment>;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Attachment {
-    /// A name, an id or the start of an id.
+    /// The network's name, ID or ID prefix.
     pub network: String,
     pub container_id: String,
     pub name: String,
     pub aliases: Vec<String>,
-    /// From `docker run --ip`.
+    /// The address requested with `docker run --ip`.
     pub address: Option<Ipv4Addr>,
 }
 
@@ -167,6 +167,6 @@ pub struct File {
     pub uid: u32,
     pub gid: u32,
     pub mode: u32,
-    /// Base64.
+    /// The file's content in base64.
     pub content: String,
 }

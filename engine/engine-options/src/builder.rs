@@ -4,13 +4,13 @@ use serde_json::Value;
 
 use crate::{Settings, values};
 
-/// The settings of builds. A size of 0 is not set.
+/// The settings of builds. A size of 0 means unset.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BuilderConfig {
     /// Whether clients are advised to use BuildKit's protocol.
     pub buildkit: Option<bool>,
-    /// The cache shrinks only when it is pruned.
+    /// Whether garbage collection is off, so that the cache shrinks only when it is pruned.
     pub gc_disabled: bool,
     /// Bytes that the cache may always take.
     pub reserved_space: u64,
@@ -19,10 +19,10 @@ pub struct BuilderConfig {
 }
 
 impl BuilderConfig {
-    /// Reads settings that are merged. As in dockerd, the case of the keys below `builder` does not matter.
+    /// Reads the merged settings. As in dockerd, the keys below `builder` are case-insensitive.
     ///
     /// # Errors
-    /// A key is not supported, or a value is invalid; the text names it.
+    /// Fails for an unsupported key or an invalid value, which the message names.
     pub fn new(settings: &Settings) -> Result<BuilderConfig, String> {
         let buildkit =
             values::read_map(settings.get("features")).get("buildkit").map(|value| value == "true");

@@ -23,18 +23,18 @@ pub enum Host {
 pub struct Tls {
     pub cert: PathBuf,
     pub key: PathBuf,
-    /// Clients must show a certificate of this CA.
+    /// The CA that must have issued each client's certificate.
     pub client_ca: Option<PathBuf>,
 }
 
-/// Where subnets of new networks come from: `base` cut into pieces of prefix length `size`.
+/// A source of subnets for new networks: `base` divided into subnets of prefix length `size`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddressPool {
     pub base: String,
     pub size: u8,
 }
 
-/// A limit on a process; -1 is none.
+/// A resource limit of a process. -1 means unlimited.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ulimit {
     pub name: String,
@@ -42,12 +42,12 @@ pub struct Ulimit {
     pub hard: i64,
 }
 
-/// How the engine reaches registries; empty is directly.
+/// The proxies for reaching registries. An empty address means no proxy.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Proxies {
     pub http: String,
     pub https: String,
-    /// Hosts and networks that are reached directly, by commas.
+    /// A comma-separated list of the hosts and networks that bypass the proxy.
     pub except: String,
 }
 
@@ -59,39 +59,39 @@ pub struct Config {
     pub exec_root: PathBuf,
     pub pidfile: PathBuf,
     pub group: Option<String>,
-    /// What `Access-Control-Allow-Origin` says; browsers get nothing without it.
+    /// The value of `Access-Control-Allow-Origin`. Without it, browsers have no access.
     pub cors: Option<String>,
     pub experimental: bool,
     pub debug: bool,
     pub log_level: String,
     pub labels: Vec<String>,
-    /// `None`: tcp sockets speak plainly, which was requested in so many words.
+    /// The TLS settings. With `None`, TCP sockets use plain HTTP, which the user must request explicitly.
     pub tls: Option<Tls>,
     /// dockerd's address for `--tlsverify` without `-H`. `--tls` alone has none: any local user could connect.
     pub default_tls_address: Option<&'static str>,
     pub bridge: Option<String>,
     pub bip: Option<String>,
     pub fixed_cidr: Option<String>,
-    /// The default bridge has IPv6.
+    /// Whether the default bridge has IPv6.
     pub ipv6: bool,
     pub bip6: Option<String>,
     pub fixed_cidr6: Option<String>,
-    /// Routers that containers of the default bridge use in place of it, of IPv4 and of IPv6.
+    /// The IPv4 and IPv6 gateways that containers on the default bridge use instead of the bridge itself.
     pub default_gateways: [Option<IpAddr>; 2],
     pub icc: bool,
     pub ip: IpAddr,
     pub ip_forward: bool,
     pub ip_masq: bool,
     pub firewall: bool,
-    /// The same for IPv6.
+    /// Whether the engine manages IPv6 firewall rules.
     pub firewall6: bool,
-    /// Clients that the firewall cannot redirect are served by a relay.
+    /// Whether a relay serves the clients that the firewall cannot redirect.
     pub relay: bool,
     pub mtu: u32,
     pub dns: Vec<String>,
     pub dns_options: Vec<String>,
     pub dns_search: Vec<String>,
-    /// What `host-gateway` stands for in `--add-host`; if empty, the addresses of the default bridge.
+    /// The addresses of `host-gateway` in `--add-host`. If empty, the default bridge's addresses are used.
     pub host_gateways: Vec<IpAddr>,
     pub address_pools: Vec<AddressPool>,
     /// Options of new networks, by driver.
@@ -100,7 +100,7 @@ pub struct Config {
     pub insecure_registries: Vec<String>,
     pub downloads: usize,
     pub uploads: usize,
-    /// Tries for each layer of a pull.
+    /// The maximum number of attempts for each layer of a pull.
     pub attempts: u32,
     pub proxies: Proxies,
     pub log_driver: String,
@@ -108,36 +108,36 @@ pub struct Config {
     pub shm_size: u64,
     pub ulimits: Vec<Ulimit>,
     pub no_new_privileges: bool,
-    /// Containers get no filter of system calls unless they request the built-in one.
+    /// Whether containers run without a system call filter unless they request the built-in profile.
     pub seccomp_unconfined: bool,
-    /// The file of the profile for containers that name none.
+    /// The path of the default seccomp profile.
     pub seccomp_profile: Option<PathBuf>,
     pub init: bool,
     pub cgroup_parent: Option<String>,
     pub ipc_mode: String,
     pub cgroupns_mode: Option<String>,
     pub oom_score_adjust: Option<i64>,
-    /// Containers run on when the engine stops.
+    /// Whether containers keep running when the engine stops.
     pub live_restore: bool,
-    /// Seconds in which they must end where they do not; none if negative.
+    /// The seconds that containers get to stop when they shut down with the engine. A negative value means no limit.
     pub shutdown_timeout: i64,
-    /// Where figures for Prometheus are served, besides the API.
+    /// An additional address on which Prometheus metrics are served.
     pub metrics: Option<std::net::SocketAddr>,
-    /// What swarm tasks can reserve here.
+    /// The generic resources that swarm tasks can reserve on this machine.
     pub generic_resources: Vec<GenericResource>,
-    /// For `swarm init` and `swarm join` without `--advertise-addr`.
+    /// The default of `--advertise-addr` for `swarm init` and `swarm join`.
     pub swarm_advertise_addr: Option<String>,
-    /// Only say whether the settings are good.
+    /// Whether to only validate the settings, without starting.
     pub validate: bool,
-    /// What was accepted without effect, for the log.
+    /// Log messages about settings that were accepted but have no effect.
     pub notes: Vec<String>,
 }
 
 impl Config {
-    /// Reads settings that are merged. `variable` looks up the environment of the engine.
+    /// Reads the merged settings. `variable` looks up the engine's environment variables.
     ///
     /// # Errors
-    /// The engine does not start with them; the text says what to use.
+    /// Fails if the engine cannot start with these settings. The message says what to use instead.
     pub fn new(settings: &Settings, variable: &dyn Fn(&str) -> Option<String>) -> Result<Config, String> {
         let notes = check_support(settings)?;
         let get = Getter { settings, variable };
@@ -264,13 +264,13 @@ impl Getter<'_> {
         items.iter().filter_map(Value::as_str).map(str::to_owned).collect()
     }
 
-    /// Zero is the default; less is a mistake.
+    /// Reads a numeric setting. Zero selects `default`, and a negative value is an error.
     fn number<T: TryFrom<i64>>(&self, key: &str, default: i64, what: &str) -> Result<T, String> {
         let n = self.settings.get(key).and_then(Value::as_i64).filter(|n| *n != 0).unwrap_or(default);
         T::try_from(n).map_err(|_| format!("invalid {what}: {n}"))
     }
 
-    /// A setting that the environment may hold too, as other programs read it.
+    /// Reads a setting, falling back to the environment variable that other programs also use.
     fn or_environment(&self, key: &str, variable: &str) -> String {
         let read = |name: &str| (self.variable)(name).filter(|v| !v.is_empty());
         let own = self.text(key).filter(|v| !v.is_empty());
@@ -304,7 +304,7 @@ fn read_hosts(get: &Getter<'_>) -> Result<Vec<Host>, String> {
     named.iter().map(|h| parse_host(h)).collect()
 }
 
-/// `unix://PATH`, `tcp://HOST:PORT` or `fd://`; a bare `HOST:PORT` is tcp, as dockerd has it.
+/// Parses `unix://PATH`, `tcp://HOST:PORT` or `fd://`. As in dockerd, a bare `HOST:PORT` means TCP.
 pub(crate) fn parse_host(text: &str) -> Result<Host, String> {
     let wrong = || format!("Invalid bind address format: {text}");
     match text.split_once("://") {
@@ -391,7 +391,7 @@ fn check_drivers(get: &Getter<'_>) -> Result<(), String> {
     }
 }
 
-/// A feature may always be switched off.
+/// Validates the `features` setting. Disabling a feature is always allowed.
 fn check_features(get: &Getter<'_>) -> Result<(), String> {
     for (name, value) in values::read_map(get.settings.get("features")) {
         match (name.as_str(), value.as_str()) {

@@ -1,14 +1,14 @@
-//! From the words behind a flag to a setting. The texts are dockerd's.
+//! Converts the values of a flag to a setting. The error messages are dockerd's.
 
 use serde_json::{Map, Value};
 
 use crate::table::{Kind, Opt};
 use crate::{config, values};
 
-/// The value in daemon.json that these values of a flag mean, in the order in which they were given.
+/// Converts a flag's values, in command line order, to the equivalent value in daemon.json.
 ///
 /// # Errors
-/// A value is not one of its kind.
+/// Fails if a value is not valid for the option's kind.
 pub fn read(option: &Opt, values: &[&str]) -> Result<Value, String> {
     let last = values.last().copied().unwrap_or_default();
     match option.kind {
@@ -46,7 +46,7 @@ pub fn read(option: &Opt, values: &[&str]) -> Result<Value, String> {
     }
 }
 
-/// `key=value`; without the sign the value is empty.
+/// Splits `key=value`. Without `=`, the value is empty.
 fn pair(text: &str) -> (String, Value) {
     let (key, value) = text.split_once('=').unwrap_or((text, ""));
     (key.to_owned(), value.into())

@@ -1,15 +1,15 @@
-//! `--node-generic-resource`: what this machine offers to swarm tasks besides processors and memory.
+//! `--node-generic-resource`: the resources other than CPUs and memory that this machine offers to swarm tasks.
 
 /// One `KIND=VALUE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GenericResource {
-    /// So many interchangeable items.
+    /// A number of interchangeable items.
     Discrete { kind: String, count: i64 },
     /// One item, such as a GPU by its id.
     Named { kind: String, name: String },
 }
 
-/// A kind has either one count or any number of distinct names.
+/// Parses `KIND=VALUE` terms. A kind has either one count or any number of distinct names.
 pub(crate) fn parse(terms: &[String]) -> Result<Vec<GenericResource>, String> {
     let parse_term = |term: &String| {
         let invalid = |reason| Err(format!("invalid node-generic-resource {term:?}: {reason}"));

@@ -1,7 +1,8 @@
-//! The engine's settings: dockerd's flags and the keys of daemon.json, what engined makes of each, and which values are
-//! good. The engine reads them when it starts; a program that configures an engine checks them here first.
+//! Defines and validates the engine's settings: dockerd's flags, the keys of daemon.json, and engined's support for
+//! each. The engine reads its settings with this crate, and programs that configure an engine use it to check them
+//! first.
 //!
-//! Nothing is read but what is given: the files and variables are the caller's to find.
+//! This crate does no I/O. The caller provides the files and environment variables.
 
 mod builder;
 mod config;

@@ -1,6 +1,6 @@
-//! daemon.json, and how flags and file are merged: as dockerd does it.
+//! Parses daemon.json, and merges it with the flags as dockerd does.
 //!
-//! A setting given both ways is an error, and so is an unknown key.
+//! A setting that is given both as a flag and in the file is an error, and so is an unknown key.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ pub type Settings = BTreeMap<&'static str, Value>;
 /// Reads daemon.json.
 ///
 /// # Errors
-/// It is not JSON, or has a key or a type of value that the engine does not know.
+/// Fails for invalid JSON, an unknown key, or a value of the wrong type.
 pub fn parse(bytes: &[u8]) -> Result<Settings, String> {
     let text = text_input::decode(bytes).map_err(|e| e.to_string())?;
     if text.trim().is_empty() {
@@ -38,13 +38,13 @@ pub fn parse(bytes: &[u8]) -> Result<Settings, String> {
     Ok(settings)
 }
 
-/// Keys that the engine does not know, among them those of the proxies.
+/// Returns the unknown keys, including those inside `proxies`.
 pub fn unknown_keys(object: &Map<String, Value>) -> impl Iterator<Item = &str> {
     let proxies = object.get("proxies").and_then(Value::as_object).into_iter().flat_map(|p| p.keys());
     object.keys().chain(proxies).map(String::as_str).filter(|key| table::by_key(key).is_none())
 }
 
-/// The proxies stand in an object of their own, and are flags each.
+/// Moves the members of `proxies` to the top level, because each is a separate flag.
 fn flattened(mut object: Map<String, Value>) -> Map<String, Value> {
     if let Some(Value::Object(proxies)) = object.remove("proxies") {
         object.extend(proxies);
@@ -75,10 +75,10 @@ fn check_type(key: &str, value: &Value, kind: Kind) -> Result<(), String> {
     Err(format!("json: cannot unmarshal {got} into Go struct field Config.{key} of type {wanted}"))
 }
 
-/// Both together.
+/// Merges the settings from flags and from the file.
 ///
 /// # Errors
-/// A setting is given both ways.
+/// Fails if a setting is given both as a flag and in the file.
 pub fn merge(mut flags: Settings, mut file: Settings) -> Result<Settings, String> {
     // The usual drop-in names the socket that a machine's own file has already: that is no contradiction.
     if let (Some(Value::Array(given)), Some(Value::Array(known))) = (flags.get("hosts"), file.get("hosts"))
@@ -123,7 +123,7 @@ fn go_text(value: &Value) -> String {
     }
 }
 
-/// Refuses what engined cannot do; the rest that has no effect comes back as notes for the log.
+/// Rejects the settings that engined does not support. Returns log messages for the settings that have no effect.
 pub(crate) fn check_support(settings: &Settings) -> Result<Vec<String>, String> {
     let mut notes = Vec::new();
     for (key, value) in settings {

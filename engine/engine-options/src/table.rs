@@ -1,6 +1,6 @@
-//! Every option of dockerd, as data: its flag, its key in daemon.json, and what engined makes of it.
+//! The table of dockerd's options, each with its flag, its key in daemon.json and its support in engined.
 //!
-//! An option is effective, or refused with the one sentence that says what to use. Nothing is read here.
+//! An option either works, or is rejected with a message that says what to use instead. This module does no parsing.
 
 /// What values an option takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -8,11 +8,11 @@ pub enum Kind {
     Bool,
     Text,
     Number,
-    /// May be given several times; an array in daemon.json.
+    /// A repeatable flag, or an array in daemon.json.
     List,
-    /// `key=value` several times; an object in daemon.json.
+    /// A repeatable `key=value` flag, or an object in daemon.json.
     Map,
-    /// `name=key=value` several times; an object of objects in daemon.json.
+    /// A repeatable `name=key=value` flag, or an object of objects in daemon.json.
     Nested,
 }
 
@@ -20,9 +20,9 @@ pub enum Kind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Support {
     Works,
-    /// Taken, but there is nothing to do for it; the reason is logged.
+    /// The option is accepted but has no effect. The reason is logged.
     Idle(&'static str),
-    /// Taken only with this value, which is how engined always behaves.
+    /// The option is accepted only with the value that matches engined's fixed behaviour.
     Only(&'static str, &'static str),
     Refused(&'static str),
 }
@@ -30,7 +30,7 @@ pub enum Support {
 /// One option.
 #[derive(Debug, Clone, Copy)]
 pub struct Opt {
-    /// Without dashes.
+    /// The flag's name, without leading dashes.
     pub flag: &'static str,
     pub short: Option<char>,
     /// The key in daemon.json; empty when the option is only a flag.
@@ -330,20 +330,20 @@ pub(crate) fn by_key(key: &str) -> Option<&'static Opt> {
     OPTIONS.iter().chain(FILE_ONLY).find(|o| !o.key.is_empty() && o.key == key)
 }
 
-/// The option of a flag, long or short, without dashes.
+/// Finds an option by its long or short flag, given without dashes.
 #[must_use]
 pub fn by_flag(name: &str) -> Option<&'static Opt> {
     let letter = name.parse::<char>().ok();
     OPTIONS.iter().find(|o| o.flag == name || letter.is_some() && o.short == letter)
 }
 
-/// The flag that a misspelt one probably means.
+/// Suggests a flag for a misspelt name.
 #[must_use]
 pub fn nearest_flag(name: &str) -> Option<&'static str> {
     text_input::nearest(name, OPTIONS.iter().map(|o| o.flag))
 }
 
-/// The key of daemon.json that a misspelt one probably means.
+/// Suggests a key of daemon.json for a misspelt key.
 #[must_use]
 pub fn nearest_key(key: &str) -> Option<&'static str> {
     text_input::nearest(key, OPTIONS.iter().chain(FILE_ONLY).map(|o| o.key).filter(|key| !key.is_empty()))

@@ -1,4 +1,4 @@
-//! Single values of options: what is a label, an address pool, a limit. Pure; the texts are dockerd's.
+//! Validates option values such as labels, address pools and limits. Pure. The error messages are dockerd's.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::config::{AddressPool, Ulimit};
 
-/// Limits of processes that have a name.
+/// The names of the supported process limits.
 const ULIMITS: [&str; 15] = [
     "core",
     "cpu",
@@ -33,7 +33,7 @@ pub(crate) fn check_label(label: &str) -> Result<(), String> {
     }
 }
 
-/// A label may be said twice, but not with two values.
+/// Validates labels. A label may be repeated, but not with different values.
 pub(crate) fn check_labels(labels: &[String]) -> Result<(), String> {
     let mut seen: BTreeMap<&str, &str> = BTreeMap::new();
     for label in labels {
@@ -50,7 +50,7 @@ pub(crate) fn check_ip(text: &str) -> Result<(), String> {
     text.trim().parse::<IpAddr>().map(|_| ()).map_err(|_| format!("{text} is not an ip address"))
 }
 
-/// A search domain; a lone dot is none.
+/// Validates a DNS search domain. A single dot means no domain.
 pub(crate) fn check_domain(text: &str) -> Result<(), String> {
     let text = text.trim();
     let word = |label: &str| {
@@ -82,7 +82,7 @@ pub(crate) fn check_mirror(text: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// `host[:port]` or a network; a scheme is dropped by [`registry_name`].
+/// Validates a registry given as `host[:port]` or as a network. [`registry_name`] strips any scheme.
 pub(crate) fn check_registry(text: &str) -> Result<(), String> {
     let name = registry_name(text);
     if name.starts_with('-') || name.ends_with('-') {
@@ -91,7 +91,7 @@ pub(crate) fn check_registry(text: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// People write URLs where only the host counts.
+/// Reduces a registry to its host, because users often write a URL.
 pub(crate) fn registry_name(text: &str) -> String {
     text.trim_start_matches("http://").trim_start_matches("https://").to_owned()
 }
@@ -113,7 +113,7 @@ pub(crate) fn read_pools(value: Option<&Value>) -> Result<Vec<AddressPool>, Stri
     items.iter().map(read_pool).collect()
 }
 
-/// `base=10.10.0.0/16,size=24` of the flag, or `{"base": …, "size": …}` of the file.
+/// Parses an address pool: `base=10.10.0.0/16,size=24` from the flag, or `{"base": …, "size": …}` from the file.
 fn read_pool(value: &Value) -> Result<AddressPool, String> {
     match value {
         Value::Object(o) => {
@@ -125,14 +125,14 @@ fn read_pool(value: &Value) -> Result<AddressPool, String> {
     }
 }
 
-/// The length in `10.10.0.0/16`, if that is a network or an address in one.
+/// Returns the prefix length of a network or address in CIDR notation, such as `10.10.0.0/16`.
 fn prefix_length(text: &str) -> Option<u8> {
     let (address, prefix) = text.split_once('/')?;
     let width = if address.parse::<IpAddr>().ok()?.is_ipv4() { 32 } else { 128 };
     prefix.parse().ok().filter(|prefix| *prefix <= width)
 }
 
-/// The subnet of a bridge.
+/// Validates the subnet of a bridge.
 pub(crate) fn check_subnet(text: &str) -> Result<(), String> {
     let wrong = || format!("failed to parse bridge address {text:?}: invalid CIDR address");
     prefix_length(text).map(drop).ok_or_else(wrong)
@@ -171,7 +171,7 @@ fn pool(base: &str, size: &str) -> Result<AddressPool, String> {
     Ok(AddressPool { base: base.to_owned(), size: bits })
 }
 
-/// `nofile=1024:2048` of the flag, or `{"nofile": {"Name","Soft","Hard"}}` of the file.
+/// Parses ulimits: `nofile=1024:2048` from the flag, or `{"nofile": {"Name","Soft","Hard"}}` from the file.
 pub(crate) fn read_ulimits(value: Option<&Value>) -> Result<Vec<Ulimit>, String> {
     let number = |o: &Value, key: &str| o.get(key).and_then(Value::as_i64).unwrap_or(0);
     match value {

@@ -47,7 +47,7 @@ pub struct Input {
     connection: Connection,
     stdin: Option<u32>,
     resize: Option<u32>,
-    /// The beginning of a size.
+    /// The received part of an incomplete resize message.
     partial: Vec<u8>,
 }
 
@@ -97,7 +97,8 @@ async fn open_streams(connection: &mut Connection, wanted: [bool; 5]) -> io::Res
 }
 
 impl Input {
-    /// An error when the client has left. Keep calling it until then, as it also answers pings. Not cancel-safe.
+    /// Returns the client's next event, or an error once it has disconnected. Keep calling until then, because this
+    /// also answers pings. Not cancel-safe.
     pub async fn next(&mut self) -> io::Result<Event> {
         loop {
             match self.connection.next().await? {
@@ -119,7 +120,8 @@ impl Input {
     }
 }
 
-/// Sizes are JSON objects one after another: `{"Width":97,"Height":31}`.
+/// Consumes the complete resize messages in `text`, and returns the last. Each is a JSON object such as
+/// `{"Width":97,"Height":31}`.
 fn take_last_size(text: &mut Vec<u8>) -> io::Result<Option<Event>> {
     let complete = text.iter().rposition(|byte| *byte == b'}').map_or(0, |at| at + 1);
     let mut last = None;
@@ -145,7 +147,7 @@ impl Output {
         self.send(self.stderr, bytes).await
     }
 
-    /// Reports an exit code, or why there is none. Then waits long for the client to leave, which [`Input::next`] sees.
+    /// Reports an exit code or an error. Then gives the client ample time to disconnect, which [`Input::next`] detects.
     pub async fn finish(&self, outcome: Result<i32, String>) -> io::Result<()> {
         let status = status(outcome);
         let text = if self.has_status {

@@ -1,4 +1,4 @@
-//! The upgrade of a request, and numbered streams on either transport.
+//! Upgrades a request to SPDY or WebSocket, and provides numbered streams on both.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,23 +13,23 @@ use crate::headers::Headers;
 use crate::sender::{Sender, Transport};
 use crate::spdy;
 
-/// Begins the name of a WebSocket's subprotocol whose messages are the bytes of a SPDY connection.
+/// The name prefix of WebSocket subprotocols that tunnel a SPDY connection.
 const TUNNEL: &str = "SPDY/3.1+";
-/// A WebSocket message on this stream names a stream that has ended (`v5.channel.k8s.io`).
+/// The WebSocket stream whose messages announce the end of another stream (`v5.channel.k8s.io`).
 const END_OF_STREAM: u8 = 255;
-/// How long the answer to a client's goodbye may take to leave.
+/// The timeout for sending the reply to a client's close frame.
 const GOODBYE: Duration = Duration::from_secs(1);
 
 /// What a client did to a stream.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Frame {
-    /// It waits for [`Connection::accept`] or [`Connection::refuse`].
+    /// The client opened a stream, and waits for [`Connection::accept`] or [`Connection::refuse`].
     Open(u32, Headers),
-    /// Never empty.
+    /// The client sent data, which is never empty.
     Data(u32, Vec<u8>),
-    /// It sends no more.
+    /// The client will send no more data on the stream.
     End(u32),
-    /// It neither sends nor reads any more.
+    /// The client will neither send on nor read from the stream any more.
     Reset(u32),
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct Protocols {
 }
 
 pub(crate) struct Connection {
-    /// Empty if a WebSocket client named none.
+    /// The negotiated subprotocol. Empty if a WebSocket client named none.
     pub protocol: &'static str,
     pub sender: Sender,
     reader: Reader,
@@ -49,19 +49,19 @@ pub(crate) struct Connection {
 
 enum Reader {
     Spdy(spdy::Reader),
-    /// With the stream of the current message.
+    /// A WebSocket reader and the stream number of its current message.
     WebSocket(websocket::Reader, Option<u8>),
 }
 
 /// Where the bytes of SPDY come from.
 pub(crate) enum Source {
     Plain(BoxRead),
-    /// With what is unread of the last piece.
+    /// A WebSocket tunnel and the unread bytes of its last chunk.
     Tunnel(websocket::Reader, VecDeque<u8>),
 }
 
 impl Source {
-    /// Not cancel-safe.
+    /// Reads exactly enough to fill `bytes`. Not cancel-safe.
     pub(crate) async fn read(&mut self, bytes: &mut [u8], sender: &Sender) -> io::Result<()> {
         match self {
             Source::Plain(io) => io.read_exact(bytes).await.map(drop),
@@ -76,7 +76,7 @@ impl Source {
 }
 
 impl Connection {
-    /// `None` if the request was refused.
+    /// Upgrades a request. Returns `None` if the request was rejected.
     pub(crate) async fn upgrade(exchange: &mut Exchange, served: &Protocols) -> io::Result<Option<Self>> {
         let key = websocket::accept(&exchange.head);
         let (transport, upgrade, field, served) = match key {
@@ -113,7 +113,7 @@ impl Connection {
         }))
     }
 
-    /// An error when the client has left. Not cancel-safe.
+    /// Returns the next frame, or an error once the client has disconnected. Not cancel-safe.
     pub(crate) async fn next(&mut self) -> io::Result<Frame> {
         match &mut self.reader {
             Reader::Spdy(reader) => reader.next(&self.sender).await,
@@ -131,7 +131,7 @@ impl Connection {
     }
 }
 
-/// The client's first choice among those served.
+/// Returns the first of the client's subprotocols that the server supports.
 fn choose(head: &Head, field: &str, served: &[&'static str]) -> Option<&'static str> {
     let lines = head.headers.get_all(field).iter().filter_map(|line| line.to_str().ok());
     let offered = lines.collect::<Vec<_>>().join(",");
@@ -159,7 +159,7 @@ async fn next_message(
     }
 }
 
-/// The next bytes of a message, and whether they are its first. Answers control frames meanwhile.
+/// Returns whether the next chunk starts a message, and the chunk itself. Answers control frames while waiting.
 async fn next_piece(reader: &mut websocket::Reader, sender: &Sender) -> io::Result<(bool, Vec<u8>)> {
     loop {
         match reader.next().await? {

@@ -1,9 +1,9 @@
 //! The zlib dictionary of SPDY/3's header blocks: a constant of the protocol.
 
-/// Its Adler-32 checksum, by which a zlib stream names it.
+/// The dictionary's Adler-32 checksum, which identifies it in a zlib stream.
 pub(crate) const ID: [u8; 4] = 0xe3c6_a7c2_u32.to_be_bytes();
 
-/// The first part: words that each follow their length.
+/// The first part of the dictionary, in which each word is preceded by its length.
 const WORDS: &str = "\
     options|head|post|put|delete|trace|accept|accept-charset|accept-encoding|accept-language|accept-rang\
     es|age|allow|authorization|cache-control|connection|content-base|content-encoding|content-language|c\

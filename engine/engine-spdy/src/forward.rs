@@ -1,8 +1,8 @@
 //! The protocol of port forwarding: a `data` and an `error` stream for each TCP connection.
 //!
-//! With SPDY the client opens such a pair whenever it likes, joined by the header `requestid`; crictl may tunnel that
-//! through a WebSocket. A plain WebSocket carries one connection for each port that was named beforehand, and each of its
-//! streams starts with the port's number.
+//! With SPDY, the client opens pairs of streams at any time, and links them by the header `requestid`. crictl may
+//! tunnel SPDY through a WebSocket. A plain WebSocket carries one connection for each port that was named beforehand,
+//! and each of its streams starts with the port number.
 //!
 //! Only a failure to connect is reported as an error, because kubectl then gives up all its connections.
 
@@ -26,11 +26,11 @@ const PROTOCOLS: Protocols = Protocols {
     websocket: &["SPDY/3.1+portforward.k8s.io", "v4.channel.k8s.io", ""],
 };
 
-/// Connections at once for one client, including those of which it has opened only one stream.
+/// The maximum number of concurrent connections per client, including connections with only one stream open so far.
 const MAX_CONNECTIONS: usize = 1024;
-/// A WebSocket numbers its streams with one byte.
+/// The maximum number of ports on a WebSocket, whose stream numbers have one byte.
 pub const MOST_PORTS: usize = 127;
-/// Pieces that wait for one connection before all have to wait.
+/// The number of chunks buffered for one connection before it blocks all the others.
 const BACKLOG: usize = 4;
 
 /// Connects to a port.
@@ -68,15 +68,15 @@ pub async fn serve(exchange: &mut Exchange, ports: &[u16], dial: Dial) -> io::Re
 struct Tunnels {
     sender: Sender,
     dial: Dial,
-    /// By the id of the data stream.
+    /// The tunnels, by the ID of their data stream.
     by_id: BTreeMap<u32, Tunnel>,
-    /// Each returns its key in `by_id`.
+    /// The tunnels' tasks, each of which returns its key in `by_id`.
     tasks: JoinSet<u32>,
 }
 
-/// Dropping it ends the connection.
+/// One forwarded connection, which is closed on drop.
 struct Tunnel {
-    /// `None` once the client has sent all.
+    /// The channel for the client's data. `None` once the client has finished sending.
     input: Option<mpsc::Sender<Vec<u8>>>,
     _alive: oneshot::Sender<()>,
 }
@@ -159,7 +159,7 @@ fn are_pair(one: &Headers, other: &Headers) -> bool {
     one.request_id == other.request_id && one.port == other.port && one.stream_type != other.stream_type
 }
 
-/// Until the port's side has sent all: clients close their connection then.
+/// Relays a connection until the forwarded port has finished sending, at which point clients close the connection.
 async fn carry(
     mut socket: TcpStream,
     mut pieces: mpsc::Receiver<Vec<u8>>,

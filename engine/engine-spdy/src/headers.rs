@@ -12,7 +12,7 @@ const LONGEST: usize = 16 * 1024;
 /// The flag of a zlib header which says that a dictionary's id follows.
 const HAS_DICTIONARY: u8 = 0x20;
 
-/// The headers of a new stream that Kubernetes gives a meaning; empty when absent.
+/// The headers of a new stream that Kubernetes uses. An absent header is empty.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Headers {
     pub stream_type: String,
@@ -20,7 +20,7 @@ pub(crate) struct Headers {
     pub request_id: String,
 }
 
-/// The client's stream of blocks.
+/// Decompresses the client's header blocks.
 #[derive(Default)]
 pub(crate) struct Decoder {
     inflater: Option<Decompress>,
@@ -73,7 +73,7 @@ fn parse(plain: &[u8]) -> Option<Headers> {
     Some(headers)
 }
 
-/// A block without headers, which is all that we send, and so needs no compressor.
+/// Encodes an empty header block. The server sends no other kind, so it needs no compressor.
 pub(crate) fn empty_block(is_first: bool) -> Vec<u8> {
     const ZLIB_HEADER: [u8; 2] = [0x78, 0xbb];
     const STORED_ZERO_COUNT: [u8; 9] = [0, 4, 0, 0xfb, 0xff, 0, 0, 0, 0];

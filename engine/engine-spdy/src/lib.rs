@@ -1,11 +1,11 @@
 //! The server's side of Kubernetes' stream protocols: [`command`] for exec and attach, [`forward`] for ports.
 //!
-//! Both run on numbered streams in an upgraded HTTP connection. kubectl reaches a runtime with SPDY/3.1, because the API
-//! server translates its WebSocket. Client libraries of other languages use older WebSocket protocols, which arrive as
-//! they are.
+//! Both protocols use numbered streams in an upgraded HTTP connection. kubectl reaches a runtime with SPDY/3.1, because
+//! the API server translates its WebSocket. Client libraries of other languages use older WebSocket protocols, which
+//! arrive untranslated.
 //!
-//! Neither has flow control: Kubernetes' SPDY library ignores windows. So each direction is bounded by not reading, and
-//! never waits for the other. This crate knows nothing of containers.
+//! Neither transport has flow control, since Kubernetes' SPDY library ignores windows. Each direction applies
+//! backpressure by not reading, and never waits for the other direction. This crate knows nothing of containers.
 
 pub mod command;
 mod connection;

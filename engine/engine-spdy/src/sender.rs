@@ -1,7 +1,7 @@
 //! The frames on their way to a client: one queue, written by one task.
 //!
-//! Control frames have room of their own in it, so that the reader can answer a ping while output is held up. A quiet
-//! connection is pinged, because the reader cannot see that a client is gone while a program does not take its input.
+//! The queue reserves room for control frames, so that the reader can answer a ping while output is blocked. An idle
+//! connection is pinged, because the reader cannot detect a lost client while the program is not consuming its input.
 
 use std::io;
 use std::sync::Arc;
@@ -14,26 +14,27 @@ use tokio::task::JoinSet;
 
 use crate::spdy;
 
-/// The most data in one frame.
+/// The maximum payload of one data frame.
 pub(crate) const PIECE: usize = 32 * 1024;
 const DATA_FRAMES: usize = 8;
 const CONTROL_FRAMES: usize = 4096;
 const PING_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a client has to read the last bytes. It closes first: were we to, its next ping would reset the connection.
+/// How long a client gets to read the last bytes and close. If the server closed first, the client's next ping would
+/// reset the connection.
 const LINGER: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Transport {
     Spdy,
-    /// A message starts with its stream's number. Streams are neither opened nor ended.
+    /// WebSocket, where each message starts with its stream number. Streams are not explicitly opened or ended.
     WebSocket,
 }
 
-/// The connection is closed when its reader and the last clone are dropped.
+/// Sends frames to a client. The connection closes when its reader and the last clone of the sender are dropped.
 #[derive(Clone)]
 pub(crate) struct Sender {
     pub transport: Transport,
-    /// Each frame of SPDY travels as a message of a WebSocket.
+    /// Whether each SPDY frame is wrapped in a WebSocket message.
     is_tunneled: bool,
     queue: mpsc::UnboundedSender<(Vec<u8>, OwnedSemaphorePermit)>,
     data_room: Arc<Semaphore>,
@@ -76,7 +77,7 @@ impl Sender {
         Ok(())
     }
 
-    /// No more data follows on this stream.
+    /// Signals that no more data follows on a stream.
     pub(crate) async fn end(&self, id: u32) -> io::Result<()> {
         match self.transport {
             Transport::Spdy => self.control(spdy::frame(id, spdy::FIN, &[])).await,
@@ -88,12 +89,12 @@ impl Sender {
         self.push(&self.control_room, self.wrapped(frame)).await
     }
 
-    /// A control frame of the WebSocket itself, whatever it carries.
+    /// Sends a WebSocket control frame, whether or not the WebSocket tunnels SPDY.
     pub(crate) async fn websocket_control(&self, opcode: u8, payload: &[u8]) -> io::Result<()> {
         self.push(&self.control_room, websocket::frame(opcode, payload)).await
     }
 
-    /// Sends what is left and gives the client time to close, which the reader sees.
+    /// Sends the remaining frames and gives the client time to close. The reader detects the close.
     pub(crate) async fn finish(&self) -> io::Result<()> {
         if self.transport == Transport::WebSocket {
             self.websocket_control(websocket::CLOSE, &websocket::NORMAL).await?;

@@ -25,13 +25,13 @@ const REFUSED_STREAM: u32 = 3;
 /// Data is read in pieces of this size, and no control frame may be longer.
 const PIECE: usize = 32 * 1024;
 
-/// `kind` is a stream's id or a type of control frame. The payload must be shorter than 16 MiB.
+/// Encodes a frame. `kind` is a stream ID or a control frame type. The payload must be shorter than 16 MiB.
 pub(crate) fn frame(kind: u32, flags: u8, payload: &[u8]) -> Vec<u8> {
     let flags_and_length = u32::from(flags) << 24 | payload.len() as u32;
     [&kind.to_be_bytes()[..], &flags_and_length.to_be_bytes(), payload].concat()
 }
 
-/// The server's pings have even ids.
+/// Encodes a ping. The server's pings have even IDs.
 pub(crate) fn ping() -> Vec<u8> {
     frame(PING, 0, &2_u32.to_be_bytes())
 }
@@ -47,7 +47,7 @@ pub(crate) fn refusal(id: u32) -> Vec<u8> {
 pub(crate) struct Reader {
     source: Source,
     headers: Decoder,
-    /// The stream of the current frame, what is unread of its data, and whether the stream ends with it.
+    /// The stream ID of the current frame.
     id: u32,
     left: usize,
     ends: bool,
@@ -58,7 +58,7 @@ impl Reader {
         Self { source, headers: Decoder::default(), id: 0, left: 0, ends: false }
     }
 
-    /// Answers pings meanwhile. Not cancel-safe.
+    /// Reads the next frame, answering pings while waiting. Not cancel-safe.
     pub(crate) async fn next(&mut self, sender: &Sender) -> io::Result<Frame> {
         loop {
             if self.left > 0 {

@@ -22,7 +22,7 @@ const SPDY: &str = "Upgrade: SPDY/3.1\r\nX-Stream-Protocol-Version: v5.channel.k
 const WEBSOCKET: &str =
     "Upgrade: websocket\r\nSec-WebSocket-Key: a2V5\r\nSec-WebSocket-Protocol: v4.channel.k8s.io";
 
-/// `/exec` echoes stdin and sizes, and exits with 3. `/PORT` forwards.
+/// A server whose `/exec` echoes stdin and sizes and exits with 3, and whose `/PORT` forwards to that port.
 struct Server;
 
 impl Handler for Server {
@@ -82,7 +82,7 @@ impl Client {
         ((head >> 32) as u32, (head >> 24) as u8, payload)
     }
 
-    /// The type of the answer.
+    /// Opens a stream, and returns the frame type of the answer.
     async fn open(&mut self, id: u32, headers: &[&str]) -> u32 {
         let payload = [&id.to_be_bytes()[..], &[0; 6], &block(&mut self.deflater, headers)].concat();
         self.send(SYN_STREAM, 0, &payload).await;
@@ -91,7 +91,7 @@ impl Client {
         kind
     }
 
-    /// The error stream gets `id`, the data stream the next one.
+    /// Opens an error stream with `id`, and a data stream with the next ID.
     async fn open_pair(&mut self, id: u32, port: u16) {
         let (port, request) = (port.to_string(), id.to_string());
         for (id, kind) in [(id, "error"), (id + 2, "data")] {
@@ -102,7 +102,7 @@ impl Client {
         }
     }
 
-    /// A short WebSocket message, with a mask that changes nothing.
+    /// Sends a short WebSocket message with a zero mask.
     async fn send_message(&mut self, bytes: &[u8]) {
         let head = [0x82, 0x80 | bytes.len() as u8, 0, 0, 0, 0];
         self.io.write_all(&[&head[..], bytes].concat()).await.unwrap();

@@ -1,7 +1,7 @@
 //! The engine's side of swarm mode. The swarm itself is fleetd's business: this crate finds or starts that daemon,
 //! and passes requests to it.
 //!
-//! The two meet in `EXEC_ROOT/swarm`:
+//! The engine and fleetd communicate through `EXEC_ROOT/swarm`:
 //!
 //! | socket | served by |
 //! | --- | --- |
@@ -27,7 +27,7 @@ use hyper::body::Incoming;
 use tokio::net::UnixStream;
 use tokio::sync::{Mutex, Notify};
 
-/// Until the head of a response has come; leaving a swarm stops its containers first.
+/// The timeout for the response headers. It is long, because leaving a swarm first stops its containers.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Why a request did not reach the swarm.
@@ -43,9 +43,9 @@ pub enum Error {
         directory.display()
     )]
     NotInstalled {
-        /// Its name.
+        /// The name of the missing program.
         program: &'static str,
-        /// The engine's directory.
+        /// The directory of the engine's program.
         directory: PathBuf,
     },
     /// fleetd did not come up.
@@ -54,7 +54,7 @@ pub enum Error {
     /// The connection to fleetd broke.
     #[error("fleetd, which serves swarm mode, did not answer: {0}; try again")]
     Connection(#[from] hyper::Error),
-    /// fleetd hangs.
+    /// fleetd did not answer in time.
     #[error("fleetd, which serves swarm mode, did not answer in time; see the engine's log")]
     Timeout,
 }
@@ -64,16 +64,16 @@ pub enum Error {
 pub struct Swarm {
     state_dir: PathBuf,
     run_dir: PathBuf,
-    /// Held while fleetd is started or stopped, and while the membership changes.
+    /// A lock held while fleetd is started or stopped, and while the membership changes.
     lifecycle: Mutex<()>,
     /// Wakes the supervisor when a fleetd has answered.
     found: Notify,
-    /// The engine is stopping: fleetd is not started again.
+    /// Whether the engine is stopping, in which case fleetd is not restarted.
     closed: AtomicBool,
 }
 
 impl Swarm {
-    /// For the engine with these directories. Touches nothing.
+    /// Creates the handle for the engine with these directories, without any I/O.
     #[must_use]
     pub fn new(data_root: &Path, exec_root: &Path) -> Self {
         let (state_dir, run_dir) = (data_root.join("swarm"), exec_root.join("swarm"));
@@ -90,7 +90,7 @@ impl Swarm {
         Ok(directory.join("engine.sock"))
     }
 
-    /// Passes a request on.
+    /// Forwards a request to fleetd.
     ///
     /// # Errors
     /// The node is in no swarm, or fleetd does not answer.
@@ -184,7 +184,7 @@ pub struct Body {
 }
 
 impl Body {
-    /// The next piece; `None` at the end.
+    /// Returns the next chunk, or `None` at the end.
     ///
     /// # Errors
     /// The connection broke.
@@ -192,7 +192,7 @@ impl Body {
         Ok(self.incoming.frame().await.transpose()?.and_then(|frame| frame.into_data().ok()))
     }
 
-    /// All of it.
+    /// Reads the whole body.
     ///
     /// # Errors
     /// The connection broke.

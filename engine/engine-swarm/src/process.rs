@@ -47,8 +47,8 @@ impl Swarm {
         self.shut_down_within(Duration::ZERO).await;
     }
 
-    /// The same where the node's tasks may take this long to stop. fleetd stops them through the engine's API, unless
-    /// no other node would replace them.
+    /// Stops fleetd and kvd, allowing `for_tasks` for the node's tasks to stop. fleetd stops the tasks through the
+    /// engine's API, unless no other node would replace them.
     pub async fn shut_down_within(&self, for_tasks: Duration) {
         self.closed.store(true, Ordering::Relaxed);
         // Never released: a request that is still in flight must not start fleetd again.
@@ -73,7 +73,7 @@ impl Swarm {
     }
 }
 
-/// Beside the engine, on its own or inside hostbox; else in `PATH`.
+/// Finds a program beside the engine, either standalone or inside hostbox, or else in `PATH`.
 fn find(program: &'static str) -> Result<PathBuf, Error> {
     let engine = std::env::current_exe().map_err(Error::Start)?;
     let directory = engine.parent().unwrap_or(Path::new("/")).to_owned();

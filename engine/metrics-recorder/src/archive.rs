@@ -12,7 +12,8 @@ use crate::usage::{Usage, sum};
 pub(crate) const SAMPLE_SECONDS: u64 = 10;
 /// Fifteen minutes of samples, and six hours of their means.
 const TIERS: [Tier; 2] = [Tier { step: SAMPLE_SECONDS, points: 90 }, Tier { step: 60, points: 360 }];
-/// So many whole histories take 2.4 MiB. Beyond that, subjects that ended go first; then histories get shorter.
+/// The number of full-length histories to keep, which take 2.4 MiB. Beyond that, ended subjects are evicted first, and
+/// then histories are shortened.
 const WHOLE_HISTORIES: usize = 200;
 
 struct Tier {
@@ -30,16 +31,16 @@ impl Tier {
 pub(crate) struct Archive {
     entries: BTreeMap<Key, Entry>,
     capacity: Capacity,
-    /// Of the latest sample, since the recorder's epoch.
+    /// The time of the latest sample, in seconds since the recorder's epoch.
     second: u64,
 }
 
 #[derive(Default)]
 struct Entry {
     latest: Subject,
-    /// When `latest` was due, since the recorder's epoch.
+    /// The time when `latest` was due, in seconds since the recorder's epoch.
     second: u64,
-    /// When it was taken, since boot.
+    /// The time when the sample was taken, in seconds since boot.
     at: f64,
     rings: [Ring; 2],
 }
@@ -89,7 +90,7 @@ impl Archive {
         }
     }
 
-    /// `epoch` is the Unix time of second 0.
+    /// Returns the history that `query` selects. `epoch` is the Unix time of second 0.
     pub(crate) fn history(&self, query: &HistoryQuery, epoch: u64) -> History {
         let tier = usize::from(query.seconds > TIERS[0].seconds());
         let step = TIERS[tier].step;
@@ -140,7 +141,7 @@ impl Archive {
 mod tests {
     use super::*;
 
-    /// Every subject has used `cpu` seconds, and as many bytes as seconds have passed.
+    /// Records a sample in which every subject has used `cpu` seconds and `second` bytes.
     fn record(archive: &mut Archive, second: u64, cpu: f64, units: impl IntoIterator<Item = u64>) {
         let mut sample = Sample { at: second as f64, ..Sample::default() };
         let usage = Usage { cpu: Some(cpu), memory: Some(second as f64), ..Usage::default() };

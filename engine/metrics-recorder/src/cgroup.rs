@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use crate::procfs::{self, column, field, read};
 use crate::usage::{Usage, sum};
 
-/// Version 1 writes "no limit" as a number near 2^63.
+/// The threshold above which a limit means unlimited. Cgroup v1 writes "no limit" as a number near 2^63.
 const UNLIMITED: f64 = 1e18;
 
 static ROOT: LazyLock<Cgroup> = LazyLock::new(|| Cgroup::root(Path::new("/sys/fs/cgroup")));
@@ -15,13 +15,13 @@ static ROOT: LazyLock<Cgroup> = LazyLock::new(|| Cgroup::root(Path::new("/sys/fs
 #[derive(Clone)]
 pub(crate) struct Cgroup {
     mount: PathBuf,
-    /// The hierarchy below the mount that tracks processes; empty under pure version 2.
+    /// The name of the hierarchy that tracks processes, below the cgroup mount. Empty with pure cgroup v2.
     main: &'static str,
     path: PathBuf,
 }
 
 impl Cgroup {
-    /// By its path as in `/proc/PID/cgroup`.
+    /// Returns the cgroup with this path, as listed in `/proc/PID/cgroup`.
     pub(crate) fn at(path: &str) -> Self {
         ROOT.child(path.trim_start_matches('/'))
     }
@@ -35,7 +35,7 @@ impl Cgroup {
         Self { path: self.path.join(name), ..self.clone() }
     }
 
-    /// The names of its children and files.
+    /// Lists the cgroup's children and files.
     pub(crate) fn entries(&self) -> Vec<String> {
         let entries = self.mount.join(self.main).join(&self.path).read_dir().into_iter().flatten().flatten();
         entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
@@ -45,7 +45,7 @@ impl Cgroup {
         self.file("cgroup.procs").unwrap_or_default().lines().filter_map(|line| line.parse().ok()).collect()
     }
 
-    /// Whether it or a descendant has a process.
+    /// Whether the cgroup or one of its descendants has a process.
     pub(crate) fn is_populated(&self) -> bool {
         self.file("cgroup.events").is_some_and(|text| text.contains("populated 1"))
     }
@@ -54,7 +54,7 @@ impl Cgroup {
         Usage { cpu: self.cpu_seconds(), memory: self.memory(), disk_io: self.disk_io(), ..Usage::default() }
     }
 
-    /// In cores.
+    /// Returns the CPU limit in cores.
     pub(crate) fn cpu_limit(&self) -> Option<f64> {
         let legacy = || Some(self.v1("cpu", "cpu.cfs_quota_us")? + &self.v1("cpu", "cpu.cfs_period_us")?);
         let text = self.file("cpu.max").or_else(legacy)?;
@@ -73,7 +73,8 @@ impl Cgroup {
         }
     }
 
-    /// As `docker stats` counts it. Without a memory controller, what its processes have resident.
+    /// Returns the memory usage as `docker stats` counts it. Without a memory controller, sums the resident memory of
+    /// the processes.
     fn memory(&self) -> Option<f64> {
         let (used, inactive) = if let Some(used) = self.file("memory.current") {
             (used, field(&self.file("memory.stat")?, "inactive_file")?)
@@ -85,7 +86,8 @@ impl Cgroup {
         Some((column(&used, 0)? - inactive).max(0.0))
     }
 
-    /// Units have no I/O controller unless they set limits; then, what its processes and their ended children did.
+    /// Returns the disk I/O. A unit without limits has no I/O controller, so the counters of its processes and their
+    /// exited children are summed instead.
     fn disk_io(&self) -> Option<f64> {
         let Some(text) = self.file("io.stat") else {
             let total =

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use crate::cgroup::Cgroup;
 use crate::{lock, procfs};
 
-/// For all requests of one listing; containers that are not inspected by then join the next.
+/// The total timeout of one listing. Containers that are not inspected in time are left for the next listing.
 const TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_RESPONSE: u64 = 32 << 20;
 
@@ -28,7 +28,7 @@ pub(crate) struct Container {
 }
 
 impl Container {
-    /// Empty if it has none of this name.
+    /// Returns the value of a label, or an empty string if it is absent.
     pub(crate) fn label(&self, name: &str) -> &str {
         self.labels.get(name).map_or("", String::as_str)
     }
@@ -36,9 +36,10 @@ impl Container {
 
 pub(crate) struct Engine {
     socket: PathBuf,
-    /// By id. A container is inspected once per run, and is still measured while the engine is down.
+    /// The known containers, by ID. A container is inspected once per run, and is still measured while the engine is
+    /// down.
     known: Mutex<BTreeMap<String, Container>>,
-    /// Counts the engine's changes, if it runs in this process.
+    /// Returns the engine's change counter. Present only if the engine runs in this process.
     revision: Option<Box<dyn Fn() -> u64 + Send + Sync>>,
     /// The revision of the last listing, and the number of containers in it.
     listed: Mutex<Option<(u64, usize)>>,

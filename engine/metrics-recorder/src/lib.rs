@@ -1,7 +1,7 @@
-//! Measures a machine, its units and its containers, and keeps six hours of it in memory.
+//! Measures a machine, its units and its containers, and keeps six hours of history in memory.
 //!
-//! Figures come from cgroups and `/proc`; the engine only names its containers. So this works with systemd and dockerd
-//! as with ours. Nothing is written to a disk or to the cluster's store.
+//! Metrics come from cgroups and `/proc`, and the engine only lists its containers. The recorder therefore also works
+//! with systemd and dockerd. Nothing is written to disk or to the cluster's store.
 //!
 //! The scheduler's leader fetches counters only for what is autoscaled. The engine records too, because a machine
 //! outside a cluster runs no fleetd.
@@ -29,7 +29,7 @@ use archive::Archive;
 use containers::Engine;
 use sample::Sample;
 
-/// Keeps the first sample from slowing a boot.
+/// The delay before the first sample, so that sampling does not slow a boot.
 const START_DELAY: Duration = Duration::from_secs(3);
 
 /// The metrics of this machine. Clones share them.
@@ -41,18 +41,19 @@ pub struct Recorder {
 struct Inner {
     engine: Option<Engine>,
     data_directory: PathBuf,
-    /// Points are numbered from here, so setting the wall clock disturbs no history.
+    /// The monotonic time from which points are numbered, so that setting the wall clock does not disturb the history.
     epoch: Instant,
     archive: Mutex<Archive>,
 }
 
 impl Recorder {
-    /// Without an engine's socket no containers are measured. "Disk" is the filesystem of the data directory.
+    /// Creates a recorder. Without `engine_socket`, no containers are measured. Disk usage refers to the filesystem of
+    /// `data_directory`.
     pub fn new(engine_socket: Option<PathBuf>, data_directory: PathBuf) -> Self {
         Self::of(engine_socket.map(Engine::new), data_directory)
     }
 
-    /// The same in the engine's own process. It lists the containers again only when `revision` has changed.
+    /// Creates a recorder inside the engine's process. It lists the containers again only when `revision` has changed.
     pub fn in_engine(
         socket: Option<PathBuf>,
         data_directory: PathBuf,
@@ -66,7 +67,7 @@ impl Recorder {
         Self { inner: Arc::new(Inner { engine, data_directory, epoch, archive: Mutex::default() }) }
     }
 
-    /// Adds to the history until it is cancelled.
+    /// Records samples until the future is cancelled.
     pub async fn run(self) {
         // A thread of its own wakes once for a sample; the runtime's timer and thread pool take seven wake-ups.
         let (_running, cancelled) = mpsc::sync_channel(0);

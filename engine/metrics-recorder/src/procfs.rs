@@ -10,7 +10,7 @@ use crate::usage::{Usage, sum};
 const TICKS_PER_SECOND: f64 = 100.0;
 const KIB: f64 = 1024.0;
 
-/// What a machine has.
+/// A machine's total resources.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Capacity {
     pub(crate) cpus: u64,
@@ -88,7 +88,7 @@ pub(crate) fn uptime() -> f64 {
     ClockId::CLOCK_MONOTONIC.now().map_or(0.0, |now| std::time::Duration::from(now).as_secs_f64())
 }
 
-/// The kernel's files claim to be empty, so `read_to_string` would read them in many small pieces.
+/// Reads a kernel file. Such files report size zero, so `read_to_string` would read them in many small pieces.
 pub(crate) fn read(path: impl AsRef<Path>) -> Option<String> {
     let mut bytes = Vec::with_capacity(8192);
     std::fs::File::open(path).ok()?.take(1 << 20).read_to_end(&mut bytes).ok()?;

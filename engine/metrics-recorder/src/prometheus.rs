@@ -5,7 +5,7 @@ use metrics_api::Kind;
 use crate::sample::{Key, Sample, Subject};
 use crate::usage::FIGURES;
 
-/// In the order of `Usage::figures`.
+/// The exported metrics, in the order of `Usage::figures`.
 const METRICS: [(&str, &str); FIGURES] = [
     ("cpu_seconds_total", "CPU time used."),
     ("memory_bytes", "Memory in use."),

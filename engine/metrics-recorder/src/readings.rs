@@ -14,7 +14,7 @@ const CONTAINER_NOT_FOUND: &str =
 
 struct Instance {
     reading: Reading,
-    /// A process in its network.
+    /// The PID of a process in the instance's network namespace.
     pid: Option<u32>,
     /// The value of `%i`.
     number: String,
@@ -51,7 +51,8 @@ fn of_task(container: &Container, service: &str) -> Option<Instance> {
     })
 }
 
-/// A unit that runs containers is measured by them alone: their limits do not cover the client.
+/// Returns the instance for a unit. A unit that runs containers is measured only by those containers, because their
+/// limits do not cover the docker client.
 fn of_unit(unit: &Unit, prefix: &str, containers: &[Container]) -> Option<Instance> {
     let number = unit.name.strip_prefix(prefix)?.strip_suffix(".service")?.to_owned();
     let containers = unit.containers(containers);

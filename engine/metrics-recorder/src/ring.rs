@@ -4,14 +4,14 @@ use std::collections::VecDeque;
 
 use crate::usage::{FIGURES, Usage};
 
-/// NaN is a gap: half the size of an `Option`.
+/// The figures of one time slot. NaN marks a gap, and takes half the space of an `Option`.
 type Point = [f32; FIGURES];
-/// Doubling would waste up to half of the memory.
+/// The number of points by which the buffer grows. Doubling would waste up to half of the memory.
 const GROWTH: usize = 30;
 
 #[derive(Default)]
 pub(crate) struct Ring {
-    /// Newest first.
+    /// The points, newest first.
     points: VecDeque<Point>,
     newest_slot: u64,
     /// How many samples each figure of the newest point averages.

@@ -11,13 +11,13 @@ use crate::scrape::{self, Scrape};
 use crate::units::{self, Unit};
 use crate::usage::Usage;
 
-/// Kind and name. A container that replaces another of its name continues that one's history.
+/// A subject's kind and name. A container that replaces another container of the same name continues its history.
 pub(crate) type Key = (Kind, String);
 pub(crate) const MACHINE: Key = (Kind::Machine, String::new());
 
 #[derive(Default)]
 pub(crate) struct Sample {
-    /// Seconds since boot.
+    /// The time of the sample, in seconds since boot.
     pub(crate) at: f64,
     pub(crate) capacity: Capacity,
     pub(crate) subjects: BTreeMap<Key, Subject>,

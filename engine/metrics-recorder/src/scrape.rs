@@ -12,7 +12,7 @@ use nix::sched::{CloneFlags, setns};
 
 use crate::procfs;
 
-/// For all scrapes of one call.
+/// The total timeout for all scrapes of one call.
 const TIMEOUT: Duration = Duration::from_millis(2500);
 const CONCURRENCY: usize = 16;
 const MAX_PAGE: u64 = 2 << 20;
@@ -26,7 +26,8 @@ pub(crate) struct Scrape {
     pub(crate) endpoint: Endpoint,
 }
 
-/// The results in the order of the scrapes. Each has its own thread, which ends in the namespace that it entered.
+/// Runs the scrapes and returns their results in order. Each scrape gets its own thread, because it enters a network
+/// namespace and never leaves it.
 pub(crate) fn all(scrapes: &[Scrape]) -> Vec<io::Result<Exported>> {
     let mut results = Vec::new();
     let batches = scrapes.chunks(CONCURRENCY);

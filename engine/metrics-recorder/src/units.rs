@@ -9,7 +9,7 @@ use crate::cgroup::Cgroup;
 use crate::containers::Container;
 use crate::procfs;
 
-/// A client is among the first processes of its unit.
+/// How many of a unit's first processes are searched for a docker client.
 const INSPECTED_PROCESSES: usize = 16;
 
 pub(crate) struct Unit {
@@ -38,7 +38,7 @@ pub(crate) fn running() -> Vec<Unit> {
 }
 
 impl Unit {
-    /// Those of the machine's containers that it runs.
+    /// Returns the containers among `all` that this unit runs.
     pub(crate) fn containers<'a>(&self, all: &'a [Container]) -> Vec<&'a Container> {
         let names = if all.is_empty() { Vec::new() } else { self.attached() };
         let is_own = |container: &&Container| match container.label("rmachine.unit") {
@@ -48,7 +48,7 @@ impl Unit {
         all.iter().filter(is_own).collect()
     }
 
-    /// The container that each of its docker clients is attached to; empty for one without a name.
+    /// Returns the container name for each of the unit's docker clients. The name is empty for an unnamed container.
     pub(crate) fn attached(&self) -> Vec<String> {
         let of_process = |pid: &u32| {
             let line = procfs::read(format!("/proc/{pid}/cmdline"))?;
@@ -57,7 +57,7 @@ impl Unit {
         self.pids.iter().take(INSPECTED_PROCESSES).filter_map(of_process).collect()
     }
 
-    /// A variable of its first process.
+    /// Reads an environment variable of the unit's first process.
     pub(crate) fn variable(&self, name: &str) -> Option<String> {
         let environment = procfs::read(format!("/proc/{}/environ", self.pids.first()?))?;
         environment.split('\0').find_map(|item| item.strip_prefix(name)?.strip_prefix('=')).map(str::to_owned)

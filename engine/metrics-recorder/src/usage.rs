@@ -4,7 +4,8 @@ use metrics_api::rate;
 
 pub(crate) const FIGURES: usize = 7;
 
-/// Memory and disk are levels; the others are counters, or their rates after [`Usage::since`].
+/// A subject's resource usage. Memory and disk are gauges. The other fields are counters, or rates after
+/// [`Usage::since`].
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Usage {
     pub(crate) cpu: Option<f64>,

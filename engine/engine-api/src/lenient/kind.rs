@@ -1,15 +1,15 @@
-//! What Go calls the type that a value is read as: found from what the type requests of a deserializer.
+//! Derives Go's name for a type from the deserializer methods that the type calls.
 
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
-/// Writes down what is requested of it, and then refuses.
+/// A deserializer that records the requested type and then fails.
 pub(super) struct KindProbe<'a> {
     pub(super) type_name: &'a mut String,
 }
 
-/// It is known now; nothing was read.
+/// The error that ends a probe once the type is known.
 #[derive(Debug)]
 pub(super) struct Known;
 
@@ -131,7 +131,7 @@ impl<'de> SeqAccess<'de> for KindProbe<'_> {
     }
 }
 
-/// The keys of what is read are strings.
+/// Probes the value type of a map. The keys are always strings.
 struct Pairs<'a> {
     probe: KindProbe<'a>,
 }

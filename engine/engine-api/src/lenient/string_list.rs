@@ -1,10 +1,10 @@
-//! A list of words that may also be given as one word.
+//! A list of strings that may also be given as a single string.
 
 use std::fmt;
 
 use serde::de::{Deserializer, Error, SeqAccess, Unexpected, Visitor};
 
-/// For `serde(deserialize_with)`: `"a"` is `["a"]`.
+/// Decodes both `"a"` and `["a"]` as a list. Use it with `serde(deserialize_with)`.
 pub fn words<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
     deserializer.deserialize_any(Words)
 }

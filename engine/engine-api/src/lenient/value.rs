@@ -1,4 +1,4 @@
-//! A JSON value being read, which knows where it stands.
+//! A deserializer for JSON values that tracks the field path for error messages.
 
 use std::fmt;
 
@@ -12,14 +12,14 @@ use super::kind::KindProbe;
 
 const NULL: &Value = &Value::Null;
 
-/// Where a value stands: Go names the fields on the way, and the type of the last one's owner.
+/// The path to a value as Go reports it: the field names, and the type that owns the last field.
 pub(super) enum FieldPath<'a> {
     Top,
     Field { of: &'a FieldPath<'a>, owner: &'a str, name: &'a str },
 }
 
 impl FieldPath<'_> {
-    /// `struct field HostConfig.Memory`, or `value` where there is no field.
+    /// Formats the path as `struct field HostConfig.Memory`, or as `value` at the top level.
     fn text(&self) -> String {
         match self {
             FieldPath::Top => "value".into(),
@@ -38,7 +38,7 @@ impl FieldPath<'_> {
     }
 }
 
-/// What was found in place of what.
+/// A decoding error, with the type that was found and the type that was expected.
 #[derive(Debug)]
 pub(super) struct Mismatch {
     what: What,
@@ -58,7 +58,7 @@ impl Mismatch {
         self
     }
 
-    /// The sentence; `field_path` is where the whole stands.
+    /// Formats the message. `field_path` is used if the error has no path of its own.
     pub(super) fn text(self, field_path: &FieldPath<'_>) -> String {
         let field_path = self.field_path.unwrap_or_else(|| field_path.text());
         match self.what {
@@ -98,12 +98,12 @@ impl Error for Mismatch {
     }
 }
 
-/// A field of an object, whatever the case of its letters. One that is spelt right comes first.
+/// Finds a field of an object, ignoring case. An exact match is preferred.
 pub(super) fn find<'a>(object: &'a Map<String, Value>, field: &str) -> Option<&'a Value> {
     object.get(field).or_else(|| object.iter().find(|(k, _)| k.eq_ignore_ascii_case(field)).map(|(_, v)| v))
 }
 
-/// A value to read.
+/// A deserializer for one JSON value.
 #[derive(Clone, Copy)]
 pub(super) struct Read<'a> {
     pub(super) value: &'a Value,
@@ -111,7 +111,7 @@ pub(super) struct Read<'a> {
 }
 
 impl<'a> Read<'a> {
-    /// This value where `visitor`'s type belongs, which is probed for its name.
+    /// Returns the error for finding this value where the Go type `wanted` is expected.
     fn mismatch(self, wanted: String) -> Mismatch {
         let found = match self.value {
             Value::Null => "null".into(),
@@ -374,7 +374,7 @@ impl<'a> Entries<'a> {
         Entries { rest: all.into_iter(), next: None, owner: None, field_path }
     }
 
-    /// Fields by their right names, each once; those that are null are left out.
+    /// Collects a struct's fields under their declared names, each once. Null fields are skipped.
     fn fields(
         map: &'a Map<String, Value>,
         owner: &'static str,

@@ -1,6 +1,6 @@
 //! The sizes of writable layers, by which kubelet evicts pods.
 //!
-//! No call waits for a walk through a layer: it gets the last figures, and starts the next walk if that is due.
+//! Calls never wait for a layer to be walked. They get the latest figures, and start the next walk if it is due.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,7 +16,7 @@ use crate::{Cri, now};
 const PAUSE: Duration = Duration::from_secs(9);
 /// A long walk is followed by a pause of this many times its duration.
 const PAUSE_PER_WALK: u32 = 100;
-/// Beyond this pause a pod could fill the disk unnoticed.
+/// The longest pause between two walks. With a longer pause, a pod could fill the disk unnoticed.
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
@@ -26,7 +26,7 @@ pub(crate) struct Layers {
 
 #[derive(Default)]
 struct State {
-    /// By container: the time of the measurement, bytes and inodes.
+    /// The time of measurement, bytes and inodes of each container's layer.
     sizes: BTreeMap<String, (i64, u64, u64)>,
     is_walking: bool,
     next_walk: Option<Instant>,
@@ -38,7 +38,7 @@ impl Layers {
     }
 }
 
-/// Zero until the layer was measured.
+/// Returns the usage of a container's writable layer, which is zero until the first measurement.
 pub(super) fn usage(cri: &Arc<Cri>, container: &str) -> FilesystemUsage {
     let mut state = cri.layers.state();
     if !state.is_walking && state.next_walk.is_none_or(|next| next <= Instant::now()) {

@@ -1,6 +1,7 @@
 //! Statistics of containers and sandboxes, from their cgroups.
 //!
-//! Lists have only what runs. A sandbox's figures are the sum over its own process and its running containers.
+//! Lists include only running containers and sandboxes. A sandbox's figures are the sum over its own process and its
+//! running containers.
 
 mod layers;
 
@@ -102,7 +103,7 @@ impl Usage {
         self.major_faults += other.major_faults;
     }
 
-    /// Clients compute the rate from two of these.
+    /// Returns the cumulative CPU usage. Clients compute the rate from two samples.
     fn cpu(self) -> CpuUsage {
         CpuUsage { timestamp: now(), usage_core_nano_seconds: number(self.cpu_nanos), usage_nano_cores: None }
     }
@@ -173,7 +174,7 @@ fn describe_sandbox(cri: &Arc<Cri>, sandbox: &Sandbox) -> proto::PodSandboxStats
     proto::PodSandboxStats { attributes, linux }
 }
 
-/// A line of `/proc/net/dev`, unless it is loopback's.
+/// Parses a line of `/proc/net/dev`. Returns `None` for the loopback interface.
 fn interface(line: &str) -> Option<NetworkInterfaceUsage> {
     let (name, figures) = line.trim().split_once(':').filter(|(name, _)| *name != "lo")?;
     let [rx_bytes, rx_errors, tx_bytes, tx_errors] =

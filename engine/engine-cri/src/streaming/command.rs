@@ -35,7 +35,7 @@ pub(super) async fn start(
     Ok((id, stream.ok_or_else(|| invalid("no stream was requested"))?))
 }
 
-/// Runs a command, or without one attaches to the container's program.
+/// Runs a command, or attaches to the container's program if no command is given.
 pub(super) async fn serve(
     cri: &Cri,
     exchange: &mut Exchange,
@@ -110,7 +110,7 @@ async fn relay(
     }
 }
 
-/// Returns the exit code.
+/// Copies a program's output to the client, and returns the exit code.
 async fn copy_output(mut from_program: OutputStream, output: &Output) -> io::Result<i32> {
     loop {
         match from_program.next().await? {
@@ -121,7 +121,7 @@ async fn copy_output(mut from_program: OutputStream, output: &Output) -> io::Res
     }
 }
 
-/// Until the client leaves.
+/// Discards input until the client disconnects.
 async fn discard(input: &mut Input) -> io::Result<()> {
     loop {
         input.next().await?;

@@ -18,18 +18,19 @@ use tokio::sync::oneshot;
 use crate::{Cri, Result};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-/// A server that has just started gets a second to listen, because kubectl exits at the first refusal.
+/// The number of connection retries. They give a new server a second to listen, because kubectl exits at the first
+/// refusal.
 const RETRIES: u32 = 10;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The sandbox's process.
+/// Returns the init process of a sandbox that is ready.
 pub(super) fn ready(cri: &Cri, id: &str) -> Result<Program> {
     cri.sandbox(id)?
         .program()
         .ok_or_else(|| Status::new(Code::FailedPrecondition, format!("sandbox {id} is not ready")))
 }
 
-/// Until the client leaves or the pod ends.
+/// Forwards ports until the client disconnects or the pod ends.
 pub(super) async fn serve(
     cri: &Cri,
     exchange: &mut Exchange,
@@ -63,7 +64,7 @@ async fn connect(namespace: Arc<File>, port: u16) -> io::Result<TcpStream> {
     connect_once(namespace, port).await
 }
 
-/// Over IPv4, else over IPv6.
+/// Connects to a loopback port in the pod, trying IPv4 and then IPv6.
 async fn connect_once(namespace: Arc<File>, port: u16) -> io::Result<TcpStream> {
     let (sender, sockets) = oneshot::channel();
     // A socket stays in the namespace in which it was created. The thread that went there is not used again.

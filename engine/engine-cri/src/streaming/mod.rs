@@ -33,12 +33,12 @@ const LIMITS: Limits =
 
 #[derive(Default)]
 pub(crate) struct Server {
-    /// With the task that accepts connections.
+    /// The server's address and the task that accepts connections.
     listener: OnceCell<(SocketAddr, JoinSet<()>)>,
     tokens: Mutex<Tokens>,
 }
 
-/// What a URL stands for.
+/// The session that a streaming URL opens.
 enum Session {
     Exec { container: String, command: Vec<String>, options: Options },
     Attach { container: String, options: Options },

@@ -11,12 +11,13 @@ use super::command;
 use crate::proto::{ExecSyncRequest, ExecSyncResponse};
 use crate::{Cri, Result};
 
-/// Output beyond this, of both streams together, is discarded. kubelet accepts messages of up to 16 MiB.
+/// The maximum combined size of stdout and stderr. The rest is discarded, because kubelet accepts messages of up to 16
+/// MiB.
 const MAX_OUTPUT: usize = (16 << 20) - 1024;
-/// How long the answer waits for a killed command to be gone.
+/// How long the response waits for a killed command to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A call that is cancelled drops its stream, for which the shim kills the command.
+/// Runs a command to completion. Cancelling the call drops the stream, which makes the shim kill the command.
 pub(crate) async fn exec_sync(cri: &Arc<Cri>, request: ExecSyncRequest) -> Result<ExecSyncResponse> {
     command::check(&request.cmd)?;
     let program = cri.container(&request.container_id)?.running()?;

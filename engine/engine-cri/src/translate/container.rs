@@ -13,11 +13,11 @@ use crate::proto::{
 };
 use crate::{Result, invalid};
 
-/// The pod and the host around a container.
+/// The facts about the pod and the host that a container's spec depends on.
 pub(crate) struct Surroundings<'a> {
     pub(crate) sandbox: &'a PodSandboxConfig,
     pub(crate) sandbox_pid: i32,
-    /// Of the container that [`target_id`] names.
+    /// The PID of the container that [`target_id`] names.
     pub(crate) target_pid: Option<i32>,
     /// The directory with [`sandbox::FILES`].
     pub(crate) files: &'a Path,
@@ -25,7 +25,7 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) is_cgroup2: bool,
 }
 
-/// Without id, root, cgroup, devices, system call filter and kubelet's mounts.
+/// Builds a container's spec, except for its ID, root, cgroup, devices, system call filter and kubelet's mounts.
 pub(crate) fn spec(
     config: &ContainerConfig,
     image: &RunConfig,
@@ -61,13 +61,13 @@ pub(crate) fn spec(
     })
 }
 
-/// The container whose processes this one is to see, as for `kubectl debug --target`.
+/// Returns the container whose PID namespace is to be shared, as for `kubectl debug --target`.
 pub(crate) fn target_id(security: &LinuxContainerSecurityContext) -> Option<&str> {
     let options = security.namespace_options.as_ref()?;
     (options.pid() == NamespaceMode::Target).then_some(options.target_id.as_str())
 }
 
-/// Empty if the container has no log.
+/// Returns the path of a container's log, or an empty string if it has no log.
 pub(crate) fn log_path(sandbox: &PodSandboxConfig, config: &ContainerConfig) -> String {
     if sandbox.log_directory.is_empty() || config.log_path.is_empty() {
         return String::new();
@@ -97,7 +97,7 @@ fn check(
     Err(invalid(problem))
 }
 
-/// The network, the host name and IPC are always the pod's.
+/// Chooses a container's namespaces. The network, UTS and IPC namespaces are always the pod's.
 fn namespaces(security: &LinuxContainerSecurityContext, around: &Surroundings<'_>) -> Namespaces {
     let pod = sandbox::options(around.sandbox);
     let of_pod = |mode, name| match mode {

@@ -1,5 +1,5 @@
-//! From CRI's messages to the runtime's terms, as functions from values to values. What the engine cannot do is refused
-//! by name. SELinux labels and AppArmor's default profile ask for nothing on a host that has neither.
+//! Pure translation from CRI messages to runtime specs. Unsupported features are rejected by name. SELinux labels and
+//! AppArmor's default profile are ignored, since they have no effect on a host without those modules.
 
 pub(crate) mod container;
 pub(crate) mod mounts;

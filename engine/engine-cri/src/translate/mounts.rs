@@ -7,7 +7,7 @@ use engine_types::spec::{Mount, Propagation, Spec};
 use crate::proto::{self, MountPropagation};
 use crate::{Result, invalid};
 
-/// An image volume gets its source from the caller.
+/// Translates one CRI mount. For an image volume, the caller fills in the source.
 pub(crate) fn mount(requested: &proto::Mount) -> Result<Mount> {
     let propagation = match requested.propagation() {
         MountPropagation::PropagationPrivate => Propagation::Rprivate,
@@ -38,13 +38,13 @@ pub(crate) fn mount(requested: &proto::Mount) -> Result<Mount> {
     Err(invalid(format!("the mount at {} {problem}", requested.container_path)))
 }
 
-/// The image's `VOLUME`s that are neither at nor below one of the mounts, where they would hide a part of it.
+/// Returns the image's `VOLUME`s that are not at or below a mount. A volume there would hide part of the mount.
 pub(crate) fn uncovered_volumes(image: &RunConfig, mounts: &[Mount]) -> Vec<String> {
     let targets = image.volumes.iter().flatten().map(|(target, _)| clean(target));
     targets.filter(|target| !mounts.iter().any(|mount| is_within(target, &mount.target))).collect()
 }
 
-/// The image's `VOLUME`s that lie below a writable mount, each with that mount and its path in there.
+/// Returns the image's `VOLUME`s below a writable mount, each with that mount and the path relative to it.
 pub(crate) fn nested_volumes<'a>(image: &RunConfig, mounts: &'a [Mount]) -> Vec<(String, &'a Mount, String)> {
     let locate = |target: String| {
         let covering = mounts.iter().filter(|mount| is_within(&target, &mount.target));
@@ -55,7 +55,8 @@ pub(crate) fn nested_volumes<'a>(image: &RunConfig, mounts: &'a [Mount]) -> Vec<
     image.volumes.iter().flatten().map(|(target, _)| clean(target)).filter_map(locate).collect()
 }
 
-/// Adds mounts to the engine's own. A volume at /etc keeps the pod's files, as with other runtimes.
+/// Adds mounts to those that the engine provides. As with other runtimes, a volume at /etc does not hide the pod's
+/// files.
 pub(crate) fn add(spec: &mut Spec, mounts: Vec<Mount>) {
     let is_covered = |target: &str| mounts.iter().any(|mount| mount.target == target);
     spec.mounts.retain(|own| !is_covered(&own.target));

@@ -52,7 +52,8 @@ pub(super) fn process(
     })
 }
 
-/// `command` replaces the image's entrypoint and drops its arguments; `args` replaces only those.
+/// Builds the command line. `command` replaces the image's entrypoint and drops the image's arguments. `args` replaces
+/// only the arguments.
 fn command_line(config: &ContainerConfig, image: &RunConfig) -> Result<Vec<String>> {
     let entrypoint = image.entrypoint.as_deref().filter(|words| *words != [""]).unwrap_or_default();
     let words = match (config.command.as_slice(), config.args.as_slice()) {
@@ -68,7 +69,7 @@ fn command_line(config: &ContainerConfig, image: &RunConfig) -> Result<Vec<Strin
     }
 }
 
-/// `ALL` is applied before single names, and dropping wins over adding.
+/// Computes a container's capabilities. `ALL` is applied before single names, and dropping wins over adding.
 fn capabilities(security: &LinuxContainerSecurityContext) -> Result<Vec<String>> {
     if security.privileged {
         return Ok(caps::all().collect());
@@ -90,7 +91,7 @@ fn capabilities(security: &LinuxContainerSecurityContext) -> Result<Vec<String>>
     Ok(kept.map(|name| format!("CAP_{name}")).collect())
 }
 
-/// Without a profile, and when privileged, a container is unconfined.
+/// Chooses the system call filter. A container that is privileged or has no profile is unconfined.
 pub(crate) fn filter(security: &LinuxContainerSecurityContext) -> Result<Filter<'_>> {
     let filter = match (&security.seccomp, security.seccomp_profile_path.as_str()) {
         _ if security.privileged => Filter::Unconfined,
@@ -114,7 +115,7 @@ pub(crate) fn filter(security: &LinuxContainerSecurityContext) -> Result<Filter<
     }
 }
 
-/// The number of the signal at a position of CRI's list; 0 stands for the image's.
+/// Converts a position in CRI's signal list to a signal number. Position 0 selects the image's stop signal.
 pub(crate) fn stop_signal(position: i32, of_image: &str) -> Result<i32> {
     match position {
         0 if of_image.is_empty() => Ok(signal::TERM),
@@ -125,7 +126,7 @@ pub(crate) fn stop_signal(position: i32, of_image: &str) -> Result<i32> {
     }
 }
 
-/// The reverse of [`stop_signal`].
+/// Converts a signal number to its position in CRI's signal list.
 pub(crate) fn signal_position(number: i32) -> i32 {
     (1..=65).find(|position| stop_signal(*position, "") == Ok(number)).unwrap_or(0)
 }

@@ -4,7 +4,7 @@ use engine_types::limits::Resources;
 
 use crate::proto::LinuxContainerResources;
 
-/// Except huge pages and the files of cgroup v2.
+/// Translates resource limits, except for huge pages and raw cgroup v2 files.
 pub(crate) fn limits(wanted: &LinuxContainerResources) -> Resources {
     let positive = |number: i64| u64::try_from(number).ok().filter(|number| *number > 0);
     let with_swap = [wanted.memory_swap_limit_in_bytes, wanted.memory_limit_in_bytes];
@@ -20,7 +20,8 @@ pub(crate) fn limits(wanted: &LinuxContainerResources) -> Resources {
     }
 }
 
-/// The OOM score stays: it belongs to processes that run already.
+/// Applies an update to the limits. The OOM score is unchanged, because it belongs to processes that are already
+/// running.
 pub(crate) fn updated(
     mut current: LinuxContainerResources,
     change: LinuxContainerResources,

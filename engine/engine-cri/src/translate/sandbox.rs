@@ -8,13 +8,13 @@ use crate::proto::{
 };
 use crate::{Result, invalid};
 
-/// Their names in the pod's directory and in /etc.
+/// The files that a pod's containers share. They have the same names in the pod's directory and in /etc.
 pub(crate) const FILES: [&str; 3] = ["resolv.conf", "hostname", "hosts"];
 
-/// The OOM killer gains nothing by it, and would end the whole pod.
+/// The OOM score of a sandbox's init process. Killing that process would free nothing and would end the whole pod.
 const OOM_SCORE: i32 = -998;
 
-/// The spec except its id and cgroup. A network namespace of its own is `New` here.
+/// Builds a sandbox's spec, except for its ID and cgroup. A private network namespace appears as `New`.
 pub(crate) fn spec(config: &PodSandboxConfig, system: &dyn System) -> Result<Spec> {
     if config.metadata.is_none() {
         return Err(invalid("the sandbox has no metadata"));
@@ -53,7 +53,8 @@ pub(crate) fn options(config: &PodSandboxConfig) -> NamespaceOption {
     security(config).and_then(|security| security.namespace_options.clone()).unwrap_or_default()
 }
 
-/// From the root of the hierarchies. `None`: where Docker's containers are.
+/// Returns the pod's parent cgroup, relative to the root of the hierarchies. `None` selects the parent of Docker's
+/// containers.
 pub(crate) fn cgroup_parent(config: &PodSandboxConfig) -> Option<String> {
     let parent = &config.linux.as_ref()?.cgroup_parent;
     (!parent.is_empty()).then(|| engine_core::mounts::clean(parent))

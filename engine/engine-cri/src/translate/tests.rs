@@ -1,4 +1,4 @@
-//! The translation, by example.
+//! Example-based tests of the translation from CRI messages.
 
 use engine_host::host::LocalSystem;
 use engine_types::RunConfig;

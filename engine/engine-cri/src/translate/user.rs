@@ -1,4 +1,5 @@
-//! Who a container runs as. It is decided at creation, in numbers, because the container's status reports it.
+//! Resolves a container's user to numeric IDs. This happens at creation, because the container's status reports the
+//! IDs.
 
 use crate::proto::{LinuxContainerSecurityContext, LinuxContainerUser, SupplementalGroupsPolicy};
 use crate::{Result, invalid};
@@ -9,7 +10,8 @@ pub(crate) struct Accounts {
     pub(crate) group: String,
 }
 
-/// `of_image` is the image's `USER`. A user of the pod's replaces it whole, with its group.
+/// Resolves the user and groups. `of_image` is the image's `USER`. A user that the pod sets replaces both its user and
+/// its group.
 pub(crate) fn resolve(
     security: &LinuxContainerSecurityContext,
     of_image: &str,
