@@ -6,9 +6,21 @@ use system_tests::lan::{Boot, Computer, Lan};
 use system_tests::{Cluster, Release, Workstation, eventually, ran, stock_client};
 
 use super::{TIMEOUT, begin, begin_on_terminal, run, step};
+use crate::manual::markdown;
 use crate::updates::variant_of;
 
-const GUIDE: &str = include_str!("../../../../docs/guides/metal.md");
+pub(crate) const GUIDE: &str = "docs/guides/metal.md";
+/// The arguments of the guide's `rmachine` commands. A test in `manual` compares them with the guide in CI.
+pub(crate) const COMMANDS: [&str; 7] = [
+    "create -d metal --metal-interface eth0 --cluster home \
+     --metal-mac 52:54:00:77:00:01,52:54:00:77:00:02,52:54:00:77:00:03 a b c",
+    "status --cluster home",
+    "image installer installer.iso",
+    "upgrade --image ./next a b c",
+    "reinstall a",
+    "rm -y c",
+    "create -d metal --cluster home c",
+];
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
 #[test]
@@ -89,7 +101,7 @@ fn three_empty_computers_become_a_cluster_that_outlives_its_parts() -> Result<()
 
 /// A command that the guide shows.
 fn typed(line: &str) -> &str {
-    assert!(GUIDE.replace("\\\n  ", "").contains(&format!("rmachine {line}\n")), "the guide lacks `{line}`");
+    assert!(COMMANDS.contains(&line), "the guide lacks `{line}`");
     line
 }
 
@@ -98,8 +110,12 @@ fn power_on(computers: &mut [Computer]) -> Result<()> {
 }
 
 fn has_three_managers(here: &Workstation) -> Result<()> {
+    let blocks = markdown::read(GUIDE)?;
+    let block = blocks.iter().find(|block| block.script.starts_with("rmachine status"));
+    let shown = &block.context("the guide has no `status`")?.shown;
     eventually("three managers are healthy", TIMEOUT, || {
         let status = run(here, typed("status --cluster home"))?;
+        ensure!(markdown::missing_line(shown, &status).is_none(), "{status}");
         let list: Value = serde_json::from_str(&run(here, "kvctl member list -w json")?)?;
         let members = list["members"].as_array().context("no members")?;
         ensure!(members.len() == 3 && members.iter().all(|member| member["isLearner"] != true), "{list}");

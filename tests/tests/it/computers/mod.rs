@@ -2,7 +2,7 @@
 
 mod bad_disk;
 mod controllers;
-mod guide;
+pub(crate) mod guide;
 mod life;
 mod second_workstation;
 mod servers;

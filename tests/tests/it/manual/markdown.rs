@@ -8,20 +8,23 @@ use std::path::Path;
 use anyhow::{Context, Result, bail};
 
 /// An `sh` block.
-pub(super) struct Block {
+pub(crate) struct Block {
     /// The nearest heading above the block.
-    pub(super) section: String,
-    pub(super) line: usize,
-    pub(super) script: String,
+    pub(crate) section: String,
+    pub(crate) line: usize,
+    pub(crate) script: String,
     /// The output that the page shows for the block.
-    pub(super) shown: String,
+    pub(crate) shown: String,
     /// The page's reason for not running the block.
-    pub(super) not_run: Option<String>,
+    pub(crate) not_run: Option<String>,
 }
 
 /// The blocks of a page, which is named from the root of the checkout.
-pub(super) fn read(page: &str) -> Result<Vec<Block>> {
-    let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(page))?;
+pub(crate) fn read(page: &str) -> Result<Vec<Block>> {
+    // rmachine's tests include this file too, and their crate is at another depth.
+    let checkout =
+        Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().find(|dir| dir.join("Cargo.lock").exists());
+    let text = std::fs::read_to_string(checkout.context("the crate is not in a checkout")?.join(page))?;
     parse(&text).with_context(|| format!("in {page}"))
 }
 
@@ -55,7 +58,7 @@ fn parse(page: &str) -> Result<Vec<Block>> {
 }
 
 /// Returns the first line of `shown` that does not appear in `printed` in the right order.
-pub(super) fn missing_line<'a>(shown: &'a str, printed: &str) -> Option<&'a str> {
+pub(crate) fn missing_line<'a>(shown: &'a str, printed: &str) -> Option<&'a str> {
     let single_spaced = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
     let mut printed = printed.lines().map(single_spaced);
     shown.lines().find(|expected| !printed.any(|line| fits(&single_spaced(expected), &line)))

@@ -3,14 +3,17 @@
 mod apply;
 mod configs;
 mod hub;
-mod markdown;
+pub(crate) mod markdown;
 mod pages;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
 use system_tests::ran;
+
+use crate::computers::guide as rack;
 
 /// Unlike the stories, this runs in CI, so that a page cannot lose its test unnoticed.
 #[test]
@@ -27,6 +30,18 @@ fn every_block_is_in_a_story_or_says_why_not() -> Result<()> {
         }
     }
     pages::STORIES.iter().try_for_each(|story| story.blocks().map(drop))
+}
+
+#[test]
+fn the_rack_story_has_the_commands_of_its_guide() -> Result<()> {
+    let mut shown = BTreeSet::new();
+    for block in markdown::read(rack::GUIDE)? {
+        if block.not_run.is_none() {
+            shown.extend(block.script.replace("\\\n  ", "").lines().map(str::to_owned));
+        }
+    }
+    assert_eq!(shown, BTreeSet::from(rack::COMMANDS.map(|line| format!("rmachine {line}"))));
+    Ok(())
 }
 
 #[test]

@@ -1,13 +1,16 @@
 //! A cluster at Hetzner, whose API is our mock and whose servers are Debian guests.
+//!
+//! The `create` command comes from the cloud guide. rmachine's test `drivers::moto::guides` runs the rest of that guide.
 
 use std::sync::mpsc;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use machine_testbed::{HetznerMock, Mock};
 use system_tests::lan::{Boot, Computer};
 use system_tests::{Workstation, busybox, eventually, ran};
 
 use super::{DHCP, TIMEOUT, begin, install_debian, lan, run, step};
+use crate::manual::markdown;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
@@ -27,9 +30,15 @@ fn three_new_servers_run_our_image_and_serve_a_page() -> Result<()> {
 
     let mut flags = mock.flags();
     flags.retain(|flag| !flag.contains("ssh-port"));
-    let create = format!("create -d hetzner --hostos --cluster prod a b c --timeout 600 {}", flags.join(" "));
+    let blocks = markdown::read("docs/guides/cloud-cluster.md")?;
+    let block = blocks.iter().find(|block| block.script.starts_with("rmachine create"));
+    let block = block.context("the guide has no `create`")?;
+    let arguments = block.script.trim_start_matches("rmachine");
+    let create = format!("{arguments} --timeout 600 {}", flags.join(" "));
+    // Each line that the guide shows has the form `(NAME) … MESSAGE`.
+    let mut messages = block.shown.lines().filter_map(|line| line.split('…').nth(1)).map(str::trim);
     let mut command = begin(here, &create)?;
-    command.expect("creating the server")?;
+    command.expect(messages.next().context("the guide shows no output")?)?;
     for computer in &mut computers {
         let (server, key) = orders.recv_timeout(TIMEOUT)?;
         ensure!(server["user_data"].as_str().is_none_or(str::is_empty), "{server}");
@@ -37,6 +46,7 @@ fn three_new_servers_run_our_image_and_serve_a_page() -> Result<()> {
         install_debian(computer, "plain", &key, &format!("{DHCP}\n{}", private.unwrap_or_default()))?;
         computer.power_on()?;
     }
+    messages.try_for_each(|message| command.expect(message))?;
     command.succeed()?;
 
     step("service", || {

@@ -4,6 +4,7 @@
 mod access;
 mod apply;
 mod backups;
+mod guides;
 mod hetzner;
 mod images;
 mod kubernetes;

@@ -124,7 +124,7 @@ impl Cloud {
     #[track_caller]
     pub(super) fn ok(&self, script: &str) -> String {
         let output = self.run(script);
-        assert_eq!(output.code, 0, "{script}: {}", output.err);
+        assert_eq!(output.code, 0, "{script}: {}{}", output.out, output.err);
         output.out.trim().to_owned()
     }
 
