@@ -20,6 +20,7 @@ pub use stream::{Data, Receiver, Sender, frame, relay};
 
 /// The HTTP/2 flow control window of one stream.
 const STREAM_WINDOW: u32 = 2 << 20;
+/// The HTTP/2 flow control window that all streams of a connection share.
 const CONNECTION_WINDOW: u32 = 8 << 20;
 /// A frame budget so high that only the flow control windows apply. Clients send one small frame per file, more than
 /// `h2` allows by default.

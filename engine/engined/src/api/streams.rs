@@ -25,6 +25,7 @@ const MULTIPLEXED: &str = "application/vnd.docker.multiplexed-stream";
 const EXIT_RECORD: Duration = Duration::from_secs(2);
 /// How long a client may keep sending input after its stream has ended.
 const LATE_INPUT: Duration = Duration::from_secs(60);
+/// The pause in late input after which the client is assumed to have stopped sending.
 const SILENCE: Duration = Duration::from_millis(500);
 
 /// The options for relaying between a client and a program.
@@ -218,7 +219,8 @@ async fn pump<F: Future<Output = ()>>(
 ) -> End {
     let SessionStream { mut output, mut input } = session;
     let Raw { mut reader, mut writer, mut head } = raw;
-    let (tty, silent) = (options.tty, options.silent);
+    let tty = options.tty;
+    let silent = options.silent;
     let (end_input, mut has_input_ended) = tokio::sync::watch::channel(false);
     let outward = async {
         loop {
@@ -383,7 +385,8 @@ pub(super) async fn exec_inspect(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str)
 }
 
 fn exec_json(session: &ExecSession) -> Value {
-    let (state, config) = (session.status(), session.config());
+    let state = session.status();
+    let config = session.config();
     let mut body = json!({
         "ID": session.id(),
         "Running": state.running,
@@ -426,7 +429,8 @@ pub(super) async fn resize(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Ap
     let (rows, columns) = size(call)?;
     let container = d.container(id)?;
     container.resize(None, rows, columns).await?;
-    let (h, w) = (rows.to_string(), columns.to_string());
+    let h = rows.to_string();
+    let w = columns.to_string();
     d.emit_container_with(&container, "resize", &[("height", &h), ("width", &w)]);
     call.empty(StatusCode::OK).await
 }
