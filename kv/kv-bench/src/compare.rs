@@ -118,7 +118,8 @@ async fn one_client(
 ) -> Result<(), CompareError> {
     let floor = floor::fdatasync(dir).map_err(|source| ServersError::Prepare { path: dir.into(), source })?;
     table.add("fdatasync, p50 ms", "", is_ours, floor.p50_ms);
-    let (endpoints, before) = (servers.endpoints(), servers.syncs().await);
+    let endpoints = servers.endpoints();
+    let before = servers.syncs().await;
     let figures = drive(&endpoints[..1], 1, Load::Put, 1, Duration::from_secs_f64(plan.secs)).await?;
     let syncs = servers.syncs().await - before;
     let mut add = |name: &str, aim, value| {
@@ -136,10 +137,12 @@ async fn many_clients(
     is_ours: bool,
     table: &mut Table,
 ) -> Result<(), LoadError> {
-    let (endpoints, secs) = (servers.endpoints(), Duration::from_secs_f64(plan.secs));
+    let endpoints = servers.endpoints();
+    let secs = Duration::from_secs_f64(plan.secs);
     let nodes = endpoints.len();
     for clients in [256, 1000] {
-        let (started, before) = (Instant::now(), servers.cpu_time());
+        let started = Instant::now();
+        let before = servers.cpu_time();
         let figures = drive(&endpoints, 16, Load::Put, clients, secs).await?;
         let cores = servers.cpu_time().saturating_sub(before).as_secs_f64() / started.elapsed().as_secs_f64();
         let mut add = |name: &str, aim, value| {
@@ -312,7 +315,8 @@ async fn catch_up(
     writer.get("ready?").await.map_err(LoadError::from)?;
     let tenth = plan.keys / 10;
     for keys in [0..tenth, tenth..3 * tenth, 3 * tenth..plan.keys] {
-        let (name, started) = (format!("{} k puts", keys.end / 1000), Instant::now());
+        let name = format!("{} k puts", keys.end / 1000);
+        let started = Instant::now();
         put_each(&writer, keys.clone()).await?;
         table.add(&format!("{name}, /s"), "", is_ours, keys.len() as f64 / started.elapsed().as_secs_f64());
         table.add(&format!("{name}, memory at once, MiB"), "<= 0.4 x", is_ours, servers.memory().0);
@@ -320,7 +324,8 @@ async fn catch_up(
         table.add(&format!("{name}, one more, p50 ms"), "", is_ours, single.p50_ms);
     }
     writer.put("last", "").await.map_err(LoadError::from)?;
-    let (late, started) = (client(&endpoints[2..], Duration::from_secs(1))?, Instant::now());
+    let late = client(&endpoints[2..], Duration::from_secs(1))?;
+    let started = Instant::now();
     servers.boot(2)?;
     let last = kv_client::pb::RangeRequest { key: "last".into(), serializable: true, ..Default::default() };
     while !late.range(last.clone()).await.is_ok_and(|range| range.count == 1) {

@@ -21,7 +21,8 @@ pub(crate) fn fdatasync(dir: &Path) -> io::Result<Figures> {
     let file = File::create(&path)?;
     file.write_all_at(&vec![0; WRITES * RECORD], 0)?;
     file.sync_all()?;
-    let (mut times, began) = (Vec::new(), Instant::now());
+    let mut times = Vec::new();
+    let began = Instant::now();
     for number in 0..WRITES {
         let started = Instant::now();
         file.write_all_at(&[b'v'; RECORD], (number * RECORD) as u64)?;

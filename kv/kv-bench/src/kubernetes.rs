@@ -38,7 +38,8 @@ pub(crate) async fn compare(plan: &Plan) -> Result<Vec<Row>, AnyError> {
         let servers = Servers::start(program, 1, &plan.dir)?;
         ready(&servers).await?;
         let server = ApiServer::start(&servers.endpoints()[0], &plan.dir).await?;
-        let (started, cpu_before) = (Instant::now(), servers.cpu_time());
+        let started = Instant::now();
+        let cpu_before = servers.cpu_time();
         create(&server).await?;
         list(&server).await?;
         let mut add = |name: &str, aim, value| table.add(&format!("API server, {name}"), aim, is_ours, value);
@@ -71,7 +72,9 @@ async fn create(server: &ApiServer) -> Result<(), AnyError> {
 }
 
 async fn list(server: &ApiServer) -> Result<(), AnyError> {
-    let (session, mut listed, mut next) = (server.connect().await?, 0, String::new());
+    let session = server.connect().await?;
+    let mut listed = 0;
+    let mut next = String::new();
     for _ in 0..=OBJECTS / PAGE {
         let path = format!("{COLLECTION}?limit={PAGE}&continue={next}");
         let page: Value = serde_json::from_slice(&session.request(Method::GET, &path, String::new()).await?)?;
@@ -95,8 +98,10 @@ impl ApiServer {
     /// with a certificate.
     async fn start(store: &str, dir: &Path) -> Result<Self, AnyError> {
         let authority = Authority::new(dir, "kv-bench");
-        let (ca, (cert, key)) = (dir.join("ca.pem"), authority.issue("kv-bench", "", "127.0.0.1"));
-        let (port, log) = (free_port(), dir.join("kube-apiserver.log"));
+        let ca = dir.join("ca.pem");
+        let (cert, key) = authority.issue("kv-bench", "", "127.0.0.1");
+        let port = free_port();
+        let log = dir.join("kube-apiserver.log");
         let tls = Tls::from_files(&ca, Some(&cert), Some(&key))?;
         let target = Target::parse(&format!("https://127.0.0.1:{port}"), Some(&tls), None)?;
         let files = [
@@ -122,7 +127,8 @@ impl ApiServer {
             .stderr(File::create(&log)?)
             .spawn()
             .map_err(|error| format!("could not start `{PROGRAM}`; is it on the path? {error}"))?;
-        let (mut server, deadline) = (Self { process, target }, Instant::now() + START_TIMEOUT);
+        let mut server = Self { process, target };
+        let deadline = Instant::now() + START_TIMEOUT;
         while let Err(error) = server.check_ready().await {
             if Instant::now() > deadline || server.process.try_wait()?.is_some() {
                 let log = fs::read_to_string(&log).unwrap_or_default();

@@ -27,13 +27,15 @@ const WRITERS: usize = 8;
 pub(crate) async fn run(program: &str, gigabytes: f64, dir: &Path) -> Result<Value, AnyError> {
     let mut servers = Servers::start(program, 1, dir)?;
     ready(&servers).await?;
-    let (first, mut steps) = (client(&servers.endpoints(), Duration::from_secs(60))?, Steps::default());
+    let first = client(&servers.endpoints(), Duration::from_secs(60))?;
+    let mut steps = Steps::default();
     let keys = (gigabytes * 1e9) as usize / VALUE;
     let filled = async { Ok(fill(std::slice::from_ref(&first), WRITERS, keys, VALUE).await.map(drop)?) };
     steps.run("fill", &servers, &first, filled).await?;
 
     servers.kill(0);
-    let (started, patient) = (Instant::now(), client(&servers.endpoints(), TIMEOUT)?);
+    let started = Instant::now();
+    let patient = client(&servers.endpoints(), TIMEOUT)?;
     servers.boot(0)?;
     patient.get("ready?").await?;
     steps.add("restart after a kill", json!({"ms": started.elapsed().as_millis() as u64}));
@@ -57,7 +59,8 @@ pub(crate) async fn run(program: &str, gigabytes: f64, dir: &Path) -> Result<Val
 /// Reads a snapshot to its end, and discards it.
 async fn back_up(client: &Client, least_bytes: usize) -> Result<(), AnyError> {
     let snapshot = MaintenanceClient::new(client.channel()).snapshot(pb::SnapshotRequest {}).await?;
-    let (mut blobs, mut bytes) = (snapshot.into_inner(), 0);
+    let mut blobs = snapshot.into_inner();
+    let mut bytes = 0;
     while let Some(response) = blobs.message().await? {
         bytes += response.blob.len();
     }
@@ -77,7 +80,8 @@ async fn catch_up(leader: &Client, follower: &Client) -> Result<(), AnyError> {
 }
 
 async fn check_keys(member: &Client, expected: usize) -> Result<(), AnyError> {
-    let (key, range_end) = ("fill/".into(), "fill0".into());
+    let key = "fill/".into();
+    let range_end = "fill0".into();
     let all = pb::RangeRequest { key, range_end, count_only: true, serializable: true, ..Default::default() };
     match member.range(all).await?.count as usize {
         count if count == expected => Ok(()),

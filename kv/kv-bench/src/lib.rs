@@ -224,7 +224,9 @@ async fn run_soak(plan: &Soak) -> Result<String, SoakError> {
 }
 
 async fn run_compare(args: &Args, ours: String) -> Result<(), AnyError> {
-    let (rounds, secs, keys) = (args.rounds.max(1), args.secs, args.keys);
+    let rounds = args.rounds.max(1);
+    let secs = args.secs;
+    let keys = args.keys;
     let plan = Plan { elder: args.etcd.clone(), ours, rounds, secs, keys, dir: scratch() };
     let mut rows = match (args.writes, args.kubernetes) {
         (true, _) => compare::compare_writes(&plan).await?,

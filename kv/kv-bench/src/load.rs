@@ -77,7 +77,8 @@ async fn repeat(
     for number in 0..clients {
         let client = connections[number % connections.len()].clone();
         running.spawn(async move {
-            let (mut times, mut errors) = (Vec::new(), 0);
+            let mut times = Vec::new();
+            let mut errors = 0;
             let mut renewals = match load {
                 Load::KeepAlive => Renewals::begin(&client).await.ok(),
                 _ => None,
@@ -98,7 +99,8 @@ async fn repeat(
             (times, errors)
         });
     }
-    let (mut times, mut errors) = (Vec::new(), 0);
+    let mut times = Vec::new();
+    let mut errors = 0;
     while let Some(done) = running.join_next().await {
         let (some, failed) = done.unwrap_or_default();
         times.extend(some);
@@ -111,7 +113,8 @@ async fn repeat(
 pub(crate) async fn put_each(client: &Client, keys: std::ops::Range<usize>) -> Result<(), LoadError> {
     const CLIENTS: usize = 256;
     let writers = (0..CLIENTS).map(|first| {
-        let (client, keys) = (client.clone(), keys.clone().skip(first).step_by(CLIENTS));
+        let client = client.clone();
+        let keys = keys.clone().skip(first).step_by(CLIENTS);
         async move {
             for number in keys {
                 client.put(format!("each/{number:010}"), vec![b'v'; VALUE]).await?;
@@ -168,7 +171,8 @@ pub(crate) async fn fill(
     let begin = Instant::now();
     let mut running = JoinSet::new();
     for number in 0..clients {
-        let (client, next) = (connections[number % connections.len()].clone(), next.clone());
+        let client = connections[number % connections.len()].clone();
+        let next = next.clone();
         running.spawn(async move {
             let mut times = Vec::new();
             loop {

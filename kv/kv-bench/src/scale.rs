@@ -29,9 +29,11 @@ impl Steps {
         writer: &Client,
         work: impl Future<Output = Result<(), AnyError>>,
     ) -> Result<(), AnyError> {
-        let (is_done, began) = (AtomicBool::new(false), Instant::now());
+        let is_done = AtomicBool::new(false);
+        let began = Instant::now();
         let writing = async {
-            let (mut times, mut errors) = (Vec::new(), 0);
+            let mut times = Vec::new();
+            let mut errors = 0;
             while !is_done.load(Ordering::Relaxed) {
                 let started = Instant::now();
                 if writer.put("beside", vec![b'v'; 256]).await.is_err() {

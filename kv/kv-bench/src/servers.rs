@@ -163,7 +163,8 @@ impl Servers {
             let address = member.client.trim_start_matches("http://");
             while TcpStream::connect(address).is_err() {
                 if Instant::now() > deadline {
-                    let (program, log) = (self.program.clone(), member.log.clone());
+                    let program = self.program.clone();
+                    let log = member.log.clone();
                     return Err(ServersError::NotServing { program, limit, log });
                 }
                 std::thread::sleep(Duration::from_millis(50));

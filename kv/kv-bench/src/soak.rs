@@ -101,7 +101,8 @@ pub async fn soak(plan: &Soak) -> Result<Outcome, SoakError> {
         }
         if reported.elapsed() > Duration::from_secs(10) {
             reported = Instant::now();
-            let (done, errors) = (tally.done.load(Ordering::Relaxed), tally.errors.load(Ordering::Relaxed));
+            let done = tally.done.load(Ordering::Relaxed);
+            let errors = tally.errors.load(Ordering::Relaxed);
             eprintln!("{:>4} s: {done} writes, {errors} errors", begin.elapsed().as_secs());
         }
     }

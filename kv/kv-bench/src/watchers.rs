@@ -30,7 +30,8 @@ pub(crate) async fn run(program: &str, count: usize, dir: &Path) -> Result<Value
     let servers = Servers::start(program, 3, dir)?;
     ready(&servers).await?;
     let endpoints = servers.endpoints();
-    let (writer, mut steps) = (client(&endpoints, TIMEOUT)?, Steps::default());
+    let writer = client(&endpoints, TIMEOUT)?;
+    let mut steps = Steps::default();
     let term = writer.status().await?.raft_term;
     let connection = |at: usize| client(std::slice::from_ref(&endpoints[at % endpoints.len()]), TIMEOUT);
     let connections = (0..CONNECTIONS).map(connection).collect::<Result<Vec<_>, _>>()?;
@@ -82,7 +83,8 @@ struct Watchers {
 
 impl Watchers {
     async fn have(&mut self, versions: usize) -> Result<(), AnyError> {
-        let (mut events, all) = (self.events.subscribe(), self.count * versions);
+        let mut events = self.events.subscribe();
+        let all = self.count * versions;
         tokio::select! {
             _ = events.wait_for(|events| *events >= all) => Ok(()),
             Some(ended) = self.streams.join_next() => Err(ended?.err().unwrap_or_else(|| "a stream ended".into())),

@@ -126,7 +126,8 @@ fn parse(mut page: Bytes) -> io::Result<Page> {
         return Err(damaged("page"));
     }
     page.advance(8);
-    let (kind, entries) = (page.get_u16_le(), page.get_u16_le().into());
+    let kind = page.get_u16_le();
+    let entries = page.get_u16_le().into();
     page.advance(4);
     Ok(Page { kind, entries, content: page })
 }
@@ -138,7 +139,9 @@ fn meta(file: &File, at: u64) -> Option<(u64, u64, u64)> {
     file.read_exact_at(&mut bytes, at).ok()?;
     let (content, mut sum) = bytes[PAGE_HEAD..].split_at(56);
     let mut rest = content;
-    let (magic, version, page_size) = (rest.get_u32_le(), rest.get_u32_le(), rest.get_u32_le());
+    let magic = rest.get_u32_le();
+    let version = rest.get_u32_le();
+    let page_size = rest.get_u32_le();
     rest.advance(4);
     let top = rest.get_u64_le();
     rest.advance(24);

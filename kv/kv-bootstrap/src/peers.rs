@@ -266,7 +266,8 @@ mod tests {
     fn an_added_member_gets_its_id_unless_it_ran_before() {
         let ours = urls("http://c:1");
         let find = |listings: &[Listing]| added(listings, &ours);
-        let (old, new) = (listing(&[(3, "http://c:1", true)]), listing(&[(4, "http://c:1", false)]));
+        let old = listing(&[(3, "http://c:1", true)]);
+        let new = listing(&[(4, "http://c:1", false)]);
         assert_eq!(find(&[new.clone(), new.clone()]).expect("new"), Some((9, 4)));
         assert_eq!(find(&[new, old.clone()]).expect("one of them is behind"), None);
         assert!(matches!(find(&[old.clone(), old]), Err(BootstrapError::Bootstrapped { id: 3, .. })));

@@ -16,7 +16,8 @@ pub(super) async fn cluster(
 ) -> Result<(BTreeMap<String, Vec<String>>, Vec<String>), BootstrapError> {
     let (all, own) = records(config, domain).await?;
     if own.is_empty() {
-        let (name, urls) = (&config.name, config.advertise_peer.join(","));
+        let name = &config.name;
+        let urls = config.advertise_peer.join(",");
         let reason = format!("cannot find local etcd member {name:?} in SRV records: none leads to {urls}");
         return Err(BootstrapError::Records { domain: domain.to_owned(), reason });
     }
@@ -39,7 +40,9 @@ pub(super) async fn records(
         let ips = resolve::lookup(host).await.map_err(|error| failed(error.to_string()))?;
         ours.push((url.starts_with("https"), ips, port));
     }
-    let (mut all, mut own, mut missing) = (BTreeMap::new(), Vec::new(), Vec::new());
+    let mut all = BTreeMap::new();
+    let mut own = Vec::new();
+    let mut missing = Vec::new();
     for (scheme, name) in [("https", "etcd-server-ssl"), ("http", "etcd-server")] {
         let services = match resolve::services(&format!("{name}{suffix}"), domain).await {
             Ok(services) => services,

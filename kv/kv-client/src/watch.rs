@@ -209,7 +209,8 @@ impl Watcher {
         self.partial.clear();
         let position =
             Position { digest: self.content.as_ref().map(Content::digest), ..self.position.clone() };
-        let (client, interruption) = (self.client.clone(), self.client.interruption(error));
+        let client = self.client.clone();
+        let interruption = self.client.interruption(error);
         self.reconnecting.spawn(async move {
             tokio::time::sleep(pause_after(0)).await;
             position.connect(&client, Some(&interruption)).await
@@ -223,7 +224,8 @@ impl Watcher {
         if response.fragment {
             return None;
         }
-        let (events, options) = (std::mem::take(&mut self.partial), &mut self.position.options);
+        let events = std::mem::take(&mut self.partial);
+        let options = &mut self.position.options;
         match events.iter().filter_map(|e| e.kv.as_ref()).map(|kv| kv.mod_revision).max() {
             Some(last) => options.start_revision = last + 1,
             None if !options.progress_notify => return None,
@@ -259,7 +261,8 @@ impl Position {
         client: &Client,
         interruption: Option<&Interruption>,
     ) -> Result<Stream, WatchError> {
-        let (limit, mut failures) = (client.request_timeout(), 0_u32);
+        let limit = client.request_timeout();
+        let mut failures = 0_u32;
         loop {
             let (turn, channel) = client.current();
             // A member that is cut off would say nothing for ever.

@@ -168,7 +168,8 @@ impl Config {
             return Err(ConfigError::NoValidity);
         }
         if flags.election_timeout < flags.heartbeat_interval.saturating_mul(5) {
-            let (election, heartbeat) = (flags.election_timeout, flags.heartbeat_interval);
+            let election = flags.election_timeout;
+            let heartbeat = flags.heartbeat_interval;
             return Err(ConfigError::Timing { election, heartbeat });
         }
         if flags.election_timeout > 50_000 {

@@ -58,7 +58,8 @@ fn read(member_dir: &Path) -> Option<Restored> {
     let mut log = Vec::new();
     let segment = File::open(member_dir.join("wal").join(FIRST_SEGMENT)).ok()?;
     segment.take(MAX_LOG_BYTES).read_to_end(&mut log).ok()?;
-    let (mut metadata, mut members) = (None, Vec::new());
+    let mut metadata = None;
+    let mut members = Vec::new();
     for record in records(&log)? {
         match record.kind {
             METADATA => metadata = Metadata::decode(&record.data[..]).ok(),

@@ -297,7 +297,8 @@ impl Flags {
             return Self::parse_args(args, environment);
         };
         let command = Self::command();
-        let (known, mut unknown) = (known(&command), Vec::new());
+        let known = known(&command);
+        let mut unknown = Vec::new();
         let mut args = vec![OsString::from("kvd")];
         for (key, value) in file::settings(path)? {
             if value.is_empty() && CHOICES.contains(&key.as_str()) {

@@ -157,7 +157,8 @@ fn load(files: &TlsFiles) -> Result<Tls, TlsError> {
     let verifier = match (&files.ca, files.require_client_cert) {
         (None, true) => return Err(TlsError::NoCa),
         (Some(ca), _) => {
-            let (trusted, mut roots) = (certificates(ca)?, RootCertStore::empty());
+            let trusted = certificates(ca)?;
+            let mut roots = RootCertStore::empty();
             for der in &trusted {
                 roots
                     .add(der.clone())

@@ -153,7 +153,8 @@ fn writes(ops: &[RequestOp]) -> Result<Writes, ErrorKind> {
     }
     for op in ops {
         let Some(Request::RequestTxn(nested)) = &op.request else { continue };
-        let (then, otherwise) = (writes(&nested.success)?, writes(&nested.failure)?);
+        let then = writes(&nested.success)?;
+        let otherwise = writes(&nested.failure)?;
         for key in &then.puts {
             all.put(key)?;
         }

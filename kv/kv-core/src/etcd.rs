@@ -231,7 +231,8 @@ mod tests {
                 again.take(table, key, value).expect("own tables");
             }
         }
-        let (old, new) = (state.view(), again.view());
+        let old = state.view();
+        let new = again.view();
         assert_eq!((new.revision(), new.compacted()), (old.revision(), old.compacted()));
         for revision in 4..=old.revision() {
             let all = RangeRequest { key: "a".into(), range_end: "z".into(), revision, ..Default::default() };

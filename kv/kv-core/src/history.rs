@@ -29,7 +29,8 @@ pub struct Change {
 
 impl Change {
     pub(crate) fn new(record: Record) -> Self {
-        let (space, previous) = (record.space, record.previous);
+        let space = record.space;
+        let previous = record.previous;
         let deletion = record.generation.is_deletion();
         let recorded = record.value.clone();
         let mut kv = pair(record);
@@ -124,7 +125,8 @@ impl View {
         }
         versions.retain(|at| at.main >= first);
         versions.sort_unstable();
-        let (mut found, mut found_bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut found_bytes = 0;
         for at in versions {
             let record = self.record(at)?;
             found_bytes += record.key.len() + record.value.len();

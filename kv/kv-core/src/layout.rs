@@ -154,7 +154,8 @@ impl Record {
             let length = u32::from_be_bytes(bytes.get(37..41)?.try_into().ok()?) as usize;
             let end = Self::HEAD.checked_add(length)?;
             bytes.get(Self::HEAD..end)?;
-            let (key, value) = (bytes.slice(Self::HEAD..end), bytes.slice(end..));
+            let key = bytes.slice(Self::HEAD..end);
+            let value = bytes.slice(end..);
             Some(Self { space, generation, previous, key, value })
         };
         read().ok_or_else(|| damaged("record"))
@@ -210,7 +211,8 @@ pub(crate) struct Block {
 impl Block {
     /// Allocates a block for one write of this key and value. `replaces` means that the key has an earlier version.
     pub(crate) fn new(key: &[u8], value: &[u8], replaces: bool) -> Self {
-        let (stamp, index) = (1 + At::SIZE, 4 + key.len() + At::SIZE + Generation::SIZE);
+        let stamp = 1 + At::SIZE;
+        let index = 4 + key.len() + At::SIZE + Generation::SIZE;
         let record = stamp + Record::HEAD + key.len() + value.len();
         let superseded = if replaces { index + stamp + 2 + At::SIZE + key.len() } else { 0 };
         Self { buffer: BytesMut::with_capacity(index + record + superseded) }

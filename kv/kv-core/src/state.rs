@@ -66,9 +66,12 @@ impl State {
                 Err(_) => Err(layout::damaged("number")),
             },
         };
-        let (revision, compacted, live) = (number(REVISION, 1)?, number(COMPACTED, 0)?, number(LIVE, 0)?);
+        let revision = number(REVISION, 1)?;
+        let compacted = number(COMPACTED, 0)?;
+        let live = number(LIVE, 0)?;
         let auth = Auth::read(base.get(&Auth::key())?)?;
-        let (sealed, active) = (Overlay::new(), Overlay::new());
+        let sealed = Overlay::new();
+        let active = Overlay::new();
         Self::from_view(View { base, sealed, active, revision, compacted, live, auth })
     }
 

@@ -49,7 +49,8 @@ impl Budget {
 
 impl State {
     pub(crate) fn txn(&mut self, request: &TxnRequest) -> Result<TxnResponse, OpError> {
-        let (mut path, mut budget) = (VecDeque::new(), Budget::default());
+        let mut path = VecDeque::new();
+        let mut budget = Budget::default();
         choose(&self.view, request, &mut path, &mut budget)?;
         if writes(request, &mut path.clone()) {
             self.refuse_when_full()?;
@@ -104,7 +105,8 @@ impl View {
     /// # Errors
     /// Fails like a range request. A transaction that writes is rejected as "not capable".
     pub fn read_txn(&self, request: &TxnRequest) -> Result<TxnResponse, OpError> {
-        let (mut path, mut budget) = (VecDeque::new(), Budget::default());
+        let mut path = VecDeque::new();
+        let mut budget = Budget::default();
         choose(self, request, &mut path, &mut budget)?;
         self.read(request, &mut path, &mut budget)
     }

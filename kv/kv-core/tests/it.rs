@@ -109,7 +109,8 @@ impl Pair {
         let mut world = self.model.now();
         match step {
             Step::Put(k, v, lease) => {
-                let (key, value) = (key(*k), Bytes::from(vec![*v]));
+                let key = key(*k);
+                let value = Bytes::from(vec![*v]);
                 let answer = self.apply(Kind::Put(PutRequest {
                     key: key.clone(),
                     value: value.clone(),
@@ -123,7 +124,8 @@ impl Pair {
                 self.model.put(&mut world, &key, &value, *lease);
             }
             Step::Delete(a, b) => {
-                let (start, end) = (key(*a), key(*b));
+                let start = key(*a);
+                let end = key(*b);
                 let request =
                     DeleteRangeRequest { key: start.clone(), range_end: end.clone(), prev_kv: true };
                 let doomed: Vec<KeyValue> =

@@ -19,7 +19,8 @@ pub fn expand(pattern: &str) -> Result<Vec<String>, PatternError> {
         let close = rest[open..].find(']').ok_or_else(bad)? + open;
         let inside = &rest[open + 1..close];
         let numbers = inside.split_once(':').and_then(|(first, last)| {
-            let (first, last) = (first.parse::<u32>().ok()?, last.parse::<u32>().ok()?);
+            let first = first.parse::<u32>().ok()?;
+            let last = last.parse::<u32>().ok()?;
             (first <= last && (last - first) as usize <= MAX_ADDRESSES).then_some(first..=last)
         });
         // A bracketed IPv6 address is no range.

@@ -119,7 +119,8 @@ impl Service {
         let prefixes = ["/v2/keys/_etcd/registry", "/v2/keys/discovery", "/v2/keys", ""];
         let below = prefixes.iter().find_map(|prefix| path.strip_prefix(prefix)).unwrap_or(path);
         let mut words = below.trim_start_matches('/').splitn(2, '/');
-        let (token, key) = (words.next().unwrap_or(""), words.next().unwrap_or(""));
+        let token = words.next().unwrap_or("");
+        let key = words.next().unwrap_or("");
         self.keys(&parts.method, token, key, query, &body).await
     }
 

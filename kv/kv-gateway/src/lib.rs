@@ -312,8 +312,10 @@ fn failure(status: StatusCode, code: i32, message: &str) -> Response<Body> {
 
 /// Formats an error as a line of a stream, which has other field names than an ordinary error response.
 fn stream_failure(code: i32, message: &str) -> String {
-    let (message, status) = (json!(message), http_status(code));
-    let (number, reason) = (status.as_u16(), json!(status.canonical_reason().unwrap_or_default()));
+    let message = json!(message);
+    let status = http_status(code);
+    let number = status.as_u16();
+    let reason = json!(status.canonical_reason().unwrap_or_default());
     format!(
         "{{\"error\":{{\"grpc_code\":{code},\"http_code\":{number},\"message\":{message},\"http_status\":{reason}}}}}"
     )

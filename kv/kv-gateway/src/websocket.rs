@@ -55,7 +55,8 @@ pub(super) fn accept<F: Future<Output = Response<Body>> + Send>(
         let (reader, writer) = tokio::io::split(TokioIo::new(stream));
         let mut reader = Reader::new(Box::new(BufReader::new(reader)));
         reader.longest_frame = max_bytes as u64;
-        let (writer, (pieces, text)) = (Mutex::new(writer), mpsc::channel(1));
+        let writer = Mutex::new(writer);
+        let (pieces, text) = mpsc::channel(1);
         let mut receiving = std::pin::pin!(receive(reader, &writer, pieces));
         let responding =
             async { respond(call(ReceiverStream::new(text).boxed()).await.into_body(), &writer).await };

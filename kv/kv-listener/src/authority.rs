@@ -78,7 +78,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Corrected<S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (this, before) = (self.get_mut(), buffer.filled().len());
+        let this = self.get_mut();
+        let before = buffer.filled().len();
         while this.ready == 0 {
             ready!(Pin::new(&mut this.inner).poll_read(cx, buffer))?;
             let new = &mut buffer.filled_mut()[before..];
@@ -121,7 +122,8 @@ mod tests {
 
     async fn received(sent: &[u8], at_a_time: usize) -> Vec<u8> {
         let (mut client, server) = tokio::io::duplex(at_a_time);
-        let (mut server, mut received) = (Corrected::new(server), Vec::new());
+        let mut server = Corrected::new(server);
+        let mut received = Vec::new();
         let send = async move { client.write_all(sent).await };
         tokio::try_join!(send, server.read_to_end(&mut received)).expect("memory");
         received

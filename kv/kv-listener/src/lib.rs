@@ -212,7 +212,8 @@ async fn listen_on<H: Handler>(
         let _ = std::fs::remove_file(path);
         let listener = UnixListener::bind(path).map_err(bind)?;
         let connection = move |stream: UnixStream, _| {
-            let (acceptor, handler) = (acceptor.clone(), handler.clone());
+            let acceptor = acceptor.clone();
+            let handler = handler.clone();
             async move {
                 match acceptor {
                     Some(acceptor) => serve_tls(Box::new(stream), None, &acceptor, handler).await,
@@ -264,7 +265,8 @@ async fn accept_tcp<H: Handler>(listener: TcpListener, security: Security, handl
     };
     let connection = move |stream: TcpStream, from: SocketAddr| {
         let _ = stream.set_nodelay(true);
-        let (security, handler) = (security.clone(), handler.clone());
+        let security = security.clone();
+        let handler = handler.clone();
         async move {
             match security {
                 Security::Plain => serve(Box::new(stream), handler).await,
@@ -355,7 +357,8 @@ async fn serve<H: Handler>(mut stream: Box<dyn Wire>, handler: H) {
 }
 
 async fn serve_http<H: Handler>(stream: Box<dyn Wire>, handler: H) {
-    let (connections, max_frame) = (handler.connections(), handler.lines().map(|_| PEER_FRAME));
+    let connections = handler.connections();
+    let max_frame = handler.lines().map(|_| PEER_FRAME);
     serve_boxed(stream, connections, max_frame, Box::new(move |request| handler.handle(request))).await;
 }
 

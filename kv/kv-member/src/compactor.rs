@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn an_old_mark_stays_until_a_newer_one_is_old_enough() {
-        let (start, mut marks) = (Instant::now(), Marks { revisions: VecDeque::new() });
+        let start = Instant::now();
+        let mut marks = Marks { revisions: VecDeque::new() };
         let targets = [(0, 5), (4, 6), (10, 7), (12, 8), (14, 9), (99, 10)].map(|(second, revision)| {
             marks.add(start + Duration::from_secs(second), revision, Duration::from_secs(10))
         });

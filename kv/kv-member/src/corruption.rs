@@ -48,10 +48,12 @@ pub async fn respond(core: &Core, query: Option<&str>) -> Response<Body> {
 /// Returns the members whose hash differs from this member's. If no other member agrees with this member, returns this
 /// member instead.
 pub async fn suspects(config: &Config, view: View, own_id: u64) -> Vec<u64> {
-    let (revision, members) = (view.revision(), view.members().unwrap_or_default());
+    let revision = view.revision();
+    let members = view.members().unwrap_or_default();
     let Some(own) = digest(view, revision).await else { return Vec::new() };
     let Ok(client) = dial::to_peers(config) else { return Vec::new() };
-    let (mut is_confirmed, mut different) = (false, Vec::new());
+    let mut is_confirmed = false;
+    let mut different = Vec::new();
     for member in members.iter().filter(|member| member.id != own_id) {
         let Some(url) = member.peer_ur_ls.first() else { continue };
         let response = dial::get(&format!("{url}{PATH}?{revision}"), &client, TIMEOUT).await;
@@ -68,7 +70,8 @@ pub async fn suspects(config: &Config, view: View, own_id: u64) -> Vec<u64> {
 /// Follows the alarm and, on the leader, runs the checks that the flags call for.
 pub(crate) async fn run(core: Arc<Core>) {
     let flags = &core.config.tuning;
-    let (mut checked_at, mut compacted) = (Instant::now(), core.node.compacted());
+    let mut checked_at = Instant::now();
+    let mut compacted = core.node.compacted();
     let has_checks = flags.compact_hash_check_enabled || !flags.corrupt_check_time.is_zero();
     let mut pace = kv_raft::Pace::new(&core.node);
     loop {

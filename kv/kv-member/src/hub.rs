@@ -254,7 +254,8 @@ impl Hub {
 
     fn hand_out(&mut self, changes: &[Change], next: i64, view: &View) {
         let mut reported: BTreeMap<u64, Vec<&Change>> = BTreeMap::new();
-        let (mut due, mut postponed) = (0, Vec::new());
+        let mut due = 0;
+        let mut postponed = Vec::new();
         for change in changes {
             for id in self.listed.concerned(change.key()) {
                 if self.watches.get(id).is_some_and(|watch| watch.wants(change)) {
@@ -425,7 +426,9 @@ impl Hub {
         };
         let mut order: Vec<(i64, u64)> = self.behind.iter().filter_map(position).collect();
         order.sort_unstable();
-        let (end, mut piece, mut has_moved) = (Instant::now() + FEED_TURN, None, false);
+        let end = Instant::now() + FEED_TURN;
+        let mut piece = None;
+        let mut has_moved = false;
         for (before, id) in order {
             self.feed(id, view, &mut piece);
             has_moved |= self.watches.get(&id).is_none_or(|watch| watch.next > before);
@@ -444,7 +447,8 @@ impl Hub {
         }
         if watch.next < view.compacted() {
             let compact_revision = view.compacted();
-            let (watch_id, out) = (watch.watch_id, watch.out.clone());
+            let watch_id = watch.watch_id;
+            let out = watch.out.clone();
             let header = self.header(0);
             let gone =
                 WatchResponse { header, watch_id, canceled: true, compact_revision, ..Default::default() };

@@ -244,7 +244,8 @@ impl Lessor {
     }
 
     async fn expire(&self) {
-        let (mut pace, mut idle_for) = (Pace::new(&self.node), Duration::ZERO);
+        let mut pace = Pace::new(&self.node);
+        let mut idle_for = Duration::ZERO;
         loop {
             pace.next_turn_within(Duration::from_millis(200), std::mem::take(&mut idle_for)).await;
             let status = self.node.status();
@@ -311,7 +312,8 @@ impl Deadlines {
     /// Updates the deadlines to match `leases`. Returns the expired leases and the checkpoints to write.
     fn turn(&mut self, term: u64, leases: &[LeaseRecord], now: Instant) -> (Vec<i64>, Vec<LeaseCheckpoint>) {
         self.begin(term);
-        let (mut ended, mut checkpoints) = (Vec::new(), Vec::new());
+        let mut ended = Vec::new();
+        let mut checkpoints = Vec::new();
         let mut running = HashMap::with_capacity(leases.len());
         for lease in leases {
             let id = lease.id;

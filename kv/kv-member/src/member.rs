@@ -57,7 +57,8 @@ impl Core {
         let (requests, hub_requests) = mpsc::channel(1024);
         let max_bytes = config.max_request_bytes + grpc::OVERHEAD;
         let metrics = Arc::new(Metrics::new(config.tuning.metrics == "extensive"));
-        let (every, reported) = (config.progress_every, metrics.clone());
+        let every = config.progress_every;
+        let reported = metrics.clone();
         tasks.spawn(hub::run(node.clone(), cluster_id, every, max_bytes, reported, hub_requests));
         let core = Arc::new(Self {
             directories: Directories::of(&config),
@@ -151,7 +152,8 @@ async fn publish(core: Arc<Core>) {
     };
     loop {
         if core.is_published() {
-            let (member, cluster) = (format!("{:x}", reported.id), format!("{:x}", core.cluster_id));
+            let member = format!("{:x}", reported.id);
+            let cluster = format!("{:x}", core.cluster_id);
             tracing::info!(
                 member,
                 cluster,

@@ -231,7 +231,8 @@ impl Transport for Wire {
     ) -> BoxFuture<'a, io::Result<Bytes>> {
         Box::pin(async move {
             let traffic = self.peers.with(to);
-            let (size, requested) = (payload.len(), Instant::now());
+            let size = payload.len();
+            let requested = Instant::now();
             let peer = &*self.with_further_urls(to, peer);
             let url = self.url(to, peer)?;
             let answer = if line::takes(kind) {
@@ -436,7 +437,8 @@ impl peer_server::Peer for PeerService {
         let failed = |error: io::Error| Status::internal(error.to_string());
         let incoming = node.begin_image().map_err(failed)?;
         let _timed = self.peers.snapshots_received.begin();
-        let ((sender, pieces), node) = (mpsc::channel(RECEIVED_PIECES), node.clone());
+        let (sender, pieces) = mpsc::channel(RECEIVED_PIECES);
+        let node = node.clone();
         // A state that has arrived whole is installed even if the leader no longer waits.
         let installing = tokio::spawn(async move {
             let collected = tokio::task::spawn_blocking(move || store_pieces(incoming, pieces)).await??;

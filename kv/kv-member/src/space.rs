@@ -77,7 +77,8 @@ impl Core {
 
     /// Describes how the quota prevents this member from adding data, with a remedy.
     pub fn quota_problem(&self, view: &View) -> Option<String> {
-        let (used, quota) = (view.live_bytes(), self.config.quota_bytes);
+        let used = view.live_bytes();
+        let quota = self.config.quota_bytes;
         let is_close = quota >= 0 && used + self.config.max_request_bytes as i64 > quota / 10 * 9;
         (is_close && has_stored_alarm(view)).then(|| {
             format!("keys and history take {used} of {quota} bytes; raise --quota-backend-bytes, or {REMEDY}")

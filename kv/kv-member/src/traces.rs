@@ -85,7 +85,8 @@ impl Span {
 
 impl Drop for Span {
     fn drop(&mut self) {
-        let (mut span, code) = (std::mem::take(&mut self.span), *self.status.get_mut());
+        let mut span = std::mem::take(&mut self.span);
+        let code = *self.status.get_mut();
         span.end_nanos = now_nanos();
         span.attributes.push(otlp::number("rpc.grpc.status_code", code as i64));
         // By OpenTelemetry's conventions only these are the server's fault.
@@ -110,7 +111,10 @@ impl Parent {
         let mut parts = headers.get("traceparent")?.to_str().ok()?.split('-');
         let mut next =
             |digits| u128::from_str_radix(parts.next().filter(|part| part.len() == digits)?, 16).ok();
-        let (version, trace, span, flags) = (next(2)?, next(32)?, next(16)? as u64, next(2)?);
+        let version = next(2)?;
+        let trace = next(32)?;
+        let span = next(16)? as u64;
+        let flags = next(2)?;
         (version != 0xff && trace != 0 && span != 0).then_some(Self {
             trace,
             span,

@@ -183,8 +183,9 @@ mod tests {
     #[tokio::test]
     async fn a_member_that_is_gone_is_passed_over() {
         let [member, gateway, gone] = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0"));
-        let (member, gateway, gone) =
-            (member.await.expect("a port"), gateway.await.expect("a port"), gone.await);
+        let member = member.await.expect("a port");
+        let gateway = gateway.await.expect("a port");
+        let gone = gone.await;
         let address = |listener: &TcpListener| listener.local_addr().expect("bound").to_string();
         let endpoints = [address(&gone.expect("a port")), format!("http://{}", address(&member))];
         let front = address(&gateway);

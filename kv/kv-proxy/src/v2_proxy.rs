@@ -50,7 +50,8 @@ pub async fn start(config: Config) -> Result<JoinSet<()>, ServerError> {
     let dialer = dial::dialer(None, Some(Duration::from_millis(config.proxy.proxy_write_timeout)));
     let client = Arc::new(kv_client::Config { connect_timeout, dialer, ..peers });
     let proxy = Proxy { config: Arc::new(config), members: members.clone(), client, is_tls: false };
-    let (config, mut tasks) = (&proxy.config, JoinSet::new());
+    let config = &proxy.config;
+    let mut tasks = JoinSet::new();
     kv_listener::listen_all(&config.listen_client, &config.client_tls, &proxy, &mut tasks).await?;
     tracing::info!(urls = config.listen_client.join(","), "v2 proxy started listening on client requests");
     kv_server::notify_ready();

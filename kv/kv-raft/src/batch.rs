@@ -199,7 +199,9 @@ impl Queue {
         if !self.has_room() {
             return None;
         }
-        let (mut ops, mut replies, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut ops = Vec::new();
+        let mut replies = Vec::new();
+        let mut bytes = 0;
         while ops.len() < MAX_OPS
             && bytes < MAX_BYTES
             && let Some(Waiting { op, reply, .. }) = self.waiting.pop_front()
@@ -431,7 +433,8 @@ pub(crate) async fn answer(node: &Node, payload: Bytes) -> Result<Bytes, String>
     if !node.is_leader() {
         return not_leader();
     }
-    let (mut ops, mut admitted) = (Vec::new(), Vec::new());
+    let mut ops = Vec::new();
+    let mut admitted = Vec::new();
     for op in entry.ops() {
         let checked = async {
             let op = op?;
@@ -460,7 +463,8 @@ pub(crate) async fn answer(node: &Node, payload: Bytes) -> Result<Bytes, String>
         }
         waiting
     };
-    let (mut replies, mut room) = (Vec::new(), MAX_REPLY_BYTES);
+    let mut replies = Vec::new();
+    let mut room = MAX_REPLY_BYTES;
     for waiting in waiting {
         let reply = match waiting {
             Ok(reply) => reply.await.unwrap_or(Err(ErrorKind::Stopped)).map_err(unknown_outcome)?,

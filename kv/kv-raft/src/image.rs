@@ -61,7 +61,8 @@ pub fn pairs(mut piece: Bytes) -> io::Result<Vec<(Bytes, Bytes)>> {
         if key.checked_add(value).is_none_or(|both| both > piece.len()) {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let (key, value) = (piece.split_to(key), piece.split_to(value));
+        let key = piece.split_to(key);
+        let value = piece.split_to(value);
         pairs.push((key, value));
     }
     Ok(pairs)

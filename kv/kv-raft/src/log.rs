@@ -154,7 +154,8 @@ impl LogStore {
     /// # Errors
     /// Fails if the WAL's contents cannot be decoded.
     pub fn open(wal: Wal, mode: Mode) -> io::Result<Self> {
-        let (cache, reader) = (Cache::read(&wal)?, wal.reader());
+        let cache = Cache::read(&wal)?;
+        let reader = wal.reader();
         match mode {
             Mode::Inline => Ok(Self::new(cache, reader, Writer::Inline(Box::new(Mutex::new(wal))))),
             Mode::Thread => {
@@ -288,7 +289,8 @@ impl Frame {
         if let Some(shared) = shared.upgrade() {
             shared.writes.current.begin();
         }
-        let (mut records, mut done) = (first.records, vec![first.done]);
+        let mut records = first.records;
+        let mut done = vec![first.done];
         while records.len() < FRAME_RECORDS
             && let Some(next) = next()
         {

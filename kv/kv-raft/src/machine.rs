@@ -178,7 +178,8 @@ impl Machine {
     pub(crate) fn seal(&self, _storing: &MutexGuard<'_, ()>) -> io::Result<(Overlay, View, Option<LogId>)> {
         let mut live = self.live();
         if let Some(applied) = live.applied {
-            let (applied, membership) = (encode(&applied)?, encode(&live.membership)?);
+            let applied = encode(&applied)?;
+            let membership = encode(&live.membership)?;
             live.state.set_meta(APPLIED, applied);
             live.state.set_meta(MEMBERSHIP, membership);
         }
@@ -226,7 +227,8 @@ impl Machine {
     /// Removes some compacted history, and returns whether more may remain.
     pub(crate) fn sweep(&self, max_versions: usize) -> io::Result<bool> {
         let mut live = self.live();
-        let (started, before) = (Instant::now(), live.state.swept());
+        let started = Instant::now();
+        let before = live.state.swept();
         let more = live.state.sweep(max_versions)?;
         self.shared.statistics.sweep_steps.add(started.elapsed());
         self.shared.statistics.swept.fetch_add(live.state.swept() - before, Ordering::Relaxed);
@@ -337,7 +339,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
             {
                 batch.push(next?);
             }
-            let (mut answers, started) = (Vec::new(), Instant::now());
+            let mut answers = Vec::new();
+            let started = Instant::now();
             {
                 let mut live = self.live();
                 for (entry, responder) in batch.drain(..) {
@@ -359,7 +362,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 }
                 self.publish(&live);
             }
-            let (took, expected) = (started.elapsed(), self.tuning().slow_apply);
+            let took = started.elapsed();
+            let expected = self.tuning().slow_apply;
             if took > expected {
                 self.shared.statistics.slow_applies.fetch_add(1, Ordering::Relaxed);
                 tracing::warn!(?took, ?expected, "apply request took too long");

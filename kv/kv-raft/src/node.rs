@@ -176,7 +176,8 @@ impl Node {
             transfers: transfers.clone(),
         };
         let directory = network.directory.clone();
-        let (log_writes, on_disk) = (log.writes(), log.reader());
+        let log_writes = log.writes();
+        let on_disk = log.reader();
         let raft = Raft::new(id, config, network, log, machine.clone())
             .await
             .map_err(|fatal| StartError::Stored(fatal.to_string()))?;

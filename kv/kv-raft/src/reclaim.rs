@@ -42,7 +42,8 @@ async fn cut_log(node: &Node) {
         return;
     }
     // The core purges no further than its last snapshot, which is made in the background.
-    let (trigger, wait) = (node.inner.raft.trigger(), node.inner.raft.wait(Some(PURGE_TIMEOUT)));
+    let trigger = node.inner.raft.trigger();
+    let wait = node.inner.raft.wait(Some(PURGE_TIMEOUT));
     if trigger.snapshot().await.is_ok()
         && wait.metrics(|now| now.snapshot.is_some_and(|id| id.index + 1 >= upto), "snapshot").await.is_ok()
         && trigger.purge_log(upto - 1).await.is_ok()
@@ -67,7 +68,8 @@ async fn defragment(node: Node) -> io::Result<()> {
     let _alone = node.inner.space.reclaiming.lock().await;
     let has_room_to_copy = || node.free_bytes() > node.live_bytes().unsigned_abs() * 2 + MIN_FREE;
     let is_tight = node.is_disk_full() || !has_room_to_copy();
-    let (machine, before) = (node.inner.machine.clone(), node.stored_bytes());
+    let machine = node.inner.machine.clone();
+    let before = node.stored_bytes();
     let step = machine.tuning().sweep_step.max(1);
     let swept = spawn_blocking(move || {
         while machine.sweep(step)? {}
@@ -77,7 +79,8 @@ async fn defragment(node: Node) -> io::Result<()> {
     if is_tight {
         cut_log(&node).await;
     }
-    let (machine, copies) = (node.inner.machine.clone(), has_room_to_copy());
+    let machine = node.inner.machine.clone();
+    let copies = has_room_to_copy();
     let done = spawn_blocking(move || Ok(copies && machine.rewrite()? || machine.shrink()?)).await?;
     if is_tight {
         cut_log(&node).await;

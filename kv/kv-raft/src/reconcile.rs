@@ -67,7 +67,8 @@ pub(crate) fn step(me: u64, wanted: &BTreeMap<u64, Wanted>, actual: &Actual) -> 
 }
 
 pub(crate) async fn run(node: Node) {
-    let (mut pace, mut is_idle) = (Pace::new(&node), false);
+    let mut pace = Pace::new(&node);
+    let mut is_idle = false;
     loop {
         pace.next_turn(Duration::from_millis(100), is_idle).await;
         is_idle = !node.is_leader();

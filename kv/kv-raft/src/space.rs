@@ -278,8 +278,10 @@ impl Node {
 
 /// Watches the disk for as long as the member runs.
 pub(crate) async fn run(node: Node) {
-    let (mut next_reclaim, mut next_handover) = (Instant::now(), Instant::now());
-    let (mut pace, mut spare) = (Pace::new(&node), 0);
+    let mut next_reclaim = Instant::now();
+    let mut next_handover = Instant::now();
+    let mut pace = Pace::new(&node);
+    let mut spare = 0;
     loop {
         let pause = if spare >= PLENTY { PLENTY_INTERVAL } else { POLL_INTERVAL };
         let limit = if spare >= IDLE_SPARE { IDLE_INTERVAL } else { pause };

@@ -12,7 +12,8 @@ use crate::{Applied, Node, timing::Timing};
 
 /// etcd's buckets for leases' times to live, in seconds.
 const TTL_BOUNDS: [f64; 24] = {
-    let (mut bounds, mut at) = ([1.0; 24], 1);
+    let mut bounds = [1.0; 24];
+    let mut at = 1;
     while at < bounds.len() {
         bounds[at] = bounds[at - 1] * 2.0;
         at += 1;

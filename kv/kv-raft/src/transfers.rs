@@ -64,7 +64,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn entries_are_needed_until_shortly_after_a_snapshot_arrived() {
         let transfers = Transfers::default();
-        let (failing, arriving) = (transfers.begin(10), transfers.begin(20));
+        let failing = transfers.begin(10);
+        let arriving = transfers.begin(20);
         tokio::time::advance(AFTER_ARRIVAL * 100).await;
         assert!(transfers.need(11) && !transfers.need(10));
         drop(failing);

@@ -45,7 +45,8 @@ pub(crate) async fn answer(core: &Core, method: &Method, path: &str, query: &str
         Some(only) => **name == only,
         None => !excluded(name),
     });
-    let (mut reported, mut good) = (String::new(), true);
+    let mut reported = String::new();
+    let mut good = true;
     for name in wanted {
         let checked = check(core, name).await;
         core.metrics.checks.count(if all == LIVE { "livez" } else { "readyz" }, name, checked.is_ok());

@@ -121,9 +121,12 @@ impl Handler for ClientPort {
             let text = "gRPC only: plain HTTP is served at --listen-client-http-urls\n";
             return Box::pin(async move { reply(StatusCode::UNSUPPORTED_MEDIA_TYPE, PLAIN, text) });
         }
-        let (core, gateway, is_tls) = (self.core.clone(), self.gateway.clone(), self.is_tls);
+        let core = self.core.clone();
+        let gateway = self.gateway.clone();
+        let is_tls = self.is_tls;
         Box::pin(async move {
-            let (cors, hosts) = (&core.config.cors, &core.config.hosts);
+            let cors = &core.config.cors;
+            let hosts = &core.config.hosts;
             if !is_tls && let Some(error) = browser::check_host(&request, hosts) {
                 return error;
             }

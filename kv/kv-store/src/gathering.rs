@@ -58,7 +58,8 @@ impl Collector {
     fn flush(&mut self) -> io::Result<()> {
         let mut writes = self.writes.iter().peekable();
         while let Some(&(&start, _)) = writes.peek() {
-            let (mut run, mut end) = (Vec::new(), start);
+            let mut run = Vec::new();
+            let mut end = start;
             while let Some((_, part)) = writes.next_if(|(offset, _)| **offset == end && end - start < MAX_RUN)
             {
                 run.push(IoSlice::new(&self.data[part.clone()]));
@@ -128,7 +129,8 @@ mod tests {
     #[test]
     fn writes_in_any_order_and_over_each_other_end_as_in_a_file() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let (path, mut model) = (dir.path().join("file"), vec![0_u8; 600 << 12]);
+        let path = dir.path().join("file");
+        let mut model = vec![0_u8; 600 << 12];
         let file = Gathering::create(&path).expect("created");
         file.set_len(model.len() as u64).expect("room");
         let pages = (0..600).map(|number| (number * 131 % 600 * 4096, 4096));

@@ -142,7 +142,8 @@ async fn user(core: &Core, name: &str, method: &Method, body: &str) -> Result<Re
                 return Err(AuthError { status: StatusCode::BAD_REQUEST, message: text });
             }
             if !wanted.password.is_empty() {
-                let (password, cost) = (std::mem::take(&mut wanted.password), core.config.bcrypt_cost);
+                let password = std::mem::take(&mut wanted.password);
+                let cost = core.config.bcrypt_cost;
                 let hash = tokio::task::spawn_blocking(move || bcrypt::hash(password, cost)).await;
                 wanted.password = hash.ok().and_then(Result::ok).ok_or_else(failed)?;
             }

@@ -296,14 +296,15 @@ fn watch(
     stream: bool,
 ) -> Result<KeysResponse, ApiError> {
     let view = core.node.view();
-    let (index, oldest) = (view.revision() - tree.offset(), view.compacted() - tree.offset());
+    let index = view.revision() - tree.offset();
+    let oldest = view.compacted() - tree.offset();
     let next = from.filter(|from| *from > 0).map_or(index + 1, |from| from as i64);
     if next < oldest {
         let cause = format!("the requested history has been cleared [{oldest}/{next}]");
         return Err(ApiError { rejection: KeyError { code: 401, cause }, index });
     }
-    let (watching, next) =
-        (Watching::new(path, recursive, view.revision()), next.saturating_add(tree.offset()));
+    let watching = Watching::new(path, recursive, view.revision());
+    let next = next.saturating_add(tree.offset());
     let (sender, receiver) = mpsc::channel(16);
     let core = core.clone();
     tokio::spawn(async move {

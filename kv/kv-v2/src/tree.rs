@@ -68,7 +68,8 @@ impl Tree {
             };
         };
         // The request was authorized by the rules of v2.
-        let (root, deadline) = (Credentials::user("root"), Instant::now() + CONFLICT_TIMEOUT);
+        let root = Credentials::user("root");
+        let deadline = Instant::now() + CONFLICT_TIMEOUT;
         while Instant::now() < deadline {
             let view = core.view(false).await?;
             let mut plan = match tree.plan(&view, &request) {

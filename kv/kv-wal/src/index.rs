@@ -84,7 +84,8 @@ impl Reader {
     #[must_use]
     pub fn tail(&self, max_bytes: u64) -> (u64, u64) {
         let index = self.lock();
-        let (mut bytes, mut first) = (0, index.next());
+        let mut bytes = 0;
+        let mut first = index.next();
         for entry in index.entries.iter().rev() {
             bytes += u64::from(entry.length);
             if bytes <= max_bytes {

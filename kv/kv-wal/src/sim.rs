@@ -200,7 +200,8 @@ impl DiskFile for SimFile {
             if faults.write_error {
                 return Err(io::Error::from_raw_os_error(libc::EIO));
             }
-            let (mut fits, mut full) = (data, false);
+            let mut fits = data;
+            let mut full = false;
             if let Some(space) = &mut faults.space {
                 full = (data.len() as u64) > *space;
                 fits = &data[..data.len().min(*space as usize)];

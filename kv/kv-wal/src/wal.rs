@@ -262,7 +262,9 @@ impl Wal {
     /// Starts a new segment, or stays in the current segment if the disk has no room for another.
     fn next_segment(&mut self) -> Result<(), WalError> {
         let last = self.segments.last().expect("begun in open");
-        let (previous, previous_end, number) = (last.file.clone(), self.end, last.number + 1);
+        let previous = last.file.clone();
+        let previous_end = self.end;
+        let number = last.number + 1;
         // It grows as it is written: on a tight disk, a whole segment would take the room that the state needs.
         match self.create_segment(number, self.reserve_step()) {
             Ok((file, room)) => self.begin_segment(number, file, room)?,

@@ -92,7 +92,8 @@ proptest! {
     fn what_was_written_is_there_after_reopening_and_crashes(steps in proptest::collection::vec(step(), 1..60)) {
         let disk = SimDisk::default();
         let mut wal = open(&disk).expect("fresh");
-        let (mut model, mut counter) = (Model::default(), 0);
+        let mut model = Model::default();
+        let mut counter = 0;
         for step in &steps {
             match step {
                 Step::Reopen => wal = open(&disk).expect("intact"),

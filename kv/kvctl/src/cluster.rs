@@ -64,7 +64,8 @@ pub(crate) async fn member(
             };
             let request = MemberAddRequest { peer_ur_ls: urls(&peer_urls)?, is_learner: learner };
             let reply = connect().await?.member_add(request).await.map_err(failed)?.into_inner();
-            let (added, header) = (reply.member.clone().unwrap_or_default(), reply.header.as_ref());
+            let added = reply.member.clone().unwrap_or_default();
+            let header = reply.header.as_ref();
             let simple = || {
                 say!("Member {:16x} added to cluster {:16x}", added.id, cluster_id(&reply.header));
                 say_environment(name, &added, &reply.members);
@@ -202,7 +203,8 @@ pub(crate) async fn endpoint(
         flags::Endpoint::Health { args: _, cluster } => health(endpoints(session, cluster).await?, out).await,
         flags::Endpoint::Status { args: _, cluster } => status(endpoints(session, cluster).await?, out).await,
         flags::Endpoint::Hashkv { args: _, cluster, rev } => {
-            let (mut found, mut failure) = (Vec::new(), None);
+            let mut found = Vec::new();
+            let mut failure = None;
             for client in endpoints(session, cluster).await? {
                 match MaintenanceClient::new(client.channel()).hash_kv(HashKvRequest { revision: rev }).await
                 {
@@ -423,7 +425,8 @@ fn status_json((endpoint, status): &(String, StatusResponse)) -> String {
 
 /// Formats a byte count in human-readable units, as etcdctl does.
 pub(crate) fn size(bytes: i64) -> String {
-    let (mut value, mut unit) = (bytes as f64, "B");
+    let mut value = bytes as f64;
+    let mut unit = "B";
     for next in ["kB", "MB", "GB", "TB"] {
         if value < 1000.0 {
             break;

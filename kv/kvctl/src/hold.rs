@@ -11,7 +11,8 @@ use crate::{CliError, flags::Session, keys::print_range, output::Output};
 /// Returns a future that waits for SIGINT or SIGTERM. These signals no longer end the process, so a lock is held as
 /// long as its command runs.
 fn interruption() -> std::io::Result<impl Future<Output = ()>> {
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     Ok(async move {
         tokio::select! {
             _ = interrupt.recv() => {}

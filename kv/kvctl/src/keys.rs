@@ -26,7 +26,8 @@ use crate::{
 /// Returns the start and end of the key range that a command selects.
 pub(crate) fn range_of(keys: &flags::Keys) -> Result<(Bytes, Bytes), CliError> {
     let bytes = |at: usize| keys.args.get(at).map(|text| Bytes::from(text.clone().into_vec()));
-    let (key, end) = (bytes(0).unwrap_or_default(), bytes(1));
+    let key = bytes(0).unwrap_or_default();
+    let end = bytes(1);
     let everything = (Bytes::from_static(&[0]), Bytes::from_static(&[0]));
     Ok(match (end, keys.prefix, keys.from_key) {
         (_, true, true) => {
@@ -55,7 +56,8 @@ pub(crate) async fn put(session: &Session, out: Output, command: flags::Put) -> 
 pub(crate) fn put_request(command: flags::Put, input: bool) -> Result<PutRequest, CliError> {
     let wrong = || CliError::arguments("put command needs 1 argument and input from stdin or 2 arguments");
     let mut args = command.args.into_iter();
-    let (key, value) = (args.next().ok_or_else(wrong)?, args.next());
+    let key = args.next().ok_or_else(wrong)?;
+    let value = args.next();
     let lease = match &command.lease {
         None => 0,
         Some(id) => signed(id, 16)
@@ -110,7 +112,8 @@ pub(crate) fn print_put(out: Output, reply: &PutResponse) -> Result<(), CliError
 }
 
 pub(crate) async fn get(session: &Session, out: Output, command: flags::Get) -> Result<ExitCode, CliError> {
-    let (value_only, count_only) = (command.print_value_only, command.count_only);
+    let value_only = command.print_value_only;
+    let count_only = command.count_only;
     let request = get_request(command)?;
     if value_only && out.format != Format::Simple {
         return Err(CliError::arguments("print-value-only is only for `--write-out=simple`"));

@@ -48,7 +48,8 @@ pub(crate) async fn lease(
             let request = LeaseGrantRequest { ttl, id: 0 };
             let reply = LeaseClient::new(client.reach().await?).lease_grant(request).await;
             let reply = reply.map_err(|status| within("failed to grant lease", status))?.into_inner();
-            let (id, ttl) = (reply.id, reply.ttl);
+            let id = reply.id;
+            let ttl = reply.ttl;
             let json = || {
                 let more = vec![
                     ("ID", id.to_string()),
@@ -118,7 +119,8 @@ async fn renew(session: &Session, id: i64) -> Result<LeaseKeepAliveResponse, Cli
 }
 
 fn renewed(out: Output, reply: &LeaseKeepAliveResponse) -> Result<(), CliError> {
-    let (id, ttl) = (reply.id, reply.ttl);
+    let id = reply.id;
+    let ttl = reply.ttl;
     let json = || with_header(reply.header.as_ref(), vec![("ID", id.to_string()), ("TTL", ttl.to_string())]);
     let fields = || {
         header_fields(reply.header.as_ref());

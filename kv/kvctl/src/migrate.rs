@@ -86,7 +86,8 @@ fn transform(program: &str, nodes: &[Node]) -> io::Result<Vec<KeyValue>> {
     if !output.status.success() {
         return Err(io::Error::other(output.status.to_string()));
     }
-    let (mut rest, mut pairs) = (Bytes::from(output.stdout), Vec::new());
+    let mut rest = Bytes::from(output.stdout);
+    let mut pairs = Vec::new();
     while !rest.is_empty() {
         let length = rest.try_get_u64_le().ok().filter(|length| *length <= rest.len() as u64);
         let pair = length.and_then(|length| KeyValue::decode(rest.split_to(length as usize)).ok());

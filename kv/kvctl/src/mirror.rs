@@ -225,7 +225,8 @@ impl Mirror {
             watch => watch?,
         };
         loop {
-            let (mut ops, mut revision) = (Vec::new(), 0);
+            let mut ops = Vec::new();
+            let mut revision = 0;
             for event in watch.next().await.map_err(ended)?.events {
                 let kind = event.r#type();
                 let pair = event.kv.unwrap_or_default();

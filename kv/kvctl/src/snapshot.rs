@@ -33,7 +33,8 @@ const SECTOR: u64 = 512;
 
 pub(crate) async fn save(session: &Session, args: &[String]) -> Result<ExitCode, CliError> {
     let file = only(args, "snapshot save expects one argument")?;
-    let (file, part) = (Path::new(&file), format!("{file}.part"));
+    let part = format!("{file}.part");
+    let file = Path::new(&file);
     let failed = |error: kv_client::Error| CliError::from(error).with_code(5);
     let io_failed =
         |error: io::Error| CliError::error(format!("could not write {part}: {error}")).with_code(5);
@@ -131,7 +132,9 @@ fn status(file: &Path, out: Output) -> Result<ExitCode, CliError> {
         length
     };
     let snapshot = Reader::open(opened)?;
-    let (mut hash, mut keys, mut revision) = (Checksum::default(), 0_u64, 0);
+    let mut hash = Checksum::default();
+    let mut keys = 0_u64;
+    let mut revision = 0;
     for bucket in snapshot.buckets()? {
         hash.add(&bucket);
         snapshot.each(&bucket, &mut |key, value| {
@@ -177,7 +180,8 @@ impl Checksum {
         let mut table = [0; 256];
         let mut at = 0;
         while at < 256 {
-            let (mut sum, mut bit) = (at as u32, 0);
+            let mut sum = at as u32;
+            let mut bit = 0;
             while bit < 8 {
                 sum = sum >> 1 ^ if sum & 1 == 1 { 0x82f6_3b78 } else { 0 };
                 bit += 1;

@@ -4,7 +4,8 @@ use std::{ffi::OsString, os::unix::ffi::OsStringExt as _};
 
 /// Splits a line into words. A quote is special only at the start of a word, so JSON needs no quoting.
 pub(crate) fn split(line: &str) -> Result<Vec<OsString>, &'static str> {
-    let (mut words, mut rest) = (Vec::new(), line.trim_ascii_start());
+    let mut words = Vec::new();
+    let mut rest = line.trim_ascii_start();
     while let Some(first) = rest.chars().next() {
         let quoted = match first {
             '"' => unquoted(rest),
@@ -23,7 +24,8 @@ pub(crate) fn split(line: &str) -> Result<Vec<OsString>, &'static str> {
 /// Parses a quoted Go string at the start of `text`. Returns its bytes and the remaining text.
 pub(crate) fn unquoted(text: &str) -> Option<(Vec<u8>, &str)> {
     let inner = text.strip_prefix('"')?;
-    let (mut out, mut letters) = (Vec::new(), inner.char_indices());
+    let mut out = Vec::new();
+    let mut letters = inner.char_indices();
     while let Some((at, letter)) = letters.next() {
         match letter {
             '"' => return Some((out, &inner[at + 1..])),

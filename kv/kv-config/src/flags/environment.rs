@@ -44,7 +44,8 @@ impl Environment {
             text.split('=').next().map(str::to_owned)
         };
         let given: BTreeSet<String> = args.iter().filter_map(name).collect();
-        let (mut flags, mut unknown) = (Vec::new(), Vec::new());
+        let mut flags = Vec::new();
+        let mut unknown = Vec::new();
         for (variable, value) in &self.variables {
             let flag = flag(variable);
             if given.contains(&flag) {

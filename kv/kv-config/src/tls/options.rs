@@ -80,8 +80,8 @@ impl Protocol {
             "TLS1.3" => Ok(ProtocolVersion::TLSv1_3),
             other => Err(ProtocolError::Version(other.to_owned())),
         };
-        let (lowest, highest) =
-            (version(min, ProtocolVersion::TLSv1_2)?, version(max, ProtocolVersion::TLSv1_3)?);
+        let lowest = version(min, ProtocolVersion::TLSv1_2)?;
+        let highest = version(max, ProtocolVersion::TLSv1_3)?;
         if u16::from(lowest) > u16::from(highest) {
             return Err(ProtocolError::MinAboveMax(min.to_owned(), max.to_owned()));
         }

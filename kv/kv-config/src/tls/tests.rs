@@ -127,7 +127,8 @@ async fn a_ca_may_be_its_own_client_unless_its_time_is_over() {
         let key = KeyPair::generate().expect("a key");
         (params.self_signed(&key).expect("a certificate").pem(), key.serialize_pem())
     };
-    let (good, old) = (own(4000), own(2000));
+    let good = own(4000);
+    let old = own(2000);
     let all = [&ca, &good.0, &old.0].map(String::as_str).concat();
     for (name, text) in [("ca.pem", &all), ("cert.pem", &server), ("key.pem", &own_key)] {
         std::fs::write(dir.path().join(name), text).expect("writes");

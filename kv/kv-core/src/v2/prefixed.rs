@@ -94,7 +94,8 @@ impl Prefixed {
         if request.ttl_seconds.is_some() || request.refresh {
             return Err(KeyError::new(300, "TTLs are unsupported").into());
         }
-        let (mut reading, mut path) = (Reading::new(self, view), clean(&request.path));
+        let mut reading = Reading::new(self, view);
+        let mut path = clean(&request.path);
         if request.action() == Action::CreateInOrder {
             // Names follow the order of the changes only if no other comes in between.
             reading.pair(&self.action_key())?;
@@ -179,8 +180,10 @@ impl Prefixed {
     fn node(&self, pair: &KeyValue) -> Option<Node> {
         let key = str::from_utf8(&pair.key).ok()?;
         let path = key.strip_prefix(&self.prefix)?.split_once("/k//1")?.1;
-        let (path, dir) = (clean(path), path.ends_with('/'));
-        let (created, modified) = (pair.create_revision - 1, pair.mod_revision - 1);
+        let dir = path.ends_with('/');
+        let path = clean(path);
+        let created = pair.create_revision - 1;
+        let modified = pair.mod_revision - 1;
         (self.key(&path, dir) == key).then(|| Node {
             path,
             dir,
@@ -245,7 +248,8 @@ impl<'a> Reading<'a> {
     }
 
     fn node(&mut self, path: &str) -> Result<Option<Node>, Error> {
-        let (dir, value) = (self.pair(&self.tree.key(path, true))?, self.pair(&self.tree.key(path, false))?);
+        let dir = self.pair(&self.tree.key(path, true))?;
+        let value = self.pair(&self.tree.key(path, false))?;
         Ok(dir.or(value).and_then(|pair| self.tree.node(&pair)))
     }
 

@@ -52,7 +52,9 @@ impl Literal {
             return Some(bytes.to_vec());
         }
         // `rank` counts from the first code of this length.
-        let (mut text, mut length, mut rank) = (Vec::new(), 0, 0);
+        let mut text = Vec::new();
+        let mut length = 0;
+        let mut rank = 0;
         for bit in bytes.iter().flat_map(|byte| (0..8).rev().map(move |shift| (byte >> shift) & 1)) {
             let symbols = SYMBOLS.get(length)?;
             rank = rank * 2 + usize::from(bit);

@@ -118,7 +118,8 @@ impl auth_server::Auth for Users {
             match self.core.log_in(name.clone(), auth.revision).await {
                 Err(ErrorKind::AuthOldRevision) => {}
                 token => {
-                    let (header, token) = (self.core.header_now(), token?);
+                    let header = self.core.header_now();
+                    let token = token?;
                     return Ok(Response::new(AuthenticateResponse { header, token }));
                 }
             }
@@ -163,7 +164,8 @@ impl auth_server::Auth for Users {
         &self,
         request: Request<AuthUserGetRequest>,
     ) -> Result<Response<AuthUserGetResponse>, Status> {
-        let (credentials, view) = (Credentials::by(&request), self.core.view(false).await?);
+        let credentials = Credentials::by(&request);
+        let view = self.core.view(false).await?;
         let name = request.into_inner().name;
         // Users may read their own record.
         if self.core.caller(&credentials).await?.name != name {
@@ -223,7 +225,8 @@ impl auth_server::Auth for Users {
         &self,
         request: Request<AuthRoleGetRequest>,
     ) -> Result<Response<AuthRoleGetResponse>, Status> {
-        let (credentials, view) = (Credentials::by(&request), self.core.view(false).await?);
+        let credentials = Credentials::by(&request);
+        let view = self.core.view(false).await?;
         let name = request.into_inner().role;
         // Users may read the roles they have.
         let caller = view.user(&self.core.caller(&credentials).await?.name).map_err(storage)?;

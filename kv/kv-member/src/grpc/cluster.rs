@@ -215,7 +215,8 @@ impl cluster_server::Cluster for Members {
         }
         self.core().propose(op::Op::MemberRemove(id)).await?;
         // The caller may stop the member next, and the change of voters may still need its vote.
-        let (node, deadline) = (&self.core().node, Instant::now() + self.core().config.election * 3);
+        let node = &self.core().node;
+        let deadline = Instant::now() + self.core().config.election * 3;
         while id != node.id() && node.replicates_to(id) && Instant::now() < deadline {
             sleep(RETRY_DELAY).await;
         }

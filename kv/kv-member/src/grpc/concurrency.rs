@@ -175,7 +175,8 @@ impl Concurrency {
                         return Err(ErrorKind::LeaseNotFound.into());
                     }
                     let leader = LeaderKey { name: name.clone(), key: key.clone(), rev: *rev, lease: *lease };
-                    let (enqueued, got) = (self.core.header(*enqueued), self.core.header(view.revision()));
+                    let enqueued = self.core.header(*enqueued);
+                    let got = self.core.header(view.revision());
                     return Ok(Acquired { leader, enqueued, got });
                 }
             }

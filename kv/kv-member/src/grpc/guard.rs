@@ -114,7 +114,8 @@ fn follows_leader(core: &Core) -> bool {
 
 /// Looks for the leader as long as the member runs, and logs when writes stop reaching the disk.
 pub(crate) async fn watch_leader(core: Arc<Core>) {
-    let (mut pace, mut without) = (kv_raft::Pace::new(&core.node), 0);
+    let mut pace = kv_raft::Pace::new(&core.node);
+    let mut without = 0;
     let mut is_reported = false;
     loop {
         pace.next_turn(core.config.election.max(Duration::from_millis(10)), core.node.leads_alone()).await;

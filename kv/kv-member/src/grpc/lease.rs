@@ -62,9 +62,11 @@ impl lease_server::Lease for Leases {
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        let (core, credentials) = (self.core.clone(), Credentials::by(&request));
+        let core = self.core.clone();
+        let credentials = Credentials::by(&request);
         let replies = request.into_inner().then(move |request| {
-            let (core, credentials) = (core.clone(), credentials.clone());
+            let core = core.clone();
+            let credentials = credentials.clone();
             async move {
                 let id = request?.id;
                 credentials.check_lease(id)?;

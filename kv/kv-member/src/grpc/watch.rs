@@ -47,8 +47,9 @@ impl watch_server::Watch for Watches {
         let mut requests = request.into_inner();
         let stream = self.streams.fetch_add(1, Ordering::Relaxed);
         let (out, responses) = mpsc::channel(QUEUE);
-        let (core, hub, metrics) =
-            (self.core.clone(), self.core.hub.requests.clone(), self.core.metrics.clone());
+        let core = self.core.clone();
+        let hub = self.core.hub.requests.clone();
+        let metrics = self.core.metrics.clone();
         metrics.watching.streams.fetch_add(1, Ordering::Relaxed);
         // Ends when the stream breaks, or when the client is gone.
         tokio::spawn(async move {

@@ -37,7 +37,8 @@ pub(super) fn fragments(response: WatchResponse, max_bytes: usize) -> Vec<WatchR
     let head = WatchResponse { events: Vec::new(), fragment: true, ..response };
     let overhead = head.encoded_len();
     let mut pieces = Vec::new();
-    let (mut piece, mut size) = (head.clone(), overhead);
+    let mut piece = head.clone();
+    let mut size = overhead;
     for event in events {
         let length = event.encoded_len();
         // Its tag and length come before it.

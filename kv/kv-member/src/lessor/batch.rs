@@ -79,7 +79,8 @@ mod tests {
 
     /// Renews leases 1 to 3, and returns their results and the number of calls made.
     async fn renew_three(leader: impl Fn(Vec<i64>) -> Result<Bytes, ErrorKind>) -> (Vec<Outcome>, usize) {
-        let (batcher, calls) = (Batcher::default(), Cell::new(0));
+        let batcher = Batcher::default();
+        let calls = Cell::new(0);
         let send = |request: Bytes| {
             calls.set(calls.get() + 1);
             std::future::ready(leader(ids(&request).expect("a batch")))

@@ -182,7 +182,8 @@ impl Calls {
             let version = version.escape_default();
             page.line(name, &format!("client_api_version=\"{version}\",type=\"{kind}\""), load(calls));
         }
-        let (received, sent) = (load(&self.bytes.received), load(&self.bytes.sent));
+        let received = load(&self.bytes.received);
+        let sent = load(&self.bytes.sent);
         let name = "etcd_network_client_grpc_received_bytes_total";
         page.one(name, "counter", "The total number of bytes received from grpc clients.", received);
         let name = "etcd_network_client_grpc_sent_bytes_total";
@@ -265,7 +266,8 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Counted<B> {
         if let Some(Ok(frame)) = &frame {
             if let Some(data) = frame.data_ref() {
                 let messages = this.messages.feed(data);
-                let (method, bytes) = (&this.call.method, &this.call.method.bytes);
+                let method = &this.call.method;
+                let bytes = &this.call.method.bytes;
                 let (seen, all) = match this.way {
                     Direction::In => (&method.received, &bytes.received),
                     Direction::Out { .. } => (&method.sent, &bytes.sent),

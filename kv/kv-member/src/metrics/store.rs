@@ -25,8 +25,11 @@ pub(super) fn render(core: &Core, page: &mut Page) {
 }
 
 fn gauges(core: &Core, page: &mut Page) {
-    let (view, node, metrics) = (core.node.view(), &core.node, &core.metrics);
-    let (watching, statistics) = (&metrics.watching, node.statistics());
+    let view = core.node.view();
+    let node = &core.node;
+    let metrics = &core.metrics;
+    let watching = &metrics.watching;
+    let statistics = node.statistics();
     let size = "Total size of the underlying database physically allocated in bytes.";
     let in_use = "Total size of the underlying database logically in use in bytes.";
     for (name, help, value) in [
@@ -58,7 +61,8 @@ fn gauges(core: &Core, page: &mut Page) {
 }
 
 fn counters(core: &Core, page: &mut Page) {
-    let (applied, statistics) = (core.node.counts(), core.node.statistics());
+    let applied = core.node.counts();
+    let statistics = core.node.statistics();
     for (name, count) in [
         ("range", &statistics.ranges),
         ("put", &applied.puts),
@@ -84,7 +88,9 @@ fn counters(core: &Core, page: &mut Page) {
 }
 
 fn histograms(core: &Core, page: &mut Page) {
-    let ((log, state), statistics, metrics) = (core.node.disk(), core.node.statistics(), &core.metrics);
+    let (log, state) = core.node.disk();
+    let statistics = core.node.statistics();
+    let metrics = &core.metrics;
     for (name, help, timing) in [
         ("disk_wal_fsync_duration_seconds", "Writes of the log, each with its sync.", log),
         ("disk_backend_commit_duration_seconds", "Writes of the state's file.", state),

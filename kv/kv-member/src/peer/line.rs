@@ -149,7 +149,9 @@ impl Lines {
             }
             pool.opening += 1;
         }
-        let (this, url, (sender, receiver)) = (self.clone(), url.to_owned(), oneshot::channel());
+        let this = self.clone();
+        let url = url.to_owned();
+        let (sender, receiver) = oneshot::channel();
         tokio::spawn(async move {
             let opened = greet(&url, &this.config, parties).await;
             if let Some(pool) = this.lock().get_mut(&(url.clone(), parties.to)) {
@@ -312,7 +314,8 @@ mod tests {
     #[tokio::test]
     async fn the_read_timeout_counts_within_a_frame_only() {
         let (mut left, mut right) = tokio::io::duplex(64);
-        let (mut buffer, timeout) = (BytesMut::new(), Duration::from_millis(10));
+        let mut buffer = BytesMut::new();
+        let timeout = Duration::from_millis(10);
         assert!(
             tokio::time::timeout(timeout * 5, read(&mut right, &mut buffer, Some(timeout))).await.is_err()
         );

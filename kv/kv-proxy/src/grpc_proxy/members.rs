@@ -59,8 +59,8 @@ impl Members {
             };
             config.tls = Some(Tls::new(trust, own)?);
         }
-        let (client, is_ordered) =
-            (Client::new(config.clone())?.into(), args.experimental_serializable_ordering);
+        let client = Client::new(config.clone())?.into();
+        let is_ordered = args.experimental_serializable_ordering;
         Ok(Self { config, client, is_lost: AtomicBool::new(true), is_ordered })
     }
 

@@ -82,7 +82,8 @@ fn edited(body: Body, edit: Option<Edit>) -> Body {
 fn take_complete(pending: &mut BytesMut, edit: &Edit) -> Result<Bytes, Status> {
     let mut out = BytesMut::new();
     while let Some(mut header) = pending.get(..HEADER) {
-        let (is_compressed, length) = (header.get_u8() != 0, header.get_u32() as usize);
+        let is_compressed = header.get_u8() != 0;
+        let length = header.get_u32() as usize;
         if is_compressed || length > MAX_MESSAGE {
             return Err(Status::invalid_argument("the message is compressed or too large for the proxy"));
         }

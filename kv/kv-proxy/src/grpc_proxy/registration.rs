@@ -77,7 +77,8 @@ impl Registration {
     async fn register(&self, prefix: &str) -> Result<(), ProxyError> {
         let client = self.members.client();
         let lease = client.lease(self.ttl).await?;
-        let (key, value) = (format!("{prefix}{}", self.own.addr), serde_json::to_vec(&self.own)?);
+        let key = format!("{prefix}{}", self.own.addr);
+        let value = serde_json::to_vec(&self.own)?;
         client.put_leased(key, value, lease.id()).await?;
         Err(lease.lost().await.into())
     }

@@ -247,8 +247,8 @@ async fn live(world: Arc<World>, id: u64) -> Result<(), Box<dyn std::error::Erro
         ));
     }
     if id <= world.initial_members {
-        let (node, initial_members) =
-            (node.clone(), (1..=world.initial_members).map(|id| (id, peer(id))).collect());
+        let node = node.clone();
+        let initial_members = (1..=world.initial_members).map(|id| (id, peer(id))).collect();
         tokio::spawn(async move { node.bootstrap(initial_members).await });
     }
     loop {
@@ -332,7 +332,8 @@ impl Chaos<'_> {
             let world = world.clone();
             sim.host(host(id), move || live(world.clone(), id));
         }
-        let (spares, members) = ((initial_members + 1..=all).collect(), (1..=initial_members).collect());
+        let spares = (initial_members + 1..=all).collect();
+        let members = (1..=initial_members).collect();
         Self { sim, world, rng: Rng::new(seed + 7), down: BTreeSet::new(), spares, members }
     }
 
@@ -514,7 +515,8 @@ fn run_seeds(first: u64) {
     seeds.sort_by_key(|seed| !VARIED_SEEDS.contains(seed));
     let few = seeds.len() < 10;
     let mut is_covered = false;
-    let (mut checked, mut total) = (0, Counts::default());
+    let mut checked = 0;
+    let mut total = Counts::default();
     for seed in seeds {
         match run_seed(seed) {
             Ok((records, counts)) => {

@@ -92,7 +92,8 @@ fn clients(
 ) -> tokio::task::JoinSet<()> {
     let mut clients = tokio::task::JoinSet::new();
     for client in 0..4 {
-        let (cluster, history) = (cluster.clone(), history.clone());
+        let cluster = cluster.clone();
+        let history = history.clone();
         let mut rng = Rng::new(seed * 31 + client + 1);
         clients.spawn(async move {
             for number in 0.. {

@@ -155,7 +155,8 @@ fn a_pause_of_all_members_causes_no_election() {
 fn leases_do_not_age_while_the_leader_has_no_quorum() {
     simulate(async {
         let (cluster, leader) = start().await;
-        let (term, before) = (leader.term(), leader.lease_clock());
+        let term = leader.term();
+        let before = leader.lease_clock();
         for id in 1..=3 {
             cluster.isolate(&[id], false);
         }

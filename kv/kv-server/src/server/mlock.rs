@@ -14,7 +14,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps the file locked in memory until the task is cancelled.
 pub(super) async fn run(path: PathBuf) {
-    let (mut seen, mut locked) = (None, None);
+    let mut seen = None;
+    let mut locked = None;
     loop {
         let current = path.metadata().ok().map(|file| (file.ino(), file.len()));
         if std::mem::replace(&mut seen, current) != current {

@@ -40,7 +40,8 @@ pub(super) async fn report(core: Arc<Core>) {
     while !core.is_published() && Instant::now() < deadline {
         tokio::time::sleep(RETRY_DELAY).await;
     }
-    let (member, cluster) = (format!("{:x}", core.node.id()), format!("{:x}", core.cluster_id));
+    let member = format!("{:x}", core.node.id());
+    let cluster = format!("{:x}", core.cluster_id);
     tracing::info!(version = ETCD_CLUSTER_VERSION, "enabled capabilities for version");
     tracing::info!(member, cluster, "ready to serve client requests");
     notify_ready();

@@ -70,7 +70,8 @@ pub(super) fn refuse_lost_log(view: &View, wal_dir: &Path) -> Result<(), ServerE
 }
 
 pub(super) fn options(config: &Config) -> Options {
-    let (flags, default) = (&config.storage, Options::default());
+    let flags = &config.storage;
+    let default = Options::default();
     Options {
         heartbeat: config.heartbeat,
         election: config.election,
@@ -132,7 +133,8 @@ mod tests {
                     --compaction-sleep-interval=2s";
         let config = Config::new(Flags::read(line.split(' ').map(Into::into).collect()).expect("known"))
             .expect("valid");
-        let (options, tuning) = (options(&config), tuning(&config));
+        let options = options(&config);
+        let tuning = tuning(&config);
         assert_eq!((options.flush_interval.as_secs(), options.purge_step, options.kept_entries), (7, 9, 100));
         assert_eq!((tuning.sweep_step, tuning.sweep_interval.as_secs()), (3, 2));
         assert_eq!(tuning.max_unstored, Tuning::default().max_unstored);

@@ -60,7 +60,8 @@ pub(crate) fn ended(error: &Error) -> ExitCode {
             format!("flag needs an argument: {flag}")
         }
         ErrorKind::InvalidValue | ErrorKind::ValueValidation => {
-            let (value, cause) = (text(ContextKind::InvalidValue), std::error::Error::source(error));
+            let value = text(ContextKind::InvalidValue);
+            let cause = std::error::Error::source(error);
             let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
             format!("invalid argument {value:?} for {flag:?} flag{cause}")
         }

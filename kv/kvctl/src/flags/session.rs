@@ -94,7 +94,8 @@ impl Args {
             (Some(cert), Some(key)) => Some((cert.as_path(), key.as_path())),
             (None, None) => None,
             _ => {
-                let (cert, key) = (shown(&self.cert), shown(&self.key));
+                let cert = shown(&self.cert);
+                let key = shown(&self.key);
                 let text = format!("KeyFile and CertFile must both be present[key: {key}, cert: {cert}]");
                 return Err(CliError::arguments(text));
             }

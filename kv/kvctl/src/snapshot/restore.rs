@@ -86,7 +86,8 @@ async fn cluster(command: &flags::Restore) -> Result<Restored, CliError> {
         kv_api::check_url(url)
             .map_err(|reason| CliError::arguments(format!("--initial-cluster `{url}`: {reason}")))?;
     }
-    let (listed, advertised) = (urls(&ours.join(",")), urls(&command.initial_advertise_peer_urls));
+    let listed = urls(&ours.join(","));
+    let advertised = urls(&command.initial_advertise_peer_urls);
     let mut are_same = listed.len() == advertised.len();
     for (listed, advertised) in listed.iter().zip(&advertised) {
         are_same &= kv_config::is_same_address(listed, advertised).await;
@@ -122,7 +123,8 @@ fn is_free(dir: &Path) -> bool {
 /// Writes the snapshot and then the cluster description. kvd rejects a directory without the description.
 fn write(dir: &Path, mut snapshot: impl Read, restored: &mut Restored, bump: i64) -> io::Result<()> {
     kv_offline::seed::create(dir)?;
-    let (mut out, mut digest) = (File::create(Restored::snapshot(dir))?, Sha256::new());
+    let mut out = File::create(Restored::snapshot(dir))?;
+    let mut digest = Sha256::new();
     let mut piece = vec![0; 1 << 20];
     loop {
         match snapshot.read(&mut piece)? {

@@ -48,8 +48,8 @@ impl Answer {
         let message = json.get("message").and_then(Value::as_str);
         let text = match (json.get("errorCode"), message) {
             (Some(code), message) => {
-                let (message, cause) =
-                    (message.unwrap_or_default(), json["cause"].as_str().unwrap_or_default());
+                let message = message.unwrap_or_default();
+                let cause = json["cause"].as_str().unwrap_or_default();
                 format!("{code}: {message} ({cause}) [{}]", json["index"])
             }
             (None, Some(message)) => message.to_owned(),

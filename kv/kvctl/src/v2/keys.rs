@@ -286,7 +286,8 @@ pub(super) async fn perform(client: &Client, format: Format, command: Command) -
         }
         Command::ExecWatch { key, after_index, recursive, exec } => {
             let wrong = || CliError::arguments("key and command to exec required");
-            let (key, (program, args)) = (key.ok_or_else(wrong)?, exec.split_first().ok_or_else(wrong)?);
+            let key = key.ok_or_else(wrong)?;
+            let (program, args) = exec.split_first().ok_or_else(wrong)?;
             let mut watch = Watch::new(client, &key, after_index, recursive);
             loop {
                 let (_, json) = watch.next().await?;
@@ -363,7 +364,8 @@ fn print_change(format: Format, answer: &Answer, is_dir: bool) -> Outcome {
 }
 
 fn print(format: Format, answer: &Answer, json: &Value) {
-    let (node, before) = (&json["node"], &json["prevNode"]);
+    let node = &json["node"];
+    let before = &json["prevNode"];
     let deleted = json["action"] == "delete";
     match format {
         Format::Simple if deleted => say!("PrevNode.Value: {}", text(&before["value"])),

@@ -53,7 +53,8 @@ pub(super) async fn perform(client: &Client, command: Command) -> Outcome {
             let members = all(client).await?;
             let leader = client.call(Method::GET, "/v2/members/leader", Body::Nothing).await?.good()?;
             for member in members {
-                let (id, name) = (text(&member["id"]), text(&member["name"]));
+                let id = text(&member["id"]);
+                let name = text(&member["name"]);
                 let peers = texts(&member["peerURLs"]).join(",");
                 if name.is_empty() {
                     say!("{id}[unstarted]: peerURLs={peers}");
@@ -138,7 +139,8 @@ pub(super) async fn health(client: &Client, forever: bool) -> Outcome {
 }
 
 async fn is_healthy(client: &Client, member: &Value) -> bool {
-    let (id, urls) = (text(&member["id"]), texts(&member["clientURLs"]));
+    let id = text(&member["id"]);
+    let urls = texts(&member["clientURLs"]);
     if urls.is_empty() {
         say!("member {id} is unreachable: no available published client urls");
         return false;

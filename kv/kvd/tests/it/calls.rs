@@ -155,7 +155,8 @@ impl Caller {
         let (requests, receiver) = mpsc::channel(16);
         requests.send(message(&method.input(), text)).await.expect("room");
         let (out, shown) = mpsc::channel(256);
-        let (codec, path) = (Dynamic { descriptor: method.output() }, path(&method));
+        let codec = Dynamic { descriptor: method.output() };
+        let path = path(&method);
         let layout = self.layout.clone();
         // A method that takes one message gets the end of the stream after it.
         let requests = method.is_client_streaming().then_some(requests);

@@ -210,8 +210,8 @@ fn json_and_the_members_port_are_no_way_around_the_rules() {
     let dir = tempfile::tempdir().expect("a directory");
     let (_member, layout, worker, manager) = start(dir.path());
     let key = |name: &str| STANDARD.encode(name);
-    let (token, scheduler) =
-        (key("/_coreos.com/fleet/join/token/manager"), key("/_coreos.com/fleet/scheduler"));
+    let token = key("/_coreos.com/fleet/join/token/manager");
+    let scheduler = key("/_coreos.com/fleet/scheduler");
     let put = format!(r#"{{"requestPut": {{"key": "{token}", "value": ""}}}}"#);
     for (path, body, rule) in [
         ("/v3/kv/range", format!(r#"{{"key": "{token}"}}"#), JOIN),

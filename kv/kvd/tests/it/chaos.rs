@@ -86,7 +86,8 @@ impl Chaos {
 
     fn add(&mut self, at: usize, cluster: &str, state: &str) {
         let data = self.dir.path().join(format!("m{at}")).to_string_lossy().into_owned();
-        let (client, peer) = (self.url(at), self.peer(at));
+        let client = self.url(at);
+        let peer = self.peer(at);
         let args = [
             ("--name", format!("m{at}")),
             ("--data-dir", data),
@@ -119,7 +120,9 @@ impl Chaos {
         for number in 0..6_usize {
             let at = self.all()[number % self.members.len()];
             let client = self.client(&[at], Duration::from_secs(2));
-            let (records, epoch, stop) = (self.records.clone(), self.epoch, self.stop.clone());
+            let records = self.records.clone();
+            let epoch = self.epoch;
+            let stop = self.stop.clone();
             running.spawn(async move {
                 for step in 0_u64.. {
                     if stop.load(Ordering::Relaxed) {
@@ -316,8 +319,8 @@ fn check_watch(reported: &[Event], history: &[Event]) -> Result<(), String> {
     }
     let revisions = |events: &[Event]| events.iter().map(revision).collect::<Vec<_>>();
     if revisions(reported) != revisions(history) {
-        let (reported, history): (BTreeSet<i64>, BTreeSet<i64>) =
-            (revisions(reported).into_iter().collect(), revisions(history).into_iter().collect());
+        let reported: BTreeSet<i64> = revisions(reported).into_iter().collect();
+        let history: BTreeSet<i64> = revisions(history).into_iter().collect();
         let missing: Vec<&i64> = history.difference(&reported).take(5).collect();
         let extra: Vec<&i64> = reported.difference(&history).take(5).collect();
         return Err(format!("the watch missed {missing:?} and made up {extra:?}"));

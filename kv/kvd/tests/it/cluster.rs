@@ -120,7 +120,8 @@ fn the_leader_follows_a_member_to_its_new_peer_urls() {
     let (layouts, mut members) = three(dir.path(), &[]);
     members.iter().for_each(|member| serves(&member.client));
     let moving = members.iter().position(|member| !leads(member)).expect("two follow");
-    let (layout, other) = (&layouts[moving], members[(moving + 1) % 3].client.clone());
+    let layout = &layouts[moving];
+    let other = members[(moving + 1) % 3].client.clone();
     let listed = text(&other, &["member", "list"]);
     let id = listed.lines().find(|line| line.contains(&layout.peer)).and_then(|line| line.split(',').next());
     // Nothing listens on the first.
@@ -143,7 +144,8 @@ fn a_saved_snapshot_begins_a_new_cluster() {
         return;
     }
     let dir = tempfile::tempdir().expect("temporary directory");
-    let (old, new) = (Layout::new("old", dir.path()), Layout::new("new", dir.path()));
+    let old = Layout::new("old", dir.path());
+    let new = Layout::new("new", dir.path());
     let file = dir.path().join("saved").to_string_lossy().into_owned();
     let one = Member::start(KVD, &old, &["--initial-cluster", &format!("old={}", old.peer)]);
     serves(&one.client);

@@ -16,7 +16,8 @@ use crate::{
 /// Starts a fake collector for one gRPC connection. Returns its address and a channel with each call's path and body.
 fn collector() -> (String, mpsc::Receiver<String>) {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    let (address, (sender, calls)) = (listener.local_addr().expect("bound").to_string(), mpsc::channel());
+    let address = listener.local_addr().expect("bound").to_string();
+    let (sender, calls) = mpsc::channel();
     let service = hyper::service::service_fn(move |request: http::Request<hyper::body::Incoming>| {
         let sender = sender.clone();
         async move {
@@ -44,7 +45,8 @@ fn spans_reach_the_collector_and_profiles_are_served_on_request() {
     if !has("etcdctl") {
         return;
     }
-    let (dir, (address, calls)) = (tempfile::tempdir().expect("temporary directory"), collector());
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (address, calls) = collector();
     let flags = [
         "--experimental-enable-distributed-tracing",
         "--experimental-distributed-tracing-sampling-rate=1000000",

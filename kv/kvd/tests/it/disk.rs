@@ -38,7 +38,8 @@ impl Disk {
     pub(crate) fn copy(&mut self) {
         let old = self.image();
         self.generation += 1;
-        let (from, to) = (old.to_string_lossy(), self.image());
+        let from = old.to_string_lossy();
+        let to = self.image();
         assert!(run("cp", &["--sparse=always", &from, &to.to_string_lossy()]), "the image is copied");
     }
 

@@ -73,7 +73,8 @@ fn fill(disk: &Path) -> u64 {
 }
 
 fn put_large(member: &Member, number: usize) -> Result<i64, Option<ErrorKind>> {
-    let (key, value) = (format!("large/{number:03}"), vec![number as u8; 900_000]);
+    let key = format!("large/{number:03}");
+    let value = vec![number as u8; 900_000];
     block_on(async { client(member).put(key, value).await.map_err(|error| error.kind()) })
 }
 
@@ -152,7 +153,8 @@ fn members_with_full_disks_stay_up_and_recover() {
             leader.is_some()
         });
         let full = leader.expect("found");
-        let (second, third) = ((full + 1) % 3, (full + 2) % 3);
+        let second = (full + 1) % 3;
+        let third = (full + 2) % 3;
 
         eventually("it hands over, and refuses no write meanwhile", TIMEOUT, || {
             fill(&layouts[full].data);

@@ -50,7 +50,8 @@ fn message(kind: &MessageDescriptor, rng: &mut StdRng, depth: usize) -> DynamicM
 }
 
 fn value(kind: &FieldKind, rng: &mut StdRng, depth: usize) -> Value {
-    let (number, text) = (*NUMBERS.choose(rng).expect("some"), *TEXTS.choose(rng).expect("some"));
+    let number = *NUMBERS.choose(rng).expect("some");
+    let text = *TEXTS.choose(rng).expect("some");
     match kind {
         FieldKind::Message(kind) => Value::Message(message(kind, rng, depth + 1)),
         FieldKind::Enum(_) => Value::EnumNumber(number as i32),
@@ -85,9 +86,11 @@ fn error(reply: &Reply) -> Option<ErrorKind> {
 #[test]
 fn an_operation_is_refused_or_survives_every_wrapping() {
     let kind = pool().get_message_by_name("rkv.Op").expect("ours");
-    let (mut applied, mut refused) = (0, 0);
+    let mut applied = 0;
+    let mut refused = 0;
     for seed in seeds(40) {
-        let (mut rng, mut state) = (StdRng::seed_from_u64(seed), empty());
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut state = empty();
         for _ in 0..300 {
             let mut op: Op = message(&kind, &mut rng, 0).transcode_to().expect("the same type");
             if let Some(Kind::Txn(txn)) = &mut op.op
@@ -146,14 +149,16 @@ fn a_member_survives_any_request_to_its_gateway() {
         ("auth/role/grant", "AuthRoleGrantPermissionRequest"),
         ("cluster/member/update", "MemberUpdateRequest"),
     ];
-    let (dir, pool) = (tempfile::tempdir().expect("temporary directory"), pool());
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let pool = pool();
     let mut member = alone(&Layout::new("one", dir.path()), &["--unsafe-no-fsync"]);
     for seed in seeds(20) {
         let mut rng = StdRng::seed_from_u64(seed);
         for (path, name) in routes {
             let kind = pool.get_message_by_name(&format!("etcdserverpb.{name}")).expect("etcd's");
             let body = serde_json::to_string(&message(&kind, &mut rng, 0)).expect("JSON");
-            let (url, limit) = (format!("{}/v3/{path}", member.client), Duration::from_secs(30));
+            let url = format!("{}/v3/{path}", member.client);
+            let limit = Duration::from_secs(30);
             let answer =
                 block_on(kv_client::fetch::fetch(http::Method::POST, &url, Some(body.clone()), None, limit));
             assert!(matches!(answer, Ok((..500, ..))), "seed {seed}: {path} {body}: {answer:?}");

@@ -72,7 +72,8 @@ fn what_an_earlier_release_accepted_opens() {
             "tar",
             &["--zstd", "-xf", &archive.to_string_lossy(), "-C", &dir.path().to_string_lossy()]
         ));
-        let (peer, data) = ("http://127.0.0.1:2380".to_owned(), dir.path().join("data"));
+        let peer = "http://127.0.0.1:2380".to_owned();
+        let data = dir.path().join("data");
         let member = Member::start(KVD, &Layout { peer, data, ..Layout::new("n1", dir.path()) }, &[]);
         serves(&member.client);
         assert_eq!(text(&member.client, &["get", "", "--prefix"]), "deep\nv\nk\nv\n");

@@ -51,7 +51,8 @@ fn series(member: &Member) -> BTreeMap<String, f64> {
 fn work(member: &Member, file: &str) {
     let lease = text(&member.client, &["lease", "grant", "2"]);
     let lease = lease.split(' ').nth(1).expect("an id");
-    let (renew, save) = (format!("lease keep-alive --once {lease}"), format!("snapshot save {file}"));
+    let renew = format!("lease keep-alive --once {lease}");
+    let save = format!("snapshot save {file}");
     for line in [
         &renew,
         "put a 1",

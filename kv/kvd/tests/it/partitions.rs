@@ -37,7 +37,8 @@ fn id(endpoint: &str, name: &str) -> String {
 
 fn learns(program: &str) {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let (first, second) = (Layout::new("first", dir.path()), Layout::new("second", dir.path()));
+    let first = Layout::new("first", dir.path());
+    let second = Layout::new("second", dir.path());
     let initial_cluster = format!("first={}", first.peer);
     let one = Member::start(program, &first, &["--initial-cluster", &initial_cluster]);
     serves(&one.client);
@@ -238,7 +239,8 @@ async fn cuts_what_is_large(program: &str) {
         };
         let mut watches = WatchClient::new(client.channel()).max_decoding_message_size(64 << 20);
         let mut watch = watches.watch(ReceiverStream::new(receiver)).await.expect("a stream").into_inner();
-        let (mut keys, mut pieces) = (Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut pieces = 0;
         while keys.len() < 20 {
             let response = timeout(TIMEOUT, watch.message()).await.expect("soon").expect("no error");
             let response = response.expect("it goes on");

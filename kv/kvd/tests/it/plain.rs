@@ -37,15 +37,17 @@ impl Answer {
 impl Session {
     fn one(&mut self, line: &str) -> String {
         let mut words = line.splitn(3, ' ');
-        let (verb, name, rest) =
-            (words.next().unwrap_or(""), words.next().unwrap_or(""), words.next().unwrap_or(""));
+        let verb = words.next().unwrap_or("");
+        let name = words.next().unwrap_or("");
+        let rest = words.next().unwrap_or("");
         match verb {
             "sleep" => {
                 sleep(Duration::from_secs_f64(name.parse().expect("seconds")));
                 String::new()
             }
             "later" => {
-                let (layout, line) = (self.layout.clone(), self.absolute(rest));
+                let layout = self.layout.clone();
+                let line = self.absolute(rest);
                 self.later.insert(name.to_owned(), spawn(move || send_request(&layout, &line)));
                 sleep(Duration::from_millis(400));
                 String::new()
@@ -154,7 +156,8 @@ fn field(name: &str, value: Value, base: i64) -> Value {
 /// Sends one request on a new connection, and reads until the response ends or its stream falls silent.
 fn send_request(layout: &Layout, line: &str) -> Answer {
     let mut words = line.splitn(3, ' ');
-    let (method, path) = (words.next().unwrap_or(""), words.next().unwrap_or("/"));
+    let method = words.next().unwrap_or("");
+    let path = words.next().unwrap_or("/");
     let body = words.next().unwrap_or("");
     let kind = if body.starts_with('{') { "application/json" } else { "application/x-www-form-urlencoded" };
     let host = layout.client.trim_start_matches("http://");
@@ -168,7 +171,8 @@ fn send_request(layout: &Layout, line: &str) -> Answer {
     let endless = path.contains("stream=true") || path.contains("/watch");
     let quiet = Duration::from_millis(if endless { 1500 } else { 12_000 });
     stream.set_read_timeout(Some(quiet)).expect("a socket");
-    let (mut all, mut piece) = (Vec::new(), [0; 4096]);
+    let mut all = Vec::new();
+    let mut piece = [0; 4096];
     let deadline = Instant::now() + Duration::from_secs(20);
     while Instant::now() < deadline {
         match stream.read(&mut piece) {

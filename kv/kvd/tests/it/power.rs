@@ -34,7 +34,8 @@ fn client(urls: impl IntoIterator<Item = String>, limit: Duration) -> Client {
 /// A client that writes, whatever happens, and remembers what was acknowledged.
 async fn write(client: Client, number: usize, epoch: Instant, records: Arc<Mutex<Vec<Record>>>) {
     for turn in 0.. {
-        let (key, value) = (format!("k{}", turn % 5), format!("{number}/{turn}"));
+        let key = format!("k{}", turn % 5);
+        let value = format!("{number}/{turn}");
         let began = epoch.elapsed();
         match client.put(key.clone(), value.clone()).await {
             Ok(revision) => {
@@ -94,7 +95,8 @@ impl Rng {
 /// Waits for `more` additional acknowledged writes.
 async fn under_load(records: &Mutex<Vec<Record>>, more: usize) {
     let acknowledged = || records.lock().expect("no panics inside").len();
-    let (before, began) = (acknowledged(), Instant::now());
+    let before = acknowledged();
+    let began = Instant::now();
     while acknowledged() < before + more {
         assert!(began.elapsed() < TIMEOUT, "clients write no more");
         sleep(Duration::from_millis(1)).await;
@@ -120,7 +122,8 @@ async fn cut_again_and_again(layouts: &[Layout], disks: &mut [Disk]) {
     }
     let wanted: Option<usize> = std::env::var("KV_POWER_CUTS").ok().and_then(|cuts| cuts.parse().ok());
     let mut rng = Rng { state: u64::from(std::process::id()) };
-    let (mut cuts, began) = (0, Instant::now());
+    let mut cuts = 0;
+    let began = Instant::now();
     while wanted.map_or(began.elapsed() < Duration::from_secs(20), |wanted| cuts < wanted) {
         under_load(&records, UNDER_LOAD + rng.roll(30) as usize).await;
         members.iter_mut().for_each(Member::send_kill);

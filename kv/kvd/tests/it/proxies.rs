@@ -32,8 +32,8 @@ fn a_v2_proxy_follows_the_cluster_and_remembers_it() {
     }
     let dir = tempfile::tempdir().expect("temporary directory");
     let (layouts, mut members) = three(dir.path(), &[]);
-    let (layout, first) =
-        (Layout::new("proxy", dir.path()), format!("--initial-cluster=a={}", layouts[0].peer));
+    let layout = Layout::new("proxy", dir.path());
+    let first = format!("--initial-cluster=a={}", layouts[0].peer);
     let mut proxy = Member::start(KVD, &layout, &["--proxy=on", &first]);
     let url = &layout.client;
     eventually("all are known", TIMEOUT, || {
@@ -129,7 +129,8 @@ fn a_grpc_proxy_limits_messages_and_follows_the_members() {
     }
     let dir = tempfile::tempdir().expect("temporary directory");
     let (_, mut members) = three(dir.path(), &[]);
-    let (proxy, log) = (format!("127.0.0.1:{}", free_port()), dir.path().join("log"));
+    let proxy = format!("127.0.0.1:{}", free_port());
+    let log = dir.path().join("log");
     let mut command = Command::new(KVD);
     command.args(["grpc-proxy", "start", "--endpoints", &members[0].client, "--listen-addr", &proxy]);
     command.args(["--max-send-bytes=1000", "--max-recv-bytes=2000", "--endpoints-auto-sync-interval=100ms"]);

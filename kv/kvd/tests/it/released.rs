@@ -32,7 +32,8 @@ fn expected(name: &str) -> Value {
 /// Unpacks an archive into a temporary directory.
 fn unpack(name: &str) -> tempfile::TempDir {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let (archive, to) = (file(&format!("{name}.tar.zst")), dir.path().to_string_lossy().into_owned());
+    let archive = file(&format!("{name}.tar.zst"));
+    let to = dir.path().to_string_lossy().into_owned();
     assert!(run("tar", &["--zstd", "-xpf", &archive.to_string_lossy(), "-C", &to]), "{name} is unpacked");
     dir
 }

@@ -195,7 +195,8 @@ fn a_member_whose_disk_was_rolled_back_catches_up() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (layouts, mut members) = three(dir.path(), &[]);
     members.iter().for_each(|member| serves(&member.client));
-    let (data, copy) = (&layouts[2].data, &dir.path().join("copy"));
+    let data = &layouts[2].data;
+    let copy = &dir.path().join("copy");
     members[2].kill();
     serves(&members[0].client);
     assert!(

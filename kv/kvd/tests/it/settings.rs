@@ -108,7 +108,8 @@ fn members_restored_from_different_snapshots_are_found_out() {
             )
         })
     };
-    let (mut equal, mut unequal) = (pair("equal", [&good, &good]), pair("unequal", [&good, &bad]));
+    let mut equal = pair("equal", [&good, &good]);
+    let mut unequal = pair("unequal", [&good, &bad]);
     for member in &unequal {
         eventually("reads fail", TIMEOUT, || {
             contains(&text(&member.client, &["get", "k"]), "corrupt cluster")
@@ -225,7 +226,8 @@ fn a_client_that_pings_too_often_is_sent_away() {
     let member = alone(&Layout::new("one", dir.path()), &["--grpc-keepalive-min-time=1h"]);
     let mut stream = TcpStream::connect(member.client.trim_start_matches("http://")).expect("it listens");
     stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
-    let (settings, ping) = (b"\0\0\0\x04\0\0\0\0\0", b"\0\0\x08\x06\0\0\0\0\0pingping");
+    let settings = b"\0\0\0\x04\0\0\0\0\0";
+    let ping = b"\0\0\x08\x06\0\0\0\0\0pingping";
     stream
         .write_all(&[&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], settings, &ping.repeat(4)].concat())
         .expect("sent");

@@ -45,7 +45,8 @@ fn snapshots_move_a_cluster_from_etcd_to_ours_and_back() {
     save(&two, &file("ours"));
 
     let Layout { name, peer, data, .. } = &layouts[2];
-    let (data, initial_members) = (data.to_string_lossy(), cluster(&layouts[2]));
+    let data = data.to_string_lossy();
+    let initial_members = cluster(&layouts[2]);
     let layout = ["--data-dir", &data, "--name", name, "--initial-cluster", &initial_members];
     let restore = ["snapshot", "restore", &file("ours"), "--initial-advertise-peer-urls", peer];
     text(&two.client, &[&restore[..], &layout].concat());
@@ -151,7 +152,8 @@ fn a_restore_begins_another_cluster_under_any_name() {
         status.lines().find(|line| line.contains("ClusterID")).expect("reported").to_owned()
     };
     let before = cluster_id();
-    let (peer, alias) = (&layout.peer, layout.peer.replace("127.0.0.1", "localhost"));
+    let peer = &layout.peer;
+    let alias = layout.peer.replace("127.0.0.1", "localhost");
     let said = run(&format!(
         "snapshot restore saved --data-dir a --initial-cluster default={peer} --initial-advertise-peer-urls {alias}"
     ));

@@ -100,7 +100,8 @@ fn defragmenting_at_start_shrinks_the_file_and_keeps_the_data() {
 #[test]
 fn the_wait_for_a_leader_can_be_limited() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let (layout, log) = (Layout::new("a", dir.path()), dir.path().join("log").display().to_string());
+    let layout = Layout::new("a", dir.path());
+    let log = dir.path().join("log").display().to_string();
     let cluster = format!("--initial-cluster=a={},b=http://127.0.0.1:{}", layout.peer, free_port());
     let flags = [&cluster, "--experimental-wait-cluster-ready-timeout=10ms", "--log-outputs", &log];
     let _member = Member::start(KVD, &layout, &flags);

@@ -166,7 +166,10 @@ fn member_id(endpoint: &str) -> String {
 }
 
 fn split(line: &str) -> Vec<String> {
-    let (mut words, mut word, mut quoted, mut any) = (Vec::new(), String::new(), false, false);
+    let mut words = Vec::new();
+    let mut word = String::new();
+    let mut quoted = false;
+    let mut any = false;
     for letter in line.chars() {
         match letter {
             '\'' => (quoted, any) = (!quoted, true),
@@ -211,7 +214,8 @@ fn is_about_users(line: &str) -> bool {
 /// own help, and lines that crash etcdctl.
 fn about_replies() -> impl Fn(&str) -> bool {
     let before = COMMANDS.split(" |||").next().unwrap_or_default();
-    let (last, at) = (lines(before).count() - 1, Cell::new(0));
+    let last = lines(before).count() - 1;
+    let at = Cell::new(0);
     move |line| {
         let own =
             ["lease", "lease bogus", "get w/1 --bogus", "txn <<< value(\"x\") ~", "txn <<< lease(\"x\")"];

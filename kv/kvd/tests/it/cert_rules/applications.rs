@@ -19,13 +19,15 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 /// Returns a CA's certificate, and the CA.
 fn authority() -> (String, Issuer<'static, KeyPair>) {
-    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().expect("a key"));
+    let mut params = CertificateParams::default();
+    let key = KeyPair::generate().expect("a key");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     (params.self_signed(&key).expect("signed").pem(), Issuer::new(params, key))
 }
 
 fn issue(dir: &Path, ca: &Issuer<'_, KeyPair>, name: &str, prefix: &str, life: Duration) -> Identity {
-    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().expect("a key"));
+    let mut params = CertificateParams::default();
+    let key = KeyPair::generate().expect("a key");
     params.distinguished_name.push(DnType::CustomDnType(Application::PREFIX_ATTRIBUTE.to_vec()), prefix);
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::Other(Application::USAGE.to_vec())];
     params.not_after = (SystemTime::now() + life).into();
@@ -39,7 +41,8 @@ fn an_application_has_its_prefix_and_its_leases_and_nothing_else() {
     if !has("etcdctl") {
         return;
     }
-    let (dir, (root, ca)) = (tempfile::tempdir().expect("a directory"), authority());
+    let dir = tempfile::tempdir().expect("a directory");
+    let (root, ca) = authority();
     let (_member, layout, _, manager) = start_trusting(dir.path(), &root);
     let [app, renewed, neighbour, unlimited] =
         [("app", "/app/"), ("renewed", "/app/"), ("neighbour", "/app2/"), ("unlimited", "")]
@@ -98,7 +101,8 @@ fn an_application_has_its_prefix_and_its_leases_and_nothing_else() {
 
     // A watch has no end of its own.
     let expiring = issue(dir.path(), &ca, "expiring", "/app/", Duration::from_secs(2));
-    let (watch, began) = (json!({"create_request": {"key": key}}), std::time::Instant::now());
+    let watch = json!({"create_request": {"key": key}});
+    let began = std::time::Instant::now();
     let ended = expiring.fetch(Method::POST, &format!("{}/v3/watch", layout.client), &watch.to_string());
     assert!(ended.is_err() && began.elapsed() < super::LIMIT, "{ended:?}");
 }
