@@ -122,7 +122,8 @@ fn mount_device() -> io::Result<()> {
 }
 
 fn attach(bind: &Bind) -> Result<(), String> {
-    let (source, target) = (Path::new(ROOT).join(bind.entry.to_string()), Path::new(&bind.target));
+    let source = Path::new(ROOT).join(bind.entry.to_string());
+    let target = Path::new(&bind.target);
     let failed = |error: io::Error| format!("{} cannot be mounted: {error}", target.display());
     let is_directory = fs::metadata(&source).map_err(failed)?.is_dir();
     create_target(target, is_directory).map_err(|error| not_created(target, &error))?;
@@ -167,7 +168,9 @@ mod tests {
     #[test]
     fn binds_inside_one_that_comes_or_goes_are_mounted_again() {
         let bind = |entry, target: &str| Bind::new(entry, target.into(), false);
-        let (outer, inner, beside) = (bind(1, "/mnt/a"), bind(2, "/mnt/a/b"), bind(3, "/mnt/ab"));
+        let outer = bind(1, "/mnt/a");
+        let inner = bind(2, "/mnt/a/b");
+        let beside = bind(3, "/mnt/ab");
         let all = [outer.clone(), inner.clone(), beside.clone()];
         assert_eq!(undisturbed(&all, &all), all);
         assert_eq!(undisturbed(&all[1..], &all), all[2..]);

@@ -44,7 +44,8 @@ pub(crate) fn follow(target: &str) -> SyncSender<PathBuf> {
 
 fn touch(path: &Path) -> Result<(), ErrorKind> {
     let (seconds, nanoseconds) = NOTICE_TIME;
-    let (old, new) = (TimeSpec::new(0, UTIME_OMIT), TimeSpec::new(seconds, i64::from(nanoseconds)));
+    let old = TimeSpec::new(0, UTIME_OMIT);
+    let new = TimeSpec::new(seconds, i64::from(nanoseconds));
     utimensat(AT_FDCWD, path, &old, &new, UtimensatFlags::NoFollowSymlink)
         .map_err(|error| std::io::Error::from(error).kind())
 }

@@ -47,7 +47,9 @@ pub(crate) fn detach(target: &str) {
         let resolved = resolve(Path::new(target));
         mounts.lines().rev().any(|line| {
             let mut words = line.split(' ');
-            let (_, mount_point, kind) = (words.next(), words.next(), words.next());
+            let _ = words.next();
+            let mount_point = words.next();
+            let kind = words.next();
             kind == Some(KIND)
                 && mount_point.is_some_and(|mount_point| Path::new(&unescape(mount_point)) == resolved)
         })

@@ -98,7 +98,8 @@ fn drain(port: &mut Port) -> io::Result<()> {
 }
 
 fn relay(port: &mut Port, mut fuse: &File, changes: &SyncSender<PathBuf>) -> io::Result<()> {
-    let ((invalidate, names), mut kernel) = (std::sync::mpsc::channel::<Vec<u8>>(), fuse.try_clone()?);
+    let (invalidate, names) = std::sync::mpsc::channel::<Vec<u8>>();
+    let mut kernel = fuse.try_clone()?;
     thread::Builder::new().spawn(move || names.iter().for_each(|notice| drop(kernel.write(&notice))))?;
     port.write_all(&own_message(OPCODE_CAN_INVALIDATE, ""))?;
     let mut request = vec![0; LARGEST_MESSAGE + END.len()];
@@ -146,7 +147,8 @@ fn relay(port: &mut Port, mut fuse: &File, changes: &SyncSender<PathBuf>) -> io:
 }
 
 fn answer(message: &[u8], mut fuse: &File, changes: &SyncSender<PathBuf>) -> io::Result<()> {
-    let (code, unique) = (&message[4..8], &message[8..16]);
+    let code = &message[4..8];
+    let unique = &message[8..16];
     if unique == [0; 8] && code == NOTICE_RESTART.to_le_bytes() {
         return Err(io::Error::other("another server took over"));
     }

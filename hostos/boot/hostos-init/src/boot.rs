@@ -85,7 +85,8 @@ fn run(reporter: &Reporter) -> Result<RebootMode, Failure> {
     let (units, events) = units::start(reporter, logins.clone())?;
     reporter.stage(Stage::Units, "");
     watchdog::start(reporter);
-    let (remote, expected) = (units.remote(), units.expected.clone());
+    let remote = units.remote();
+    let expected = units.expected.clone();
     let background = reporter.clone();
     thread::Builder::new()
         .name("background".to_owned())

@@ -49,7 +49,8 @@ pub fn update_ca_certificates(args: Vec<OsString>) -> ExitCode {
 /// Updates the CA bundle. Returns how many certificates were added and removed, or `None` if the administrator supplied
 /// the bundle.
 pub(crate) fn update(root: &Path, warn: &dyn Fn(String)) -> io::Result<Option<(usize, usize)>> {
-    let (directory, path) = (root.join(DIRECTORY), root.join(BUNDLE));
+    let directory = root.join(DIRECTORY);
+    let path = root.join(BUNDLE);
     fs::create_dir_all(&directory)?;
     fs::create_dir_all(root.join(ANCHORS[0]))?;
     let lock = File::open(&directory)?;
@@ -96,7 +97,8 @@ fn changes(old: &str, new: &str) -> (usize, usize) {
 
 /// Links each trust anchor into the directory that our programs read, and removes the links of deleted anchors.
 fn link_anchors(root: &Path, warn: &dyn Fn(String)) -> io::Result<()> {
-    let (directory, anchors) = (root.join(DIRECTORY), ANCHORS.map(|anchors| root.join(anchors)));
+    let directory = root.join(DIRECTORY);
+    let anchors = ANCHORS.map(|anchors| root.join(anchors));
     let mut linked = BTreeSet::new();
     for link in files_in(&directory) {
         let Ok(target) = fs::read_link(&link) else { continue };

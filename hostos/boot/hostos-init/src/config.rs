@@ -201,7 +201,8 @@ fn apply_source(layers: &Layers) -> Result<Outcome, ConfigError> {
 }
 
 fn apply_layers(layers: &Layers) -> Result<Outcome, ConfigError> {
-    let (loaded, source) = (layers.load()?, layers.name());
+    let loaded = layers.load()?;
+    let source = layers.name();
     let root = Root::open("/").map_err(ConfigError::Root)?;
     let report = hostos_provision::apply(&loaded.config, &root)?;
     tracing::info!(source, nodes = report.nodes, units = report.units, "config applied");

@@ -51,7 +51,8 @@ pub fn udevadm(args: Vec<OsString>) -> ExitCode {
 }
 
 fn follow(events: &OwnedFd, writes: &Inotify) {
-    let (mut links, mut changed) = (Links::default(), devices());
+    let mut links = Links::default();
+    let mut changed = devices();
     let mut watched: BTreeMap<String, WatchDescriptor> = BTreeMap::new();
     loop {
         if changed.iter().any(|name| name.starts_with("nvme")) {

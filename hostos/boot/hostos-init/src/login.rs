@@ -131,7 +131,8 @@ async fn serve(
 async fn banner() -> String {
     let gather = || {
         let name = nix::unistd::gethostname().unwrap_or_default();
-        let (version, kernel) = (system::VERSION, system::kernel_release());
+        let version = system::VERSION;
+        let kernel = system::kernel_release();
         let mut head = format!("{}: rmachine {version}, Linux {kernel}", name.to_string_lossy());
         if installer::is_running() {
             head = format!("{head}\n{}", installer::banner());

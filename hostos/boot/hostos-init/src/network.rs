@@ -134,7 +134,8 @@ mod tests {
 
     #[test]
     fn the_address_follows_the_machine_and_an_authors_line_stays() {
-        let (one, two) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
+        let one = IpAddr::from([10, 0, 0, 1]);
+        let two = IpAddr::from([10, 0, 0, 2]);
         let first = environment("A=1\nCOREOS_PUBLIC_IPV4=192.0.2.9\n", "", one).expect("it changes");
         assert_eq!(first, "A=1\nCOREOS_PUBLIC_IPV4=192.0.2.9\nCOREOS_PRIVATE_IPV4=10.0.0.1\n");
         assert_eq!(environment(&first, "10.0.0.1", one), None);

@@ -74,7 +74,8 @@ impl Reporter {
 
     /// Reports a finished stage on the console and on the port.
     pub(crate) fn stage(&self, stage: Stage, detail: impl Into<String>) {
-        let (uptime_ms, detail) = (uptime_ms(), detail.into());
+        let uptime_ms = uptime_ms();
+        let detail = detail.into();
         let name = format!("{stage:?}").to_lowercase();
         progress(&if detail.is_empty() { name } else { format!("{name}: {detail}") });
         self.send(Report::Stage { stage, uptime_ms, detail });

@@ -88,7 +88,8 @@ fn root_device(mounts: &str) -> Option<PathBuf> {
 
 fn same(device: &Path, copy: &Path) -> bool {
     let (Ok(mut one), Ok(mut other)) = (File::open(device), File::open(copy)) else { return false };
-    let (mut left, mut right) = (vec![0; CHUNK], vec![0; CHUNK]);
+    let mut left = vec![0; CHUNK];
+    let mut right = vec![0; CHUNK];
     loop {
         match (fill(&mut one, &mut left), fill(&mut other, &mut right)) {
             (Ok(0), Ok(0)) => return true,
@@ -153,7 +154,8 @@ mod tests {
     fn a_copy_is_made_when_there_is_none_like_it() {
         let dir = std::env::temp_dir().join(format!("hostos-init-root-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
-        let (image, copy) = (dir.join("image"), dir.join("deep/copy"));
+        let image = dir.join("image");
+        let copy = dir.join("deep/copy");
         fs::write(&image, vec![7; 3 * CHUNK + 5]).unwrap();
         assert!(!same(&image, &copy));
         copy_to(&image, &copy).unwrap();

@@ -38,7 +38,8 @@ pub(crate) fn apply(reporter: &Reporter) {
         reporter.warn(error.to_string());
     }
     if !missing.is_empty() {
-        let (missing, reporter) = (Parameters::only(missing), reporter.clone());
+        let missing = Parameters::only(missing);
+        let reporter = reporter.clone();
         let waiting = thread::Builder::new().name("settings".to_owned()).stack_size(128 * 1024);
         // Without the thread they are set by hand, with `sysctl --system`.
         let _ = waiting.spawn(move || apply_when_there(missing, &reporter));

@@ -42,7 +42,8 @@ impl Sleep {
             return Ok(());
         }
         let Some(delay) = delay()?.duration() else { return Ok(()) };
-        let (mut sleeper, start) = (Sleeper::new(delay), Instant::now());
+        let mut sleeper = Sleeper::new(delay);
+        let start = Instant::now();
         // It is closed at the first use, so that a busy machine does not pay for each packet.
         let mut listening: Option<Activity> = None;
         loop {

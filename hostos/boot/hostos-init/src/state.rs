@@ -149,7 +149,8 @@ fn link(target: &str, at: &str) -> io::Result<()> {
 
 /// Mounts an overlay on /etc, with the image's files as the lower layer and this machine's changes as the upper layer.
 fn overlay_etc(layer: &Path) -> Result<(), StateError> {
-    let (upper, work) = (layer.join("upper"), layer.join("work"));
+    let upper = layer.join("upper");
+    let work = layer.join("work");
     for dir in [&upper, &work] {
         fs::create_dir_all(dir).map_err(StateError::Prepare)?;
     }

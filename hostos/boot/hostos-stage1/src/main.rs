@@ -41,7 +41,8 @@ fn boot() -> Result<Infallible, Box<dyn Error>> {
     }
     kexec::receive().map_err(|error| format!("cannot keep the release to install: {error}"))?;
     modules::load_list(Path::new("/modules"), Path::new("/modules/load")).map_err(explain_secure_boot)?;
-    let (new, tree) = (Path::new("/newroot"), Path::new("/modules"));
+    let new = Path::new("/newroot");
+    let tree = Path::new("/modules");
     match Boot::parse(&std::fs::read_to_string("/proc/cmdline")?) {
         Some(boot) => mount_root(&own_disk::attach_root(&boot, tree)?.path, new)?,
         // This initramfs has drivers instead of the root.

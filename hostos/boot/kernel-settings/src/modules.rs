@@ -57,7 +57,8 @@ impl ModuleOptions {
 
     fn add(&mut self, line: &str, place: String) {
         let mut words = line.split_ascii_whitespace();
-        let (keyword, module) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+        let keyword = words.next().unwrap_or_default();
+        let module = words.next().unwrap_or_default();
         let rest = words.collect::<Vec<_>>().join(" ");
         match keyword {
             "options" if !rest.is_empty() => self.options.push((normal(module), rest)),

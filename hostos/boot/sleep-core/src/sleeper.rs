@@ -75,7 +75,9 @@ mod tests {
             };
             let delay = 10 * (1 + below(9));
             let mut sleeper = Sleeper::new(Duration::from_secs(delay));
-            let (mut last_use, mut observed, mut has_request) = (0, 0, false);
+            let mut last_use = 0;
+            let mut observed = 0;
+            let mut has_request = false;
             let mut reports = String::new();
             for now in 1..5000 {
                 if below(delay) == 0 {

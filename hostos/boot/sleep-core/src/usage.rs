@@ -48,7 +48,8 @@ mod tests {
 
     #[test]
     fn keepalives_and_the_ends_of_connections_are_not_requests() {
-        let (ack, fin) = (0x10, 0x11);
+        let ack = 0x10;
+        let fin = 0x11;
         for packet in [segment(22, SYN, 0), segment(22, ack, 500), segment(2376, ack, 1)] {
             assert!(is_request(&packet));
             assert!((0..34).all(|length| !is_request(&packet[..length])));

@@ -102,8 +102,8 @@ mod tests {
     use super::*;
 
     fn parse_in(directory: &Path, storage: &str, files_dir: Option<&Path>) -> Result<Parsed, Rejected> {
-        let (path, text) =
-            (directory.join("a.bu"), format!("variant: fcos\nversion: 1.5.0\nstorage: {storage}"));
+        let path = directory.join("a.bu");
+        let text = format!("variant: fcos\nversion: 1.5.0\nstorage: {storage}");
         fs::write(&path, &text).unwrap();
         parse(text.as_bytes(), &path, files_dir)
     }

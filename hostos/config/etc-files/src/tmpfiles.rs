@@ -54,7 +54,8 @@ pub fn paths(files: &dyn Files) -> Vec<String> {
 
 /// Parses these files, and returns the supported lines and the problems.
 pub fn read(files: &dyn Files, paths: &[String]) -> (Vec<Line>, Vec<Problem>) {
-    let (mut lines, mut problems) = (Vec::<Line>::new(), Vec::new());
+    let mut lines = Vec::<Line>::new();
+    let mut problems = Vec::new();
     for path in paths {
         let text = files.read(path).unwrap_or_else(|error| {
             problems.push(Problem::new(path, 0, format!("cannot read it: {error}")));

@@ -234,7 +234,8 @@ impl Service {
                 Err(error) => error,
             };
             if start.elapsed() + pause >= self.limit {
-                let (platform, limit) = (self.platform.name(), self.limit);
+                let platform = self.platform.name();
+                let limit = self.limit;
                 return Err(MetadataError::Silent { platform, limit, source: last });
             }
             tracing::debug!(path, error = %last, "asking the metadata service again");

@@ -35,8 +35,8 @@ mod tests {
 
     #[test]
     fn a_file_a_link_and_an_appendix_all_keep_the_machines_settings() {
-        let (own, users) =
-            (r#"{"tlsverify":true,"labels":["a=1"]}"#, r#"{"tlsverify":false,"labels":["b=2"]}"#);
+        let own = r#"{"tlsverify":true,"labels":["a=1"]}"#;
+        let users = r#"{"tlsverify":false,"labels":["b=2"]}"#;
         let mut parent = Config::default();
         parent.storage.files = vec![File::inline(BASE, 0o600, own), File::inline(PATH, 0o644, own)];
         let mut children = [(); 3].map(|()| Config::default());

@@ -61,7 +61,8 @@ fn is_directory(opened_path: &OpenedPath) -> bool {
 /// Copies what is below a directory; the copies belong to the user.
 fn copy_below(from: &OpenedPath, to: &OpenedPath, user: &User) -> io::Result<()> {
     for name in from.names()? {
-        let (from, to) = (from.child(&name)?, to.child(&name)?);
+        let from = from.child(&name)?;
+        let to = to.child(&name)?;
         let mode = from.access()?.map_or(0o600, |access| access.mode);
         let access = Access { uid: user.uid, gid: user.gid, mode };
         match from.kind()? {

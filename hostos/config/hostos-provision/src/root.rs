@@ -249,7 +249,8 @@ impl OpenedPath {
 
     /// Sets the entry's owner, without following a link.
     pub(crate) fn own(&self, uid: u32, gid: u32) -> io::Result<()> {
-        let (uid, gid) = (Uid::from_raw(uid), Gid::from_raw(gid));
+        let uid = Uid::from_raw(uid);
+        let gid = Gid::from_raw(gid);
         Ok(fchownat(
             &self.directory,
             self.name.as_os_str(),
@@ -262,7 +263,8 @@ impl OpenedPath {
     /// Creates a symbolic link at this path.
     pub(crate) fn symlink(&self, target: &str, uid: u32, gid: u32) -> io::Result<()> {
         symlinkat(target, &self.directory, self.name.as_os_str())?;
-        let (uid, gid) = (Uid::from_raw(uid), Gid::from_raw(gid));
+        let uid = Uid::from_raw(uid);
+        let gid = Gid::from_raw(gid);
         Ok(fchownat(
             &self.directory,
             self.name.as_os_str(),
@@ -279,7 +281,8 @@ impl OpenedPath {
 
     /// Creates a hard link at this path to the file `to`.
     pub(crate) fn hard_link(&self, to: &OpenedPath) -> io::Result<()> {
-        let (from, here) = (to.name.as_os_str(), self.name.as_os_str());
+        let from = to.name.as_os_str();
+        let here = self.name.as_os_str();
         Ok(linkat(&to.directory, from, &self.directory, here, AtFlags::empty())?)
     }
 

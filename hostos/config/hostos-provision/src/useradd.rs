@@ -185,7 +185,8 @@ pub fn useradd(args: Vec<OsString>) -> ExitCode {
 #[must_use]
 pub fn usermod(args: Vec<OsString>) -> ExitCode {
     run("usermod", args, |call: ChangeUser| {
-        let (name, mut user) = (&call.target.name, call.fields.user(&call.target.name));
+        let name = &call.target.name;
+        let mut user = call.fields.user(&call.target.name);
         call.target.change(|root, accounts| {
             if accounts.user(name).is_none() {
                 return Err((NO_SUCH_NAME, format!("user '{name}' does not exist")));
@@ -276,7 +277,8 @@ pub fn groupadd(args: Vec<OsString>) -> ExitCode {
             Some(_) if call.force => Ok(()),
             Some(_) => Err((NAME_TAKEN, format!("group '{name}' already exists"))),
             None => {
-                let (gid, system) = (call.gid.map(i64::from), Some(call.system));
+                let gid = call.gid.map(i64::from);
+                let system = Some(call.system);
                 accounts
                     .ensure_group(&PasswdGroup { name, gid, system, ..PasswdGroup::default() })
                     .map_err(invalid)

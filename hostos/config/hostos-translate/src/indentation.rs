@@ -6,8 +6,8 @@ use hostos_config::Diagnostic;
 
 /// Indents the lines that `error` refers to. Returns `None` if the error is not about indentation.
 pub(crate) fn repair(text: &str, error: &Diagnostic) -> Option<String> {
-    let (line, column) =
-        (usize::try_from(error.line).ok()?.checked_sub(1)?, usize::try_from(error.column).ok()?);
+    let line = usize::try_from(error.line).ok()?.checked_sub(1)?;
+    let column = usize::try_from(error.column).ok()?;
     let start: usize = text.split_inclusive('\n').take(line).map(str::len).sum();
     let (before, rest) = text.split_at(start);
     // The YAML parser's errors have no kind, so only their text identifies them.
@@ -29,7 +29,8 @@ pub(crate) fn repair(text: &str, error: &Diagnostic) -> Option<String> {
 /// The length of the quoted string that `text` begins with.
 fn quoted_length(text: &str) -> Option<usize> {
     let bytes = text.as_bytes();
-    let (quote, mut at) = (*bytes.first()?, 1);
+    let quote = *bytes.first()?;
+    let mut at = 1;
     loop {
         match (quote, *bytes.get(at)?, bytes.get(at + 1)) {
             (b'"', b'\\', _) | (b'\'', b'\'', Some(b'\'')) => at += 2,

@@ -112,7 +112,8 @@ impl Link {
 }
 
 fn version_1<'n>(out: &mut Output, root: &'n Node) -> Result<Vec<(Link, &'n Node)>> {
-    let (mut links, mut resolver) = (Vec::new(), String::new());
+    let mut links = Vec::new();
+    let mut resolver = String::new();
     for node in root.require("config")?.items()? {
         match node.require("type")?.text()? {
             "physical" => {

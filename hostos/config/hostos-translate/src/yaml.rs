@@ -55,7 +55,8 @@ enum Style {
 /// Reads one document, within limits on its depth and its expanded size.
 pub fn parse(text: &str) -> Result<Node> {
     let mut result = parse_strictly(text);
-    let (mut text, mut parsed) = (Cow::Borrowed(text), 0);
+    let mut text = Cow::Borrowed(text);
+    let mut parsed = 0;
     while let Some(repaired) = result.as_ref().err().and_then(|error| indentation::repair(&text, error)) {
         parsed += repaired.len();
         if parsed > MAX_REPARSED {
@@ -151,7 +152,8 @@ impl Reader<'_> {
 
     fn alias(&mut self, id: usize, at: Place, depth: usize) -> Result<Node> {
         let (node, size) = self.anchors.get(&id).ok_or_else(|| at.error("this alias contains itself"))?;
-        let (size, height) = (*size, node.height());
+        let size = *size;
+        let height = node.height();
         self.grow(size, depth + height, &at)?;
         Ok(Node { at, value: self.anchors[&id].0.value.clone() })
     }
@@ -178,7 +180,9 @@ impl Reader<'_> {
     }
 
     fn map(&mut self, depth: usize) -> Result<Vec<(String, Node)>> {
-        let (mut entries, mut merged, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut entries = Vec::new();
+        let mut merged = Vec::new();
+        let mut seen = BTreeSet::new();
         loop {
             let key = match self.next()? {
                 (Event::MappingEnd, _) => break,

@@ -14,7 +14,8 @@ use crate::{disk_of, partition, property, sys};
 #[must_use]
 pub fn links_of(device: &Path) -> Vec<String> {
     let number = |name: &str| text(&sys(device).join(name)).parse::<u64>().unwrap_or(0);
-    let (start, size) = (number("start") * 512, number("size") * 512);
+    let start = number("start") * 512;
+    let size = number("size") * 512;
     let disk = disk_of(device).map_or_else(|| device.to_owned(), |(disk, _)| disk);
     let content = (size > 0).then(|| File::open(&disk).ok()).flatten().and_then(|file| {
         if disk != device {
@@ -60,7 +61,9 @@ fn ids(directory: &Path) -> Vec<String> {
     add("virtio-", &[&read("serial")]);
     add("dm-name-", &[&read("dm/name")]);
     add("dm-uuid-", &[&read("dm/uuid")]);
-    let (vendor, model, namespace) = (read("device/vendor"), read("device/model"), read("nsid"));
+    let vendor = read("device/vendor");
+    let model = read("device/model");
+    let namespace = read("nsid");
     if !namespace.is_empty() {
         add("nvme-", &[&read("wwid")]);
         add("nvme-", &[&model, &read("device/serial")]);

@@ -40,7 +40,8 @@ fn uuid_in_table(disk: &File, sector: u64, number: u32) -> Option<String> {
         return (signature != 0).then(|| format!("{signature:08x}-{number:02x}"));
     }
     let first = u64::from(word(&header, 72)) | u64::from(word(&header, 76)) << 32;
-    let (count, size) = (word(&header, 80), word(&header, 84));
+    let count = word(&header, 80);
+    let size = word(&header, 84);
     if number == 0 || number > count || size < 128 {
         return None;
     }

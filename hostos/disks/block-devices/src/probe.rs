@@ -30,7 +30,8 @@ pub fn probe(device: &Path) -> io::Result<Found> {
 /// Reads the signatures in the `size` bytes of a disk that begin at `start`.
 pub(crate) fn probe_at(file: &File, start: u64, size: u64) -> io::Result<Found> {
     let mut head = vec![0; 72 * 1024];
-    let (mut length, end) = (0, size.min(head.len() as u64) as usize);
+    let mut length = 0;
+    let end = size.min(head.len() as u64) as usize;
     while length < end {
         match file.read_at(&mut head[length..end], start + length as u64) {
             Ok(0) => break,
@@ -82,7 +83,8 @@ fn signature(head: &[u8]) -> Option<Found> {
 
 fn ext_version(superblock: &[u8]) -> &'static str {
     let word = |at: usize| u32::from_le_bytes(superblock[at..at + 4].try_into().unwrap_or_default());
-    let (compat, incompat) = (word(0x5c), word(0x60));
+    let compat = word(0x5c);
+    let incompat = word(0x60);
     if incompat & 0x2c0 != 0 {
         "ext4"
     } else if compat & 4 != 0 {

@@ -133,7 +133,8 @@ pub(crate) fn write_bitmaps<D: Device>(
         // The kernel wants to see the end of the filesystem in the last bitmap.
         let real = group == 0 || group == geometry.groups - 1;
         let mut flags = if group == 0 { 0 } else { INODE_UNINIT };
-        let (mut block_sum, mut inode_sum) = (0, 0);
+        let mut block_sum = 0;
+        let mut inode_sum = 0;
         if real {
             let map = bitmap(geometry.used_blocks(group), geometry.blocks_in(group));
             device.write_at(&map, geometry.block_bitmap(group) * BLOCK_SIZE)?;

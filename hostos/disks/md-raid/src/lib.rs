@@ -137,7 +137,8 @@ pub fn start_listed() -> Vec<String> {
 
 /// Returns the path and UUID of each `ARRAY` line, and a warning for each incomplete line.
 fn parse_config(text: &str) -> (Vec<(PathBuf, Uuid)>, Vec<String>) {
-    let (mut arrays, mut warnings) = (Vec::new(), Vec::new());
+    let mut arrays = Vec::new();
+    let mut warnings = Vec::new();
     for (line, number) in text.lines().zip(1..).filter(|(line, _)| line.starts_with("ARRAY")) {
         let path = line.split_whitespace().nth(1).filter(|path| path.starts_with("/dev/md"));
         let uuid =

@@ -18,7 +18,8 @@ pub fn explain(error: &mut Error, mut root: Command, synonyms: &[(&str, &[&str])
     let program = program.join(" ");
     root.set_bin_name(&program);
     root.build();
-    let (mut command, mut path) = (&mut root, program);
+    let mut command = &mut root;
+    let mut path = program;
     while let Some(name) = words.next_if(|word| is_name(word) && command.find_subcommand(word).is_some()) {
         command = command.find_subcommand_mut(name).expect("it was found before");
         path = format!("{path} {name}");

@@ -58,7 +58,8 @@ fn with_examples(
 }
 
 fn list(command: &Command, groups: Groups) -> String {
-    let (header, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
+    let header = command.get_styles().get_header();
+    let literal = command.get_styles().get_literal();
     let visible: Vec<&Command> = command.get_subcommands().filter(|it| !it.is_hide_set()).collect();
     let is_grouped = |name: &str| groups.iter().any(|(_, names)| names.contains(&name));
     let widest = visible.iter().map(|it| it.get_name().len()).max().unwrap_or(0);
@@ -81,7 +82,8 @@ fn list(command: &Command, groups: Groups) -> String {
 
 /// Wraps a text that starts at `column`.
 fn wrapped(text: &str, column: usize) -> String {
-    let (mut out, mut at) = (String::new(), column);
+    let mut out = String::new();
+    let mut at = column;
     for word in text.split_whitespace() {
         if at > column && at + word.len() > WIDTH {
             let _ = write!(out, "\n{:column$}", "");

@@ -14,7 +14,8 @@ fn a_quarter_is_reserved_and_privileged_listeners_get_half_of_it() {
 
 #[test]
 fn a_place_is_free_again_when_its_permit_is_dropped() {
-    let (limit, socket) = (Limit::new("test", 1), io::stdin());
+    let limit = Limit::new("test", 1);
+    let socket = io::stdin();
     let permit = limit.admit(&socket).expect("the first");
     assert_eq!(limit.clone().admit(&socket).err(), Some(Full::Connections(1)));
     drop(permit);

@@ -72,7 +72,8 @@ pub fn format(duration: Duration) -> String {
         let text = format!("{}.{:0digits$}", nanos / unit, nanos % unit);
         text.trim_end_matches('0').trim_end_matches('.').to_owned()
     };
-    let (minutes, nanos) = (duration.as_secs() / 60, duration.as_nanos() % 60_000_000_000);
+    let minutes = duration.as_secs() / 60;
+    let nanos = duration.as_nanos() % 60_000_000_000;
     match (minutes, nanos) {
         (0, 1..1_000) => format!("{nanos}ns"),
         (0, 1_000..1_000_000) => format!("{}µs", decimal(nanos, 3)),

@@ -18,7 +18,8 @@ pub fn matches_leniently(pattern: &str, name: &str) -> Option<bool> {
 fn compare(pattern: &str, name: &str, reserved: &str) -> Option<bool> {
     let pattern: Vec<char> = pattern.chars().collect();
     let name: Vec<char> = name.chars().collect();
-    let (mut at, mut taken) = (0, 0);
+    let mut at = 0;
+    let mut taken = 0;
     // Behind the last `*`, and where the name then went on. Only that one needs to take more.
     let mut star: Option<(usize, usize)> = None;
     loop {

@@ -209,7 +209,8 @@ impl Run<'_> {
                     _ => None,
                 };
                 let unknown = || TemplateError::Fill("what is not a method is given arguments".into());
-                let (method, arguments) = (method.ok_or_else(unknown)?, self.values(arguments, dot)?);
+                let method = method.ok_or_else(unknown)?;
+                let arguments = self.values(arguments, dot)?;
                 let found = arguments.iter().try_fold(method.clone(), |value, key| index(&value, key))?;
                 Ok(Some(if found.is_null() { String::new().into() } else { found }))
             }

@@ -86,7 +86,8 @@ fn attempts(config: &ResolvConf) -> impl Iterator<Item = (SocketAddr, Duration)>
 /// Queries all record types at once. If one query fails, the other queries' records are still returned.
 fn query(server: SocketAddr, name: &str, types: &[TYPE], deadline: Instant) -> io::Result<Records> {
     let queries: Vec<_> = types.iter().map(|kind| Query::send(server, name, *kind)).collect();
-    let (mut records, mut error) = (Vec::new(), io::Error::new(io::ErrorKind::NotFound, "no such host"));
+    let mut records = Vec::new();
+    let mut error = io::Error::new(io::ErrorKind::NotFound, "no such host");
     for query in queries {
         match query.and_then(|query| query.receive(deadline)) {
             Ok(found) => records.extend(found),

@@ -139,7 +139,8 @@ mod tests {
     fn the_generated_part_of_a_bundle_counts_only_if_it_is_named() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("ca-certificates.crt");
-        let (generated, appended) = (certificate(), certificate());
+        let generated = certificate();
+        let appended = certificate();
         fs::write(&path, bundle::compose(&generated, appended.as_bytes())).unwrap();
         let trusted = |named| {
             let (_, own) = Sources::new(named, vec![dir.path().to_owned()]).load();
@@ -152,7 +153,8 @@ mod tests {
     fn every_file_of_the_directory_counts_beside_the_public_roots() {
         let dir = tempfile::tempdir().unwrap();
         let sources = |bundle| Sources::new(bundle, vec![dir.path().to_owned()]);
-        let (before, empty) = (sources(None).load().0.len(), stamp(&sources(None).files));
+        let before = sources(None).load().0.len();
+        let empty = stamp(&sources(None).files);
         assert!(before >= webpki_roots::TLS_SERVER_ROOTS.len());
         let first = certificate();
         fs::write(dir.path().join("corp.pem"), &first).unwrap();

@@ -172,7 +172,9 @@ fn check_jumps(table: &Table) -> Result<(), ParseError> {
 
 /// Splits a line into words, handling double quotes and backslashes as `iptables-restore` does.
 fn split(text: &str) -> Result<Vec<String>, String> {
-    let (mut words, mut word, mut is_quoted) = (Vec::new(), None::<String>, false);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut is_quoted = false;
     let mut characters = text.chars();
     while let Some(character) = characters.next() {
         match character {

@@ -21,7 +21,8 @@ const HOP_LIMIT: Field = Field::Network(7);
 impl Draft<'_> {
     /// Parses the current option if it belongs to a match. Returns false otherwise.
     pub(crate) fn match_option(&mut self) -> Result<bool, String> {
-        let (option, ipv6) = (self.option, self.context.ipv6);
+        let option = self.option;
+        let ipv6 = self.context.ipv6;
         let step = match option {
             "-m" | "--match" => match self.word()? {
                 "limit" => Step::Limit { rate: 3, seconds: 3600, burst: 5 },
@@ -48,7 +49,8 @@ impl Draft<'_> {
             }
             "--tcp-flags" => {
                 self.require_protocol(&[TCP], "tcp")?;
-                let (mask, set) = (self.value(values::tcp_flags)?, self.value(values::tcp_flags)?);
+                let mask = self.value(values::tcp_flags)?;
+                let set = self.value(values::tcp_flags)?;
                 Step::masked(TCP_FLAGS, &[mask], &[set], self.negated())
             }
             "--icmp-type" | "--icmpv6-type" => {
@@ -112,7 +114,8 @@ impl Draft<'_> {
             ranges = values::gaps(ranges);
         }
         for (low, high) in ranges {
-            let (low, high) = (low.to_be_bytes(), high.to_be_bytes());
+            let low = low.to_be_bytes();
+            let high = high.to_be_bytes();
             self.matches.push(vec![Step::between(Field::Transport(offset), &low, &high, negated || is_gaps)]);
         }
         Ok(true)
@@ -140,7 +143,8 @@ impl Draft<'_> {
 
     /// Parses an option of `limit` or `recent`, which changes the latest step that the match added.
     fn stateful_option(&mut self) -> Result<bool, String> {
-        let (option, ipv6) = (self.option, self.context.ipv6);
+        let option = self.option;
+        let ipv6 = self.context.ipv6;
         let is_meant = |steps: &Vec<Step>| match steps[0] {
             Step::Limit { .. } => option.starts_with("--limit"),
             Step::Recent { .. } => !option.starts_with("--limit"),

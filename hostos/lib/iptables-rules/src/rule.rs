@@ -114,7 +114,8 @@ impl<'a> Draft<'a> {
     fn basic_option(&mut self) -> Result<bool, String> {
         match self.option {
             "-p" | "--protocol" => {
-                let (number, negated) = (self.value(values::protocol)?, self.negated());
+                let number = self.value(values::protocol)?;
+                let negated = self.negated();
                 if number != 0 || negated {
                     self.basic.insert(0, vec![Step::equals(PROTOCOL, &[number], negated)]);
                 }
@@ -130,7 +131,9 @@ impl<'a> Draft<'a> {
     }
 
     fn addresses(&mut self, source: bool) -> Result<(), String> {
-        let (field, ipv6, negated) = (self.address_field(source), self.context.ipv6, self.negated());
+        let field = self.address_field(source);
+        let ipv6 = self.context.ipv6;
+        let negated = self.negated();
         let step = |text: &str| {
             values::subnet(text, ipv6).map(|(address, mask)| Step::masked(field, &mask, &address, negated))
         };

@@ -16,7 +16,8 @@ const LEVELS: [&str; 8] = ["emerg", "alert", "crit", "error", "warning", "notice
 impl Draft<'_> {
     /// Parses the current option if it belongs to the rule's target. Returns false otherwise.
     pub(crate) fn target_option(&mut self) -> Result<bool, String> {
-        let (option, ipv6) = (self.option, self.context.ipv6);
+        let option = self.option;
+        let ipv6 = self.context.ipv6;
         let Some(Target { name, mut step }) = self.target.take() else { return self.start_target() };
         match (name, option, &mut step) {
             ("LOG", "--log-prefix", Some(Step::Log { prefix, .. })) => {
@@ -55,7 +56,8 @@ impl Draft<'_> {
     fn start_target(&mut self) -> Result<bool, String> {
         let jumps = [("-j", false), ("--jump", false), ("-g", true), ("--goto", true)];
         let Some(is_goto) = named(self.option, &jumps) else { return Ok(false) };
-        let (name, context) = (self.word()?, self.context);
+        let name = self.word()?;
+        let context = self.context;
         let is_chain = context.table.chains.iter().any(|chain| chain.name == name && chain.hook.is_none());
         // The tables and the built-in chains that take it; empty for all.
         let (step, tables, chains) = match name {

@@ -74,7 +74,8 @@ pub(crate) fn port_range(text: &str) -> Option<(u16, u16)> {
 /// The ports that are in none of the ranges.
 pub(crate) fn gaps(mut ranges: Vec<(u16, u16)>) -> Vec<(u16, u16)> {
     ranges.sort_unstable();
-    let (mut gaps, mut next) = (Vec::new(), 0u32);
+    let mut gaps = Vec::new();
+    let mut next = 0u32;
     for (low, high) in ranges {
         if u32::from(low) > next {
             gaps.push((next as u16, low - 1));

@@ -45,7 +45,9 @@ fn loader(file: &[u8]) -> Option<&[u8]> {
         Some(bytes(at, length)?.iter().rfold(0_usize, |sum, byte| (sum << 8) | usize::from(*byte)))
     };
     file.starts_with(b"\x7fELF\x02\x01").then_some(())?;
-    let (table, size, count) = (number(32, 8)?.min(file.len()), number(54, 2)?, number(56, 2)?);
+    let table = number(32, 8)?.min(file.len());
+    let size = number(54, 2)?;
+    let count = number(56, 2)?;
     let header = (0..count).map(|index| table + index * size).find(|at| number(*at, 4) == Some(PT_INTERP))?;
     bytes(number(header + 8, 8)?, number(header + 32, 8)?)?.strip_suffix(b"\0")
 }

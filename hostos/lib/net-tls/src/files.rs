@@ -145,7 +145,8 @@ fn kind(certificate: &CertificateDer<'_>) -> String {
 }
 
 fn authorities(path: &Path) -> Result<Arc<Authorities>, ConfigError> {
-    let (listed, mut roots) = (certificates(path)?, RootCertStore::empty());
+    let listed = certificates(path)?;
+    let mut roots = RootCertStore::empty();
     for der in &listed {
         roots.add(der.clone()).map_err(|_| ConfigError::Pem { path: path.into(), what: "CA certificate" })?;
     }

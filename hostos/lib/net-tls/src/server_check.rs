@@ -157,8 +157,11 @@ mod tests {
 
     #[test]
     fn each_check_accepts_only_its_own_cases() {
-        let ([ca, leaf], [other_ca, other_leaf], [_, listed]) = (ca_and_leaf(), ca_and_leaf(), ca_and_leaf());
-        let (now, early) = (UnixTime::now(), UnixTime::since_unix_epoch(Duration::from_secs(1)));
+        let [ca, leaf] = ca_and_leaf();
+        let [other_ca, other_leaf] = ca_and_leaf();
+        let [_, listed] = ca_and_leaf();
+        let now = UnixTime::now();
+        let early = UnixTime::since_unix_epoch(Duration::from_secs(1));
         let cases = [
             ("issued", &leaf, "kv", now),
             ("misnamed", &leaf, "other", now),

@@ -61,7 +61,8 @@ async fn an_upgrade_keeps_the_bytes_that_came_with_the_response() {
 
 #[tokio::test]
 async fn a_pooled_connection_is_taken_only_after_its_response() {
-    let (pool, (near, mut far)) = (Pool::new(1), tokio::io::duplex(4096));
+    let pool = Pool::new(1);
+    let (near, mut far) = tokio::io::duplex(4096);
     let mut connection = Connection::open(Box::new(near)).await.expect("open");
     let (response, ()) =
         tokio::join!(connection.send(Request::new(body::full(""))), respond(&mut far, CHUNKED));

@@ -40,7 +40,8 @@ pub struct Group {
 /// Every user, in the file's order.
 pub fn users(passwd: &str) -> impl Iterator<Item = User> {
     records(passwd).filter_map(|[name, _, uid, gid, _, home, shell]| {
-        let (uid, gid) = (uid.parse().ok()?, gid.parse().ok()?);
+        let uid = uid.parse().ok()?;
+        let gid = gid.parse().ok()?;
         Some(User { name: name.into(), uid, gid, home: home.into(), shell: shell.into() })
     })
 }

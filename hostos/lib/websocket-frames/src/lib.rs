@@ -97,7 +97,8 @@ impl Reader {
     async fn read_head(&mut self) -> io::Result<u8> {
         let mut head = [0; 2];
         self.io.read_exact(&mut head).await?;
-        let (opcode, masked) = (head[0] & 0x0f, head[1] & 0x80 != 0);
+        let opcode = head[0] & 0x0f;
+        let masked = head[1] & 0x80 != 0;
         self.left = match head[1] & 0x7f {
             126 => u64::from(self.io.read_u16().await?),
             127 => self.io.read_u64().await?,

@@ -196,7 +196,8 @@ mod tests {
     #[test]
     fn the_first_name_that_fits_counts_and_later_directories_replace() {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let (usr, etc) = (dir.path().join("usr"), dir.path().join("etc"));
+        let usr = dir.path().join("usr");
+        let etc = dir.path().join("etc");
         let write = |path: PathBuf, text: &str| {
             fs::create_dir_all(path.parent().expect("a parent")).expect("made");
             fs::write(path, text).expect("written");

@@ -31,7 +31,8 @@ impl Agent {
         let name = Alphanumeric.sample_string(&mut rand::rng(), 10);
         let directory = std::env::temp_dir().join(format!("ssh-{name}"));
         let socket = directory.join(format!("agent.{}", std::process::id()));
-        let (inner, path) = (directory.clone(), socket.clone());
+        let inner = directory.clone();
+        let path = socket.clone();
         let listener = with_rights_of(account, move || {
             fs::DirBuilder::new().mode(0o700).create(&inner)?;
             StdListener::bind(path)
@@ -50,7 +51,8 @@ impl Agent {
 impl Drop for Agent {
     fn drop(&mut self) {
         self.task.abort();
-        let (directory, socket) = (self.directory.clone(), self.socket.clone());
+        let directory = self.directory.clone();
+        let socket = self.socket.clone();
         let _ = with_rights_of(&self.account, move || {
             fs::remove_file(socket)?;
             fs::remove_dir(directory)

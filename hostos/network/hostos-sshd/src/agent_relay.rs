@@ -46,7 +46,8 @@ fn passed() -> io::Result<UnixListener> {
 }
 
 async fn serve(listener: UnixListener, upstream: PathBuf) -> io::Result<std::convert::Infallible> {
-    let (limit, mut connections) = (Limit::new("ssh agent", CONNECTIONS), JoinSet::new());
+    let limit = Limit::new("ssh agent", CONNECTIONS);
+    let mut connections = JoinSet::new();
     loop {
         let (mut client, _) = listener.accept().await?;
         while connections.try_join_next().is_some() {}
@@ -82,7 +83,8 @@ mod tests {
     #[tokio::test]
     async fn a_client_waits_for_the_workstation_and_finds_each_new_socket() {
         let dir = tempfile::tempdir().unwrap();
-        let (socket, upstream) = (dir.path().join("socket"), dir.path().join("upstream"));
+        let socket = dir.path().join("socket");
+        let upstream = dir.path().join("upstream");
         tokio::spawn(serve(UnixListener::bind(&socket).unwrap(), upstream.clone()));
         for session in [1, 2] {
             let mut client = UnixStream::connect(&socket).await.unwrap();

@@ -147,7 +147,8 @@ fn environment(command: &mut Command, request: &Request) {
 /// Makes the child run as `account` in a new session, with a controlling terminal if `terminal` is set.
 fn take_on(command: &mut Command, account: &Account, terminal: bool) {
     let groups: Vec<libc::gid_t> = account.groups.clone();
-    let (uid, gid) = (account.uid, account.gid);
+    let uid = account.uid;
+    let gid = account.gid;
     let check = |result: libc::c_int| if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) };
     let root = nix::unistd::geteuid().is_root();
     let prepare = move || {
@@ -184,7 +185,8 @@ impl Child {
         let pid = self.process.id();
         let (mut incoming, outgoing) = channel.split();
         let stdin = self.process.stdin.take();
-        let (stdout, stderr) = (self.process.stdout.take(), self.process.stderr.take());
+        let stdout = self.process.stdout.take();
+        let stderr = self.process.stderr.take();
         let terminal = self.terminal.take();
         let resized = terminal.clone();
         let near = terminal.clone();

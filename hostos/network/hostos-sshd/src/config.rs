@@ -91,7 +91,8 @@ mod tests {
     fn the_default_algorithms_are_those_of_russh() {
         let dir = tempfile::tempdir().expect("a directory");
         let key = crate::host_key::load_or_make(&dir.path().join("key")).expect("a key");
-        let (ours, theirs) = (transport(key, &Settings::default()).preferred, Preferred::default());
+        let ours = transport(key, &Settings::default()).preferred;
+        let theirs = Preferred::default();
         assert_eq!((ours.kex, ours.cipher, ours.mac), (theirs.kex, theirs.cipher, theirs.mac));
     }
 }

@@ -27,7 +27,9 @@ pub(crate) fn with_rights_of<T: Send + 'static>(
 
 /// Gives the calling thread the account's permissions. This cannot be undone.
 fn take(account: &Account) -> io::Result<()> {
-    let (groups, gid, uid) = (&account.groups, account.gid, account.uid);
+    let groups = &account.groups;
+    let gid = account.gid;
+    let uid = account.uid;
     // SAFETY: plain numbers, and a slice that outlives the call. The raw call changes this thread only, where
     // the function of libc changes all of them.
     if unsafe { libc::syscall(libc::SYS_setgroups, groups.len(), groups.as_ptr()) } != 0 {

@@ -119,9 +119,11 @@ async fn serve_port(listener: TcpListener, address: String, port: u32, client: H
         if connections.len() >= CONNECTIONS {
             continue;
         }
-        let (address, client) = (address.clone(), client.clone());
+        let address = address.clone();
+        let client = client.clone();
         connections.spawn(async move {
-            let (host, from) = (peer.ip().to_string(), peer.port().into());
+            let host = peer.ip().to_string();
+            let from = peer.port().into();
             if let Ok(channel) = client.channel_open_forwarded_tcpip(address, port, host, from).await {
                 forward::relay(channel, stream).await;
             }
@@ -136,7 +138,8 @@ async fn serve_socket(listener: UnixListener, path: String, client: Handle) {
         if connections.len() >= CONNECTIONS {
             continue;
         }
-        let (path, client) = (path.clone(), client.clone());
+        let path = path.clone();
+        let client = client.clone();
         connections.spawn(async move {
             if let Ok(channel) = client.channel_open_forwarded_streamlocal(path).await {
                 forward::relay(channel, stream).await;

@@ -170,7 +170,8 @@ fn list(options: &str) -> impl Iterator<Item = &str> {
 }
 
 fn unquoted_position(text: &str, wanted: impl Fn(char) -> bool) -> Option<usize> {
-    let (mut quoted, mut escaped) = (false, false);
+    let mut quoted = false;
+    let mut escaped = false;
     text.char_indices().find_map(|(at, c)| {
         let plain = !escaped;
         escaped = plain && c == '\\';

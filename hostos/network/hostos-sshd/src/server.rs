@@ -58,7 +58,8 @@ pub(crate) async fn serve(options: Options) -> Result<(), ServeError> {
     let configured = config.current().listen();
     let addresses = if options.listen.is_empty() { configured } else { None };
     let open = listen::open(&options.listen, addresses.as_deref().unwrap_or_default()).await?;
-    let (limit, state) = (Limit::new("ssh", CONNECTIONS), Mutex::new((config, Startups::default())));
+    let limit = Limit::new("ssh", CONNECTIONS);
+    let state = Mutex::new((config, Startups::default()));
     let server = Arc::new(Server { options: Arc::new(options), key, addresses, limit, state });
     let mut listeners = JoinSet::new();
     for listener in open {
@@ -130,7 +131,8 @@ fn ends(stream: &TcpStream, peer: SocketAddr) -> io::Result<Ends> {
 
 async fn converse(stream: TcpStream, admitted: Admitted, server: Arc<Server>) {
     let Admitted { ends, config, startup, _permit } = admitted;
-    let (peer, settings) = (ends.client, config.global());
+    let peer = ends.client;
+    let settings = config.global();
     let (stream, _closer) = match Closer::of(stream) {
         Ok(both) => both,
         Err(error) => return info!(%peer, %error, "connection ended before it began"),

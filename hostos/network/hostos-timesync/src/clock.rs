@@ -51,7 +51,8 @@ impl Clock for SystemClock {
     fn step(&mut self, by: Duration, back: bool) -> io::Result<()> {
         let mut change = blank();
         change.modes = libc::ADJ_SETOFFSET | libc::ADJ_NANO;
-        let (mut seconds, mut nanos) = (signed(by.as_secs()), i64::from(by.subsec_nanos()));
+        let mut seconds = signed(by.as_secs());
+        let mut nanos = i64::from(by.subsec_nanos());
         if back {
             // The part below a second must not be negative.
             seconds = -seconds;

@@ -57,7 +57,8 @@ mod tests {
     #[test]
     fn the_later_of_build_and_memory_counts_if_it_can_be() {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let (build, kept) = (dir.path().join("build"), dir.path().join("var/clock"));
+        let build = dir.path().join("build");
+        let kept = dir.path().join("var/clock");
         assert_eq!(floor_of(&build, &kept), UNIX_EPOCH);
         fs::write(&build, "1790000000\n").expect("written");
         let built = UNIX_EPOCH + Duration::from_secs(1_790_000_000);

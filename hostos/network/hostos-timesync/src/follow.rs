@@ -88,7 +88,8 @@ pub async fn follow_prompted(
     let mut kisses = Kisses::default();
     let mut is_rejection_logged = false;
     let mut known = false;
-    let (mut standstill, start) = (Standstill::default(), Instant::now());
+    let mut standstill = Standstill::default();
+    let start = Instant::now();
     loop {
         catch_up(&mut clock, &mut standstill, start);
         let names = servers.servers();

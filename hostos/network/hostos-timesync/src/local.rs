@@ -11,7 +11,8 @@ use std::path::Path;
 /// # Errors
 /// One of the two files cannot be written.
 pub fn keep_zone(etc: &Path) -> io::Result<()> {
-    let (link, text) = (etc.join("localtime"), etc.join("timezone"));
+    let link = etc.join("localtime");
+    let text = etc.join("timezone");
     let is_chosen = fs::symlink_metadata(&link).is_ok();
     if !is_chosen {
         symlink("../usr/share/zoneinfo/UTC", &link)?;

@@ -59,7 +59,10 @@ pub fn reply(packet: &[u8], cookie: u64, floor: SystemTime) -> Result<Reply, Bad
     let (Some(origin), Some(received), Some(sent)) = (word(24), word(32), word(40)) else {
         return Err(BadReply::Foreign);
     };
-    let (leap, version, mode, stratum) = (packet[0] >> 6, (packet[0] >> 3) & 7, packet[0] & 7, packet[1]);
+    let leap = packet[0] >> 6;
+    let version = (packet[0] >> 3) & 7;
+    let mode = packet[0] & 7;
+    let stratum = packet[1];
     if mode != 4 || !(3..=4).contains(&version) || origin != cookie {
         return Err(BadReply::Foreign);
     }
@@ -75,7 +78,8 @@ pub fn reply(packet: &[u8], cookie: u64, floor: SystemTime) -> Result<Reply, Bad
 /// Decodes an NTP timestamp to the matching time that is nearest to `floor`.
 fn time(wire: u64, floor: SystemTime) -> SystemTime {
     let middle = floor.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() + TO_UNIX;
-    let (count, fraction) = (wire >> 32, wire & 0xFFFF_FFFF);
+    let count = wire >> 32;
+    let fraction = wire & 0xFFFF_FFFF;
     let earliest = middle.saturating_sub(ERA / 2);
     let mut seconds = earliest / ERA * ERA + count;
     if seconds < earliest {

@@ -141,7 +141,8 @@ pub async fn query(
     for _ in 0..2 {
         let until = end.min(tokio::time::Instant::now() + limit / 2);
         let cookie = rand::random();
-        let (wall, start) = (clock.now(), Instant::now());
+        let wall = clock.now();
+        let start = Instant::now();
         if let Err(error) = socket.send(&packet::question(cookie)).await {
             // A router may say only to the next question that the last one went nowhere.
             tracing::debug!(%server, %error, "time query failed");

@@ -185,7 +185,8 @@ mod tests {
     #[test]
     fn lines_become_units() {
         let dir = tempfile::tempdir().expect("temp dir");
-        let (fstab, into) = (dir.path().join("fstab"), dir.path().join("generator"));
+        let fstab = dir.path().join("fstab");
+        let into = dir.path().join("generator");
         let lines = "# comment\r\n\
             LABEL=data  /var/lib/data  ext4  defaults,noatime,nofail  0 2\r\n\
             UUID=12AB-34CD /boot\\040dir vfat ro 0 0\r\n\

@@ -74,7 +74,8 @@ pub(crate) fn enable_files(
     units: &[String],
     runtime: bool,
 ) -> Result<(Vec<UnitName>, Vec<String>), WireError> {
-    let (mut names, mut outside) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut outside = Vec::new();
     for unit in units {
         let path = Path::new(unit);
         let file_name = if path.is_absolute() { path.file_name() } else { None };
@@ -105,7 +106,8 @@ pub(crate) fn enable_files(
 
 /// Creates the symlinks that enable the units. Creates no link if any unit cannot be enabled.
 pub(crate) fn enable(options: &Options, names: &[UnitName], runtime: bool) -> Result<Vec<String>, WireError> {
-    let (mut changes, mut wanted) = (Vec::new(), Vec::new());
+    let mut changes = Vec::new();
+    let mut wanted = Vec::new();
     let mut queue: Vec<UnitName> = names.to_vec();
     let mut seen = Vec::new();
     while let Some(name) = queue.pop() {

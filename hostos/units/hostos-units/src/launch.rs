@@ -42,7 +42,10 @@ impl System {
     }
 
     fn prepare(&mut self, launch: &Launch<'_>) -> Result<Plan, String> {
-        let (unit, exec, step, command) = (launch.name, &launch.config.exec, launch.step, launch.command);
+        let unit = launch.name;
+        let exec = &launch.config.exec;
+        let step = launch.step;
+        let command = launch.command;
         let mut plan = Plan::default();
         let start_only = launch.config.permissions_start_only && step != Step::Start;
         let privileged = command.full_privileges || start_only;

@@ -114,7 +114,8 @@ mod tests {
     #[test]
     fn fragments_links_and_drop_ins() {
         let dir = tempfile::tempdir().expect("temp dir");
-        let (high, low) = (dir.path().join("high"), dir.path().join("low"));
+        let high = dir.path().join("high");
+        let low = dir.path().join("low");
         let write = |path: PathBuf, text: &str| {
             fs::create_dir_all(path.parent().expect("has one")).expect("dir");
             fs::write(path, text).expect("write");

@@ -43,7 +43,9 @@ fn finish(program: &str, outcome: Result<Vec<String>, String>) -> ExitCode {
 
 /// Turns swap areas on or off. Continues after an area fails, and returns all errors.
 fn run(args: &[OsString], is_on: bool) -> Result<Vec<String>, String> {
-    let (mut names, mut flags, mut given) = (Vec::new(), Vec::new(), Area::default());
+    let mut names = Vec::new();
+    let mut flags = Vec::new();
+    let mut given = Area::default();
     for argument in split(args.get(1..).unwrap_or_default(), &["-p", "--priority"])? {
         let (option, value) = match argument {
             Argument::Word(name) => {

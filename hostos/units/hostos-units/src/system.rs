@@ -223,7 +223,8 @@ impl Host for System {
     ) -> Option<PathBuf> {
         let mut warnings: Vec<_> =
             slices.iter().flat_map(|(slice, limits)| self.cgroups.limit_slice(slice, limits)).collect();
-        let (resources, together) = (&config.resources, config.oom_policy == OomPolicy::Kill);
+        let resources = &config.resources;
+        let together = config.oom_policy == OomPolicy::Kill;
         let (path, rejected) =
             self.cgroups.create(id, name.as_str(), resources.slice(), &resources.settings, together).unzip();
         warnings.extend(rejected.into_iter().flatten());

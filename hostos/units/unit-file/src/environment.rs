@@ -139,7 +139,8 @@ impl Reader {
     fn end_assignment(&mut self) {
         self.value.truncate(self.trimmed);
         self.trimmed = 0;
-        let (key, value) = (std::mem::take(&mut self.key), std::mem::take(&mut self.value));
+        let key = std::mem::take(&mut self.key);
+        let value = std::mem::take(&mut self.value);
         if valid_variable_name(key.trim()) {
             self.found.push((key.trim().to_owned(), value));
         }

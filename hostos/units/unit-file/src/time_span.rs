@@ -136,7 +136,8 @@ pub fn format_span(span: Duration, accuracy: Duration) -> String {
         if left < size {
             continue;
         }
-        let (whole, rest) = (left / size, left % size);
+        let whole = left / size;
+        let rest = left % size;
         // Below a minute, what is left goes behind a decimal point.
         let decimals =
             if rest > 0 && size < 60_000_000 && size > 1 { decimals(rest, size, accuracy) } else { None };

@@ -35,7 +35,8 @@ impl<H: Host> Units<H> {
             first_failed(&unit.config.conditions, assert, |kind, parameter| self.host.test(kind, parameter))
                 .map(Condition::describe)
         };
-        let (condition, assert) = (failed(false), failed(true));
+        let condition = failed(false);
+        let assert = failed(true);
         let description = unit.description().to_owned();
         self.unit_mut(id).condition_result = Some(condition.is_none());
         if let Some(text) = condition {
@@ -114,7 +115,8 @@ impl<H: Host> Units<H> {
     pub(crate) fn count_start(&mut self, id: UnitId) -> bool {
         let now = self.host.now();
         let unit = self.unit_mut(id);
-        let (interval, burst) = (unit.config.start_limit_interval, unit.config.start_limit_burst);
+        let interval = unit.config.start_limit_interval;
+        let burst = unit.config.start_limit_burst;
         if interval.is_zero() || burst == 0 {
             return true;
         }

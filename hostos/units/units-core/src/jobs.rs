@@ -30,7 +30,8 @@ impl<H: Host> Units<H> {
             return Err(WireError { kind: ErrorKind::NotApplicable, message });
         }
         let plan = Transaction::plan(&self.units, id, kind, mode)?;
-        let (jobs, notes) = (plan.jobs(), plan.notes);
+        let jobs = plan.jobs();
+        let notes = plan.notes;
         if mode == JobMode::Fail {
             self.check_contradictions(&jobs)?;
         }
@@ -161,7 +162,8 @@ impl<H: Host> Units<H> {
 
     pub(crate) fn finish_job(&mut self, id: JobId, result: JobResult, recurse: bool) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
-        let (unit, kind) = (job.unit, job.kind);
+        let unit = job.unit;
+        let kind = job.kind;
         if result == JobResult::Done && matches!(kind, JobKind::Restart | JobKind::TryRestart) {
             // Stopped; now the other half.
             (job.kind, job.running) = (JobKind::Start, false);

@@ -185,7 +185,8 @@ impl<H: Host> Units<H> {
             pairs.extend(self.unit(id).related(relation.inverse()).map(|target| (target, id)));
         }
         for (target, other) in pairs {
-            let (t, o) = (self.unit(target), self.unit(other));
+            let t = self.unit(target);
+            let o = self.unit(other);
             let both_loaded = t.load == LoadState::Loaded && o.load == LoadState::Loaded;
             let both_default = t.config.default_dependencies && o.config.default_dependencies;
             if t.kind() == UnitKind::Target

@@ -84,7 +84,8 @@ impl<H: Host> Units<H> {
     pub fn kill(&mut self, names: &[String], signal: i32, whom: &str) -> Result<(), WireError> {
         for id in self.resolve(names)? {
             let Detail::Service(service) = &self.unit(id).detail else { continue };
-            let (main, control) = (service.main_pid, service.control_pid);
+            let main = service.main_pid;
+            let control = service.control_pid;
             let pids: Vec<i32> = match whom {
                 "main" => main.into_iter().collect(),
                 "control" => control.into_iter().collect(),

@@ -160,7 +160,8 @@ impl<H: Host> Units<H> {
         if !self.options.pid1 {
             return false;
         }
-        let (now, limit) = (self.host.now(), self.options.shutdown_deadline);
+        let now = self.host.now();
+        let limit = self.options.shutdown_deadline;
         let Some(shutdown) = &mut self.shutdown else { return false };
         let (left, until) = shutdown.containers.get_or_insert_with(|| {
             let found = self.host.processes(Group::Containers);
@@ -179,7 +180,8 @@ impl<H: Host> Units<H> {
 
     pub(crate) fn shutdown_deadline_passed(&mut self) {
         let Some(shutdown) = &self.shutdown else { return };
-        let (action, forced) = (shutdown.action, shutdown.forced);
+        let action = shutdown.action;
+        let forced = shutdown.forced;
         if self.awaited_units().is_empty() {
             // Only containers are waited for, which `check_shutdown` does.
             return;

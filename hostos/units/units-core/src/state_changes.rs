@@ -16,9 +16,11 @@ const MAX_TRIGGERS_PER_DISPATCH: u32 = 16;
 impl<H: Host> Units<H> {
     /// Changes the state of a unit and propagates the change.
     pub(crate) fn set_state(&mut self, id: UnitId, active: ActiveState, sub: &'static str) {
-        let (now, wall) = (self.host.now(), self.host.wall_clock());
+        let now = self.host.now();
+        let wall = self.host.wall_clock();
         let unit = self.unit_mut(id);
-        let (old, old_sub) = (unit.active, unit.sub);
+        let old = unit.active;
+        let old_sub = unit.sub;
         (unit.active, unit.sub) = (active, sub);
         if old != active {
             let times = &mut unit.times;

@@ -287,7 +287,8 @@ impl<'a> Transaction<'a> {
                 };
                 let Some(merged) = merged else {
                     let unit = &self.unit(id).name;
-                    let (a, b) = (a.kind.name(), b.kind.name());
+                    let a = a.kind.name();
+                    let b = b.kind.name();
                     let message = format!(
                         "Transaction contains conflicting jobs '{a}' and '{b}' for {unit}. Probably contradicting requirement dependencies configured."
                     );

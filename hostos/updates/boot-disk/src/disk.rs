@@ -127,7 +127,8 @@ impl<M: Medium> BootDisk<M> {
 
     fn compare(&self, slot: Slot, release: &Release) -> Result<(), DiskError> {
         for (name, source) in payload(release) {
-            let (file, mut digest) = (self.file(slot, name)?, Sha256::new());
+            let file = self.file(slot, name)?;
+            let mut digest = Sha256::new();
             for offset in (file.start..file.end()).step_by(CHUNK) {
                 digest.update(self.medium.read_at(CHUNK.min((file.end() - offset) as usize), offset)?);
             }

@@ -230,7 +230,8 @@ impl Plan {
                 }
                 Node::Directory(name, children) => {
                     let cluster = self.allocate(1)?;
-                    let (own, up) = (entry(".", DIRECTORY, cluster, 0), entry("..", DIRECTORY, parent, 0));
+                    let own = entry(".", DIRECTORY, cluster, 0);
+                    let up = entry("..", DIRECTORY, parent, 0);
                     let mut listing = [own, up, self.add(children, cluster)?].concat();
                     listing.resize(self.volume.cluster_size() as usize, 0);
                     self.writes.push((self.volume.offset_of(cluster.into()), listing));

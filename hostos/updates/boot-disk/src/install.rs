@@ -33,7 +33,9 @@ pub enum Content {
 pub fn inspect(medium: &impl Medium) -> Result<Content, DiskError> {
     check_size(medium)?;
     let [head, tail] = ends(medium).map(|offset| medium.read_at(MIB as usize, offset));
-    let (head, tail, zeros) = (head?, tail?, vec![0; MIB as usize]);
+    let head = head?;
+    let tail = tail?;
+    let zeros = vec![0; MIB as usize];
     // A partition table that another program wrote later leaves the mark, but changes the rest of the sector.
     Ok(if head.starts_with(&marked_sector(UNFINISHED)) || head == zeros && tail == zeros {
         Content::Blank
@@ -196,7 +198,8 @@ fn plan_boot_partition(
     let state = BootState { append: options.kernel_arguments.clone(), ..BootState::new(Slot::A) };
     let mut environment = state.to_sector()?;
     environment.resize(1024, b'#');
-    let (start, grub) = (release.loader(first)?, release.loader(EFI_LOADER_FILE)?);
+    let start = release.loader(first)?;
+    let grub = release.loader(EFI_LOADER_FILE)?;
     let [start_name, grub_name] = efi_names(arch);
     let programs = [Node::File(&start_name, &start), Node::File(&grub_name, &grub)];
     let programs = if first == SHIM_FILE { &programs[..] } else { &programs[..1] };

@@ -79,7 +79,8 @@ impl Medium for MemoryDisk {
     }
 
     fn read_at(&self, length: usize, offset: u64) -> io::Result<Vec<u8>> {
-        let (start, end) = (offset as usize, offset as usize + length);
+        let start = offset as usize;
+        let end = offset as usize + length;
         let mut bytes = vec![0; length];
         for (number, cluster) in self.written.range(start / CLUSTER..end.div_ceil(CLUSTER)) {
             let base = number * CLUSTER;

@@ -125,7 +125,8 @@ mod tests {
     #[test]
     fn qemu_reads_what_was_written_where_it_was_written() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (path, raw) = (dir.path().join("disk.qcow2"), dir.path().join("disk.raw"));
+        let path = dir.path().join("disk.qcow2");
+        let raw = dir.path().join("disk.raw");
         // Over the end of a cluster, over the end of a second-level table, and over what was written.
         let writes = [(CLUSTER as u64 - 3, b"abcdef"), ((PER_TABLE * CLUSTER) as u64 - 2, b"ghijkl")];
         let mut disk = MemoryDisk::new(1 << 30);

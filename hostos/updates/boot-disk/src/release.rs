@@ -111,7 +111,8 @@ impl Release {
         name: &str,
         mut take: impl FnMut(&[u8], u64) -> std::io::Result<()>,
     ) -> Result<(), DiskError> {
-        let (path, size) = (self.dir.join(name), self.size_of(name)?);
+        let path = self.dir.join(name);
+        let size = self.size_of(name)?;
         let unreadable = |error| DiskError::Read(path.clone(), error);
         let (file, extent) = self.locate(name).map_err(unreadable)?;
         if extent.size != size {

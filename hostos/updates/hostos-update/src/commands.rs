@@ -48,7 +48,8 @@ pub(crate) fn apply(host: &Host, args: &Apply) -> Result<String> {
 }
 
 fn stage(updater: &mut Updater<'_>, args: &Apply) -> Result<String> {
-    let (host, settings) = (updater.host, updater.host.settings()?);
+    let host = updater.host;
+    let settings = updater.host.settings()?;
     let urgency = if args.force { Urgency::Forced } else { Urgency::Requested };
     let rejected = match cluster::rejections(updater) {
         Err(_) if args.force => updater.record().rejected.clone(),
@@ -62,7 +63,8 @@ fn stage(updater: &mut Updater<'_>, args: &Apply) -> Result<String> {
             Lookup::HeldBack(reason) => bail!(reason),
         },
     };
-    let (new, running) = (offer.release.id(), updater.running.id());
+    let new = offer.release.id();
+    let running = updater.running.id();
     if new == running {
         return Ok(format!("{running} is running already"));
     }

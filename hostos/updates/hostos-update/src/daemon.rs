@@ -207,8 +207,8 @@ impl<'a> Daemon<'a> {
         let status = self.show(updater, None)?;
         // A release that cannot read its settings could never be updated again.
         let verdict = self.host.settings().and_then(|settings| {
-            let (mut check, start) =
-                (Check::new(updater.record().baseline.clone(), &settings), Instant::now());
+            let mut check = Check::new(updater.record().baseline.clone(), &settings);
+            let start = Instant::now();
             loop {
                 match check.observe(&observe::machine(self.host), start.elapsed()) {
                     Verdict::Wait => std::thread::sleep(BUSY_INTERVAL),

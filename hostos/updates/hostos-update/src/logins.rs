@@ -33,7 +33,8 @@ impl Countdown {
 
     /// Returns whether the restart must still wait. Each login is warned once, and new logins do not extend the wait.
     pub(crate) fn waits(&mut self, host: &Host, release: &ReleaseId) -> bool {
-        let (terminals, left) = (terminals(host), self.end.saturating_duration_since(Instant::now()));
+        let terminals = terminals(host);
+        let left = self.end.saturating_duration_since(Instant::now());
         let message = format!(
             "\r\n\x07{} restarts for the update to {release} within {} min, or when all users have logged out.\r\n\
              To keep it running, set REBOOT_STRATEGY=off in {SETTINGS}.\r\n",

@@ -15,7 +15,8 @@ const TARGET: &str = "boot-complete.target";
 
 /// Observes the machine's health. A part that does not respond counts as not working.
 pub(crate) fn machine(host: &Host) -> Observation {
-    let (units, containers) = (units(host), containers::observe(host));
+    let units = units(host);
+    let containers = containers::observe(host);
     let fixed = [
         ("the boot", Expectation::Required, boot(host)),
         ("the unit supervisor", Expectation::Required, answered(&units)),
@@ -84,7 +85,8 @@ fn units(host: &Host) -> Result<Observation> {
 /// Lists [`TARGET`], the units that it wants, and their requirements. Requirements matter because a check never runs if
 /// its requirement fails.
 fn checks(supervisor: &mut Client) -> Result<BTreeSet<String>> {
-    let (mut found, mut queue) = (BTreeSet::new(), vec![TARGET.to_owned()]);
+    let mut found = BTreeSet::new();
+    let mut queue = vec![TARGET.to_owned()];
     while let Some(unit) = queue.pop() {
         if found.insert(unit.clone()) {
             let relations: &[&str] = if unit == TARGET { &["Wants", "Requires"] } else { &["Requires"] };

@@ -59,7 +59,8 @@ impl Offer {
         if !is_url(&self.address) {
             return Ok(());
         }
-        let (dir, files) = (self.release.dir(), &self.release.manifest().files);
+        let dir = self.release.dir();
+        let files = &self.release.manifest().files;
         fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let missing = |name: &&str| {
             files[*name].size.saturating_sub(fs::metadata(dir.join(name)).map_or(0, |file| file.len()))
@@ -67,7 +68,8 @@ impl Offer {
         check_room(dir, names.iter().map(missing).fold(RESERVE, u64::saturating_add))?;
         let client = http::remote()?;
         for name in names {
-            let (url, path) = (join(&self.address, name), dir.join(name));
+            let url = join(&self.address, name);
+            let path = dir.join(name);
             let result = host.runtime.block_on(machine_release::fetch_file(
                 &client,
                 &url,

@@ -205,8 +205,8 @@ impl<'a> Updater<'a> {
 
     fn admit(&self, release: &Release) -> Result<()> {
         release.check_bootable()?;
-        let (id, [offered, own]) =
-            (release.id(), [release, &self.running].map(|it| it.manifest().flavor.name()));
+        let id = release.id();
+        let [offered, own] = [release, &self.running].map(|it| it.manifest().flavor.name());
         ensure!(offered == own, "{id} is a {offered} image, and this machine needs a {own} image");
         match &self.record.minimum_version {
             Some(minimum) if release.version() < minimum => {

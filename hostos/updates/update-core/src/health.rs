@@ -85,7 +85,8 @@ impl Check {
     /// Starts a health check against `baseline`.
     #[must_use]
     pub fn new(baseline: Baseline, settings: &Settings) -> Self {
-        let (timeout, settle) = (settings.health_timeout, settings.health_settle);
+        let timeout = settings.health_timeout;
+        let settle = settings.health_settle;
         Self { baseline, timeout, settle, healthy_since: None, runs: BTreeMap::new() }
     }
 

@@ -64,7 +64,8 @@ impl Settings {
     /// Reads the file's text. An unknown key is an error: a mistyped window must not mean "restart at any time".
     pub fn parse(text: &str) -> Result<Self, SettingsError> {
         let mut settings = Self::default();
-        let (mut start, mut length) = (None, None);
+        let mut start = None;
+        let mut length = None;
         for (line, text) in (1..).zip(text.lines().map(str::trim)) {
             if text.is_empty() || text.starts_with('#') {
                 continue;

@@ -127,7 +127,8 @@ impl BootState {
 
     /// Encodes the first sector of the environment block.
     pub fn to_sector(&self) -> Result<Vec<u8>, EnvironmentError> {
-        let (append, remove) = (self.append.join(" "), self.remove.join(" "));
+        let append = self.append.join(" ");
+        let remove = self.remove.join(" ");
         if let excess @ 1.. = (append.len() + remove.len()).saturating_sub(Self::ARGUMENT_BYTES) {
             return Err(EnvironmentError::TooLong(excess));
         }

@@ -29,7 +29,8 @@ pub(crate) fn in_text(mut rest: &[u8]) -> Vec<u8> {
 
 /// Compiles a regular expression of the program or of its data.
 pub(crate) fn regex(source: &[u8], encoding: Encoding, ignore_case: bool) -> Result<Regex, String> {
-    let (mut rest, mut pattern) = (source, Vec::with_capacity(source.len()));
+    let mut rest = source;
+    let mut pattern = Vec::with_capacity(source.len());
     while let Some(&byte) = rest.split_off_first() {
         if byte != b'\\' {
             pattern.push(byte);

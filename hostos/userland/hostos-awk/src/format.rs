@@ -57,7 +57,9 @@ pub(crate) fn printf(
     encoding: Encoding,
 ) -> Result<Vec<u8>, Error> {
     let failed = |problem: &str| Error::Failed(format!("{problem} in the format {:?}", shown(format)));
-    let (mut rest, mut values, mut out) = (format, values.iter(), Vec::new());
+    let mut rest = format;
+    let mut values = values.iter();
+    let mut out = Vec::new();
     let mut next_value = || values.next().ok_or_else(|| failed("not enough arguments for the conversions"));
     while let Some(at) = rest.iter().position(|byte| *byte == b'%') {
         out.extend_from_slice(&rest[..at]);
@@ -159,7 +161,8 @@ impl Specification {
             _ => "",
         };
         let is_alternate = self.has(b'#');
-        let (whole, decimals) = (number.trunc(), self.precision.unwrap_or(6));
+        let whole = number.trunc();
+        let decimals = self.precision.unwrap_or(6);
         let bits = if whole < 0.0 { whole as i64 as u64 } else { whole as u64 };
         let fits = (i64::MIN as f64..u64::MAX as f64).contains(&whole);
         let (prefix, mut digits) = match letter {

@@ -27,7 +27,8 @@ pub(crate) fn is_in_name(byte: u8) -> bool {
 
 /// Splits a program into tokens with line numbers. The last token is [`Token::End`].
 pub(crate) fn tokens(mut rest: &[u8]) -> Result<Vec<(Token, usize)>, Error> {
-    let (mut tokens, mut line) = (Vec::<(Token, usize)>::new(), 1);
+    let mut tokens = Vec::<(Token, usize)>::new();
+    let mut line = 1;
     while !rest.is_empty() {
         let last = tokens.last().map(|(token, _)| token);
         let (token, length) =
@@ -106,7 +107,9 @@ fn string_length(text: &[u8]) -> Option<usize> {
 
 /// Reads a regular expression up to the first `/` outside brackets. Also returns its length in the source.
 fn regex(text: &[u8]) -> Option<(Vec<u8>, usize)> {
-    let (mut source, mut at, mut in_brackets) = (Vec::new(), 0, false);
+    let mut source = Vec::new();
+    let mut at = 0;
+    let mut in_brackets = false;
     loop {
         let length = match &text[at..] {
             [] | [b'\n', ..] => return None,

@@ -34,7 +34,8 @@ pub(crate) struct Options {
 pub(crate) fn parse(args: Vec<OsString>) -> Result<Request, Error> {
     let misused = |problem: String| Error::Invalid(format!("{problem}\nTry `awk --help`."));
     let mut words = args.into_iter().skip(1).map(OsString::into_vec).peekable();
-    let (mut options, mut sources) = (Options::default(), Vec::new());
+    let mut options = Options::default();
+    let mut sources = Vec::new();
     while let Some(word) = words.next_if(|word| word.len() > 1 && word[0] == b'-') {
         let (name, attached) = match (word[1], word.iter().position(|byte| *byte == b'=')) {
             (b'-', Some(at)) => (&word[..at], Some(&word[at + 1..])),

@@ -50,7 +50,8 @@ impl Field {
         let path = field.content.strip_prefix(['@', '<']);
         let (content, mut rest) = word(path.unwrap_or(&field.content));
         let last = || content.rsplit('/').next().unwrap_or_default().to_owned();
-        let (mut file_name, mut media_type) = (field.content.starts_with('@').then(last), None::<String>);
+        let mut file_name = field.content.starts_with('@').then(last);
+        let mut media_type = None::<String>;
         while let Some(parameter) = rest.strip_prefix(';') {
             let (key, value) = parameter.trim_start().split_once('=').unwrap_or((parameter, ""));
             let (value, after) = word(value);
@@ -82,7 +83,8 @@ impl Field {
 /// Splits off a word that is double-quoted or ends at a semicolon. Returns the word and the remaining text.
 fn word(text: &str) -> (String, &str) {
     if let Some(inner) = text.strip_prefix('"') {
-        let (mut word, mut characters) = (String::new(), inner.chars());
+        let mut word = String::new();
+        let mut characters = inner.chars();
         while let Some(character) = characters.next() {
             match character {
                 '"' if characters.as_str().is_empty() || characters.as_str().starts_with(';') => {

@@ -144,7 +144,8 @@ impl Request {
     /// Adds a header line. `Name: value` sets the header, `Name:` omits it, and `Name;` sends it empty.
     fn add_line(&mut self, line: &str) {
         if let Some((name, value)) = line.split_once(':') {
-            let (name, value) = (name.trim(), value.trim());
+            let name = name.trim();
+            let value = value.trim();
             if name.eq_ignore_ascii_case("host") && self.has(name) {
                 return;
             }

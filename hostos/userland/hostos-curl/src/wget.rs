@@ -206,7 +206,8 @@ impl Wget {
             + &url.query().map(|query| format!("?{query}")).unwrap_or_default();
         let name = name.replace('/', "%2F").replace(char::is_control, "_");
         let directory = self.directory_prefix.clone().unwrap_or_default();
-        let (mut path, mut copies) = (directory.join(&name), 0);
+        let mut path = directory.join(&name);
+        let mut copies = 0;
         let is_reused = self.replace || self.resume || self.no_clobber;
         while path.exists() && !is_reused {
             copies += 1;

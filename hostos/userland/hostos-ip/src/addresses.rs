@@ -144,7 +144,8 @@ pub(crate) async fn show(call: &Call, handle: &Handle, links: &[Link]) -> Result
 }
 
 fn read(message: AddressMessage) -> Option<Address> {
-    let (mut local, mut other) = (None, None);
+    let mut local = None;
+    let mut other = None;
     let mut address = Address {
         link: message.header.index,
         address: IpAddr::V4(Ipv4Addr::UNSPECIFIED),

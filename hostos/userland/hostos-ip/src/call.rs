@@ -87,7 +87,9 @@ impl Call {
             change: None,
         };
         let mut words = words.iter().map(String::as_str).peekable();
-        let (mut one_line, mut brief, mut json) = (false, false, false);
+        let mut one_line = false;
+        let mut brief = false;
+        let mut json = false;
         while let Some(flag) = words.next_if(|word| word.starts_with('-')) {
             match flag.trim_start_matches('-') {
                 "4" => call.family = Some(Family::Four),

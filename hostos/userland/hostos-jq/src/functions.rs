@@ -57,7 +57,8 @@ const FUNCTIONS: &[(&str, usize, RunPtr<Data>)] = &[
     ("_base64", 0, |cv| text(cv, |it| STANDARD.encode(it))),
     ("_base64d", 0, |cv| nullary(cv, from_base64)),
     ("_match", 2, |mut cv| {
-        let (flags, pattern) = (cv.0.pop_var(), cv.0.pop_var());
+        let flags = cv.0.pop_var();
+        let pattern = cv.0.pop_var();
         bome(regex::matches(&cv.1, &pattern, &flags))
     }),
     ("now", 0, |_| bome(Ok(time::now()))),

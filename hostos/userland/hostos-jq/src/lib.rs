@@ -159,7 +159,9 @@ impl Call {
         input::open(files.collect(), self.raw_input, self.slurp);
         let context = Ctx::<Data>::new(&filter.lut, Vars::new(variables.into_values()));
         let style = self.style();
-        let (mut null, mut last, mut failed) = (Some(Value::Null), None, false);
+        let mut null = Some(Value::Null);
+        let mut last = None;
+        let mut failed = false;
         while let Some(input) = if self.null_input { null.take() } else { input::next()? } {
             failed = false;
             for result in filter.id.run((context.clone(), input)) {

@@ -26,7 +26,8 @@ pub(crate) fn matches(input: &Value, pattern: &Value, flags: &Value) -> Outcome 
             ("string", string.map_or(Value::Null, Value::from)),
         ]
     };
-    let (mut found, mut from) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut from = 0;
     while from <= text.len() && (found.is_empty() || flags.contains('g')) {
         let mut region = Region::new();
         let none = SearchOptions::SEARCH_OPTION_NONE;

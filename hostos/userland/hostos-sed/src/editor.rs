@@ -130,7 +130,8 @@ impl<'a> Editor<'a> {
     }
 
     fn selects(&mut self, index: usize, input: &mut Input<'_>) -> Result<bool, Error> {
-        let (command, number) = (&self.script.commands[index], input.line_number);
+        let command = &self.script.commands[index];
+        let number = input.line_number;
         let Some(first) = &command.first else { return Ok(true) };
         let Some(last) = &command.last else { return self.matches(first, input) };
         let start = match (self.ranges[index], first) {

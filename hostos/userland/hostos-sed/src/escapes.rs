@@ -49,7 +49,8 @@ fn replace(mut rest: &[u8], keeps_others: bool) -> Vec<u8> {
 
 /// Formats text for the `l` command. A width of 0 disables wrapping.
 pub(crate) fn listed(text: &[u8], width: usize) -> Vec<u8> {
-    let (mut out, mut column) = (Vec::new(), 0);
+    let mut out = Vec::new();
+    let mut column = 0;
     for &byte in text {
         let shown = match (byte, NAMED.iter().find(|named| named.1 == byte)) {
             (_, Some((letter, _))) => vec![b'\\', *letter],

@@ -75,7 +75,8 @@ fn report(error: &Error) {
 fn edit(options: &Options) -> Result<u8, Error> {
     let script = parse::parse(options)?;
     let mut editor = Editor::new(&script, options)?;
-    let (mut quit, mut has_skipped) = (None, false);
+    let mut quit = None;
+    let mut has_skipped = false;
     for files in options.files.chunks(if options.separate { 1 } else { options.files.len() }) {
         let mut input = Input::new(files, options);
         quit = match &options.in_place {

@@ -143,7 +143,8 @@ fn no_files() -> std::io::Error {
 /// Splits the arguments into options with their values, and operands.
 fn split(args: Vec<OsString>) -> Result<(Vec<(u8, Vec<u8>)>, Vec<Vec<u8>>), Error> {
     let mut words = args.into_iter().skip(1).map(OsString::into_vec);
-    let (mut options, mut operands) = (Vec::new(), Vec::new());
+    let mut options = Vec::new();
+    let mut operands = Vec::new();
     while let Some(word) = words.next() {
         let misused =
             |problem| Error::Usage(format!("option `{}` {problem}", String::from_utf8_lossy(&word)));

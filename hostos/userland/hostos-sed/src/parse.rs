@@ -125,7 +125,8 @@ impl<'a> Parser<'a> {
         }
         let text =
             self.next().and_then(|end| self.delimited(end, true)).ok_or("unterminated address regex")?;
-        let (mut ignore_case, mut is_multiline) = (false, false);
+        let mut ignore_case = false;
+        let mut is_multiline = false;
         loop {
             if self.eat(b'I') {
                 ignore_case = true;
@@ -206,7 +207,9 @@ impl<'a> Parser<'a> {
         let (pattern, replacement) = self.two_parts(true).ok_or("unterminated `s' command")?;
         let mut new =
             Substitution { replacement: substitute::parse_replacement(&replacement), ..Default::default() };
-        let (mut ignore_case, mut is_multiline, mut occurrence) = (false, false, None);
+        let mut ignore_case = false;
+        let mut is_multiline = false;
+        let mut occurrence = None;
         while self.end_of_command().is_err() {
             if let Some(number) = self.number() {
                 new.skipped =

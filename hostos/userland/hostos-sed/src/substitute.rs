@@ -74,7 +74,8 @@ impl Substitution {
         text: &[u8],
         encoding: Encoding,
     ) -> Result<Option<Vec<u8>>, SearchError> {
-        let (mut out, mut copied) = (Vec::new(), None);
+        let mut out = Vec::new();
+        let mut copied = None;
         for (index, captures) in regex.captures_iter(text).enumerate() {
             let captures = captures?;
             if index < self.skipped {
@@ -95,7 +96,8 @@ impl Substitution {
     }
 
     fn expand(&self, captures: &Captures, text: &[u8], encoding: Encoding, out: &mut Vec<u8>) {
-        let (mut case, mut next_case) = (None, None::<Case>);
+        let mut case = None;
+        let mut next_case = None::<Case>;
         for piece in &self.replacement {
             let mut part = match piece {
                 Piece::Text(text) => &text[..],

@@ -91,7 +91,8 @@ async fn serve_local(
     let mut connections = JoinSet::new();
     loop {
         let (mut stream, peer) = listener.accept().await?;
-        let (handle, (host, port)) = (handle.clone(), target.clone());
+        let handle = handle.clone();
+        let (host, port) = target.clone();
         let relay = async move {
             let opened = handle.channel_open_direct_tcpip(
                 host,

@@ -47,7 +47,8 @@ impl KnownHost {
 
     /// Verifies the server's key. An unknown key is stored if the settings or the user accept it.
     pub(crate) fn verify(&self, settings: &Settings, key: &PublicKey) -> Result<()> {
-        let (name, fingerprint) = (&self.name, key.fingerprint(HashAlg::Sha256));
+        let name = &self.name;
+        let fingerprint = key.fingerprint(HashAlg::Sha256);
         let is_in = |keys: &[PublicKey]| keys.iter().any(|known| known.key_data() == key.key_data());
         ensure!(!is_in(&self.revoked), "the key of {name} is revoked");
         if is_in(&self.keys) {

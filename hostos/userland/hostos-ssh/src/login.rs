@@ -55,7 +55,8 @@ pub(crate) async fn connect(
     settings: &Arc<Settings>,
     incoming: mpsc::Sender<Incoming>,
 ) -> Result<Handle<Client>> {
-    let (host, port) = (settings.get("hostname"), settings.number("port")?.unwrap_or(22));
+    let host = settings.get("hostname");
+    let port = settings.number("port")?.unwrap_or(22);
     let known = KnownHost::read(settings, port)?;
     let mut config = client::Config {
         keepalive_interval: settings.seconds("serveraliveinterval")?,

@@ -145,8 +145,8 @@ impl Settings {
             (1..).zip(text.lines().map(str::trim)).filter(|(_, it)| !it.is_empty() && !it.starts_with('#'))
         {
             let (keyword, value) = line.split_once(separators).unwrap_or((line, ""));
-            let (keyword, value) =
-                (keyword.to_lowercase(), value.trim_start_matches(separators).trim_matches('"'));
+            let keyword = keyword.to_lowercase();
+            let value = value.trim_start_matches(separators).trim_matches('"');
             if keyword == "host" {
                 applies = crate::matches(value.split_whitespace(), host);
             } else if applies || keyword == "match" {

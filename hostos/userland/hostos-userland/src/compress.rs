@@ -186,7 +186,8 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
 
 /// Rewrites arguments such as `-19` and `-9c` so that the level is a separate option.
 fn with_levels(args: Vec<OsString>) -> Vec<OsString> {
-    let (mut words, mut has_ended) = (Vec::new(), false);
+    let mut words = Vec::new();
+    let mut has_ended = false;
     for word in args {
         has_ended |= word == "--";
         let letters =
@@ -248,8 +249,8 @@ fn one(call: &Call, codec: Codec, path: &Path) -> io::Result<()> {
 
 fn copy(call: &Call, codec: Codec, source: File, out: impl Write) -> io::Result<()> {
     const BUFFER: usize = 128 * 1024;
-    let (mut source, mut out) =
-        (BufReader::with_capacity(BUFFER, source), BufWriter::with_capacity(BUFFER, out));
+    let mut source = BufReader::with_capacity(BUFFER, source);
+    let mut out = BufWriter::with_capacity(BUFFER, out);
     if call.unpack {
         io::copy(&mut codec.decoder(source)?, &mut out)?;
     } else {

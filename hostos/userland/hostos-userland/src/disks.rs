@@ -158,8 +158,8 @@ impl Device {
     }
 
     fn mount_points(&self) -> Vec<String> {
-        let (text, device) =
-            (fs::read_to_string("/proc/self/mountinfo").unwrap_or_default(), self.sys("dev"));
+        let text = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+        let device = self.sys("dev");
         let points = text.lines().filter_map(|line| {
             let mut words = line.split(' ').skip(2);
             (words.next()? == device).then(|| words.nth(1).map(ToOwned::to_owned))?
@@ -289,7 +289,8 @@ fn disks() -> Vec<Device> {
 
 /// Formats a size such as `1.5G`, rounding as lsblk does.
 fn readable(bytes: u64) -> String {
-    let (mut value, mut unit) = (bytes as f64, 0);
+    let mut value = bytes as f64;
+    let mut unit = 0;
     while value >= 1024.0 && unit < 5 {
         value /= 1024.0;
         unit += 1;

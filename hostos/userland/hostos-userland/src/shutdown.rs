@@ -50,22 +50,21 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
             &format!("`{}` is not a valid time; use now, +MINUTES or HH:MM", call.time),
         );
     };
-    let (timer, action) = (
-        format!("{UNIT}.timer"),
-        if call.reboot {
-            "reboot"
-        } else if call.halt {
-            "halt"
-        } else {
-            "poweroff"
-        },
-    );
+    let timer = format!("{UNIT}.timer");
+    let action = if call.reboot {
+        "reboot"
+    } else if call.halt {
+        "halt"
+    } else {
+        "poweroff"
+    };
     let is_scheduled = execute(&["systemctl", "is-active", "--quiet", &timer]);
     let mut is_done = !is_scheduled || execute(&["systemctl", "stop", &timer]);
     if is_done && !call.cancel {
         let note = format!("{action} requested for {}. {}", call.time, call.message.join(" "));
         execute(&["logger", "-t", "shutdown", "--", note.trim_end()]);
-        let (on_active, accuracy) = (format!("--on-active={delay}"), "--timer-property=AccuracySec=1");
+        let on_active = format!("--on-active={delay}");
+        let accuracy = "--timer-property=AccuracySec=1";
         is_done = match delay {
             0 => execute(&["systemctl", action]),
             _ => execute(&["systemd-run", "-qG", "-u", UNIT, &on_active, accuracy, "systemctl", action]),

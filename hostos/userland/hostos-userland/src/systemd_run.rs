@@ -117,7 +117,8 @@ fn start(mut call: Call) -> Result<u8> {
     if call.same_dir {
         call.working_directory = Some(std::env::current_dir()?.display().to_string());
     }
-    let (unit, text) = (call.name(), call.unit_text().map_err(Error::other)?);
+    let unit = call.name();
+    let text = call.unit_text().map_err(Error::other)?;
     let timer = call.timer_text().map_err(Error::other)?;
     let mut client = connect()?;
     submit(&mut client, &unit, &text)?;

@@ -45,7 +45,8 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     match words.as_slice() {
         [] | ["status"] => {
             let now = Timestamp::now().as_second();
-            let (local, name) = (zone::of(None), zone::local_name());
+            let local = zone::of(None);
+            let name = zone::local_name();
             let written = |format: &str, zone: &TimeZone| zone::strftime(format, now, zone);
             println!("               Local time: {}", written("%a %Y-%m-%d %H:%M:%S %Z", &local));
             println!("           Universal time: {}", written("%a %Y-%m-%d %H:%M:%S UTC", &TimeZone::UTC));

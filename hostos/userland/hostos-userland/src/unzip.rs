@@ -77,7 +77,10 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
 
 impl Call {
     fn all(&self, mut archive: ZipArchive<BufReader<File>>) -> io::Result<u8> {
-        let (mut out, mut code, mut count, mut bytes) = (io::stdout(), 0_u8, 0, 0_u64);
+        let mut out = io::stdout();
+        let mut code = 0_u8;
+        let mut count = 0;
+        let mut bytes = 0_u64;
         let is_verbose = self.quiet == 0 && !self.pipe;
         if is_verbose {
             writeln!(out, "Archive:  {}", self.archive.display())?;

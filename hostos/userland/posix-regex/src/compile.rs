@@ -151,7 +151,8 @@ impl Program {
 
 fn first_bytes(steps: &[Step]) -> Option<Box<[bool; 256]>> {
     let mut bytes = Box::new([false; 256]);
-    let (mut pending, mut seen) = (vec![0], vec![false; steps.len()]);
+    let mut pending = vec![0];
+    let mut seen = vec![false; steps.len()];
     while let Some(at) = pending.pop() {
         if std::mem::replace(&mut seen[at], true) {
             continue;

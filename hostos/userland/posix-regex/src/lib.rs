@@ -125,7 +125,8 @@ impl Regex {
     /// Returns the matches that a global substitution replaces: they do not overlap, and no empty one directly follows
     /// another match.
     pub fn captures_iter(&self, text: &[u8]) -> impl Iterator<Item = Result<Captures, SearchError>> {
-        let (mut from, mut last_end) = (0, None);
+        let mut from = 0;
+        let mut last_end = None;
         std::iter::from_fn(move || {
             while from <= text.len() {
                 let start = std::mem::replace(&mut from, usize::MAX);

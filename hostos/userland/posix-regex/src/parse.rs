@@ -135,7 +135,8 @@ impl Parser<'_> {
 
     fn escape(&mut self) -> Result<Node, PatternError> {
         let code = self.char().ok_or(PatternError::TrailingBackslash)?;
-        let (options, is_awk) = (self.options, self.options.syntax == Syntax::Awk);
+        let options = self.options;
+        let is_awk = self.options.syntax == Syntax::Awk;
         let class = |class, is_negated| Node::Set(Set::new(vec![Member::Class(class)], is_negated, options));
         Ok(match char::from_u32(code) {
             Some(letter @ ('w' | 'W')) => class(set::is_word, letter == 'W'),
@@ -196,7 +197,8 @@ impl Parser<'_> {
 
     /// Parses a bracket expression after its `[`. A leading `]` is a literal, and so is a `[` anywhere.
     fn brackets(&mut self) -> Result<Node, PatternError> {
-        let (whole, is_negated) = (self.rest, self.eat(b"^"));
+        let whole = self.rest;
+        let is_negated = self.eat(b"^");
         let mut members = Vec::new();
         while members.is_empty() || !self.eat(b"]") {
             let mut member = self.member()?;

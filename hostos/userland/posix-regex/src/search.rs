@@ -53,7 +53,8 @@ enum Pending {
 }
 
 pub(crate) fn group(slots: &[usize], number: usize) -> Option<Range<usize>> {
-    let (&start, &end) = (slots.get(2 * number)?, slots.get(2 * number + 1)?);
+    let &start = slots.get(2 * number)?;
+    let &end = slots.get(2 * number + 1)?;
     (start <= end && end != UNSET).then_some(start..end)
 }
 
@@ -131,7 +132,8 @@ impl Search<'_> {
 
     /// Follows the preferred path until it fails or matches, and leaves the other choices pending.
     fn follow(&mut self, mut step: usize, mut at: usize) -> Result<(), SearchError> {
-        let (program, text) = (self.program, self.text);
+        let program = self.program;
+        let text = self.text;
         loop {
             step += 1;
             let length = match &program.steps[step - 1] {
@@ -200,7 +202,8 @@ impl Search<'_> {
     fn visit(&mut self, choice: usize, at: usize) -> Result<bool, SearchError> {
         let Scratch { visited, base, .. } = self.scratch;
         let index = (at - *base) * self.program.choices + choice;
-        let (word, bit) = (index / 64, 1 << (index % 64));
+        let word = index / 64;
+        let bit = 1 << (index % 64);
         if word >= visited.len() {
             if word >= MAX_VISITED_WORDS {
                 return Err(SearchError);

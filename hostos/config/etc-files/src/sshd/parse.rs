@@ -170,7 +170,8 @@ fn parse_match(arguments: &[String]) -> Result<Vec<(Criterion, String)>, String>
     if matches!(arguments, [only] if only.eq_ignore_ascii_case("all")) {
         return Ok(Vec::new());
     }
-    let (mut words, mut criteria) = (arguments.iter(), Vec::new());
+    let mut words = arguments.iter();
+    let mut criteria = Vec::new();
     while let Some(word) = words.next() {
         let pair = word.split_once('=').or_else(|| Some((word.as_str(), words.next()?.as_str())));
         let (name, list) = pair.ok_or(format!("Match {word} needs a value"))?;
@@ -193,7 +194,9 @@ fn parse_match(arguments: &[String]) -> Result<Vec<(Criterion, String)>, String>
 
 /// Splits a line into words, handling quotes and backslashes. A word that begins with `#` ends the line.
 fn split(text: &str) -> Result<Vec<String>, String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None;
     let mut characters = text.chars().peekable();
     while let Some(c) = characters.next() {
         match c {

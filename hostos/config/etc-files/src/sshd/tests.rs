@@ -10,7 +10,8 @@ fn config(text: &str) -> Config {
 /// The settings for `ann`, of the groups `ann` and `ops`, who comes from 10.1.2.3.
 fn for_ann(config: &Config) -> (Settings, Option<&'static str>) {
     let groups = ["ann", "ops"].map(str::to_owned);
-    let (address, server) = ("10.1.2.3".parse().unwrap(), "10.0.0.1:22".parse().unwrap());
+    let address = "10.1.2.3".parse().unwrap();
+    let server = "10.0.0.1:22".parse().unwrap();
     let client = Client { user: "ann", uid: 1000, groups: &groups, address, server };
     assert_eq!(config.error, None);
     let settings = config.settings(&client);

@@ -99,8 +99,8 @@ fn nodes(findings: &mut Findings, storage: &Storage) {
     let directories = storage.directories.iter().map(|directory| directory.path.as_str());
     let files = storage.files.iter().map(|file| file.path.as_str());
     let links = storage.links.iter().map(|link| link.path.as_str());
-    let (first_file, first_link) =
-        (storage.directories.len(), storage.directories.len() + storage.files.len());
+    let first_file = storage.directories.len();
+    let first_link = storage.directories.len() + storage.files.len();
     findings.unique(directories.chain(files).chain(links), "the path", |index| {
         if index >= first_link {
             format!("$.storage.links.{}", index - first_link)

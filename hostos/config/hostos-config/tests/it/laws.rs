@@ -198,7 +198,9 @@ proptest! {
             config.kernel_arguments = Default::default();
             without_removed_headers(config)
         };
-        let (a, b, c) = (files(a), files(b), files(c));
+        let a = files(a);
+        let b = files(b);
+        let c = files(c);
         prop_assert_eq!(merge(&merge(&a, &b), &c), merge(&a, &merge(&b, &c)));
     }
 

@@ -30,7 +30,8 @@ impl Defaults {
             |key: &str, fallback: u32| login(key).and_then(|text| parse_number(&text)).unwrap_or(fallback);
         let range =
             |kind: &str| number(&format!("{kind}_MIN"), 1000)..=number(&format!("{kind}_MAX"), 60_000);
-        let (uids, gids) = (range("UID"), range("GID"));
+        let uids = range("UID");
+        let gids = range("GID");
         let system = |kind: &str, first: u32| {
             let last = number(&format!("SYS_{kind}_MAX"), first.saturating_sub(1));
             number(&format!("SYS_{kind}_MIN"), 101)..=last

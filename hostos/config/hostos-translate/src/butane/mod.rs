@@ -35,8 +35,10 @@ fn version(root: &Node) -> Result<(&str, u32)> {
     let header = "begin a Butane config with `variant: flatcar` and `version: 1.1.0`; the older Container Linux \
                   Config is not supported";
     let required = |key| root.require(key).map_err(|error| hint(error, header));
-    let (variant_node, version_node) = (required("variant")?, required("version")?);
-    let (variant, version) = (variant_node.text()?, version_node.text()?);
+    let variant_node = required("variant")?;
+    let version_node = required("version")?;
+    let variant = variant_node.text()?;
+    let version = version_node.text()?;
     let known: Vec<_> = VERSIONS.iter().filter(|(name, ..)| *name == variant).collect();
     let (Some((_, oldest, _)), Some((_, newest, _))) = (known.first(), known.last()) else {
         let error = variant_node.at.error(format!("the variant `{variant}` is not supported"));
@@ -146,7 +148,8 @@ impl Translator<'_> {
     }
 
     fn mode(&mut self, node: &Node) -> Result<i64> {
-        let (mode, text) = (node.integer()?, node.text()?);
+        let mode = node.integer()?;
+        let text = node.text()?;
         if !(0..=0o7777).contains(&mode) {
             return Err(hint(
                 node.at.error(format!("{text} is not a valid file mode")),

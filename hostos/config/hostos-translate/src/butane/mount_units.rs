@@ -13,12 +13,14 @@ pub(super) fn add(out: &mut Output, path: &str, at: &Place) -> Result<()> {
         let value = filesystem[key].as_str().filter(|value| !value.is_empty() && *value != "none");
         value.ok_or_else(|| at.error(format!("`with_mount_unit` needs the filesystem's `{key}`")))
     };
-    let (device, format) = (required("device")?, required("format")?);
+    let device = required("device")?;
+    let format = required("format")?;
     let options: Vec<_> =
         filesystem["mountOptions"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     let options =
         if options.is_empty() { String::new() } else { format!("Options={}\n", literal(&options.join(","))) };
-    let (escaped, what) = (escape_path(device), literal(device));
+    let escaped = escape_path(device);
+    let what = literal(device);
     let (name, contents) = if format == "swap" {
         (
             format!("{escaped}.swap"),

@@ -46,8 +46,8 @@ impl Translator<'_> {
             self.set_owners(tree, &directory)?;
         }
         for (name, entry) in self.includes.list(local, at)? {
-            let (local, target) =
-                (format!("{}/{name}", local.trim_end_matches('/')), format!("{target}/{name}"));
+            let local = format!("{}/{name}", local.trim_end_matches('/'));
+            let target = format!("{target}/{name}");
             match entry {
                 Entry::Directory => self.directory(tree, &local, &target, depth + 1)?,
                 Entry::Link(destination) => {

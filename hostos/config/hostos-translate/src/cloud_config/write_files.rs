@@ -57,7 +57,8 @@ pub(super) fn add(out: &mut Output, entry: &Node) -> Result<()> {
 /// Decodes a file's content, and returns whether it is still compressed. Large contents are checked but left
 /// compressed.
 fn decode(content: &Node, encoding: Option<&Node>) -> Result<(Vec<u8>, bool)> {
-    let (bytes, at) = (content.bytes()?, &content.at);
+    let bytes = content.bytes()?;
+    let at = &content.at;
     let Some(encoding) = encoding else { return Ok((bytes, false)) };
     let packed = match encoding.text()?.to_ascii_lowercase().as_str() {
         "" | "text/plain" => return Ok((bytes, false)),

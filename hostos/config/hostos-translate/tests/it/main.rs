@@ -162,8 +162,9 @@ fn cases(text: &str) -> impl Iterator<Item = (&str, &str, &str)> {
 }
 
 fn check(file: &str, parse: impl Fn(&[u8], &str) -> Result<Parsed, Rejected>) {
-    let (text, mut updated, mut wrong) =
-        (std::fs::read_to_string(path(file)).unwrap(), String::new(), Vec::new());
+    let text = std::fs::read_to_string(path(file)).unwrap();
+    let mut updated = String::new();
+    let mut wrong = Vec::new();
     for (name, config, expected) in cases(&text) {
         let found = describe(parse(config.as_bytes(), "c"));
         updated += &format!("=== {name}\n{config}--->\n{found}");

@@ -136,7 +136,8 @@ impl Answer {
         self.rebind_after = seconds(&head[8..12])?;
         for (code, value) in each(options) {
             if code == OPTION_ADDRESS {
-                let (address, valid) = (addresses(value.get(..16)?).next()?, seconds(value.get(20..24)?)?);
+                let address = addresses(value.get(..16)?).next()?;
+                let valid = seconds(value.get(20..24)?)?;
                 if let (IpAddr::V6(address), false) = (address, valid.is_zero()) {
                     self.addresses.push(Granted { address, valid });
                 }

@@ -89,7 +89,8 @@ impl StaticRoute {
 /// The address of an `[Address]` section, if it has one.
 pub(super) fn address(settings: &[Setting], warnings: &mut Vec<Warning>) -> Option<StaticAddress> {
     let mut found: Option<Prefix> = None;
-    let (mut peer, mut broadcast) = (None, None);
+    let mut peer = None;
+    let mut broadcast = None;
     for setting in settings {
         let done = match setting.key.as_str() {
             "Address" => setting

@@ -181,7 +181,8 @@ impl NetworkFile {
     }
 
     pub(crate) fn parse_with_stacking(name: &str, texts: &[&str]) -> (Self, Stacking, Vec<Warning>) {
-        let (mut stacking, mut warnings) = (Stacking::default(), Vec::new());
+        let mut stacking = Stacking::default();
+        let mut warnings = Vec::new();
         let mut file = Self {
             name: name.to_owned(),
             dhcp4: false,

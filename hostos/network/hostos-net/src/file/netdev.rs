@@ -81,7 +81,8 @@ pub(crate) struct NetDev {
 impl NetDev {
     /// Parses a file and its drop-ins. Returns `None` if they do not declare a link that can be created.
     pub(crate) fn parse(texts: &[&str]) -> (Option<Self>, Vec<Warning>) {
-        let (mut device, mut warnings) = (Self::default(), Vec::new());
+        let mut device = Self::default();
+        let mut warnings = Vec::new();
         let mut sections: Vec<_> = texts.iter().flat_map(|text| settings(text, &mut warnings)).collect();
         // The kind decides which sections count.
         sections.sort_by_key(|section| section.name != "NetDev");

@@ -200,7 +200,8 @@ impl Network {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         }
         let _ = fs::remove_file(socket);
-        let (listener, running) = (UnixListener::bind(socket)?, self.running.clone());
+        let listener = UnixListener::bind(socket)?;
+        let running = self.running.clone();
         // One client at a time.
         self.tasks.spawn(async move {
             loop {

@@ -115,7 +115,8 @@ impl Builder<'_> {
 
     /// Attaches ports to their bonds and bridges. Returns whether any port was added.
     async fn add_ports(&mut self, may_join: &(dyn Fn(&Device) -> bool + Sync)) -> bool {
-        let (mut is_changed, configuration) = (false, self.configuration);
+        let mut is_changed = false;
+        let configuration = self.configuration;
         for port in self.devices.clone() {
             if !may_join(&port) {
                 continue;
@@ -139,7 +140,8 @@ impl Builder<'_> {
 
     /// Creates the missing VLANs. Returns whether any was added.
     async fn add_vlans(&mut self) -> bool {
-        let (mut is_changed, configuration) = (false, self.configuration);
+        let mut is_changed = false;
+        let configuration = self.configuration;
         for netdev in configuration.netdevs.iter().filter(|netdev| netdev.kind == "vlan") {
             let Some(parent) = self.parent_of(&netdev.name).cloned() else { continue };
             if let Some((file, _)) = configuration.declared(&parent)

@@ -179,7 +179,8 @@ impl Entry {
             let text = std::str::from_utf8(parts.next()?).ok()?;
             u64::from_str_radix(text, radix).ok()
         };
-        let (mode, size) = (number(8)?, number(10)?);
+        let mode = number(8)?;
+        let size = number(10)?;
         let name = parts.next()?;
         let harmless = !name.is_empty() && !name.contains(&b'/') && name != b"." && name != b"..";
         harmless.then_some(Self { mode: u32::try_from(mode & 0o7777).ok()?, size, name: name.to_vec() })

@@ -43,7 +43,8 @@ fn forwarding_and_sessions_are_limited() {
     let target = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = target.local_addr().expect("it is bound");
     std::thread::spawn(move || target.incoming().for_each(drop));
-    let (local, remote) = (format!("-W {address}"), format!("-R 0:{address}"));
+    let local = format!("-W {address}");
+    let remote = format!("-R 0:{address}");
     let socket = format!("-R {}:{address}", server.path("home/socket").display());
     for (config, options, command, expected) in [
         ("AllowTcpForwarding no", local.as_str(), "", None),
@@ -90,7 +91,8 @@ fn clients_that_do_not_log_in_are_limited_in_number_and_time() {
     let connect = || {
         let stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
         stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
-        let (mut stream, mut line) = (BufReader::new(stream), String::new());
+        let mut stream = BufReader::new(stream);
+        let mut line = String::new();
         stream.read_line(&mut line).expect("a line");
         (stream, line)
     };

@@ -31,7 +31,8 @@ impl Server {
         let dir = tempfile::tempdir().expect("a directory");
         let at = |name: &str| dir.path().join(name);
         fs::create_dir_all(at("home/.ssh")).expect("a home");
-        let (uid, gid) = (nix::unistd::getuid(), nix::unistd::getgid());
+        let uid = nix::unistd::getuid();
+        let gid = nix::unistd::getgid();
         let home = at("home");
         fs::write(at("passwd"), format!("me:x:{uid}:{gid}::{}:/bin/bash\n", home.display()))
             .expect("written");

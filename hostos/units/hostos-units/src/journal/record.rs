@@ -71,7 +71,8 @@ impl Entry {
         buffer.extend_from_slice(message.as_bytes());
         super::native::encode(&self.fields, buffer);
         let body = &buffer[start + PREFIX..];
-        let (length, sum) = (u32::try_from(body.len()).unwrap_or(0), crc32fast::hash(body));
+        let length = u32::try_from(body.len()).unwrap_or(0);
+        let sum = crc32fast::hash(body);
         buffer[start..start + 4].copy_from_slice(&length.to_le_bytes());
         buffer[start + 4..start + 8].copy_from_slice(&sum.to_le_bytes());
     }
@@ -111,7 +112,8 @@ impl Entry {
             let length = u16::from_le_bytes(take(2)?.try_into().ok()?);
             Some(String::from_utf8_lossy(take(usize::from(length))?).into_owned())
         };
-        let (unit, identifier) = (short()?, short()?);
+        let unit = short()?;
+        let identifier = short()?;
         let length = usize::try_from(u32::from_le_bytes(take(4)?.try_into().ok()?)).ok()?;
         let message = String::from_utf8_lossy(take(length)?).into_owned();
         let transport = match transport {

@@ -309,7 +309,8 @@ impl Call {
             let boots = Reader::new(&self.dir).boots();
             for (index, (boot, first, last)) in boots.iter().enumerate() {
                 let offset = index.cast_signed() - boots.len().cast_signed() + 1;
-                let (first, last) = (timestamp_in(*first, &self.zone()), timestamp_in(*last, &self.zone()));
+                let first = timestamp_in(*first, &self.zone());
+                let last = timestamp_in(*last, &self.zone());
                 writeln!(out, "{offset:>3} {boot} {first}\u{2014}{last}")?;
             }
             return out.flush();
@@ -367,7 +368,8 @@ impl Call {
 
     fn render(&self, stored: &Stored, host: &str) -> Vec<u8> {
         let fields = || Fields::of(stored, host, &self.output_fields);
-        let (entry, zone) = (&stored.entry, self.zone());
+        let entry = &stored.entry;
+        let zone = self.zone();
         let host = if self.no_hostname { "" } else { host };
         let text = match self.format {
             Format::Short => short(stored, host, &zone),
@@ -475,7 +477,8 @@ mod tests {
     #[test]
     fn moments_are_local() {
         // 2026-11-22 08:18:30 in Tokyo.
-        let (now, tokyo) = (1_795_303_110_000_000, Zone::named("Asia/Tokyo").expect("a zone"));
+        let now = 1_795_303_110_000_000;
+        let tokyo = Zone::named("Asia/Tokyo").expect("a zone");
         let shown = |text| Zone::UTC.format("%d %H:%M", moment(text, now, &tokyo).expect(text));
         assert_eq!(
             ["today", "yesterday", "tomorrow", "2026-11-22"].map(shown),

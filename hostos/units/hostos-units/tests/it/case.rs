@@ -104,8 +104,8 @@ impl Case {
         let recorded = fs::read_to_string(self.recording()).expect("the case was recorded");
         let recorded: Vec<_> = recorded.lines().collect();
         let difference = |index: usize| {
-            let (theirs, ours) =
-                (*recorded.get(index).unwrap_or(&"-"), seen.get(index).map_or("-", String::as_str));
+            let theirs = *recorded.get(index).unwrap_or(&"-");
+            let ours = seen.get(index).map_or("-", String::as_str);
             (theirs != ours).then(|| format!("{}:{}: systemd: {theirs} | ours: {ours}", self.name, index + 1))
         };
         let found: BTreeSet<_> = (0..recorded.len().max(seen.len())).filter_map(difference).collect();

@@ -51,7 +51,8 @@ fn a_mount_may_be_submitted_after_the_service_that_needs_it() {
 
 #[test]
 fn a_unit_is_enabled_by_its_path_or_by_its_preset() {
-    let (world, elsewhere) = (world(), tempfile::tempdir().expect("temp dir"));
+    let world = world();
+    let elsewhere = tempfile::tempdir().expect("temp dir");
     world.write_unit("a.service", INSTALLED);
     let files = [world.units.join("a.service"), elsewhere.path().join("b.service")];
     fs::write(&files[1], INSTALLED).expect("a file");

@@ -74,7 +74,8 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn weekdays(&mut self, calendar: &mut Calendar) -> Result<(), Reason> {
-        let (mut first, mut from) = (true, None);
+        let mut first = true;
+        let mut from = None;
         loop {
             let Some((day, length)) = weekday(self.rest) else {
                 return if first { Ok(()) } else { Err("unknown weekday") };
@@ -184,7 +185,8 @@ impl Reader<'_> {
 
     fn part(&mut self, seconds: bool) -> Result<Part, Reason> {
         let start = self.number(seconds)?;
-        let (mut stop, mut repeat) = (None, 0);
+        let mut stop = None;
+        let mut repeat = 0;
         if let Some(rest) = self.rest.strip_prefix("..") {
             self.rest = rest;
             stop = Some(self.number(seconds)?);

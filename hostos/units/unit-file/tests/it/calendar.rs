@@ -42,7 +42,8 @@ fn answer(expression: &str) -> String {
 /// Formats microseconds since 1970 as `2026-11-21 23:18:30`.
 fn written(micros: i64) -> String {
     let seconds = micros / 1_000_000;
-    let (mut days, mut year) = (seconds / 86_400, 1970);
+    let mut days = seconds / 86_400;
+    let mut year = 1970;
     let leap = |year: i64| year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
     while days >= 365 + i64::from(leap(year)) {
         days -= 365 + i64::from(leap(year));
@@ -54,7 +55,9 @@ fn written(micros: i64) -> String {
         days -= lengths[month];
         month += 1;
     }
-    let (hour, minute, second) = (seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
+    let hour = seconds / 3600 % 24;
+    let minute = seconds / 60 % 60;
+    let second = seconds % 60;
     format!("{year}-{:02}-{:02} {hour:02}:{minute:02}:{second:02}", month + 1, days + 1)
 }
 

@@ -309,7 +309,8 @@ fn io_priority(section: &Section<'_>) -> Option<i32> {
 fn cpus(section: &Section<'_>) -> Vec<usize> {
     let range = |word: &str| {
         let (from, to) = word.split_once('-').unwrap_or((word, word));
-        let (from, to): (usize, usize) = (from.parse().ok()?, to.parse().ok()?);
+        let from: usize = from.parse().ok()?;
+        let to: usize = to.parse().ok()?;
         (from <= to && to < 1024).then_some(from..=to)
     };
     let mut found = Vec::new();

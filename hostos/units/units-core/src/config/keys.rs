@@ -185,7 +185,8 @@ pub(crate) fn ignored(file: &UnitFile, place: &dyn Fn(usize) -> String) -> Vec<S
     let mut found = Vec::new();
     let mut sections: Vec<&str> = Vec::new();
     for (index, assignment) in file.assignments.iter().enumerate() {
-        let (section, key) = (assignment.section.as_str(), assignment.key.as_str());
+        let section = assignment.section.as_str();
+        let key = assignment.key.as_str();
         // Names with this prefix are for other programs.
         if section.starts_with("X-") || key.starts_with("X-") {
             continue;

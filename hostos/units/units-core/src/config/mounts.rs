@@ -84,7 +84,8 @@ impl SwapConfig {
                 unit_file::escape_path(&what)
             ));
         }
-        let (mut from_options, mut discard) = (None, false);
+        let mut from_options = None;
+        let mut discard = false;
         for option in section.text("Options").unwrap_or_default().split(',').map(str::trim) {
             match option.split_once('=').unwrap_or((option, "")) {
                 ("pri", value) if priority(value).is_some() => from_options = priority(value),

@@ -45,7 +45,8 @@ impl Launch<'_> {
 
     /// Returns the environment variables that describe the state of the service.
     pub fn variables(&self) -> Vec<(&'static str, String)> {
-        let (service, step) = (self.service, self.step);
+        let service = self.service;
+        let step = self.step;
         let mut variables = Vec::new();
         let mut set = |name, value| variables.push((name, value));
         set("INVOCATION_ID", self.unit.invocation.clone());

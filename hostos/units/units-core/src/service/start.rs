@@ -90,7 +90,8 @@ impl<H: Host> Units<H> {
         self.service_mut(id).control_command = None;
         self.kill_leftovers_of_control(id);
         let service = self.service(id);
-        let (kind, limit) = (service.config.kind, service.config.timeout_start);
+        let kind = service.config.kind;
+        let limit = service.config.timeout_start;
         if service.config.commands(Step::Start).is_empty() {
             return self.enter_start_post(id);
         }

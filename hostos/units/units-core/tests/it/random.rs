@@ -85,7 +85,8 @@ impl History {
         let mut random = SmallRng::seed_from_u64(seed);
         let (fourth, section) = pick(&mut random, OTHERS);
         let names = [fourth, "a.service", "b.service", "c.service"];
-        let (mut files, mut relations) = (Vec::new(), Vec::new());
+        let mut files = Vec::new();
+        let mut relations = Vec::new();
         for (index, name) in names.into_iter().enumerate() {
             let mut text = "[Unit]\nDefaultDependencies=no\n".to_owned();
             for (at, other) in names.into_iter().enumerate().filter(|(at, _)| *at != index) {
@@ -167,7 +168,8 @@ impl History {
         assert!(!changing || units.next_deadline().is_some(), "a transition has no deadline");
         for [unit, key, other] in &self.relations {
             let state = |name: &str| states.iter().find(|state| state.name == name).unwrap();
-            let (own, others) = (state(unit), state(other));
+            let own = state(unit);
+            let others = state(other);
             match *key {
                 _ if own.load != "loaded" => {}
                 "After" => {
@@ -196,7 +198,8 @@ impl History {
     fn check_processes(&self) {
         let units = &self.simulation.units;
         for (name, id) in &self.units[1..] {
-            let (state, pids) = (units.describe(*id), units.host.members(&Path::new("/cgroup").join(name)));
+            let state = units.describe(*id);
+            let pids = units.host.members(&Path::new("/cgroup").join(name));
             assert!(!is_down(&state) || pids.is_empty(), "{name} is down but has processes");
             assert!(state.sub != "running" || !pids.is_empty(), "{name} runs without a process");
         }

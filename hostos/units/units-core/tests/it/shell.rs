@@ -98,7 +98,8 @@ impl Fake {
             [.., "&"] => {
                 let child = (self.last_pid + 1).to_string();
                 process.commands.iter_mut().for_each(|later| *later = later.replace("$!", &child));
-                let (unit, cgroup) = (process.unit, process.cgroup.clone());
+                let unit = process.unit;
+                let cgroup = process.cgroup.clone();
                 self.start_process(unit, cgroup, command.trim_matches(['(', ')', ' ', '&']));
             }
             ["true"] => {}
@@ -142,7 +143,8 @@ impl Fake {
 
 /// Splits at `;` and after `&`, except in quotes and parentheses.
 fn split(script: &str) -> VecDeque<String> {
-    let (mut quoted, mut nested) = (false, false);
+    let mut quoted = false;
+    let mut nested = false;
     let ends_command = |c| {
         quoted ^= c == '"';
         nested ^= matches!(c, '(' | ')');

@@ -39,7 +39,8 @@ fn fsck_finds_the_volumes_clean() {
     assert!(disk.renew_script().unwrap());
     disk.request_reset(&[b' '; 9000]).unwrap();
     disk.reset().unwrap();
-    let (disk, path) = (disk.into_medium(), fixture.dir.path().join("volume"));
+    let disk = disk.into_medium();
+    let path = fixture.dir.path().join("volume");
     let boot = Extent { start: 2 << 20, size: 32 << 20 };
     for (extent, file) in [(boot, "/EFI/BOOT/BOOTX64.EFI"), (Extent::of_slot(Slot::A), "/VMLINUZ")] {
         fs::write(&path, disk.read_at(1 << 20, extent.start).unwrap()).unwrap();
@@ -55,7 +56,8 @@ fn a_disk_for_arm_has_its_own_uefi_programs_and_no_boot_code() {
     let release = boot_disk::testing::release_for(Arch::Arm64, dir.path(), "1.0.0").unwrap();
     let disk = crate::install(MemoryDisk::new(MINIMUM_SIZE), &release);
     assert_eq!(disk.verify(Slot::A).unwrap().manifest().arch_name(), "arm64");
-    let (disk, path) = (disk.into_medium(), dir.path().join("volume"));
+    let disk = disk.into_medium();
+    let path = dir.path().join("volume");
     assert_eq!(disk.read_at(440, 0).unwrap(), [0; 440]);
     fs::write(&path, disk.read_at(1 << 20, 2 << 20).unwrap()).unwrap();
     File::options().write(true).open(&path).unwrap().set_len(32 << 20).unwrap();

@@ -47,7 +47,8 @@ fn an_installed_disk_is_installed_again_once_for_each_request() {
     machine.write("good.ign", r#"{"ignition":{"version":"3.3.0"}}"#);
     let path = |name: &str| Some(machine.host.path(name).display().to_string());
     let installs = |unattended, line: &str| {
-        let (device, release) = (path("disk"), path("source/2.0.0/vm"));
+        let device = path("disk");
+        let release = path("source/2.0.0/vm");
         let ignition = Some(machine.host.path("good.ign"));
         let args = Install { device, release, ignition, wipe: true, unattended, ..Install::default() };
         !install::install(&machine.host, &args, line).unwrap().contains("installed already")

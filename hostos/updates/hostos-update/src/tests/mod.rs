@@ -92,7 +92,8 @@ impl Machine {
 
     /// Simulates the boot loader and PID 1, and returns the booted slot.
     fn boot(&self) -> Slot {
-        let (slot, mut disk) = (self.next_slot(), self.disk());
+        let slot = self.next_slot();
+        let mut disk = self.disk();
         let trial = if slot == disk.state().unwrap().good { "" } else { "rmachine.trial=60" };
         disk.change_state(|state| {
             state.trial.iter_mut().for_each(|trial| trial.tries = trial.tries.saturating_sub(1))

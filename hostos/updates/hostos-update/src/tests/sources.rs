@@ -16,8 +16,9 @@ use crate::host::{OWN_KEYS, now};
 /// Serves the machine's source with ranges, and reports each request. Paths without a file get FleetLock's refusal.
 fn serve(machine: &Machine) -> (String, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (url, dir, (log, requests)) =
-        (format!("http://{}", listener.local_addr().unwrap()), machine.source(), channel());
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let dir = machine.source();
+    let (log, requests) = channel();
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten().take(100) {
             let mut reader = BufReader::new(&stream);
@@ -26,7 +27,8 @@ fn serve(machine: &Machine) -> (String, Receiver<String>) {
             let number = |name| {
                 head.iter().find_map(|line| line.strip_prefix(name)?.trim_end_matches('-').parse().ok())
             };
-            let (from, mut request) = (number("range: bytes=").unwrap_or(0), head.join("\n"));
+            let from = number("range: bytes=").unwrap_or(0);
+            let mut request = head.join("\n");
             reader.take(number("content-length: ").unwrap_or(0)).read_to_string(&mut request).unwrap();
             let _ = log.send(request);
             let (status, body) = match fs::read(dir.join(&head[0].split(' ').nth(1).unwrap()[1..])) {
@@ -42,7 +44,8 @@ fn serve(machine: &Machine) -> (String, Receiver<String>) {
 
 #[test]
 fn only_trusted_keys_count_and_the_owners_replace_the_images() {
-    let (machine, foreign) = (Machine::new(), [new_key()]);
+    let machine = Machine::new();
+    let foreign = [new_key()];
     machine.configure("REBOOT_STRATEGY=off");
     machine.publish("2.0.0");
     machine.publisher().commit(&foreign, None).unwrap();

@@ -59,7 +59,8 @@ impl<'a> Interpreter<'a> {
             }),
             Builtin::Match => self.find(arguments)?,
             Builtin::Mktime => {
-                let (text, is_utc) = (self.text(&arguments[0])?, self.flag(arguments.get(1))?);
+                let text = self.text(&arguments[0])?;
+                let is_utc = self.flag(arguments.get(1))?;
                 Value::Number(time::parse(&text, is_utc).unwrap_or(-1.0))
             }
             Builtin::Rand => Value::Number(self.random.next()),
@@ -90,7 +91,8 @@ impl<'a> Interpreter<'a> {
     }
 
     pub(super) fn sprintf(&mut self, arguments: &'a [Expression]) -> Result<Vec<u8>> {
-        let (text, values) = (self.text(&arguments[0])?, self.evaluate_all(&arguments[1..])?);
+        let text = self.text(&arguments[0])?;
+        let values = self.evaluate_all(&arguments[1..])?;
         Ok(format::printf(&text, &values, self.special(Special::Convfmt), self.encoding)?)
     }
 

@@ -25,7 +25,8 @@ impl<'a> Interpreter<'a> {
             Expression::Target(target) => self.place(target).and_then(|place| self.load(&place)),
             Expression::Assign(target, value) => self.assign(target, value),
             Expression::Update { target, operator, operand, yields_old } => {
-                let (operand, place) = (self.number(operand)?, self.place(target)?);
+                let operand = self.number(operand)?;
+                let place = self.place(target)?;
                 let old = self.load(&place)?.to_number();
                 let new = calculate(*operator, old, operand)?;
                 self.store(&place, Value::Number(new))?;
@@ -88,8 +89,9 @@ impl<'a> Interpreter<'a> {
     /// Performs an assignment. The value is evaluated before the target's subscripts.
     fn assign(&mut self, target: &'a Target, value: &'a Expression) -> Result<Value> {
         let (value, place) = if let Expression::Concatenate(parts) = value {
-            let (mut head, tail, place) =
-                (self.text(&parts[0])?, self.concatenate(&parts[1..])?, self.place(target)?);
+            let mut head = self.text(&parts[0])?;
+            let tail = self.concatenate(&parts[1..])?;
+            let place = self.place(target)?;
             // If the target holds the head, this leaves it one owner, and it grows without being copied.
             match place {
                 Place::Variable(Variable::Global(index)) if index < SPECIAL.len() => {}

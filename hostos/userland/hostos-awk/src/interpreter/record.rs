@@ -57,7 +57,8 @@ impl Interpreter<'_> {
     }
 
     fn joined(&self) -> Value {
-        let (separator, mut text) = (self.special_text(Special::Ofs), Vec::new());
+        let separator = self.special_text(Special::Ofs);
+        let mut text = Vec::new();
         for (index, field) in self.record.fields.iter().enumerate() {
             text.extend_from_slice(if index > 0 { &separator } else { b"" });
             match field {

@@ -12,15 +12,18 @@ use crate::value::Value;
 
 impl<'a> Interpreter<'a> {
     pub(super) fn index(&mut self, text: &'a Expression, part: &'a Expression) -> Result<Value> {
-        let (text, part) = (self.text(text)?, self.text(part)?);
-        let (text, part) = (self.folded(text), self.folded(part));
+        let text = self.text(text)?;
+        let part = self.text(part)?;
+        let text = self.folded(text);
+        let part = self.folded(part);
         let found = (0..=text.len()).find(|at| text[*at..].starts_with(&part));
         Ok(Value::count(found.map_or(0, |at| self.encoding.count(&text[..at]) + 1)))
     }
 
     /// Implements `substr`. As in gawk, a start below 1 counts as 1 and does not shorten the result.
     pub(super) fn substr(&mut self, arguments: &'a [Expression]) -> Result<Value> {
-        let (text, start) = (self.text(&arguments[0])?, self.number(&arguments[1])?);
+        let text = self.text(&arguments[0])?;
+        let start = self.number(&arguments[1])?;
         let count = arguments.get(2).map_or(Ok(f64::INFINITY), |count| self.number(count))?;
         let length = |text: &[u8], count: usize| match &text[..count.min(text.len())] {
             ascii if ascii.is_ascii() => ascii.len(),
@@ -32,7 +35,9 @@ impl<'a> Interpreter<'a> {
 
     /// Implements `match`.
     pub(super) fn find(&mut self, arguments: &'a [Expression]) -> Result<Value> {
-        let (text, regex, encoding) = (self.text(&arguments[0])?, self.regex(&arguments[1])?, self.encoding);
+        let text = self.text(&arguments[0])?;
+        let regex = self.regex(&arguments[1])?;
+        let encoding = self.encoding;
         let found = regex.captures_at(&text, 0)?;
         let position = |range: Range<usize>| {
             (
@@ -41,11 +46,13 @@ impl<'a> Interpreter<'a> {
             )
         };
         if let Some(array) = arguments.get(2) {
-            let (array, separator) = (self.array_argument(array)?, self.special_text(Special::Subsep));
+            let array = self.array_argument(array)?;
+            let separator = self.special_text(Special::Subsep);
             array.fill(0, []);
             for (number, range) in (0..=regex.groups()).filter_map(|it| Some((it, found.as_ref()?.get(it)?)))
             {
-                let (key, (start, length)) = (number.to_string().into_bytes(), position(range.clone()));
+                let key = number.to_string().into_bytes();
+                let (start, length) = position(range.clone());
                 array.set(&key[..], Value::input(&text[range]));
                 array.set([&key, &separator[..], b"start"].concat(), start);
                 array.set([&key, &separator[..], b"length"].concat(), length);
@@ -88,7 +95,8 @@ impl<'a> Interpreter<'a> {
 
     /// Implements `sub` and `gsub`.
     pub(super) fn sub(&mut self, is_global: bool, arguments: &'a [Expression]) -> Result<Value> {
-        let (regex, replacement) = (self.regex(&arguments[0])?, self.text(&arguments[1])?);
+        let regex = self.regex(&arguments[0])?;
+        let replacement = self.text(&arguments[1])?;
         let place = match arguments.get(2) {
             None => Some(Place::Field(0)),
             Some(Expression::Target(target)) => Some(self.place(target)?),
@@ -110,8 +118,10 @@ impl<'a> Interpreter<'a> {
     }
 
     pub(super) fn gensub(&mut self, arguments: &'a [Expression]) -> Result<Value> {
-        let (regex, replacement) = (self.regex(&arguments[0])?, self.text(&arguments[1])?);
-        let (how, text) = (self.evaluate(&arguments[2])?, self.text_or_record(arguments.get(3))?);
+        let regex = self.regex(&arguments[0])?;
+        let replacement = self.text(&arguments[1])?;
+        let how = self.evaluate(&arguments[2])?;
+        let text = self.text_or_record(arguments.get(3))?;
         let is_global = matches!(self.to_text(&how).first(), Some(b'g' | b'G'));
         let only = (!is_global).then(|| (how.to_number() as usize).saturating_sub(1));
         let (new, _) =
@@ -127,7 +137,9 @@ fn replace(
     only: Option<usize>,
     expand: impl Fn(&Captures, &mut Vec<u8>),
 ) -> Result<(Vec<u8>, usize)> {
-    let (mut out, mut copied, mut count) = (Vec::with_capacity(text.len()), 0, 0);
+    let mut out = Vec::with_capacity(text.len());
+    let mut copied = 0;
+    let mut count = 0;
     for (index, found) in
         regex.captures_iter(text).take(only.map_or(usize::MAX, |it| it.saturating_add(1))).enumerate()
     {

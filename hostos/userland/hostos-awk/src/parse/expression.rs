@@ -229,7 +229,8 @@ impl Parser<'_> {
         if !matches!(self.peek(), Token::Name(_)) {
             return Ok(None);
         }
-        let (variable, subscripts) = (self.variable()?, self.subscripts()?);
+        let variable = self.variable()?;
+        let subscripts = self.subscripts()?;
         Ok(Some(if subscripts.is_empty() {
             Target::Variable(variable)
         } else {

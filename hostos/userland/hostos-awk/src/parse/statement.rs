@@ -80,7 +80,8 @@ impl Parser<'_> {
     }
 
     fn if_else(&mut self) -> Result<Statement> {
-        let (condition, then) = (self.condition()?, self.statement()?);
+        let condition = self.condition()?;
+        let then = self.statement()?;
         self.skip_separators();
         Ok(Statement::If(condition, then, if self.eat("else") { self.statement()? } else { Block::new() }))
     }

@@ -36,15 +36,18 @@ impl Server {
         let [port, tls_port, silent_port, closed_port] =
             [&tcp, &tls, &silent, &closed].map(|socket| socket.local_addr().expect("bound").port());
         drop(closed);
-        let (log, count) = (received.clone(), hits.clone());
+        let log = received.clone();
+        let count = hits.clone();
         std::thread::spawn(move || {
             for stream in tcp.incoming().flatten() {
-                let (log, count) = (log.clone(), count.clone());
+                let log = log.clone();
+                let count = count.clone();
                 std::thread::spawn(move || serve(stream, port, &log, &count));
             }
         });
         let config = Arc::new(tls_config(&dir));
-        let (log, count) = (received.clone(), hits.clone());
+        let log = received.clone();
+        let count = hits.clone();
         std::thread::spawn(move || {
             for stream in tls.incoming().flatten() {
                 let connection = ServerConnection::new(config.clone()).expect("a session");

@@ -33,8 +33,13 @@ pub(super) async fn run(
 
 fn parse(words: &mut Words<'_>) -> Result<(AddressMessage, IpAddr), IpError> {
     let mut message = AddressMessage::default();
-    let (mut local, mut peer, mut broadcast, mut scope) = (None, None, None, None::<u8>);
-    let (mut valid, mut preferred, mut flags) = (None::<u32>, None::<u32>, AddressFlags::empty());
+    let mut local = None;
+    let mut peer = None;
+    let mut broadcast = None;
+    let mut scope = None::<u8>;
+    let mut valid = None::<u32>;
+    let mut preferred = None::<u32>;
+    let mut flags = AddressFlags::empty();
     while let Some(word) = words.take() {
         match word {
             "dev" => message.header.index = words.device(word)?,
@@ -79,7 +84,8 @@ fn parse(words: &mut Words<'_>) -> Result<(AddressMessage, IpAddr), IpError> {
 }
 
 async fn flush(only: Option<Family>, words: &mut Words<'_>, handle: &Handle) -> Result<(), IpError> {
-    let (mut index, mut scope) = (None, None::<u8>);
+    let mut index = None;
+    let mut scope = None::<u8>;
     while let Some(word) = words.take() {
         match word {
             "dev" => index = Some(words.device(word)?),

@@ -19,7 +19,8 @@ const BOND_MODES: &str =
 
 pub(super) async fn run(verb: Verb, words: &mut Words<'_>, handle: &Handle) -> Result<(), IpError> {
     let mut message = LinkMessage::default();
-    let (mut device, mut namespace) = (None, None);
+    let mut device = None;
+    let mut namespace = None;
     while let Some(word) = words.take() {
         let attribute = match word {
             "up" | "down" | "promisc" | "multicast" | "allmulticast" | "arp" => {
@@ -92,7 +93,8 @@ fn hardware_address(word: &str) -> Option<Vec<u8>> {
 /// Parses `type KIND` and the arguments after it.
 fn kind(words: &mut Words<'_>) -> Result<Vec<LinkInfo>, IpError> {
     let kind = words.read("type", Some)?;
-    let (mut options, mut peer) = (Vec::new(), None);
+    let mut options = Vec::new();
+    let mut peer = None;
     while let Some(word) = words.take() {
         // With the numbers of `if_link.h`.
         let (number, bytes): (u16, Vec<u8>) = match (kind, word) {

@@ -34,8 +34,12 @@ pub(super) async fn run(
 fn parse(is_delete: bool, only: Option<Family>, words: &mut Words<'_>) -> Result<RouteMessage, IpError> {
     let mut message = RouteMessage::default();
     let RouteMessage { header, attributes, .. } = &mut message;
-    let (mut to, mut via, mut source) = (None, None::<IpAddr>, None::<IpAddr>);
-    let (mut scope, mut protocol, mut table) = (None::<u8>, None::<u8>, MAIN_TABLE);
+    let mut to = None;
+    let mut via = None::<IpAddr>;
+    let mut source = None::<IpAddr>;
+    let mut scope = None::<u8>;
+    let mut protocol = None::<u8>;
+    let mut table = MAIN_TABLE;
     while let Some(word) = words.take() {
         match word {
             "to" | "unicast" => {}

@@ -134,7 +134,8 @@ fn ours_shows_what_iproute_shows() {
             let (body, code) = text.trim_end().rsplit_once('\n').unwrap_or(("", text.trim_end()));
             (comparable(body, call.contains("-j")), code.to_owned())
         };
-        let (theirs, ours) = (read("theirs"), read("ours"));
+        let theirs = read("theirs");
+        let ours = read("ours");
         if theirs != ours {
             problems.push(format!(
                 "ip {call}\n--- theirs\n{}\n{}\n--- ours\n{}\n{}",
@@ -218,11 +219,13 @@ fn ours_changes_what_iproute_changes() {
         // Which of the two the kernel shows depends on when it last updated the link.
         String::from_utf8_lossy(&command.output().expect("it runs").stdout).replace("LOWERLAYERDOWN", "DOWN")
     };
-    let ((ours, our_codes), (theirs, their_codes)) = (change(env!("CARGO_BIN_EXE_hostos-ip")), change("ip"));
+    let (ours, our_codes) = change(env!("CARGO_BIN_EXE_hostos-ip"));
+    let (theirs, their_codes) = change("ip");
     assert_eq!(our_codes, their_codes);
     // The kernel passes changes of carrier on to links and routes once a second.
     eventually("both namespaces are alike", Duration::from_secs(30), || {
-        let (ours, theirs) = (state(&ours), state(&theirs));
+        let ours = state(&ours);
+        let theirs = state(&theirs);
         let are_alike = ours == theirs && ours.contains("default via 10.1.0.8");
         if are_alike { Ok(()) } else { Err(format!("{ours}\n--- iproute2\n{theirs}")) }
     });

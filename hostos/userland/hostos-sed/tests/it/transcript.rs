@@ -45,8 +45,8 @@ impl Program {
 
     /// Runs `command` in an empty directory, where the program's name means `path`.
     fn run(&self, path: &str, command: &str) -> Output {
-        let (bin, directory) =
-            (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
+        let bin = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().expect("a directory");
         std::os::unix::fs::symlink(path, bin.path().join(self.name)).expect("a link");
         Command::new("timeout")
             .args(["60", "sh", "-c", command])

@@ -140,7 +140,8 @@ impl Editor {
         let prompt = searching.as_deref().unwrap_or(prompt);
         let width = width();
         let room = width.saturating_sub(visible(prompt) + 1).max(10);
-        let (before, behind) = (self.line.before_cursor(), self.line.behind_cursor());
+        let before = self.line.before_cursor();
+        let behind = self.line.behind_cursor();
         let hidden = (before.chars().count() + 1).saturating_sub(room);
         let before: String = before.chars().skip(hidden).collect();
         let behind: String = behind.chars().take(room.saturating_sub(before.chars().count())).collect();
@@ -186,7 +187,8 @@ fn width() -> usize {
 
 /// Returns the width of a prompt in columns, ignoring colour codes.
 fn visible(prompt: &str) -> usize {
-    let (mut columns, mut escape) = (0, false);
+    let mut columns = 0;
+    let mut escape = false;
     for c in prompt.chars() {
         match c {
             '\x1b' => escape = true,

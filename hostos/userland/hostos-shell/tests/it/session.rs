@@ -87,7 +87,8 @@ impl Terminal {
         let child = command.spawn().expect("the shell starts");
         let keys = File::from(pair.master);
         let screen = Arc::new(Mutex::new(String::new()));
-        let (mut output, shown) = (keys.try_clone().expect("a descriptor"), Arc::clone(&screen));
+        let mut output = keys.try_clone().expect("a descriptor");
+        let shown = Arc::clone(&screen);
         std::thread::spawn(move || {
             let mut bytes = [0; 4096];
             while let Ok(count) = output.read(&mut bytes) {

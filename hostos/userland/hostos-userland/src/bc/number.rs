@@ -58,7 +58,8 @@ impl Number {
     /// Applies an arithmetic operator or a comparison.
     pub(super) fn apply(&self, operator: &str, other: &Self, scale: u32) -> Result<Self, &'static str> {
         let common = self.scale.max(other.scale);
-        let (left, right) = (self.digits_at(common), other.digits_at(common));
+        let left = self.digits_at(common);
+        let right = other.digits_at(common);
         Ok(match operator {
             "+" => Self { digits: left + right, scale: common },
             "-" => Self { digits: left - right, scale: common },

@@ -69,12 +69,14 @@ pub(super) struct Difference {
 impl Difference {
     /// Compares two texts. Returns `None` if they are equal apart from ignored differences.
     pub(super) fn of(old: &[u8], new: &[u8], ignored: &Ignored) -> Option<Self> {
-        let (old, new) = (ignored.lines(old), ignored.lines(new));
+        let old = ignored.lines(old);
+        let new = ignored.lines(new);
         let keys = |lines: &[Vec<u8>]| lines.iter().map(|line| ignored.key(line)).collect::<Vec<_>>();
         let steps = similar::capture_diff_slices(Algorithm::Myers, &keys(&old), &keys(&new));
         let mut changes = Vec::new();
         // Positions are counted here: the crate's are not reliable for the side that a step does not touch.
-        let (mut from, mut to) = (0..0, 0..0);
+        let mut from = 0..0;
+        let mut to = 0..0;
         for run in steps.chunk_by(|a, b| a.tag() != DiffTag::Equal && b.tag() != DiffTag::Equal) {
             from = from.end..from.end + run.iter().map(|step| step.old_range().len()).sum::<usize>();
             to = to.end..to.end + run.iter().map(|step| step.new_range().len()).sum::<usize>();
@@ -117,7 +119,8 @@ impl Difference {
         let mut out = Vec::new();
         let hunks = self.changes.chunk_by(|a, b| b.old.start - a.old.end <= context.saturating_mul(2));
         for hunk in hunks.filter(|hunk| hunk.iter().any(|change| change.counts)) {
-            let (first, last) = (&hunk[0], &hunk[hunk.len() - 1]);
+            let first = &hunk[0];
+            let last = &hunk[hunk.len() - 1];
             let before = context.min(first.old.start);
             let after = context.min(self.old.len() - last.old.end);
             let mut at = first.old.start - before;

@@ -54,7 +54,8 @@ pub(crate) fn diff(args: Vec<OsString>) -> ExitCode {
             return ExitCode::from(TROUBLE);
         }
     };
-    let (from, to) = (PathBuf::from(&params.from), PathBuf::from(&params.to));
+    let from = PathBuf::from(&params.from);
+    let to = PathBuf::from(&params.to);
     let options: Vec<String> =
         shown.into_iter().filter(|word| Path::new(word) != from && Path::new(word) != to).collect();
     let head = format!("diff {}", options.iter().map(|word| format!("{word} ")).collect::<String>());
@@ -174,7 +175,8 @@ impl Comparison {
         let names = |dir: &Path| -> io::Result<BTreeSet<OsString>> {
             fs::read_dir(dir)?.map(|entry| entry.map(|entry| entry.file_name())).collect()
         };
-        let (left, right) = (names(from)?, names(to)?);
+        let left = names(from)?;
+        let right = names(to)?;
         let mut same = true;
         let is_excluded = |name: &OsString| {
             self.more.excluded.iter().any(|it| unit_file::glob::matches(it, &name.to_string_lossy()))
@@ -208,8 +210,10 @@ impl Comparison {
                 read => read,
             }
         };
-        let (left, right) = (read(from)?, read(to)?);
-        let (a, b) = (from.display(), to.display());
+        let left = read(from)?;
+        let right = read(to)?;
+        let a = from.display();
+        let b = to.display();
         let is_binary = !self.more.text && (left.contains(&0) || right.contains(&0));
         let needs_lines = left != right && !is_binary && (!self.params.brief || self.more.ignored.is_any());
         let difference = needs_lines.then(|| Difference::of(&left, &right, &self.more.ignored)).flatten();

@@ -132,7 +132,8 @@ impl Call {
         if self.numeric && host.parse::<IpAddr>().is_err() {
             return Err(io::Error::other(format!("`{host}` is not an address, which -n requires")));
         }
-        let (mut has_connected, protocol) = (false, if self.udp { "udp" } else { "tcp" });
+        let mut has_connected = false;
+        let protocol = if self.udp { "udp" } else { "tcp" };
         for range in ranges {
             let (first, last) = range.split_once('-').unwrap_or((range, range));
             for port in port(first)?..=port(last)? {
@@ -174,8 +175,11 @@ impl Call {
     /// Copies in both directions until the peer has finished. Sending never blocks receiving.
     fn copy(&self, socket: &OwnedFd) -> io::Result<()> {
         let mut input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
-        let (mut buffer, mut unsent) = (vec![0_u8; 16 * 1024], Vec::new());
-        let (mut reads, mut receives, mut deadline) = (!self.detached, !self.zero, None::<Instant>);
+        let mut buffer = vec![0_u8; 16 * 1024];
+        let mut unsent = Vec::new();
+        let mut reads = !self.detached;
+        let mut receives = !self.zero;
+        let mut deadline = None::<Instant>;
         while receives || !unsent.is_empty() {
             let mut events = PollFlags::empty();
             events.set(PollFlags::POLLIN, receives);

@@ -105,8 +105,10 @@ fn print(call: &Call, rows: &[Row]) {
     let widest = |text: fn(&Row) -> &str, head: &str| {
         rows.iter().map(|row| text(row).len()).max().unwrap_or(0).max(head.len())
     };
-    let (local, peer) = ("Local Address:Port", "Peer Address:Port");
-    let (near, far) = (widest(|row| &row.local, local), widest(|row| &row.peer, peer));
+    let local = "Local Address:Port";
+    let peer = "Peer Address:Port";
+    let near = widest(|row| &row.local, local);
+    let far = widest(|row| &row.peer, peer);
     if !call.no_header {
         let line = format!(
             "{:<6}{:<11}{:<7}{:<7}{local:>near$} {peer:>far$} Process",

@@ -39,9 +39,13 @@ pub(crate) fn free(args: Vec<OsString>) -> ExitCode {
         let number = line.and_then(|line| line.split_whitespace().nth(1)?.parse::<u64>().ok());
         number.unwrap_or(0)
     };
-    let (total, free, available) = (value("MemTotal"), value("MemFree"), value("MemAvailable"));
-    let (shared, cache) = (value("Shmem"), value("Buffers") + value("Cached") + value("SReclaimable"));
-    let (swap, swap_free) = (value("SwapTotal"), value("SwapFree"));
+    let total = value("MemTotal");
+    let free = value("MemFree");
+    let available = value("MemAvailable");
+    let shared = value("Shmem");
+    let cache = value("Buffers") + value("Cached") + value("SReclaimable");
+    let swap = value("SwapTotal");
+    let swap_free = value("SwapFree");
     println!(
         "{:15}{:>11} {:>11} {:>11} {:>11} {:>11} {:>11}",
         "", "total", "used", "free", "shared", "buff/cache", "available"

@@ -307,7 +307,9 @@ fn percent(part: u64, whole: u64) -> String {
 }
 
 fn span(seconds: u64) -> String {
-    let (minutes, hours, days) = (seconds / 60 % 60, seconds / 3600 % 24, seconds / 86_400);
+    let minutes = seconds / 60 % 60;
+    let hours = seconds / 3600 % 24;
+    let days = seconds / 86_400;
     match (days, hours) {
         (0, 0) => format!("{minutes:02}:{:02}", seconds % 60),
         (0, _) => format!("{hours:02}:{minutes:02}:{:02}", seconds % 60),
@@ -322,7 +324,8 @@ fn clock(seconds: u64) -> String {
 /// Returns the name of a terminal device. Major number 4 is for consoles and serial lines, and 136 and above for
 /// pseudo-terminals.
 pub(super) fn terminal(device: u32) -> String {
-    let (major, minor) = ((device >> 8) & 0xFFF, (device & 0xFF) | ((device >> 12) & 0xF_FF00));
+    let major = (device >> 8) & 0xFFF;
+    let minor = (device & 0xFF) | ((device >> 12) & 0xF_FF00);
     match major {
         0 => "?".to_owned(),
         4 if minor >= 64 => format!("ttyS{}", minor - 64),

@@ -109,7 +109,9 @@ pub(crate) fn pkill(args: Vec<OsString>) -> ExitCode {
 /// Runs `killall`, which signals every process with exactly one of the given names.
 pub(crate) fn killall(args: Vec<OsString>) -> ExitCode {
     let mut signal = Some(Signal::SIGTERM);
-    let (mut quiet, mut waits, mut signalled) = (false, false, Vec::new());
+    let mut quiet = false;
+    let mut waits = false;
+    let mut signalled = Vec::new();
     let mut names = Vec::new();
     let mut words = args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned());
     while let Some(word) = words.next() {

@@ -22,7 +22,8 @@ pub(super) struct Permit {
 }
 
 pub(super) fn list(uid: u32) -> Result<Vec<String>, String> {
-    let (caller, host) = (identity(&caller(uid)?), host());
+    let caller = identity(&caller(uid)?);
+    let host = host();
     let rules = Policy::read(&Disk).list(&caller, &host);
     if rules.is_empty() {
         return Err(format!("user {} is not allowed to run sudo on {host}", caller.name));
@@ -36,7 +37,9 @@ pub(super) fn check(uid: u32, call: &Call, directory: &Path) -> Result<Permit, S
     let account = caller(uid)?;
     let wanted = call.user.as_deref().unwrap_or("root");
     let user = accounts::user(wanted.trim_start_matches('#')).ok_or(format!("unknown user {wanted}"))?;
-    let (caller, target, host) = (identity(&account), identity(&user), host());
+    let caller = identity(&account);
+    let target = identity(&user);
+    let host = host();
     let policy = Policy::read(&Disk);
     if policy.list(&caller, &host).is_empty() {
         return Err(format!(

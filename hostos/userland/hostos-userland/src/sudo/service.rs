@@ -73,7 +73,8 @@ fn reply(mut stream: &UnixStream, reply: &Reply) {
 fn answer(stream: &UnixStream, peer: UnixCredentials) -> io::Result<Reply> {
     stream.set_read_timeout(Some(READ_TIMEOUT))?;
     let descriptors = receive_descriptors(stream)?;
-    let (mut reader, mut line) = (BufReader::new(stream), String::new());
+    let mut reader = BufReader::new(stream);
+    let mut line = String::new();
     reader.by_ref().take(LONGEST_CALL).read_line(&mut line)?;
     let call: Call = serde_json::from_str(&line)
         .map_err(|_| io::Error::other("the call is larger than 4 MiB, or damaged"))?;
@@ -124,7 +125,8 @@ fn command(permit: &Permit, call: &Call, [stdin, stdout, stderr]: [OwnedFd; 3]) 
         super::start_in_home(&mut command, permit.user.home.as_ref());
     }
     let groups: Vec<Gid> = permit.groups.iter().copied().map(Gid::from_raw).collect();
-    let (uid, gid) = (Uid::from_raw(permit.user.uid), Gid::from_raw(permit.user.gid));
+    let uid = Uid::from_raw(permit.user.uid);
+    let gid = Gid::from_raw(permit.user.gid);
     let prepare = move || {
         setsid()?;
         setgroups(&groups)?;

@@ -13,7 +13,8 @@ use super::node::{Node, Root};
 use super::remove::remove_tree;
 
 pub(super) fn create(root: &Root, line: &Line, path: &Path) -> Result<()> {
-    let (plus, argument) = (line.modifiers.contains('+'), line.argument.as_deref().unwrap_or_default());
+    let plus = line.modifiers.contains('+');
+    let argument = line.argument.as_deref().unwrap_or_default();
     let factory = format!("/usr/share/factory{}", path.display());
     let source = Path::new(line.argument.as_ref().unwrap_or(&factory));
     let kind = match line.kind {

@@ -104,7 +104,8 @@ fn lines(call: &Call) -> (Vec<Line>, bool) {
     let (read, problems) =
         tmpfiles::read(call, &if call.files.is_empty() { all.clone() } else { named.collect() });
     problems.iter().for_each(|problem| eprintln!("{problem}"));
-    let (mut lines, mut valid) = (Vec::<Line>::new(), problems.is_empty());
+    let mut lines = Vec::<Line>::new();
+    let mut valid = problems.is_empty();
     for mut line in read.into_iter().filter(|line| call.boot || !line.modifiers.contains('!')) {
         if let Err(error) = resolve(&mut line, &call.root) {
             eprintln!("{}: the line has no effect: {error}", line.place);
@@ -146,7 +147,8 @@ fn resolve(line: &mut Line, root: &Path) -> io::Result<()> {
 
 fn expand(text: &str) -> io::Result<String> {
     let read = |path| fs::read_to_string(path).map(|text| text.trim().to_owned());
-    let (mut expanded, mut characters) = (String::new(), text.chars().peekable());
+    let mut expanded = String::new();
+    let mut characters = text.chars().peekable();
     while let Some(c) = characters.next() {
         let Some(specifier) = characters.next_if(|next| c == '%' && (next.is_alphanumeric() || *next == '%'))
         else {

@@ -103,7 +103,10 @@ impl Root {
                 .filter(|step| !matches!(step, Component::RootDir | Component::CurDir));
             steps.map(|step| step.as_os_str().to_owned()).collect()
         };
-        let (mut left, mut way, mut links, mut owner) = (steps(path), Vec::<Node>::new(), 0, 0);
+        let mut left = steps(path);
+        let mut way = Vec::<Node>::new();
+        let mut links = 0;
+        let mut owner = 0;
         while let Some(name) = left.pop() {
             if name == ".." {
                 way.pop();
