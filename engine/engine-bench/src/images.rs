@@ -64,7 +64,8 @@ const FILE: usize = 256 * 1024;
 pub(crate) fn synthetic(path: &Path, name: &str, size: Size) -> Result<u64> {
     let mut archive = tar::Builder::new(BufWriter::with_capacity(1 << 20, File::create(path)?));
     let mut noise = Noise { state: 0x9e37_79b9_7f4a_7c15 };
-    let (mut diff_ids, mut names) = (Vec::new(), Vec::new());
+    let mut diff_ids = Vec::new();
+    let mut names = Vec::new();
     for layer in 0..size.layers {
         let bytes = layer_tar(layer, size.files, &mut noise)?;
         let digest = hex::encode(Sha256::digest(&bytes));

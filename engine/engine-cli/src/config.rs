@@ -115,7 +115,8 @@ pub(crate) struct Described {
 pub(crate) fn describe(options: &Options<'_>, detached: bool) -> Result<Described, CliError> {
     let args = options.args();
     let (image, command) = args.split_first().ok_or_else(|| CliError::Usage("no image is named".into()))?;
-    let (tty, interactive) = (options.is_set("tty")?, options.is_set("interactive")?);
+    let tty = options.is_set("tty")?;
+    let interactive = options.is_set("interactive")?;
     let auto_remove = options.is_set("rm")?;
     let attach = options.many("attach");
     if let Some(odd) =
@@ -125,11 +126,9 @@ pub(crate) fn describe(options: &Options<'_>, detached: bool) -> Result<Describe
     }
     let requested = |stream: &str| attach.iter().any(|name| name.eq_ignore_ascii_case(stream));
     let outputs = attach.is_empty() && !detached;
-    let (stdin, stdout, stderr) = (
-        requested("stdin") || (attach.is_empty() && interactive && !detached),
-        requested("stdout") || outputs,
-        requested("stderr") || outputs,
-    );
+    let stdin = requested("stdin") || (attach.is_empty() && interactive && !detached);
+    let stdout = requested("stdout") || outputs;
+    let stderr = requested("stderr") || outputs;
     let restart = restart(&options.text("restart"))?;
     if auto_remove && restart["Name"] != "no" {
         return Err(CliError::Usage("conflicting options: cannot specify both --restart and --rm".into()));
@@ -241,7 +240,8 @@ fn host_config(
 /// Converts `--security-opt` for the engine, and also returns whether /proc and /sys stay unmasked. A seccomp profile
 /// is read here, because the engine may be on another host.
 fn security(given: &[String]) -> Result<(Vec<String>, bool), CliError> {
-    let (mut all, mut bare_paths) = (Vec::new(), false);
+    let mut all = Vec::new();
+    let mut bare_paths = false;
     for option in given {
         let pair = option.split_once('=').or_else(|| option.split_once(':'));
         match pair {
@@ -345,7 +345,9 @@ pub(crate) fn update(options: &Options<'_>) -> Result<Option<Value>, CliError> {
 
 /// Builds the endpoint settings for a named network in which the container has its own address or aliases.
 fn endpoints(options: &Options<'_>) -> Map<String, Value> {
-    let (network, ip, aliases) = (options.text("network"), options.text("ip"), options.many("network-alias"));
+    let network = options.text("network");
+    let ip = options.text("ip");
+    let aliases = options.many("network-alias");
     let network = if network.is_empty() { "default".to_owned() } else { network };
     let mut endpoints = Map::new();
     if !ip.is_empty() || !aliases.is_empty() {

@@ -41,7 +41,8 @@ fn parse_location(text: &str) -> Location<'_> {
 }
 
 pub(crate) fn cp(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
-    let (source, target) = (options.arg(0), options.arg(1));
+    let source = options.arg(0);
+    let target = options.arg(1);
     let flags = Flags { archive: options.is_set("archive")?, follow: options.is_set("follow-link")? };
     match (parse_location(&source), parse_location(&target)) {
         (Location::Container { name, path }, Location::Local(to)) => {

@@ -104,7 +104,8 @@ pub(crate) fn info(client: &Client, options: &Options<'_>) -> Result<u8, CliErro
 
 fn swarm(swarm: &Value) -> String {
     let mut lines = format!(" Swarm: {}\n", text(&swarm["LocalNodeState"]));
-    let (id, is_manager) = (text(&swarm["NodeID"]), swarm["ControlAvailable"] == true);
+    let id = text(&swarm["NodeID"]);
+    let is_manager = swarm["ControlAvailable"] == true;
     if !id.is_empty() {
         lines += &format!("  NodeID: {id}\n  Is Manager: {is_manager}\n");
         if is_manager {
@@ -156,7 +157,8 @@ pub(crate) fn top(client: &Client, options: &Options<'_>) -> Result<u8, CliError
 }
 
 pub(crate) fn port(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
-    let (name, wanted) = (options.arg(0), options.arg(1));
+    let name = options.arg(0);
+    let wanted = options.arg(1);
     let container = client.json("GET", &format!("/containers/{}/json", escape(&name)), Body::None)?;
     let ports = &container["NetworkSettings"]["Ports"];
     let host_address = |binding: &Value| match text(&binding["HostIp"]) {

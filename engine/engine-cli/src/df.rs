@@ -183,7 +183,8 @@ fn image(image: &Value, short: bool) -> Row {
     // Of several names the first is shown.
     let name = image["RepoTags"].as_array().and_then(|tags| tags.first()).map(text).unwrap_or_default();
     let (repository, tag) = name.rsplit_once(':').unwrap_or(("<none>", "<none>"));
-    let (bytes, shared) = (number(&image["Size"]), number(&image["SharedSize"]));
+    let bytes = number(&image["Size"]);
+    let shared = number(&image["SharedSize"]);
     let created = number(&image["Created"]);
     let id = text(&image["Id"]);
     let fields = json!({

@@ -36,7 +36,8 @@ pub(crate) fn events(client: &Client, options: &Options<'_>) -> Result<u8, CliEr
         }
     }
     let mut answer = client.send("GET", &path, Body::None)?;
-    let (mut rest, mut failed) = (Vec::new(), None);
+    let mut rest = Vec::new();
+    let mut failed = None;
     answer
         .each(&mut |piece| {
             rest.extend_from_slice(piece);

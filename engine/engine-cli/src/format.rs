@@ -51,7 +51,8 @@ pub(crate) fn lines(rows: &[Row], format: &str, columns: &str, headers: Headers)
         _ if format == "json" => (false, "{{json .}}"),
         _ => (false, format.as_str()),
     };
-    let (template_text, template) = (template, parse(template)?);
+    let template_text = template;
+    let template = parse(template)?;
     let lines = rows
         .iter()
         .map(|row| template.fill_with(&row.fields, Missing::Error, &json!({ "Label": row.labels })));

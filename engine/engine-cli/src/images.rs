@@ -188,7 +188,8 @@ pub(crate) fn tag(client: &Client, options: &Options<'_>) -> Result<u8, CliError
 }
 
 pub(crate) fn rmi(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
-    let (force, keep) = (options.is_set("force")?, options.is_set("no-prune")?);
+    let force = options.is_set("force")?;
+    let keep = options.is_set("no-prune")?;
     Ok(each(options, |name| {
         let path = format!("/images/{}?force={force}&noprune={keep}", escape(name));
         let removed = client.json("DELETE", &path, Body::None)?;
@@ -204,7 +205,8 @@ pub(crate) fn rmi(client: &Client, options: &Options<'_>) -> Result<u8, CliError
 }
 
 pub(crate) fn login(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
-    let (server, user) = (auth::server(&options.arg(0)), options.text("username"));
+    let server = auth::server(&options.arg(0));
+    let user = options.text("username");
     let mut password = options.text("password");
     if options.is_set("password-stdin")? {
         if options.is_given("password") {

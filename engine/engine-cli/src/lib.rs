@@ -97,7 +97,8 @@ fn complain(docker: &mut Command, words: &[String], error: &clap::Error) -> Exit
 
 /// Finds the intended subcommand in a command line that failed to parse.
 fn path_of(docker: &Command, words: &[String]) -> Vec<String> {
-    let (mut path, mut command) = (Vec::new(), docker);
+    let mut path = Vec::new();
+    let mut command = docker;
     let mut rest = words.iter().skip(1);
     while let Some(word) = rest.next() {
         match command.find_subcommand(word) {
@@ -114,7 +115,8 @@ fn path_of(docker: &Command, words: &[String]) -> Vec<String> {
 }
 
 fn obey(subcommands: &[Subcommand], docker: &mut Command, matches: &ArgMatches) -> ExitCode {
-    let (mut path, mut inner) = (Vec::new(), matches);
+    let mut path = Vec::new();
+    let mut inner = matches;
     while let Some((name, below)) = inner.subcommand() {
         path.push(name);
         inner = below;

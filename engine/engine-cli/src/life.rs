@@ -65,8 +65,9 @@ pub(crate) fn unpause(client: &Client, options: &Options<'_>) -> Result<u8, CliE
 }
 
 pub(crate) fn rm(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
-    let (force, volumes, link) =
-        (options.is_set("force")?, options.is_set("volumes")?, options.is_set("link")?);
+    let force = options.is_set("force")?;
+    let volumes = options.is_set("volumes")?;
+    let link = options.is_set("link")?;
     Ok(each(options, |name| {
         let path =
             format!("/containers/{}?force={force}&v={volumes}&link={link}", escape(name.trim_matches('/')));
@@ -82,7 +83,8 @@ pub(crate) fn rm(client: &Client, options: &Options<'_>) -> Result<u8, CliError>
 }
 
 pub(crate) fn rename(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
-    let (old, new) = (options.arg(0), options.arg(1));
+    let old = options.arg(0);
+    let new = options.arg(1);
     let path = format!("/containers/{}/rename?name={}", escape(&old), escape(&new));
     if let Err(failure) = client.send("POST", &path, Body::None) {
         eprintln!("{failure}");

@@ -103,7 +103,8 @@ pub(crate) fn container(c: &Value, whole: bool) -> Row {
     });
     let local = c["Mounts"].as_array().into_iter().flatten().filter(|m| m["Driver"] == "local").count();
     let networks = c["NetworkSettings"]["Networks"].as_object().into_iter().flatten();
-    let (own, all) = (c["SizeRw"].as_i64().unwrap_or(0), c["SizeRootFs"].as_i64().unwrap_or(0));
+    let own = c["SizeRw"].as_i64().unwrap_or(0);
+    let all = c["SizeRootFs"].as_i64().unwrap_or(0);
     let size = if all > 0 { format!("{} (virtual {})", size(own), size(all)) } else { size(own) };
     let created = c["Created"].as_i64().unwrap_or(0);
     let fields = json!({

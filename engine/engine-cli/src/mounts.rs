@@ -64,7 +64,8 @@ pub(crate) fn mount(spec: &str, options: &Options<'_>) -> Result<Value, CliError
 
 /// Splits the `-v` flags into those with a source (bind mounts and named volumes) and anonymous volumes.
 pub(crate) fn volumes(specs: &[String]) -> Result<(Vec<String>, Map<String, Value>), CliError> {
-    let (mut binds, mut anonymous) = (Vec::new(), Map::new());
+    let mut binds = Vec::new();
+    let mut anonymous = Map::new();
     for spec in specs {
         let wrong = |why: &str| Err(CliError::Usage(format!("invalid spec: {spec}: {why}")));
         if spec.split(':').count() > 3 {
@@ -110,7 +111,8 @@ pub(crate) fn ulimit(spec: &str, options: &Options<'_>) -> Result<Value, CliErro
     let (name, limits) = spec.split_once('=').ok_or_else(wrong)?;
     let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
     let number = |text: &str| text.parse::<i64>().map_err(|_| wrong());
-    let (soft, hard) = (number(soft)?, number(hard)?);
+    let soft = number(soft)?;
+    let hard = number(hard)?;
     if hard != -1 && soft > hard {
         let why = format!("ulimit soft limit must be less than or equal to hard limit: {soft} > {hard}");
         return Err(options.wrong("ulimit", spec, &why));

@@ -55,7 +55,8 @@ pub(crate) fn look(
     options: &Options<'_>,
     find: impl Fn(&str) -> Result<Value, CliError>,
 ) -> Result<u8, CliError> {
-    let (mut found, mut missing) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut missing = Vec::new();
     for name in options.args() {
         match find(&name) {
             Ok(object) => found.push(object),

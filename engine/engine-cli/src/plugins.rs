@@ -58,7 +58,8 @@ pub(crate) fn run(docker: &clap::Command, args: &[OsString], words: &[String]) -
 
 /// The first word that is not a global flag, and the value of `--config`.
 fn requested(words: &[String]) -> Option<(&str, Option<&str>)> {
-    let (mut rest, mut config) = (words.iter().skip(1).map(String::as_str), None);
+    let mut rest = words.iter().skip(1).map(String::as_str);
+    let mut config = None;
     loop {
         match rest.next()? {
             "--config" => config = rest.next(),

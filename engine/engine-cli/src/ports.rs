@@ -68,7 +68,8 @@ pub(crate) fn expose(spec: &str) -> Result<Vec<String>, CliError> {
 
 pub(crate) fn range(text: &str) -> Option<(u16, u16)> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let (first, last) = (first.parse().ok()?, last.parse().ok()?);
+    let first = first.parse().ok()?;
+    let last = last.parse().ok()?;
     (first <= last).then_some((first, last))
 }
 
@@ -103,7 +104,9 @@ pub(crate) fn shown(ports: &[Value]) -> String {
         };
         if ip.is_empty() { format!("{span}/{kind}") } else { format!("{}:{span}->{span}/{kind}", host(ip)) }
     };
-    let (mut groups, mut mapped, mut result) = (Vec::<Group>::new(), Vec::new(), Vec::new());
+    let mut groups = Vec::<Group>::new();
+    let mut mapped = Vec::new();
+    let mut result = Vec::new();
     for port in ports {
         if !port.ip.is_empty() && port.public != port.private {
             mapped.push(format!("{}:{}->{}/{}", host(&port.ip), port.public, port.private, port.kind));

@@ -109,7 +109,8 @@ fn dangling(all: bool) -> (&'static str, String) {
 
 /// Prunes every kind of object. Volumes are included only on request.
 pub(crate) fn system(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
-    let (all, with_volumes) = (options.is_set("all")?, options.is_set("volumes")?);
+    let all = options.is_set("all")?;
+    let with_volumes = options.is_set("volumes")?;
     let given = options.many("filter");
     if with_volumes && given.iter().any(|filter| filter.starts_with("until=")) {
         let text = "ERROR: The \"until\" filter is not supported with \"--volumes\"";

@@ -65,7 +65,8 @@ fn check_terminal(stdin: bool, tty: bool) -> Result<(), CliError> {
 }
 
 fn make(client: &Client, options: &Options<'_>, described: &Described) -> Result<String, CliError> {
-    let (name, image) = (options.text("name"), described.image.as_str());
+    let name = options.text("name");
+    let image = described.image.as_str();
     let mut path = "/containers/create?".to_owned();
     for (key, value) in [("name", &name), ("platform", &options.text("platform"))] {
         if !value.is_empty() {
@@ -231,7 +232,8 @@ pub(crate) fn attach(client: &Client, options: &Options<'_>) -> Result<u8, CliEr
 }
 
 pub(crate) fn start(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
-    let (attach, stdin) = (options.is_set("attach")?, options.is_set("interactive")?);
+    let attach = options.is_set("attach")?;
+    let stdin = options.is_set("interactive")?;
     if attach || stdin {
         if options.args().len() > 1 {
             return Err(CliError::Usage("you cannot start and attach multiple containers at once".into()));
@@ -268,7 +270,8 @@ pub(crate) fn exec(client: &Client, options: &Options<'_>) -> Result<u8, CliErro
     let args = options.args();
     let (name, command) =
         args.split_first().ok_or_else(|| CliError::Usage("no container is named".into()))?;
-    let (detach, tty) = (options.is_set("detach")?, options.is_set("tty")?);
+    let detach = options.is_set("detach")?;
+    let tty = options.is_set("tty")?;
     let stdin = options.is_set("interactive")? && !detach;
     if !detach {
         check_terminal(stdin, tty)?;

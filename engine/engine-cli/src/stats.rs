@@ -42,7 +42,8 @@ pub(crate) fn stats(client: &Client, options: &Options<'_>) -> Result<u8, CliErr
     let mut before: BTreeMap<String, Value> = BTreeMap::new();
     put!("\x1b[2J");
     loop {
-        let (mut rows, mut now) = (Vec::new(), BTreeMap::new());
+        let mut rows = Vec::new();
+        let mut now = BTreeMap::new();
         for name in names(client, options)? {
             let path = format!("/containers/{}/stats?stream=0&one-shot=1", escape(&name));
             let mut sample = match client.json("GET", &path, Body::None) {
@@ -120,7 +121,8 @@ fn number(value: &Value) -> u64 {
 
 /// Returns the CPU usage as a percentage of one CPU.
 fn processor(sample: &Value) -> f64 {
-    let (now, before) = (&sample["cpu_stats"], &sample["precpu_stats"]);
+    let now = &sample["cpu_stats"];
+    let before = &sample["precpu_stats"];
     let passed = |value: &dyn Fn(&Value) -> u64| value(now) as f64 - value(before) as f64;
     let own = passed(&|stats| number(&stats["cpu_usage"]["total_usage"]));
     let all = passed(&|stats| number(&stats["system_cpu_usage"]));

@@ -68,7 +68,8 @@ impl Signals {
 
     /// Passes signals to a container, and the terminal's size to `resize`, for as long as the client lives.
     pub(crate) fn pass_on(self, client: &Client, id: &str, resize: String) {
-        let (client, id) = (client.clone(), escape(id));
+        let client = client.clone();
+        let id = escape(id);
         fit(&client, &resize);
         thread::spawn(move || {
             while let Ok(signal) = self.set.wait() {

@@ -40,7 +40,8 @@ impl Record {
 
     /// Records the result of a probe. Failures do not count during the start period, which ends at the first success.
     pub fn probed(&mut self, check: &Healthcheck, result: HealthResult, now: Nanos) -> Vec<Effect> {
-        let (tolerated, alive) = (self.in_start_period(check, now), self.state.is_alive());
+        let tolerated = self.in_start_period(check, now);
+        let alive = self.state.is_alive();
         if !alive {
             return Vec::new();
         }

@@ -124,7 +124,8 @@ impl Destination {
         let template = Some(option("tag")).filter(|text| !text.is_empty()).unwrap_or("{{.ID}}");
         let tag = tag(record, template).map_err(|error| format!("tag: {error}"))?;
         if config.kind == "syslog" {
-            let (header, facility) = (header(option("syslog-format"))?, facility(option("syslog-facility"))?);
+            let header = header(option("syslog-format"))?;
+            let facility = facility(option("syslog-facility"))?;
             let format = Format::Syslog { header, facility, tag, host: host.to_owned() };
             return Ok(Some(Self { address: address(option("syslog-address"))?, format }));
         }

@@ -208,7 +208,9 @@ pub fn check_host(host: &HostConfig, system: &dyn System) -> Result<(), String> 
 }
 
 fn check_memory(host: &HostConfig) -> Result<(), String> {
-    let (memory, swap, reserved) = (host.memory, host.memory_swap, host.memory_reservation);
+    let memory = host.memory;
+    let swap = host.memory_swap;
+    let reserved = host.memory_reservation;
     let refuse = |text: &str| Err(text.to_owned());
     if memory != 0 && memory < LEAST_MEMORY {
         return refuse("Minimum memory limit allowed is 6MB");
@@ -241,7 +243,9 @@ fn check_blkio(host: &HostConfig) -> Result<(), String> {
 }
 
 fn check_cpu(host: &HostConfig, system: &dyn System) -> Result<(), String> {
-    let (nano, period, quota) = (host.nano_cpus, host.cpu_period, host.cpu_quota);
+    let nano = host.nano_cpus;
+    let period = host.cpu_period;
+    let quota = host.cpu_quota;
     if host.cpu_shares < 0 {
         return Err(format!("invalid CPU shares ({}): value must be a positive integer", host.cpu_shares));
     }
@@ -276,7 +280,8 @@ fn check_set(set: &str, count: impl FnOnce() -> usize, what: &str, items: &str) 
     }
     let last = |part: &str| {
         let (low, high) = part.split_once('-').unwrap_or((part, part));
-        let (low, high) = (low.parse::<usize>().ok()?, high.parse::<usize>().ok()?);
+        let low = low.parse::<usize>().ok()?;
+        let high = high.parse::<usize>().ok()?;
         (low <= high).then_some(high)
     };
     let lasts: Option<Vec<usize>> = set.split(',').map(last).collect();

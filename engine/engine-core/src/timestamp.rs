@@ -59,7 +59,8 @@ pub fn parse_unix(text: &str) -> Option<Nanos> {
 /// Formats a duration in words, as in `Up 3 minutes`.
 pub fn in_words(nanos: Nanos) -> String {
     let seconds = nanos / 1_000_000_000;
-    let (minutes, hours) = (seconds / 60, (seconds as f64 / 3600.0).round() as i64);
+    let minutes = seconds / 60;
+    let hours = (seconds as f64 / 3600.0).round() as i64;
     match () {
         () if seconds < 1 => "Less than a second".into(),
         () if seconds == 1 => "1 second".into(),

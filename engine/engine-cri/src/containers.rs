@@ -22,7 +22,8 @@ pub(crate) async fn create(cri: &Arc<Cri>, request: proto::CreateContainerReques
         let message = format!("container {} of this sandbox has the same name and attempt", twin.id);
         return Err(Status::new(Code::AlreadyExists, message));
     }
-    let (owner, pod) = (cri.clone(), sandbox.clone());
+    let owner = cri.clone();
+    let pod = sandbox.clone();
     let container =
         Arc::new(tokio::task::spawn_blocking(move || launch::create(&owner, &pod, config)).await??);
     cri.index().containers.insert(container.id.clone(), container.clone());
@@ -46,7 +47,8 @@ pub(crate) async fn start(cri: &Arc<Cri>, id: Text) -> Result<()> {
             Ok(())
         }
         Err(status) => {
-            let (reason, message) = ("StartError".into(), status.message.clone());
+            let reason = "StartError".into();
+            let message = status.message.clone();
             finish(cri, &container, Ending { finished_at: now(), exit_code: 128, reason, message }).await;
             Err(Status::failed(format!("could not start the container: {}", status.message)))
         }
@@ -68,7 +70,8 @@ pub(crate) fn watch(cri: &Arc<Cri>, container: &Arc<Container>, program: Program
         live.started_at = started_at;
     }
     note_images(cri, container);
-    let (cri, container) = (cri.clone(), container.clone());
+    let cri = cri.clone();
+    let container = container.clone();
     // Ends with the program.
     tokio::spawn(async move {
         let exit = program.wait().await;
@@ -142,7 +145,8 @@ pub(crate) async fn remove(cri: &Arc<Cri>, id: Text) -> Result<()> {
 
 pub(crate) async fn destroy(cri: &Arc<Cri>, container: &Container) -> Result<()> {
     end(cri, container, 0).await?;
-    let (owner, id) = (cri.clone(), container.id.clone());
+    let owner = cri.clone();
+    let id = container.id.clone();
     tokio::task::spawn_blocking(move || launch::delete(&owner, &id)).await??;
     cri.daemon.note_pod_container(&container.id, Vec::new(), false);
     cri.index().containers.remove(&container.id);

@@ -66,7 +66,8 @@ pub(crate) fn create(cri: &Cri, sandbox: &Sandbox, mut config: ContainerConfig) 
         cgroup_parent: translate::sandbox::cgroup_parent(&sandbox.config).unwrap_or_default(),
         stop_signal: translate::process::stop_signal(config.stop_signal, &defaults.stop_signal)?,
     };
-    let (id, created_at) = (engine_host::random::id(), now());
+    let id = engine_host::random::id();
+    let created_at = now();
     let container = Container::new(id.clone(), creation.clone(), created_at);
     let make = || {
         cri.create_record(&id, &Entry { created_at, container: Some(creation), ..Entry::default() })?;
@@ -102,7 +103,9 @@ pub(crate) async fn start(
     sandbox: &Arc<Sandbox>,
     container: &Arc<Container>,
 ) -> Result<Program> {
-    let (owner, pod, own) = (cri.clone(), sandbox.clone(), container.clone());
+    let owner = cri.clone();
+    let pod = sandbox.clone();
+    let own = container.clone();
     let spec = tokio::task::spawn_blocking(move || set_up(&owner, &pod, &own)).await??;
     let options =
         PodOptions::container((!container.log_path.is_empty()).then(|| (&container.log_path).into()));
@@ -200,7 +203,9 @@ fn describe(
     spec.id.clone_from(&container.id);
     add_mounts(cri, &mut spec, config, image, &layer.upper.with_file_name("volumes"))?;
     // Volatile: no container outlives a reboot, and its end need not wait for the disk.
-    let (lower, upper, work) = (layer.lowers.clone(), layer.upper.clone(), layer.work.clone());
+    let lower = layer.lowers.clone();
+    let upper = layer.upper.clone();
+    let work = layer.work.clone();
     spec.rootfs = Rootfs::Overlay { lower, upper, work, volatile: true };
     spec.process.seccomp = filter(cri, translate::process::filter(&security)?, &spec.process.capabilities)?;
     for limit in &cri.daemon.config().ulimits {
@@ -214,7 +219,8 @@ fn describe(
     let mappings = Some(config.devices.iter().map(mapping).collect());
     let host = HostConfig { privileged: security.privileged, devices: mappings, ..HostConfig::default() };
     spec.devices = devices::nodes(&host).map_err(failure)?;
-    let (devices, all_devices) = (devices::rules(&host).map_err(failure)?, security.privileged);
+    let devices = devices::rules(&host).map_err(failure)?;
+    let all_devices = security.privileged;
     Ok((spec, Resources { devices, all_devices, ..resources::limits(&container.live().resources) }))
 }
 

@@ -19,7 +19,8 @@ pub(crate) async fn sandboxes(
     for sandbox in cri.sandboxes() {
         // In this order: once listed, it has its program.
         let is_listed = sandbox.live().is_listed;
-        let (state, config) = (sandbox.state().into(), &sandbox.config);
+        let state = sandbox.state().into();
+        let config = &sandbox.config;
         if is_listed
             && sandbox.id.starts_with(&filter.id)
             && has_state(state, filter.state)
@@ -45,7 +46,8 @@ pub(crate) async fn containers(
     let filter = request.filter.unwrap_or_default();
     let mut containers = Vec::new();
     for container in cri.containers() {
-        let (state, config) = (container.state().into(), &container.config);
+        let state = container.state().into();
+        let config = &container.config;
         if container.id.starts_with(&filter.id)
             && container.sandbox_id.starts_with(&filter.pod_sandbox_id)
             && has_state(state, filter.state)
@@ -104,7 +106,8 @@ pub(crate) async fn container_status(
     request: proto::StatusRequest,
 ) -> Result<proto::ContainerStatusResponse> {
     let container = cri.container(&request.id)?;
-    let (config, live) = (&container.config, container.live());
+    let config = &container.config;
+    let live = container.live();
     let ending = live.ending.clone().unwrap_or_default();
     let image =
         proto::ImageSpec { image: container.image_name.clone(), ..config.image.clone().unwrap_or_default() };

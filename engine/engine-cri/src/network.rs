@@ -41,12 +41,14 @@ pub(crate) fn attach(
     cri: &Arc<Cri>,
     sandbox: &Arc<Sandbox>,
 ) -> JoinHandle<Result<Option<(PathBuf, Vec<String>)>>> {
-    let (cri, sandbox) = (cri.clone(), sandbox.clone());
+    let cri = cri.clone();
+    let sandbox = sandbox.clone();
     spawn_blocking(move || {
         if sandbox.uses_host_network() {
             return Ok(None);
         }
-        let (config, path) = (&sandbox.config, namespace_path(&cri, &sandbox));
+        let config = &sandbox.config;
+        let path = namespace_path(&cri, &sandbox);
         let names = config.metadata.clone().unwrap_or_default();
         let pod = Pod {
             id: &sandbox.id,
@@ -64,7 +66,8 @@ pub(crate) fn attach(
 
 /// Releases a sandbox's namespace, addresses and ports, if it has any.
 pub(crate) fn detach(cri: &Arc<Cri>, sandbox: &Arc<Sandbox>) -> JoinHandle<Result<()>> {
-    let (cri, sandbox) = (cri.clone(), sandbox.clone());
+    let cri = cri.clone();
+    let sandbox = sandbox.clone();
     spawn_blocking(move || {
         open(&cri)?.detach(&sandbox.id).map_err(|error| failed(&error))?;
         let path = namespace_path(&cri, &sandbox);

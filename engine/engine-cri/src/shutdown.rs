@@ -60,7 +60,8 @@ impl Cri {
 
 async fn stop(cri: Arc<Cri>, container: Arc<Container>) {
     let Some(program) = container.program() else { return };
-    let (began, grace) = (std::time::Instant::now(), grace(&container.config.annotations));
+    let began = std::time::Instant::now();
+    let grace = grace(&container.config.annotations);
     if let Some(cmd) = pre_stop(&container.config.annotations) {
         let request = ExecSyncRequest { container_id: container.id.clone(), cmd, timeout: 0 };
         // A hook that fails does not keep its container running.

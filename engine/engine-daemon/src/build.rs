@@ -228,7 +228,8 @@ impl Drop for Cleanup {
         if !self.armed {
             return;
         }
-        let (daemon, container) = (self.daemon.clone(), self.container.clone());
+        let daemon = self.daemon.clone();
+        let container = self.container.clone();
         let program = self.program.lock().expect("no code panics holding it").take();
         // The builder touches the layer next: the step must be gone by then, so this blocks for a moment.
         let ended = std::thread::spawn(move || {

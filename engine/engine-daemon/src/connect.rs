@@ -40,7 +40,8 @@ impl Daemon {
         endpoint::check_sysctls(settings)?;
         let network = self.networks.find(name)?;
         let ipam = settings.ipam_config.clone().unwrap_or_default();
-        let (wants4, wants6) = (!ipam.ipv4_address.is_empty(), !ipam.ipv6_address.is_empty());
+        let wants4 = !ipam.ipv4_address.is_empty();
+        let wants6 = !ipam.ipv6_address.is_empty();
         let wants_address = wants4 || wants6;
         let has_subnets = (!wants4 || network.own_subnet) && (!wants6 || network.own_subnet6);
         let has_aliases = settings.aliases.as_ref().is_some_and(|a| !a.is_empty());
@@ -77,7 +78,8 @@ impl Daemon {
                 let network = self.obtain_network(name, &planned, &settings).await?;
                 planned.networks.insert(network.name.clone(), settings.clone());
                 self.networks.leaving.make_way_for(&planned).await;
-                let (daemon, own) = (self.clone(), container.clone());
+                let daemon = self.clone();
+                let own = container.clone();
                 blocking(move || daemon.connect_to(&network, &own, settings)).await
             };
             let done = work.await;
@@ -181,7 +183,9 @@ impl Daemon {
                     container.id, network.name
                 )));
             }
-            let (daemon, container, alive) = (self.clone(), container.clone(), record.state.is_alive());
+            let daemon = self.clone();
+            let container = container.clone();
+            let alive = record.state.is_alive();
             blocking(move || {
                 let left = daemon.leave(&container, &network, alive);
                 if alive && !container.record().networks.contains_key(&network.name) {

@@ -134,7 +134,8 @@ mod tests {
 
     #[test]
     fn trees_are_copied_with_links() {
-        let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let from = tempfile::tempdir().unwrap();
+        let to = tempfile::tempdir().unwrap();
         std::fs::create_dir(from.path().join("d")).unwrap();
         std::fs::write(from.path().join("d/f"), "hi").unwrap();
         std::os::unix::fs::symlink("/nowhere", from.path().join("l")).unwrap();

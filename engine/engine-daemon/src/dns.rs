@@ -31,7 +31,9 @@ impl Daemon {
             .filter_map(|it| Some((it, self.networks.find(&it.network).ok()?)))
             .collect();
         joined.iter().find(|(_, network)| network.net.embedded_dns)?;
-        let (mut records, mut zones, mut order) = (Vec::new(), Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut zones = Vec::new();
+        let mut order = Vec::new();
         for (endpoint, network) in
             joined.iter().filter(|(_, it)| it.net.embedded_dns && it.role != Role::Ingress)
         {

@@ -16,7 +16,8 @@ impl Daemon {
     /// Starts probing a container, if it has a health check.
     pub(crate) fn start_health(self: &Arc<Self>, container: &Arc<Container>) {
         let Some(check) = container.record().health_check().cloned() else { return };
-        let (daemon, probed) = (self.clone(), container.clone());
+        let daemon = self.clone();
+        let probed = container.clone();
         let task = tokio::spawn(async move { daemon.probe_forever(&probed, &check).await });
         let old =
             container.health_task.lock().expect("no code panics holding it").replace(task.abort_handle());

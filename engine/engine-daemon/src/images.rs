@@ -75,7 +75,8 @@ impl Daemon {
         Box::pin(async move {
             let id = self.image_for(name, platform.as_ref())?.id;
             self.finish_removals(|record| record.image_id == id.to_string()).await;
-            let (daemon, name) = (self.clone(), name.to_owned());
+            let daemon = self.clone();
+            let name = name.to_owned();
             let removed = blocking(move || {
                 let used = |id: &ImageId| daemon.users_of_image(id);
                 Ok(daemon.store.remove(&name, force, prune, &used)?)
@@ -134,7 +135,8 @@ impl Daemon {
     ) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let lease = self.store.lease();
-            let (store, reporter) = (Store::clone(&lease), sink.clone());
+            let store = Store::clone(&lease);
+            let reporter = sink.clone();
             let work = move || {
                 store.load_protecting(archive, platform, protected, quiet, &*reporter).map_err(Error::from)
             };
@@ -160,7 +162,8 @@ impl Daemon {
     ) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let lease = self.store.lease();
-            let (store, reference) = (Store::clone(&lease), options.reference.clone());
+            let store = Store::clone(&lease);
+            let reference = options.reference.clone();
             let work = move || store.import(tree, &options, &*sink).map_err(Error::from);
             let id =
                 tokio::task::spawn_blocking(work).await.map_err(|e| Error::internal(e.to_string()))??;

@@ -59,7 +59,8 @@ pub(crate) async fn start(record: &Record, spec: &Spec, pid: i32) -> io::Result<
     if record.host.log_config.kind == "journald" && !Path::new(JOURNAL_SOCKET).exists() {
         return Err(io::Error::other("journald is not enabled on this host"));
     }
-    let (container, cgroup) = (record.name.clone(), spec.cgroup.clone());
+    let container = record.name.clone();
+    let cgroup = spec.cgroup.clone();
     let job = Job { container, destination, path: path.clone(), files: *max_file, pid, cgroup };
     let mut command = tokio::process::Command::new("/proc/self/exe");
     command.arg0("engined").arg(ARGUMENT).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -129,7 +130,8 @@ fn prepare() -> io::Result<(Job, LogFile, OwnedFd)> {
 }
 
 fn forward(job: &Job, mut log: LogFile, mut watch: LogWatch) -> io::Result<()> {
-    let (mut entry, mut connection) = (Entry::default(), None);
+    let mut entry = Entry::default();
+    let mut connection = None;
     loop {
         // Check first, read then: what was written before the end or a rotation is not missed.
         let ended = ENDED.get().is_some();

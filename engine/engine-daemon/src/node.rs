@@ -86,7 +86,8 @@ impl Daemon {
         Box::pin(async move {
             let container = self.containers.find(name)?;
             let _lock = container.lock_existing().await?;
-            let (daemon, id) = (self.clone(), container.id.clone());
+            let daemon = self.clone();
+            let id = container.id.clone();
             blocking(move || daemon.set_task_files(&id, &files)).await
         })
     }

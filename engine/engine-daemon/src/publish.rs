@@ -101,7 +101,8 @@ fn take(
     old.retain(|port| !is_kept(port));
     let leads = |host_ip: IpAddr| {
         let (container_ip, bridge) = target.behind(host_ip)?;
-        let (protocol, container_port) = (wanted.protocol, wanted.container_port);
+        let protocol = wanted.protocol;
+        let container_port = wanted.container_port;
         Some(PublishedPort { protocol, host_ip, host_port, container_ip, container_port, bridge })
     };
     Ok(ips.into_iter().filter_map(leads).collect())
@@ -141,7 +142,8 @@ mod tests {
 
     #[test]
     fn ports_keep_their_number_when_the_way_changes() {
-        let (ports, record) = (Ports::new(), record());
+        let ports = Ports::new();
+        let record = record();
         let mut published = Vec::new();
         publish(&ports, &record, &target(2), &mut published).unwrap();
         let before = published.clone();

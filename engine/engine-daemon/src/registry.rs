@@ -71,7 +71,8 @@ impl Daemon {
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let (daemon, target) = (self.clone(), reference.clone());
+            let daemon = self.clone();
+            let target = reference.clone();
             let (_caller, abandoned) = tokio::sync::oneshot::channel::<()>();
             // On a thread of its own: the registry client's future does not move between threads.
             let work = move || {

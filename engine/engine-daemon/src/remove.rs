@@ -18,7 +18,8 @@ impl Daemon {
         force: bool,
         volumes: bool,
     ) -> BoxFuture<'static, Result<()>> {
-        let (daemon, container) = (self.clone(), container.clone());
+        let daemon = self.clone();
+        let container = container.clone();
         detached(async move {
             let effects = daemon.try_apply(&container, |record| record.remove(force))?;
             let mut outcome = daemon.perform_unlocked(&container, effects).await;
@@ -37,7 +38,8 @@ impl Daemon {
     async fn erase(self: &Arc<Self>, container: &Arc<Container>, volumes: bool) -> Result<()> {
         self.release_sandbox(container).await;
         self.forget_endpoints(container);
-        let (daemon, gone) = (self.clone(), container.clone());
+        let daemon = self.clone();
+        let gone = container.clone();
         let erased = tokio::task::spawn_blocking(move || {
             let dir = daemon.container_dir(&gone.id);
             // First what makes it a container: a crash from here on leaves only waste, which is swept at start.

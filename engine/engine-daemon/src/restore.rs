@@ -36,7 +36,8 @@ impl Daemon {
         }
         self.sweep_unused().await;
         self.adopt_volumes();
-        let (mut order, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut order = Vec::new();
+        let mut seen = BTreeSet::new();
         for container in self.containers.all() {
             self.add_in_order(container, &mut order, &mut seen);
         }

@@ -89,7 +89,8 @@ impl Daemon {
         } else {
             self.obtain_networks(record).await?;
             self.networks.leaving.make_way_for(record).await;
-            let (daemon, own) = (self.clone(), container.clone());
+            let daemon = self.clone();
+            let own = container.clone();
             let copy = record.clone();
             let connected = tokio::task::spawn_blocking(move || daemon.connect_all(&own, copy)).await;
             *record = connected.map_err(|e| Error::internal(format!("the network failed: {e}")))??;
@@ -234,7 +235,8 @@ impl Daemon {
             let (name, endpoint) = sandbox.endpoints.iter().find(|(own, _)| Some(own) == name.as_ref())?;
             Some((endpoint, self.networks.find(name).ok()?.net))
         };
-        let (v4, v6) = (find(&gateways.ipv4), find(&gateways.ipv6));
+        let v4 = find(&gateways.ipv4);
+        let v6 = find(&gateways.ipv6);
         let target = publish::Target {
             host_address: v4.as_ref().or(v6.as_ref()).and_then(|(_, net)| net.host_address),
             ipv4: v4.and_then(|(endpoint, net)| Some((endpoint.address?, net.bridge))),

@@ -180,8 +180,8 @@ mod tests {
     #[test]
     fn only_a_process_that_cannot_receive_its_signal_is_deaf() {
         let status = |blocked, caught| format!("SigBlk:\t{blocked}\nSigIgn:\t0\nSigCgt:\t{caught}\n");
-        let (sleeps, waits) =
-            (format!("{} 0x0", libc::SYS_nanosleep), format!("{} 0x0", libc::SYS_rt_sigtimedwait));
+        let sleeps = format!("{} 0x0", libc::SYS_nanosleep);
+        let waits = format!("{} 0x0", libc::SYS_rt_sigtimedwait);
         assert!(is_deaf(&status(0, 2), &sleeps, libc::SIGTERM));
         assert!(!is_deaf(&status(0, 2), &sleeps, libc::SIGINT));
         assert!(!is_deaf(&status(4000, 0), &sleeps, libc::SIGTERM));

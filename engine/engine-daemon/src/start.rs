@@ -19,7 +19,8 @@ impl Daemon {
     /// Starts a container for a user. Returns false if it is already running. The start continues if the future is
     /// dropped.
     pub fn start(self: &Arc<Self>, container: &Arc<Container>) -> BoxFuture<'static, Result<bool>> {
-        let (daemon, container) = (self.clone(), container.clone());
+        let daemon = self.clone();
+        let container = container.clone();
         detached(async move {
             let _lock = container.lifecycle.lock().await;
             let accepted = container.record().start()?;

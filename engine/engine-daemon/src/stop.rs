@@ -42,7 +42,8 @@ impl Daemon {
         timeout: Option<i64>,
         signal: Option<i32>,
     ) -> BoxFuture<'static, Result<bool>> {
-        let (daemon, container) = (self.clone(), container.clone());
+        let daemon = self.clone();
+        let container = container.clone();
         detached(async move {
             let mut run = None;
             let effects = daemon.apply(&container, |record| {

@@ -72,7 +72,8 @@ impl Daemon {
                 }
                 self.emit_container(container, "pause");
             }
-            let (daemon, own) = (self.clone(), container.clone());
+            let daemon = self.clone();
+            let own = container.clone();
             let done = tokio::task::spawn_blocking(move || daemon.commit_blocking(&own, commit)).await;
             if let Some(program) = &program {
                 // It may have ended under the pause, by a kill.
@@ -130,7 +131,8 @@ impl Daemon {
             store.tag(&image.id, reference)?;
             self.emit_image("tag", &image.id, &shown);
         }
-        let (text, comment) = (image.id.to_string(), commit.comment);
+        let text = image.id.to_string();
+        let comment = commit.comment;
         self.emit_container_with(
             container,
             "commit",

@@ -39,14 +39,16 @@ impl Daemon {
         if volumes.is_empty() {
             return Ok(());
         }
-        let (daemon, id) = (self.clone(), record.id.clone());
+        let daemon = self.clone();
+        let id = record.id.clone();
         let mounted = tokio::task::spawn_blocking(move || daemon.acquire(&volumes, &id));
         mounted.await.map_err(|error| Error::from_error(&error))?
     }
 
     pub(super) async fn unmount_volumes(self: &Arc<Self>, id: &str) {
         if self.volumes.has_user(id) {
-            let (daemon, id) = (self.clone(), id.to_owned());
+            let daemon = self.clone();
+            let id = id.to_owned();
             // It fails only when the engine ends, and the next one unmounts.
             let _ = tokio::task::spawn_blocking(move || daemon.volumes.release(&id)).await;
         }
@@ -84,7 +86,8 @@ impl Daemon {
         }
         let (turn, receiver) = watch::channel(());
         waiting.insert(record.id.clone(), receiver);
-        let (daemon, container) = (self.clone(), container.clone());
+        let daemon = self.clone();
+        let container = container.clone();
         tokio::spawn(async move {
             for mut other in before {
                 let _ = other.changed().await;
@@ -98,7 +101,8 @@ impl Daemon {
     /// Starts a container once its file servers are reachable. Gives up if a user starts or removes the container, or
     /// disables its restart policy.
     async fn start_when_reachable(self: &Arc<Self>, container: &Arc<Container>, volumes: Vec<Volume>) {
-        let (user, started_at) = (random::id(), container.record().state.started_at);
+        let user = random::id();
+        let started_at = container.record().state.started_at;
         let is_due = || {
             let record = container.record().clone();
             let is_untouched =
@@ -106,7 +110,9 @@ impl Daemon {
             is_untouched && !self.stopping() && self.containers.find(&container.id).is_ok()
         };
         while is_due() {
-            let (daemon, volumes, user) = (self.clone(), volumes.clone(), user.clone());
+            let daemon = self.clone();
+            let volumes = volumes.clone();
+            let user = user.clone();
             let attempt = tokio::task::spawn_blocking(move || {
                 let away = |volume: &Volume| {
                     let error =

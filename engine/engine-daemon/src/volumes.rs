@@ -42,7 +42,8 @@ impl Daemon {
         Box::pin(async move {
             self.finish_removals(|record| record.mounts.iter().any(|m| m.is_volume() && m.name == name))
                 .await;
-            let (volumes, own) = (self.volumes.clone(), name.to_owned());
+            let volumes = self.volumes.clone();
+            let own = name.to_owned();
             match blocking(move || volumes.remove_unused(&own, &|_| true)).await {
                 Err(error) if force && error.status == StatusCode::NOT_FOUND => Ok(()),
                 removed => removed.inspect(|()| self.emit_volume("destroy", name)),
@@ -53,7 +54,8 @@ impl Daemon {
     /// Removes the volumes that `wanted` selects and that no container mounts. Returns their names and the bytes freed.
     /// Blocking.
     pub fn prune_volumes(&self, wanted: &dyn Fn(&Volume) -> bool) -> (Vec<String>, u64) {
-        let (mut gone, mut freed) = (Vec::new(), 0);
+        let mut gone = Vec::new();
+        let mut freed = 0;
         for volume in self.volumes.list() {
             // Saves measuring it; the removal decides.
             if !wanted(&volume) || !self.users_of_volume(&volume.name).is_empty() {

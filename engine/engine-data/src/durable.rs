@@ -144,7 +144,8 @@ mod tests {
     #[test]
     fn what_a_new_file_relies_on_must_be_there() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, other) = (dir.path().join("x.json"), dir.path().join("other"));
+        let path = dir.path().join("x.json");
+        let other = dir.path().join("other");
         let missing = write_new(&path, &1, std::slice::from_ref(&other), &[]).unwrap_err();
         assert_eq!((missing.kind(), path.exists()), (io::ErrorKind::NotFound, false));
         std::fs::write(&other, "").unwrap();

@@ -100,7 +100,8 @@ impl RecordFile {
         if std::mem::replace(&mut state.queued, true) {
             return;
         }
-        let (dir, state) = (self.dir.clone(), self.state.clone());
+        let dir = self.dir.clone();
+        let state = self.state.clone();
         runtime.spawn(async move {
             tokio::time::sleep(DELAY).await;
             let _turn = BACKGROUND.acquire().await;

@@ -227,7 +227,8 @@ mod tests {
         let mut frames = Vec::new();
         frame(&Data { data: "one".into() }, &mut frames);
         frame(&(), &mut frames);
-        let (mut buffer, mut lengths) = (BytesMut::new(), Vec::new());
+        let mut buffer = BytesMut::new();
+        let mut lengths = Vec::new();
         for byte in frames {
             buffer.extend_from_slice(&[byte]);
             lengths.extend(take_message(&mut buffer).unwrap().map(|message| message.len()));

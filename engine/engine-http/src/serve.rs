@@ -193,7 +193,8 @@ mod tests {
     async fn talk(request: &str) -> String {
         let (near, far) = tokio::io::duplex(64);
         let (read, write) = tokio::io::split(far);
-        let (read, write) = (Box::new(read), Box::new(write));
+        let read = Box::new(read);
+        let write = Box::new(write);
         tokio::spawn(serve_connection(read, write, Arc::new(Echo), Limits::default(), None));
         let (mut from, mut to) = tokio::io::split(near);
         let request = request.to_owned();
@@ -243,7 +244,8 @@ mod tests {
     async fn a_client_that_still_sends_reads_its_answer() {
         let (near, far) = tokio::net::UnixStream::pair().unwrap();
         let (read, write) = far.into_split();
-        let (read, write) = (Box::new(read), Box::new(write));
+        let read = Box::new(read);
+        let write = Box::new(write);
         tokio::spawn(serve_connection(read, write, Arc::new(Echo), Limits::default(), None));
         let (mut from, mut to) = near.into_split();
         let sent = tokio::spawn(async move {

@@ -34,7 +34,8 @@ fn main() -> Outcome {
         ("pull" | "push", [name]) => {
             let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
             let registry = Registry::new(RegistryConfig::default());
-            let (reference, auth) = (Reference::parse(name)?, Auth::default());
+            let reference = Reference::parse(name)?;
+            let auth = Auth::default();
             if *subcommand == "pull" {
                 runtime.block_on(registry.pull(&store, &reference, &auth, None, &sink))?;
             } else {

@@ -153,7 +153,8 @@ fn make_directory(
 
 /// Changes the owner of an entry without following a symbolic link.
 pub fn chown(parent: BorrowedFd<'_>, name: &OsStr, uid: u32, gid: u32) -> io::Result<()> {
-    let (uid, gid) = (rustix::fs::Uid::from_raw(uid), rustix::fs::Gid::from_raw(gid));
+    let uid = rustix::fs::Uid::from_raw(uid);
+    let gid = rustix::fs::Gid::from_raw(gid);
     Ok(rustix::fs::chownat(parent, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
@@ -319,10 +320,8 @@ mod tests {
                 let id = |opened: io::Result<OwnedFd>| {
                     opened.map(|fd| rustix::fs::fstat(fd).expect("open").st_ino).map_err(|e| e.raw_os_error())
                 };
-                let (kernel, steps) = (
-                    id(open_in(root.as_fd(), Path::new(path), flags)),
-                    id(walk_in(root.as_fd(), Path::new(path), flags)),
-                );
+                let kernel = id(open_in(root.as_fd(), Path::new(path), flags));
+                let steps = id(walk_in(root.as_fd(), Path::new(path), flags));
                 assert_eq!(kernel, steps, "{path} {flags:?}");
             }
         }

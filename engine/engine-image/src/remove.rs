@@ -135,7 +135,8 @@ mod tests {
         let packed = pack(root.as_fd(), PackMode::Layer, &mut Writer::new(io::sink()));
         assert!(packed.is_err_and(|error| error.to_string().contains("more than 512 levels")));
         // Too small for a frame at each level.
-        let (small_stack, path) = (std::thread::Builder::new().stack_size(64 << 10), tree.clone());
+        let small_stack = std::thread::Builder::new().stack_size(64 << 10);
+        let path = tree.clone();
         small_stack.spawn(|| remove_tree(path))?.join().expect("no panic")?;
         assert!(!tree.exists() && dir.path().join("beside").exists());
         remove_tree(&tree)

@@ -139,7 +139,8 @@ pub(crate) fn check_subnet(text: &str) -> Result<(), String> {
 }
 
 pub(crate) fn parse_pool(text: &str) -> Result<AddressPool, String> {
-    let (mut base, mut size) = ("", "");
+    let mut base = "";
+    let mut size = "";
     for field in text.split(',') {
         let (key, value) = field.split_once('=').ok_or_else(|| {
             format!("invalid field '{field}' must be a key=value pair: write base=10.10.0.0/16,size=24")

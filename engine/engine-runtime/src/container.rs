@@ -258,7 +258,8 @@ impl Container {
     /// Sends a request to the shim in a separate task. Otherwise a cancelled caller's reply would go to the next
     /// caller.
     async fn call(&self, request: &Request) -> Result<Reply, RuntimeError> {
-        let (inner, request) = (self.inner.clone(), request.clone());
+        let inner = self.inner.clone();
+        let request = request.clone();
         let call = tokio::spawn(async move { inner.control.lock().await.call(&request).await });
         let reply = call.await.unwrap_or_else(|error| Err(io::Error::other(error)));
         checked(reply.map_err(|source| self.gone(source))?)

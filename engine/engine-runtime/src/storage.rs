@@ -36,7 +36,8 @@ impl Container {
 }
 
 fn mount(root: Root, mounts: &[Mount], mount_point: &Path) -> Result<SafeRoot, RuntimeError> {
-    let (mounts, mount_point) = (mounts.to_vec(), mount_point.to_owned());
+    let mounts = mounts.to_vec();
+    let mount_point = mount_point.to_owned();
     let worker = std::thread::Builder::new()
         .name("mount-root".into())
         .spawn(move || build(&root, &mounts, &mount_point))

@@ -82,7 +82,8 @@ fn mount_by_numbers(
     let name = |fd: &OwnedFd| format!("/proc/self/fd/{}", fd.as_raw_fd());
     let layers = lower.iter().map(|path| open(path)).collect::<io::Result<Vec<_>>>()?;
     let mount_point = work;
-    let (upper, work) = (open(upper)?, open(work)?);
+    let upper = open(upper)?;
+    let work = open(work)?;
     let names: Vec<String> = layers.iter().map(name).collect();
     let lower = names.join(":");
     // Here a string may have 256 bytes only: a few layers fit, more need the old call.

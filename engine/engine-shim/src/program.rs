@@ -39,13 +39,15 @@ pub(crate) fn set_limits(limits: &[Rlimit]) -> Result<Vec<String>, Failure> {
             return Err(Failure::new(crate::failure::SETUP, format!("invalid rlimit {}", limit.name)));
         };
         let value = |number: i64| if number < 0 { libc::RLIM_INFINITY } else { number as u64 };
-        let (soft, hard) = (value(limit.soft), value(limit.hard));
+        let soft = value(limit.soft);
+        let hard = value(limit.hard);
         let Err(error) = sys::set_rlimit(resource, soft, hard) else { continue };
         if error.raw_os_error() != Some(libc::EPERM) {
             return Err(Failure::io(format!("error setting rlimit {}", limit.name), &error));
         }
         let (_, hard_limit) = sys::get_rlimit(resource).during(|| "getrlimit".into())?;
-        let (soft, hard) = (soft.min(hard_limit), hard.min(hard_limit));
+        let soft = soft.min(hard_limit);
+        let hard = hard.min(hard_limit);
         sys::set_rlimit(resource, soft, hard).during(|| format!("error setting rlimit {}", limit.name))?;
         warnings.push(format!(
             "ulimit {} lowered to {soft}:{hard}: the engine lacks CAP_SYS_RESOURCE to raise it",

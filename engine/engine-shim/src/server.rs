@@ -190,7 +190,8 @@ impl Server {
     }
 
     fn interests(&self) -> (Vec<PollFd>, Vec<Token>) {
-        let (mut entries, mut tokens) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut tokens = Vec::new();
         let mut add = |fd: RawFd, events: i16, token: Token| {
             entries.push(PollFd { fd, events, revents: 0 });
             tokens.push(token);
@@ -477,7 +478,8 @@ impl Server {
         let Some(found) = self.sessions.iter().find(|known| known.id == session) else {
             return self.reply(index, &refused("no such exec session"));
         };
-        let (pid, exit) = (found.pid, found.exit.clone());
+        let pid = found.pid;
+        let exit = found.exit.clone();
         self.reply(index, &Reply::Started { pid });
         let connection = &mut self.connections[index];
         if let Some(exit) = exit {

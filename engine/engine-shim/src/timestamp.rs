@@ -54,7 +54,8 @@ impl Clock {
 
 /// Formats a Unix time like `2026-11-21T23:10:15`.
 fn second_text(second: i64) -> String {
-    let (days, rest) = (second.div_euclid(86_400), second.rem_euclid(86_400));
+    let days = second.div_euclid(86_400);
+    let rest = second.rem_euclid(86_400);
     // Days are counted in years that begin in March, so that the leap day is last.
     let shifted = days + 719_468;
     let era = shifted.div_euclid(146_097);

@@ -133,7 +133,8 @@ impl Tunnels {
         let (input, pieces) = mpsc::channel(BACKLOG);
         let (alive, reset) = oneshot::channel::<()>();
         self.by_id.insert(data, Tunnel { input: Some(input), _alive: alive });
-        let (sender, dialing) = (self.sender.clone(), (self.dial)(port));
+        let sender = self.sender.clone();
+        let dialing = (self.dial)(port);
         self.tasks.spawn(async move {
             let work = async {
                 match dialing.await {

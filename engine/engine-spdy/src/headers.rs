@@ -62,7 +62,8 @@ fn parse(plain: &[u8]) -> Option<Headers> {
     };
     let mut headers = Headers::default();
     for _ in 0..u32::from_be_bytes(*count) {
-        let (name, value) = (text()?, text()?);
+        let name = text()?;
+        let value = text()?;
         match name.as_str() {
             "streamtype" => headers.stream_type = value,
             "port" => headers.port = value,

@@ -60,7 +60,8 @@ impl Sender {
             }
         });
         let room = |frames| Arc::new(Semaphore::new(frames));
-        let (data_room, control_room) = (room(DATA_FRAMES), room(CONTROL_FRAMES));
+        let data_room = room(DATA_FRAMES);
+        let control_room = room(CONTROL_FRAMES);
         Self { transport, is_tunneled, queue, data_room, control_room, _writer: Arc::new(writer) }
     }
 

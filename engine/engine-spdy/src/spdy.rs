@@ -72,7 +72,9 @@ impl Reader {
             let mut head = [0; 8];
             self.source.read(&mut head, sender).await?;
             let head = u64::from_be_bytes(head);
-            let (kind, flags, length) = ((head >> 32) as u32, (head >> 24) as u8, head as usize & 0xff_ffff);
+            let kind = (head >> 32) as u32;
+            let flags = (head >> 24) as u8;
+            let length = head as usize & 0xff_ffff;
             if kind <= ID_MASK {
                 self.id = kind;
                 self.left = length;

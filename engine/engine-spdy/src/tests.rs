@@ -93,7 +93,8 @@ impl Client {
 
     /// Opens an error stream with `id`, and a data stream with the next ID.
     async fn open_pair(&mut self, id: u32, port: u16) {
-        let (port, request) = (port.to_string(), id.to_string());
+        let port = port.to_string();
+        let request = id.to_string();
         for (id, kind) in [(id, "error"), (id + 2, "data")] {
             assert_eq!(
                 self.open(id, &["streamtype", kind, "port", &port, "requestid", &request]).await,
@@ -241,7 +242,8 @@ async fn spdy_is_tunneled_through_a_websocket_however_its_messages_are_cut() {
     let fields = WEBSOCKET.replace("v4.channel.k8s.io", "SPDY/3.1+portforward.k8s.io");
     let mut client = Client::connect("1", &fields).await;
     assert!(client.head.contains("Protocol: SPDY/3.1+portforward.k8s.io\r\n"), "{}", client.head);
-    let (port, mut bytes) = (port.to_string(), Vec::new());
+    let port = port.to_string();
+    let mut bytes = Vec::new();
     for (id, kind) in [(1_u32, "error"), (3, "data")] {
         let headers = block(&mut client.deflater, &["streamtype", kind, "port", &port, "requestid", "0"]);
         bytes.extend(frame(SYN_STREAM, 0, &[&id.to_be_bytes()[..], &[0; 6], &headers].concat()));

@@ -76,7 +76,8 @@ impl Swarm {
     /// Creates the handle for the engine with these directories, without any I/O.
     #[must_use]
     pub fn new(data_root: &Path, exec_root: &Path) -> Self {
-        let (state_dir, run_dir) = (data_root.join("swarm"), exec_root.join("swarm"));
+        let state_dir = data_root.join("swarm");
+        let run_dir = exec_root.join("swarm");
         Self { state_dir, run_dir, lifecycle: Mutex::default(), found: Notify::new(), closed: false.into() }
     }
 

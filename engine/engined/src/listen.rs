@@ -270,7 +270,8 @@ pub(crate) async fn serve<T>(
     let mut loops = JoinSet::new();
     let mut sockets = Vec::new();
     for listener in listeners {
-        let (api, metrics) = (api.clone(), metrics.clone());
+        let api = api.clone();
+        let metrics = metrics.clone();
         match listener {
             Listener::Unix(listener, path) => {
                 if let Some(bound) =
@@ -334,7 +335,8 @@ async fn accept_cri(listener: UnixListener, cri: Arc<Cri>) {
 
 async fn accept_tcp<H: Handler>(listener: TcpListener, tls: Option<TlsAcceptor>, api: Arc<H>, limit: Limit) {
     let connection = move |stream: TcpStream, _| {
-        let (api, tls) = (api.clone(), tls.clone());
+        let api = api.clone();
+        let tls = tls.clone();
         async move {
             // Small frames of a terminal must not wait for each other.
             let _ = stream.set_nodelay(true);

@@ -108,7 +108,9 @@ impl Archive {
                         slots.clone().map(|slot| entry.rings[tier].get(slot, figure)).collect();
                     if points.iter().any(Option::is_some) { points } else { Vec::new() }
                 });
-            let ((kind, name), id, unit) = (key.clone(), entry.latest.id.clone(), entry.latest.unit.clone());
+            let (kind, name) = key.clone();
+            let id = entry.latest.id.clone();
+            let unit = entry.latest.unit.clone();
             let running = entry.second == self.second;
             Series {
                 kind,

@@ -29,7 +29,8 @@ pub(crate) fn take(containers: &[Container], probe: &Probe) -> Vec<Reading> {
     };
     if let Some((selector, endpoint)) = &probe.metric {
         let reachable = instances.iter_mut().filter_map(|it| {
-            let (selector, endpoint) = (selector.clone(), endpoint.clone());
+            let selector = selector.clone();
+            let endpoint = endpoint.clone();
             Some((Scrape { pid: it.pid?, instance: it.number.clone(), selector, endpoint }, &mut it.reading))
         });
         let (scrapes, readings): (Vec<_>, Vec<_>) = reachable.unzip();

@@ -31,7 +31,8 @@ pub(crate) struct Scrape {
 pub(crate) fn all(scrapes: &[Scrape]) -> Vec<io::Result<Exported>> {
     let mut results = Vec::new();
     let batches = scrapes.chunks(CONCURRENCY);
-    let (start, share) = (Instant::now(), TIMEOUT / batches.len().max(1) as u32);
+    let start = Instant::now();
+    let share = TIMEOUT / batches.len().max(1) as u32;
     for (number, batch) in (1..).zip(batches) {
         // A workload that hangs leaves later batches their share of the time.
         let deadline = start + share * number;

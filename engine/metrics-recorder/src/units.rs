@@ -22,7 +22,8 @@ pub(crate) fn running() -> Vec<Unit> {
     // A supervisor that is not PID 1 has its slices further down, and this process is one of its units.
     let own = procfs::read("/proc/self/cgroup").unwrap_or_default();
     let root = own.lines().find_map(|line| line.strip_prefix("0::")?.rsplit_once("/system.slice/"));
-    let (mut slices, mut units) = (vec![Cgroup::at(root.map_or("", |(root, _)| root))], Vec::new());
+    let mut slices = vec![Cgroup::at(root.map_or("", |(root, _)| root))];
+    let mut units = Vec::new();
     while let Some(slice) = slices.pop() {
         for name in slice.entries() {
             if name.ends_with(".slice") {

@@ -32,7 +32,8 @@ impl Usage {
     }
 
     fn combine(self, other: Self, with: impl Fn(Option<f64>, Option<f64>) -> Option<f64>) -> Self {
-        let (own, other) = (self.figures(), other.figures());
+        let own = self.figures();
+        let other = other.figures();
         let [cpu, memory, disk, disk_io, network, connections, requests] =
             std::array::from_fn(|index| with(own[index], other[index]));
         Self { cpu, memory, disk, disk_io, network, connections, requests }

@@ -228,8 +228,10 @@ impl Builder {
             }
         };
         let pulled = self.wait({
-            let (host, sink) = (self.host.clone(), self.quiet_sink());
-            let (reference, platform) = (reference.clone(), platform.to_owned());
+            let host = self.host.clone();
+            let sink = self.quiet_sink();
+            let reference = reference.clone();
+            let platform = platform.to_owned();
             async move { host.pull_base(&reference, &platform, sink).await }
         })?;
         match pulled.map_err(BuildError::failed)? {
@@ -239,7 +241,8 @@ impl Builder {
     }
 
     pub(crate) fn quiet_sink(&self) -> Arc<dyn Sink> {
-        let (schedule, lane) = (self.schedule.clone(), self.lane);
+        let schedule = self.schedule.clone();
+        let lane = self.lane;
         match self.options.quiet {
             true => Arc::new(|_: Event| {}),
             false => Arc::new(move |event: Event| schedule.tell(lane, Line::Event(event))),

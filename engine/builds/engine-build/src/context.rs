@@ -50,7 +50,8 @@ impl Context {
 
     /// Creates a context by taking over a directory on the store's file system.
     pub(crate) fn adopt(store: &Store, files: &Path) -> std::io::Result<Self> {
-        let (root, directory) = (overlay::open_directory(files)?, store.scratch());
+        let root = overlay::open_directory(files)?;
+        let directory = store.scratch();
         std::fs::rename(files, &directory)?;
         Ok(Self { directory, root, lone: false })
     }
@@ -99,7 +100,8 @@ impl Context {
     }
 
     fn remove_excluded(&self, ignore: &Ignore) -> std::io::Result<()> {
-        let (mut ahead, mut excluded) = (vec![PathBuf::new()], Vec::new());
+        let mut ahead = vec![PathBuf::new()];
+        let mut excluded = Vec::new();
         while let Some(directory) = ahead.pop() {
             for entry in std::fs::read_dir(self.directory.join(&directory))? {
                 let entry = entry?;

@@ -70,7 +70,8 @@ impl Builder {
         create_dir(&path).map_err(failed)?;
         let partial = path.join(PARTIAL);
         let file = new_file(&partial).map_err(failed)?;
-        let (host, sink) = (self.host.clone(), self.quiet_sink());
+        let host = self.host.clone();
+        let sink = self.quiet_sink();
         let into = file.try_clone().map_err(failed)?;
         let fetched = self.wait({
             let url = url.to_owned();

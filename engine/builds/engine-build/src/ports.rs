@@ -11,7 +11,8 @@ pub(crate) fn expand(word: &str) -> Result<Vec<String>, String> {
     let range = range.rsplit(':').next().unwrap_or(range);
     let (first, last) = range.split_once('-').unwrap_or((range, range));
     let port = |text: &str| text.parse::<u16>().map_err(|_| format!("Invalid containerPort: {range}"));
-    let (first, last) = (port(first)?, port(last)?);
+    let first = port(first)?;
+    let last = port(last)?;
     if last < first {
         return Err(format!("Invalid containerPort: {range}"));
     }

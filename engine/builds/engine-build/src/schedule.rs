@@ -134,7 +134,8 @@ impl Transcript {
     fn end(&mut self, stage: usize) {
         self.held.entry(stage).and_modify(|held| held.ended = true);
         while let Some(mut first) = self.held.first_entry() {
-            let (lines, ended) = (std::mem::take(&mut first.get_mut().lines), first.get().ended);
+            let lines = std::mem::take(&mut first.get_mut().lines);
+            let ended = first.get().ended;
             if ended {
                 first.remove();
             }

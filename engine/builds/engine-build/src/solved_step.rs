@@ -55,7 +55,8 @@ impl Builder {
         if self.probe_cache(&step) {
             return Ok(());
         }
-        let (op, parent) = (Arc::new(op), self.snapshot(self.stage.image)?);
+        let op = Arc::new(op);
+        let parent = self.snapshot(self.stage.image)?;
         match self.wait(runner.perform(
             &op,
             &parent,

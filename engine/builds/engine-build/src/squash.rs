@@ -71,7 +71,8 @@ fn merge_layers(store: &Store, layers: &[DiffId], target: &Path) -> Result<(), B
 fn merge(upper: &Path, lower: &Path) -> io::Result<()> {
     for entry in fs::read_dir(upper)? {
         let entry = entry?;
-        let (from, to) = (entry.path(), lower.join(entry.file_name()));
+        let from = entry.path();
+        let to = lower.join(entry.file_name());
         let is_dir = entry.file_type()?.is_dir();
         let there = to.symlink_metadata().ok().map(|found| found.is_dir());
         if is_dir && there == Some(true) && !is_opaque(&from) {

@@ -52,7 +52,8 @@ impl Builder {
         // The containers of a cancelled stage would stay, although its output never names them.
         let keeps_containers = !self.options.remove && !self.options.force_remove;
         let threads = if keeps_containers { 1 } else { needed.len().min(MAX_AT_ONCE) };
-        let (queue, ended) = (Mutex::new(needed.iter().copied()), Mutex::new(Vec::new()));
+        let queue = Mutex::new(needed.iter().copied());
+        let ended = Mutex::new(Vec::new());
         let next = || queue.lock().expect("no code panics holding it").next();
         let work = || {
             let _runtime = self.runtime.enter();

@@ -114,7 +114,9 @@ impl Exports {
         let references = names(exporter)?;
         let names: Vec<String> =
             references.iter().map(|name| name.clone().with_default_tag().canonical()).collect();
-        let (solved, tags, inline_cache) = (solved.clone(), names.clone(), self.inline_cache);
+        let solved = solved.clone();
+        let tags = names.clone();
+        let inline_cache = self.inline_cache;
         let id = tokio::task::spawn_blocking(move || solved.store_image_leased(&lease, &tags, inline_cache))
             .await?
             .map_err(crate::progress::status_of)?;
@@ -144,7 +146,8 @@ async fn push(
     let step = reporter.step(&format!("pushing {name}"));
     let auth = client.credentials(reference.domain()).await;
     let digest = Arc::new(OnceLock::<String>::new());
-    let (show, reported) = (step.uploads(), digest.clone());
+    let show = step.uploads();
+    let reported = digest.clone();
     let sink = move |event: Event| {
         show(&event);
         if let Event::Aux { value, .. } = event {

@@ -111,7 +111,9 @@ impl Step<'_> {
 
     /// Shows the layers of a push.
     pub(crate) fn uploads(&self) -> impl Fn(&Event) + Send + Sync + use<> {
-        let (reporter, vertex, started) = (self.reporter.clone(), self.vertex.digest, SystemTime::now());
+        let reporter = self.reporter.clone();
+        let vertex = self.vertex.digest;
+        let started = SystemTime::now();
         move |event: &Event| {
             if let Some(layer) = event.retried_layer() {
                 let id = format!("waiting to retry {layer}");

@@ -105,7 +105,8 @@ impl Checkout<'_> {
         let tree = TreeRef::from_bytes(&data, id.kind()).map_err(with_causes)?;
         repository.read_settings(&tree, directory)?;
         for entry in &tree.entries {
-            let (kind, id) = (entry.mode.kind(), entry.oid.to_owned());
+            let kind = entry.mode.kind();
+            let id = entry.oid.to_owned();
             let path = directory.join(file_name(entry.filename)?);
             let target = repository.root.join(&path);
             if !self.is_wanted(&target, kind) {

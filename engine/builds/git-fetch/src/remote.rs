@@ -49,7 +49,8 @@ impl Remote {
 
 impl fmt::Display for Remote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (host, path) = (host_and_port(&self.url), self.url.path());
+        let host = host_and_port(&self.url);
+        let path = self.url.path();
         match (self.url.scheme(), self.url.username()) {
             (_, user) if self.is_scp => write!(f, "{user}@{host}:{}", self.path()),
             ("ssh", user) if !user.is_empty() => write!(f, "ssh://{user}@{host}{path}"),

@@ -28,7 +28,8 @@ impl<'a> Session<'a> {
     /// Blocks until one network operation completes.
     pub(crate) fn wait<T>(&self, step: impl Future<Output = T>) -> io::Result<T> {
         tokio::runtime::Handle::current().block_on(async {
-            let (mut step, started) = (std::pin::pin!(step), Instant::now());
+            let mut step = std::pin::pin!(step);
+            let started = Instant::now();
             while started.elapsed() < LONGEST_SILENCE {
                 self.check_cancelled()?;
                 if let Ok(result) = tokio::time::timeout(CANCELLATION_CHECK, &mut step).await {

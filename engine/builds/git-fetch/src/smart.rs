@@ -31,7 +31,8 @@ impl<'a> Smart<'a> {
             let words = lines.iter().flat_map(|line| line.trim_start_matches("fetch=").split(' '));
             return Ok(Self { stream, capabilities: words.map(str::to_owned).collect(), advertised: None });
         }
-        let (mut capabilities, mut listed) = (Vec::new(), Vec::new());
+        let mut capabilities = Vec::new();
+        let mut listed = Vec::new();
         for line in lines.into_iter().filter(|line| line != "version 1" && !line.starts_with("shallow ")) {
             let (line, words) = line.split_once('\0').unwrap_or((&line, ""));
             capabilities.extend(words.split_whitespace().map(str::to_owned));
@@ -115,7 +116,8 @@ impl<'a> Smart<'a> {
 }
 
 fn read_section(stream: &mut Stream<'_>) -> io::Result<Vec<String>> {
-    let (mut lines, mut size) = (Vec::new(), 0);
+    let mut lines = Vec::new();
+    let mut size = 0;
     while let Some(line) = packets::read_line(stream)? {
         size += (line.len() + size_of::<String>()) as u64;
         if size > LARGEST_LISTING {

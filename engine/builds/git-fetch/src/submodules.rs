@@ -41,7 +41,8 @@ fn position(modules: &mut Vec<Submodule>, name: &str) -> usize {
 
 /// A line without its quotes, escapes and comment.
 fn unquote(line: &str) -> String {
-    let (mut plain, mut is_quoted) = (String::new(), false);
+    let mut plain = String::new();
+    let mut is_quoted = false;
     let mut chars = line.trim().chars();
     while let Some(c) = chars.next() {
         match c {

@@ -17,7 +17,9 @@ use crate::pair::{Pair, timed};
 const TEARDOWN: Duration = Duration::from_millis(200);
 
 pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<()> {
-    let (engine, mut client, mut running) = (&pair.ours, pair.ours.client(), Vec::new());
+    let engine = &pair.ours;
+    let mut client = pair.ours.client();
+    let mut running = Vec::new();
     let rows = [("create+start+wait", 1.2), ("  after a pause", 1.2), ("list", 10.0)];
     let mut floors: [Option<Series>; 3] = Default::default();
     for count in [plan.containers, 10 * plan.containers] {

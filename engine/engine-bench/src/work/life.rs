@@ -19,7 +19,8 @@ const WARM: usize = 3;
 const SETTLE: Duration = Duration::from_millis(50);
 
 pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<()> {
-    let (bare, mut floor) = (BareHost::new(&plan.scratch.join("bare"))?, Vec::new());
+    let bare = BareHost::new(&plan.scratch.join("bare"))?;
+    let mut floor = Vec::new();
     let [create, start, wait, mut all, remove] = pair.alternate_many(WARM, plan.rounds, |engine| {
         if pair.is_ours(engine) {
             std::thread::sleep(SETTLE);

@@ -44,7 +44,8 @@ fn round(engine: &Engine, seconds: usize) -> Result<[f64; 3]> {
     let there = [by("127.0.0.1")?, by(&gateway)?];
     let back = [by(&gateway)?, by("127.0.0.1")?];
     engine.remove(&mut client, &id)?;
-    let (loopback, bridge) = ((there[0] + back[1]) / 2.0, (there[1] + back[0]) / 2.0);
+    let loopback = (there[0] + back[1]) / 2.0;
+    let bridge = (there[1] + back[0]) / 2.0;
     Ok([loopback, bridge, loopback / bridge])
 }
 
@@ -54,7 +55,8 @@ fn flow(engine: &Engine, container: u32, address: &str, time: Duration) -> Resul
     std::thread::scope(|scope| {
         let server = scope.spawn(move || -> Result<f64> {
             let (mut stream, _) = listener.accept()?;
-            let (mut buffer, mut bytes) = (vec![0; 256 * 1024], 0);
+            let mut buffer = vec![0; 256 * 1024];
+            let mut bytes = 0;
             let began = Instant::now();
             loop {
                 match stream.read(&mut buffer)? {
@@ -66,7 +68,8 @@ fn flow(engine: &Engine, container: u32, address: &str, time: Duration) -> Resul
         let sent = engine.in_network(|| {
             let mut stream = TcpStream::connect((address, PUBLISHED))
                 .with_context(|| format!("could not connect to {address}:{PUBLISHED}"))?;
-            let (buffer, end) = (vec![0; 128 * 1024], Instant::now() + time);
+            let buffer = vec![0; 128 * 1024];
+            let end = Instant::now() + time;
             while Instant::now() < end {
                 stream.write_all(&buffer)?;
             }

@@ -288,7 +288,8 @@ fn change(
 fn change_health(spec: &mut Value, options: &Options<'_>) -> Result<(), CliError> {
     let names = SCALARS.iter().map(|row| row.0).filter(|name| name.starts_with("health-"));
     let is_changed = names.chain(["health-cmd"]).any(|name| options.is_given(name));
-    let (check, command) = (at(spec, "C.Healthcheck"), options.text("health-cmd"));
+    let check = at(spec, "C.Healthcheck");
+    let command = options.text("health-cmd");
     match (options.is_set("no-healthcheck")?, is_changed) {
         (true, true) => {
             return Err(CliError::Usage("--no-healthcheck conflicts with --health-* options".into()));

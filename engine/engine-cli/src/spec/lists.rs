@@ -134,7 +134,9 @@ fn published(given: &str) -> Result<Vec<Value>, String> {
 }
 
 fn attachment(given: &str) -> Result<(String, Value), String> {
-    let (mut name, mut network, mut aliases) = ("", json!({}), Vec::new());
+    let mut name = "";
+    let mut network = json!({});
+    let mut aliases = Vec::new();
     for (key, value) in fields(given, "name") {
         match (key, value.split_once('=')) {
             ("name", _) => name = value,
@@ -148,7 +150,8 @@ fn attachment(given: &str) -> Result<(String, Value), String> {
 }
 
 fn file(given: &str) -> Result<(String, Value), String> {
-    let (mut name, mut file) = ("", json!({}));
+    let mut name = "";
+    let mut file = json!({});
     for (key, value) in fields(given, "source") {
         match key {
             "source" | "src" => name = value,

@@ -98,7 +98,9 @@ pub(crate) fn integer(text: &str) -> Option<i64> {
 
 /// Splits at blanks. Unlike in a shell, a backslash between double quotes escapes any character.
 fn words(line: &str) -> Result<Vec<String>, String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None;
     let mut chars = line.chars();
     while let Some(c) = chars.next() {
         match (quote, c) {
@@ -122,7 +124,8 @@ fn words(line: &str) -> Result<Vec<String>, String> {
 pub(crate) fn ports(given: &str) -> Result<(Vec<Value>, String), String> {
     let mut bindings = crate::ports::Bindings::new();
     crate::ports::publish(given, &mut bindings).map_err(|error| error.to_string())?;
-    let (mut ports, mut address) = (Vec::new(), String::new());
+    let mut ports = Vec::new();
+    let mut address = String::new();
     for (port, hosts) in &bindings {
         let (target, protocol) = port.split_once('/').unwrap_or_default();
         address = text(&hosts[0]["HostIp"]);
@@ -169,7 +172,8 @@ pub(crate) fn capabilities(names: impl IntoIterator<Item = String>) -> BTreeSet<
 
 /// Sets the added and dropped capabilities of a new service. A capability in both lists is added.
 pub(crate) fn set_capabilities(spec: &mut Value, add: Vec<String>, drop: Vec<String>) {
-    let (add, drop) = (capabilities(add), capabilities(drop));
+    let add = capabilities(add);
+    let drop = capabilities(drop);
     *at(spec, "C.CapabilityDrop") = json!(&drop - &add);
     *at(spec, "C.CapabilityAdd") = json!(add);
 }

@@ -151,7 +151,8 @@ impl Stack {
             None if (kind, key) == ("network", "default") => json!({}),
             None => return Err(format!("undefined {kind} \"{key}\": add it to the top-level key {kind}s")),
         };
-        let (external, file) = (spec["external"].take(), spec["file"].take());
+        let external = spec["external"].take();
+        let file = spec["file"].take();
         let is_external = external == true || external.is_string();
         let name = external.as_str().or(spec["Name"].as_str()).filter(|name| !name.is_empty());
         let name =

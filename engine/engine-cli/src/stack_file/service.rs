@@ -48,7 +48,8 @@ impl Stack {
         for kind in ["secret", "config"] {
             let mut references = Vec::new();
             for given in items(&spec[format!("{kind}s")].take()) {
-                let (source, mut file) = (text(&given["source"]), given["File"].clone());
+                let source = text(&given["source"]);
+                let mut file = given["File"].clone();
                 or(&mut file["Name"], source.as_str().into());
                 references.push(spec::reference(kind, &self.object(kind, &source)?.name, &file, lookup)?);
             }
@@ -76,7 +77,8 @@ impl Stack {
     }
 
     fn name_volume(&self, mount: &mut Value) -> Result<(), String> {
-        let (kind, source) = (text(&mount["Type"]), text(&mount["Source"]));
+        let kind = text(&mount["Type"]);
+        let source = text(&mount["Source"]);
         for options in ["bind", "volume", "tmpfs"] {
             if options != kind && mount[format!("{}Options", capitalized(options))].is_object() {
                 return Err(format!("{options} options are incompatible with type {kind}"));
@@ -141,7 +143,8 @@ fn set_restart(spec: &mut Value) -> Result<(), String> {
 }
 
 fn set_process(spec: &mut Value) -> Result<(), String> {
-    let (env, ulimits) = (spec["env"].take(), spec["ulimits"].take());
+    let env = spec["env"].take();
+    let ulimits = spec["ulimits"].take();
     let line = |(name, value): (&String, &Value)| {
         value.as_str().map_or(name.clone(), |value| format!("{name}={value}"))
     };

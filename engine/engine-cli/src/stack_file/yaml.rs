@@ -101,7 +101,8 @@ impl Reader<'_> {
     }
 
     fn mapping(&mut self, depth: usize) -> Result<Map<String, Value>, String> {
-        let (mut entries, mut merged) = (Map::new(), Vec::new());
+        let mut entries = Map::new();
+        let mut merged = Vec::new();
         loop {
             let key = match self.next()? {
                 Event::MappingEnd => break,
@@ -149,7 +150,8 @@ fn interpolate(text: &str, host: &dyn Host) -> Result<String, String> {
     let invalid = || "invalid interpolation format: write $$ for a dollar sign".to_owned();
     let name_end =
         |text: &str| text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len());
-    let (mut out, mut rest) = (String::new(), text);
+    let mut out = String::new();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once('$') {
         out.push_str(before);
         if let Some(after) = after.strip_prefix('$') {

@@ -33,7 +33,8 @@ pub(super) fn wait(
     if options.is_set("detach")? {
         return Ok(0);
     }
-    let (is_quiet, mut shown) = (options.is_set("quiet")?, BTreeSet::new());
+    let is_quiet = options.is_set("quiet")?;
+    let mut shown = BTreeSet::new();
     let mut show = |line: String| {
         if !is_quiet && shown.insert(line.clone()) {
             say!("{line}");
@@ -72,7 +73,8 @@ pub(super) fn wait(
 /// Returns the tasks that must stay up, or `None` if the service has not converged yet. `tasks` are the tasks of the
 /// current spec.
 fn converged(service: &Value, tasks: &[Value], goal: Goal) -> Result<Option<BTreeSet<String>>, String> {
-    let (update, mode) = (&service["UpdateStatus"], &service["Spec"]["Mode"]);
+    let update = &service["UpdateStatus"];
+    let mode = &service["Spec"]["Mode"];
     let count = |key: &str| service["ServiceStatus"][key].as_u64().unwrap_or(0);
     let policy = &service["Spec"]["TaskTemplate"]["RestartPolicy"]["Condition"];
     let is_done =

@@ -102,7 +102,8 @@ fn ls(kind: &str, client: &Client, options: &Options<'_>) -> Result<u8, CliError
     let mut listed = client.list(&format!("/{kind}s?filters={}", filters(options, "filter", &[])?))?;
     listed.sort_by_key(|object| crate::display::natural(&text(&object["Spec"]["Name"])));
     let row = |object: &Value| {
-        let (spec, since) = (&object["Spec"], |key: &str| ago(unix(&text(&object[key]))));
+        let spec = &object["Spec"];
+        let since = |key: &str| ago(unix(&text(&object[key])));
         let fields = json!({
             "ID": object["ID"], "Name": spec["Name"], "Driver": text(&spec["Driver"]["Name"]),
             "CreatedAt": since("CreatedAt"), "UpdatedAt": since("UpdatedAt"), "Labels": labels(&spec["Labels"]),

@@ -188,7 +188,8 @@ fn update(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
         }
         return rollback(client, options);
     }
-    let (old, env) = (get(client, &options.arg(0))?, environment(options, "env-add")?);
+    let old = get(client, &options.arg(0))?;
+    let env = environment(options, "env-add")?;
     let mut spec = old["Spec"].clone();
     spec::flags::update(&mut spec, options, &env, &|kind, name| lookup(client, kind, name))?;
     let resolve = options.is_given("image") && !options.is_set("no-resolve-image")?;

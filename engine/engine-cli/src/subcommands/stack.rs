@@ -111,14 +111,16 @@ fn members(client: &Client, kind: &str, stack: &str) -> Result<BTreeMap<String, 
 }
 
 fn deploy(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
-    let (name, resolve) = (options.arg(0), options.text("resolve-image"));
+    let name = options.arg(0);
+    let resolve = options.text("resolve-image");
     if !matches!(resolve.as_str(), "always" | "changed" | "never") {
         return Err(options.wrong("resolve-image", &resolve, "use always, changed or never"));
     }
     // All that the files can get wrong is found before anything is changed.
     let stack = load(&name, &options.many("compose-file"), &ThisHost { requires_variables: false })?;
     stack.warnings.iter().for_each(|warning| eprintln!("{warning}"));
-    let (files, networks) = (files(&stack)?, stack.networks().map_err(CliError::Usage)?);
+    let files = files(&stack)?;
+    let networks = stack.networks().map_err(CliError::Usage)?;
     let is_own =
         |kind: &str, name: &str| files.iter().any(|(its, spec)| *its == kind && spec["Name"] == name);
     let lookup = |kind: &str, name: &str| service::lookup(client, kind, name);
@@ -140,7 +142,8 @@ fn deploy(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let mut ids = Vec::new();
     for mut spec in stack.services(&lookup).map_err(CliError::Usage)? {
         let name = text(&spec["Name"]);
-        let (old, mut is_resolved) = (existing.get(&name), resolve != "never");
+        let old = existing.get(&name);
+        let mut is_resolved = resolve != "never";
         match old {
             None => say!("Creating service {name}"),
             Some(old) => {
@@ -228,7 +231,8 @@ fn remove(client: &Client, kind: &str, name: &str, object: &Value) -> Result<(),
 fn rm(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let waits = !options.is_set("detach")?;
     Ok(crate::life::each(options, |stack| {
-        let (mut found, mut failed) = (false, false);
+        let mut found = false;
+        let mut failed = false;
         for kind in ["service", "secret", "config", "network"] {
             for (name, object) in members(client, kind, stack)? {
                 found = true;

@@ -90,7 +90,8 @@ fn leave(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
 }
 
 fn join_token(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
-    let (role, rotate) = (options.arg(0), options.is_set("rotate")?);
+    let role = options.arg(0);
+    let rotate = options.is_set("rotate")?;
     if role != "worker" && role != "manager" {
         return Err(CliError::Usage(format!("unknown role {role}")));
     }
@@ -134,9 +135,11 @@ fn nodes(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let template = if options.is_set("quiet")? { "{{.ID}}".to_owned() } else { requested(options)? };
     let listed =
         client.json("GET", &format!("/nodes?filters={}", filters(options, "filter", &[])?), Body::None)?;
-    let (own, is_plain_table) = (own_state(client)?, matches!(template.as_str(), "" | "table"));
+    let own = own_state(client)?;
+    let is_plain_table = matches!(template.as_str(), "" | "table");
     let row = |node: &Value| {
-        let (is_self, manager) = (node["ID"] == own["NodeID"], &node["ManagerStatus"]);
+        let is_self = node["ID"] == own["NodeID"];
+        let manager = &node["ManagerStatus"];
         let mark = if is_self && is_plain_table { " *" } else { "" };
         let shown = |word: &Value| capitalized(&text(word));
         let manager =

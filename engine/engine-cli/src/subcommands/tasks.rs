@@ -43,8 +43,10 @@ pub(super) fn services(
 }
 
 fn service_row(service: &Value) -> Row {
-    let (spec, count) = (&service["Spec"], |key: &str| service["ServiceStatus"][key].as_u64().unwrap_or(0));
-    let (desired, completed) = (count("DesiredTasks"), count("CompletedTasks"));
+    let spec = &service["Spec"];
+    let count = |key: &str| service["ServiceStatus"][key].as_u64().unwrap_or(0);
+    let desired = count("DesiredTasks");
+    let completed = count("CompletedTasks");
     let max_replicas =
         spec["TaskTemplate"]["Placement"]["MaxReplicas"].as_u64().filter(|max_replicas| *max_replicas > 0);
     let (mode, note) = match &spec["Mode"] {
@@ -124,7 +126,8 @@ impl<'a> Names<'a> {
     }
 
     fn of(&mut self, kind: &str, id: &Value) -> String {
-        let (id, client) = (text(id), self.client);
+        let id = text(id);
+        let client = self.client;
         let request = || {
             if id.is_empty() {
                 return None;
@@ -146,14 +149,17 @@ impl<'a> Names<'a> {
 
 /// Prints tasks, with each slot's older tasks below its latest task.
 pub(super) fn show(client: &Client, options: &Options<'_>, tasks: Vec<Value>) -> Result<u8, CliError> {
-    let (mut names, whole) = (Names::new(client, options)?, options.is_set("no-trunc")?);
+    let mut names = Names::new(client, options)?;
+    let whole = options.is_set("no-trunc")?;
     let format = options.text("format");
     let is_table = format.is_empty() || format.starts_with("table");
     let mut tasks: Vec<(String, Value)> = tasks.into_iter().map(|task| (names.task(&task), task)).collect();
     tasks.sort_by_cached_key(|(name, task)| (natural(name), std::cmp::Reverse(text(&task["CreatedAt"]))));
-    let (mut table, mut previous) = (Vec::new(), "");
+    let mut table = Vec::new();
+    let mut previous = "";
     for (name, task) in &tasks {
-        let (status, id) = (&task["Status"], text(&task["ID"]));
+        let status = &task["Status"];
+        let id = text(&task["ID"]);
         let indent = if is_table && std::mem::replace(&mut previous, name) == name { " \\_ " } else { "" };
         let error = status["Err"].as_str().filter(|error| !error.is_empty());
         let port = |port: &Value| {
@@ -184,7 +190,8 @@ pub(super) fn logs(client: &Client, options: &Options<'_>) -> Result<u8, CliErro
         },
         service => ("services", service?["Spec"]["TaskTemplate"].take()),
     };
-    let (path, tty) = (format!("/{kind}/{name}/logs"), template["ContainerSpec"]["TTY"] == true);
+    let path = format!("/{kind}/{name}/logs");
+    let tty = template["ContainerSpec"]["TTY"] == true;
     if options.is_set("raw")? {
         return streams::print_logs(client, options, &path, tty);
     }
@@ -193,8 +200,12 @@ pub(super) fn logs(client: &Client, options: &Options<'_>) -> Result<u8, CliErro
     }
     let [timestamps, details, no_ids, whole] =
         ["timestamps", "details", "no-task-ids", "no-trunc"].map(|name| options.is_set(name));
-    let (timestamps, details, no_ids, whole) = (timestamps?, details?, no_ids?, whole?);
-    let (mut names, mut origins) = (Names::new(client, options)?, BTreeMap::new());
+    let timestamps = timestamps?;
+    let details = details?;
+    let no_ids = no_ids?;
+    let whole = whole?;
+    let mut names = Names::new(client, options)?;
+    let mut origins = BTreeMap::new();
     let mut origin = |id: &str| {
         let task = client.get(&format!("/tasks/{}", escape(id))).unwrap_or_default();
         let id =

@@ -99,7 +99,8 @@ pub fn check_addresses(ipam: &EndpointIpam) -> Result<()> {
     let wrong = |what: &str, text: &str| {
         Error::bad(format!("invalid endpoint settings:\ninvalid {what} address: {text}"))
     };
-    let (v4, v6) = (ipam.ipv4_address.as_str(), ipam.ipv6_address.as_str());
+    let v4 = ipam.ipv4_address.as_str();
+    let v6 = ipam.ipv6_address.as_str();
     if !v4.is_empty() && v4.parse::<Ipv4Addr>().is_err() {
         return Err(wrong("IPv4", v4));
     }

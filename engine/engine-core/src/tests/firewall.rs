@@ -12,7 +12,8 @@ use crate::record::Record;
 
 #[test]
 fn ports_and_links_are_opened_as_the_settings_allow() {
-    let (from, to) = (Ipv4Addr::new(10, 0, 0, 2), Ipv4Addr::new(10, 0, 0, 3));
+    let from = Ipv4Addr::new(10, 0, 0, 2);
+    let to = Ipv4Addr::new(10, 0, 0, 3);
     let port = |host_ip: &str| PublishedPort {
         protocol: Protocol::Tcp,
         host_ip: host_ip.parse().unwrap(),

@@ -115,7 +115,8 @@ fn random_event_sequences_keep_the_invariants() {
         WEIGHTS.iter().flat_map(|(event, weight)| (0..*weight).map(|_| *event)).collect();
     let mut seen = BTreeSet::new();
     for seed in 0..RUNS {
-        let (mut world, mut random) = (World::new(seed), StdRng::seed_from_u64(seed));
+        let mut world = World::new(seed);
+        let mut random = StdRng::seed_from_u64(seed);
         while world.history.len() < EVENTS && !world.record.state.is_removed() {
             world.happen(*events.choose(&mut random).unwrap());
             seen.insert(world.record.state.status());
@@ -329,7 +330,8 @@ impl World {
     }
 
     fn check_at_rest(&self) {
-        let (state, process) = (&self.record.state, self.process.unwrap_or_default());
+        let state = &self.record.state;
+        let process = self.process.unwrap_or_default();
         assert!(!process.killed, "it survives SIGKILL");
         assert!(!state.is_restarting(), "it waits for a restart that is not scheduled");
         assert_eq!(state.is_removing(), state.is_removed(), "a removal is stuck");

@@ -23,7 +23,8 @@ pub(crate) async fn containers(
     cri: &Arc<Cri>,
     request: proto::ListContainerStatsRequest,
 ) -> Result<proto::ListContainerStatsResponse> {
-    let (cri, filter) = (cri.clone(), request.filter.unwrap_or_default());
+    let cri = cri.clone();
+    let filter = request.filter.unwrap_or_default();
     let list = move || {
         let mut stats = Vec::new();
         for container in cri.containers() {
@@ -49,7 +50,8 @@ pub(crate) async fn sandboxes(
     cri: &Arc<Cri>,
     request: proto::ListPodSandboxStatsRequest,
 ) -> Result<proto::ListPodSandboxStatsResponse> {
-    let (cri, filter) = (cri.clone(), request.filter.unwrap_or_default());
+    let cri = cri.clone();
+    let filter = request.filter.unwrap_or_default();
     let list = move || {
         let mut stats = Vec::new();
         for sandbox in cri.sandboxes() {
@@ -153,7 +155,8 @@ fn describe_sandbox(cri: &Arc<Cri>, sandbox: &Sandbox) -> proto::PodSandboxStats
     });
     let Some(program) = sandbox.program() else { return proto::PodSandboxStats { attributes, linux: None } };
     let mut total = Usage::of(&program.usage(), false);
-    let (mut containers, mut processes) = (Vec::new(), 1);
+    let mut containers = Vec::new();
+    let mut processes = 1;
     for container in cri.containers_of(sandbox) {
         let Some(usage) = sample(&container) else { continue };
         total.add(&usage);

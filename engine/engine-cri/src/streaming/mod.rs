@@ -182,7 +182,8 @@ mod tests {
     #[test]
     fn a_token_works_once_for_a_minute_and_their_number_is_limited() {
         let session = || Session::PortForward { sandbox: String::new(), ports: Vec::new() };
-        let (mut tokens, now) = (Tokens::default(), Instant::now());
+        let mut tokens = Tokens::default();
+        let now = Instant::now();
         for number in 0..MAX_TOKENS {
             tokens.insert(number.to_string(), session(), now).unwrap();
         }

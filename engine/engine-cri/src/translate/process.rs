@@ -80,7 +80,8 @@ fn capabilities(security: &LinuxContainerSecurityContext) -> Result<Vec<String>>
     }
     let is = |text: &str, name: &str| text.to_ascii_uppercase().trim_start_matches("CAP_") == name;
     let has = |list: &[String], name: &str| list.iter().any(|text| is(text, name));
-    let (added, dropped) = (wanted.add_capabilities.as_slice(), wanted.drop_capabilities.as_slice());
+    let added = wanted.add_capabilities.as_slice();
+    let dropped = wanted.drop_capabilities.as_slice();
     let is_known = |text: &String| is(text, "ALL") || caps::NAMES.iter().any(|name| is(text, name));
     // No container has a capability that does not exist, so dropping one is not an error.
     if let Some(unknown) = added.iter().find(|text| !is_known(text)) {

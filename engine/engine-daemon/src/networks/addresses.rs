@@ -29,7 +29,8 @@ impl Daemon {
                 .map(Some)
                 .map_err(|_| Error::bad(format!("invalid {family} address: {text}"))),
         };
-        let (want4, want6) = (wanted("IPv4", &ipam.ipv4_address)?, wanted("IPv6", &ipam.ipv6_address)?);
+        let want4 = wanted("IPv4", &ipam.ipv4_address)?;
+        let want6 = wanted("IPv6", &ipam.ipv6_address)?;
         let id = random::id();
         let found = self.networks.find(name)?.id;
         let want4 = self.networks.overlays.address(&found, record).map(IpAddr::V4).or(want4);

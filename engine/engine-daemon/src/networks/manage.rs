@@ -57,7 +57,8 @@ impl Daemon {
         Box::pin(async move {
             self.networks.leaving.vacate_network(&self.networks.find(name)?.name).await;
             self.networks.are_up().await;
-            let (daemon, name) = (self.clone(), name.to_owned());
+            let daemon = self.clone();
+            let name = name.to_owned();
             blocking(move || {
                 let editor = daemon.edit_networks();
                 daemon.remove_local(&editor, &editor.find(&name)?)

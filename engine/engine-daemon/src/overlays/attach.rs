@@ -106,7 +106,8 @@ impl Overlays {
 
     /// Publishes a request and waits for the id of its network.
     async fn request(&self, attachment: Attachment) -> Result<String, String> {
-        let (key, called) = (random::id(), attachment.network.clone());
+        let key = random::id();
+        let called = attachment.network.clone();
         self.change_attachments(|all| drop(all.insert(key.clone(), attachment.clone())));
         let mut applied = self.applied.subscribe();
         let outcome = |applied: &Option<Arc<Applied>>| applied.as_ref()?.outcome(&key, &called);

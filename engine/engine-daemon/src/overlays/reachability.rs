@@ -151,7 +151,8 @@ mod tests {
 
     /// Returns the machines whose state changed.
     fn round(reachability: &mut Reachability, answers: &dyn Fn(&str, IpAddr) -> bool) -> Vec<IpAddr> {
-        let (mut sent, mut answered) = (0, Vec::new());
+        let mut sent = 0;
+        let mut answered = Vec::new();
         reachability.ping(&mut |network, _, machine| {
             sent += 1;
             answered.extend(answers(network, machine).then_some(machine));

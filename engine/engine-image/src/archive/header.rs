@@ -192,7 +192,8 @@ fn split_name(path: &[u8]) -> Option<(&[u8], &[u8])> {
     let limit = path.len().min(156);
     let end = if path.ends_with(b"/") { path.len() - 1 } else { path.len() };
     let at = path[..limit.min(end)].iter().rposition(|&byte| byte == b'/')?;
-    let (prefix, name) = (&path[..at], &path[at + 1..]);
+    let prefix = &path[..at];
+    let name = &path[at + 1..];
     (!prefix.is_empty() && !name.is_empty() && name.len() <= 100).then_some((prefix, name))
 }
 

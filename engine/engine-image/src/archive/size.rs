@@ -19,7 +19,8 @@ pub fn tree_size(root: BorrowedFd<'_>) -> io::Result<u64> {
 
 /// The bytes on disk and the inodes that everything below an opened directory occupies, as `du` counts them.
 pub fn disk_usage(root: BorrowedFd<'_>) -> io::Result<(u64, u64)> {
-    let (mut bytes, mut inodes) = (0, 0);
+    let mut bytes = 0;
+    let mut inodes = 0;
     visit_below(root, 0, &mut HashSet::new(), &mut |stat| {
         bytes += u64::try_from(stat.st_blocks).unwrap_or(0) * 512;
         inodes += 1;

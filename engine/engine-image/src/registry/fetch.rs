@@ -76,7 +76,9 @@ impl Fetch {
             return Ok(hold);
         }
         let (sender, reader) = pipe();
-        let (store, media_type, digest) = (self.store.clone(), layer.media_type.clone(), layer.digest);
+        let store = self.store.clone();
+        let media_type = layer.media_type.clone();
+        let digest = layer.digest;
         let unpacking = tokio::task::spawn_blocking(move || {
             store.take_layer(reader, &media_type, Some(&digest), Some(&diff_id))
         });

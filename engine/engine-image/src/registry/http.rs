@@ -60,7 +60,8 @@ impl Http {
 
     /// Sends a request without following redirects.
     pub(super) async fn hop(&self, mut request: Request, timeout: &StallTimeout) -> Result<Response> {
-        let (method, url) = (request.method().clone(), request.url().clone());
+        let method = request.method().clone();
+        let url = request.url().clone();
         let proxy =
             self.routes.proxy_for(&url).map_err(|reason| request_error(&method, &url, &reason, 500))?;
         if self.may_be_on_workstation {

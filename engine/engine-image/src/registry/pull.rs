@@ -56,7 +56,8 @@ impl Registry {
         sink: &Arc<dyn Sink>,
     ) -> Result<Vec<(Reference, ImageId)>> {
         let tags = self.tags(repository, auth).await?;
-        let (mut images, mut is_new) = (Vec::new(), false);
+        let mut images = Vec::new();
+        let mut is_new = false;
         for reference in tags.iter().filter_map(|tag| repository.with_tag(tag).ok()) {
             let pulled = self.pull_verbosely(store, &reference, auth, platform, sink).await;
             let pulled = pulled.map_err(|error| pull_failure(error, &reference))?;
@@ -134,7 +135,8 @@ impl Registry {
                 let id = match store.image(&manifest.config.digest) {
                     Some(image) => image.id,
                     None => {
-                        let (config, layers) = (&manifest.config, manifest.layers.clone());
+                        let config = &manifest.config;
+                        let layers = manifest.layers.clone();
                         self.fetch_image(store, session, config, layers, reference, sink).await?
                     }
                 };

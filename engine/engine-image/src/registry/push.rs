@@ -129,7 +129,8 @@ impl Registry {
 
     /// Sends each image under its digest, and returns their index with the media type.
     async fn push_platforms(&self, push: &Push, images: &[Arc<Image>]) -> Result<(&'static str, Vec<u8>)> {
-        let (mut index_type, mut manifests) = (LIST, Vec::new());
+        let mut index_type = LIST;
+        let mut manifests = Vec::new();
         for image in images {
             let (media_type, bytes) = self.push_blobs(push, image).await?;
             let digest = Digest::of(&bytes).to_string();
@@ -137,7 +138,8 @@ impl Registry {
             if media_type == OCI_MANIFEST {
                 index_type = OCI_INDEX;
             }
-            let (size, platform) = (bytes.len(), image.platform());
+            let size = bytes.len();
+            let platform = image.platform();
             manifests
                 .push(json!({"mediaType": media_type, "size": size, "digest": digest, "platform": platform}));
         }
@@ -217,7 +219,8 @@ impl Push {
             Sent::Mounted(from) => Event::status_of(short, format!("Mounted from {from}")),
         };
         self.sink.event(event);
-        let (name, kept) = (self.repository.name(), blob.clone());
+        let name = self.repository.name();
+        let kept = blob.clone();
         self.store.update_layer(&layer.diff_id, move |layer| {
             if layer.blob.is_none() {
                 layer.pushed = Some(kept);
@@ -354,7 +357,9 @@ impl Push {
     async fn upload_file(&self, location: &str, path: &Path, blob: &BlobInfo, layer: Digest) -> Result<()> {
         let file = Arc::new(File::open(path).map_err(ImageError::file("open", path))?);
         let body = |timeout: &StallTimeout| {
-            let (timeout, sink, total) = (timeout.clone(), self.sink.clone(), blob.size);
+            let timeout = timeout.clone();
+            let sink = self.sink.clone();
+            let total = blob.size;
             let mut current = 0;
             Body::wrap_stream(pieces(file.clone(), total).inspect_ok(move |piece| {
                 timeout.note_progress();
@@ -409,7 +414,8 @@ impl Push {
 
     /// Compresses a layer with gzip, deterministically.
     async fn compress(&self, layer: &Arc<Layer>) -> Result<(tempfile::NamedTempFile, BlobInfo)> {
-        let (store, layer) = (self.store.clone(), layer.clone());
+        let store = self.store.clone();
+        let layer = layer.clone();
         let work = tokio::task::spawn_blocking(move || compress(&store, &layer));
         work.await.unwrap_or_else(|_| Err(registry_error("compressing panicked", 500)))
     }

@@ -242,7 +242,8 @@ fn have_same_details(ours: BorrowedFd<'_>, theirs: BorrowedFd<'_>) -> io::Result
         }
         let open =
             |parent| rustix::fs::openat(parent, &name, OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty());
-        let (ours, theirs) = (open(ours)?, open(theirs)?);
+        let ours = open(ours)?;
+        let theirs = open(theirs)?;
         let agree = match kind {
             FileType::Directory => have_same_details(ours.as_fd(), theirs.as_fd())?,
             _ => stat.st_mtime_nsec == rustix::fs::fstat(&theirs)?.st_mtime_nsec,

@@ -232,7 +232,8 @@ impl Store {
         if let Some(name) = known(self) {
             return Ok(name);
         }
-        let (upper, work) = (self.temporary(), self.temporary());
+        let upper = self.temporary();
+        let work = self.temporary();
         for (directory, mode) in [(&upper, 0o755), (&work, 0o700)] {
             DirBuilder::new().mode(mode).create(directory).map_err(ImageError::file("create", directory))?;
         }

@@ -75,7 +75,8 @@ impl Store {
     /// Writes the archive.
     pub fn save(&self, items: &[SaveItem], out: &mut impl Write) -> Result<()> {
         let mut saver = Saver { store: self, out: Writer::new(out), written: BTreeSet::new() };
-        let (mut index, mut manifest) = (Vec::new(), Vec::new());
+        let mut index = Vec::new();
+        let mut manifest = Vec::new();
         let mut repositories: BTreeMap<String, BTreeMap<String, String>> = BTreeMap::new();
         for SaveItem { image, references, .. } in items {
             let descriptor = saver.image(image)?;

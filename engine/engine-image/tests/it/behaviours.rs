@@ -16,7 +16,8 @@ fn count(requests: &[Request], method: &str, part: &str) -> usize {
 fn an_unchanged_image_costs_no_download() {
     let Some(fixture) = fixture() else { return };
     let mock = Mock::serve(|_| None);
-    let (name, anonymous) = (mock.name("app:1"), Auth::default());
+    let name = mock.name("app:1");
+    let anonymous = Auth::default();
     let one = fixture.store("one");
     let made = image(&one, &two_layers(), &name);
     fixture.push(&one, &name, &anonymous).expect("pushed");
@@ -54,13 +55,15 @@ fn all_tags_come_with_one_summary() {
         let tags = r#"{"name":"app","tags":["1","2"]}"#;
         request.is("GET", "/tags/list").then(|| Answer::Say("200 OK", String::new(), tags.into()))
     });
-    let (one, anonymous) = (fixture.store("one"), Auth::default());
+    let one = fixture.store("one");
+    let anonymous = Auth::default();
     for tag in ["app:1", "app:2"] {
         image(&one, &two_layers()[..1], &mock.name(tag));
         fixture.push(&one, &mock.name(tag), &anonymous).expect("pushed");
     }
     fixture.reported();
-    let (two, repository) = (fixture.store("two"), Reference::parse(&mock.name("app")).expect("fine"));
+    let two = fixture.store("two");
+    let repository = Reference::parse(&mock.name("app")).expect("fine");
     for news in ["Downloaded newer image for", "Image is up to date for"] {
         let sink = fixture.sink();
         let pulled = fixture.client.pull_all(&two, &repository, &anonymous, None, &sink);
@@ -97,7 +100,8 @@ fn a_mount_that_is_refused_becomes_an_upload() {
             missing.then(|| Answer::Say("404 Not Found", String::new(), String::new()))
         })
     });
-    let (base, own) = (strict.name("secret/base:1"), strict.name("own/app:1"));
+    let base = strict.name("secret/base:1");
+    let own = strict.name("own/app:1");
     for name in [&base, &own] {
         store.tag(&made.id, &Reference::parse(name).expect("fine")).expect("tagged");
     }
@@ -223,7 +227,8 @@ fn the_reason_of_a_rejection_reaches_the_user() {
     let mock = Mock::serve(|_| {
         Some(Answer::text("403 Forbidden", r#"{"errors":[{"code":"DENIED","message":"expired"}]}"#))
     });
-    let (store, name) = (fixture.store("one"), mock.name("app:1"));
+    let store = fixture.store("one");
+    let name = mock.name("app:1");
     image(&store, &two_layers(), &name);
     assert_eq!(fixture.push(&store, &name, &Auth::default()), Err("denied: expired".into()));
 

@@ -76,7 +76,8 @@ fn proxy_to(port: u16) -> Proxies {
         assert_eq!(&request, b"\x05\x01\x00\x03\x14registry-1.docker.io\x01\xbb");
         client.write_all(&[5, 0, 0, 1, 0, 0, 0, 0, 0, 0])?;
         let mut server = TcpStream::connect(("127.0.0.1", port))?;
-        let (mut from, mut to) = (server.try_clone()?, client.try_clone()?);
+        let mut from = server.try_clone()?;
+        let mut to = client.try_clone()?;
         std::thread::spawn(move || (io::copy(&mut from, &mut to), to.shutdown(std::net::Shutdown::Both)));
         io::copy(&mut client, &mut server)
     };
@@ -129,7 +130,8 @@ fn a_mirror_may_have_a_path_and_a_login_of_its_own() {
     fs::create_dir(&own).expect("new");
     fs::write(own.join("auth.json"), "\u{feff}{\"username\": \"u\", \"password\": \"p\"}\r\n")
         .expect("written");
-    let (mirrors, proxies) = (vec![format!("{}/hub/", mirror.url())], proxy_to(mirror.port));
+    let mirrors = vec![format!("{}/hub/", mirror.url())];
+    let proxies = proxy_to(mirror.port);
     fixture.client =
         Registry::new(RegistryConfig { mirrors, certificates, proxies, ..RegistryConfig::default() });
     let of_hub = Auth { username: "hub".into(), password: "other".into(), ..Auth::default() };

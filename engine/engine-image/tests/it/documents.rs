@@ -24,7 +24,8 @@ fn nulls_and_other_cases_survive_a_pull_a_restart_and_a_load() {
         r#"{"os":"linux","author":null,"config":{"entrypoint":["a"],"user":"7","volumes":{"/v":null}}}"#,
     );
     let id = fixture.pull(&fixture.store("one"), &name, &Auth::default()).expect("pulled");
-    let (restarted, loaded) = (fixture.store("one"), fixture.store("two"));
+    let restarted = fixture.store("one");
+    let loaded = fixture.store("two");
     let mut archive = Vec::new();
     restarted.save(&restarted.plan_save(&[name]).expect("known"), &mut archive).expect("saved");
     loaded.load(&archive[..], true, &*fixture.sink()).expect("loaded");

@@ -147,7 +147,8 @@ fn push_and_pull_round_trip() {
     let Some(fixture) = fixture() else { return };
     let Some(daemon) = registry(fixture.directory.path(), "") else { return };
     let name = format!("127.0.0.1:{}/zt/app:1", daemon.port);
-    let (one, anonymous) = (fixture.store("one"), Auth::default());
+    let one = fixture.store("one");
+    let anonymous = Auth::default();
     let made = image(&one, &two_layers(), &name);
     let shorts: Vec<String> = made.config.rootfs.diff_ids.iter().map(Digest::short).collect();
     fixture.push(&one, &name, &anonymous).expect("pushed");
@@ -230,7 +231,8 @@ fn skopeo_agrees() {
         assert!(done.status.success(), "{args:?}: {}", String::from_utf8_lossy(&done.stderr));
     };
     let name = format!("127.0.0.1:{}/app:1", daemon.port);
-    let (one, anonymous) = (fixture.store("one"), Auth::default());
+    let one = fixture.store("one");
+    let anonymous = Auth::default();
     let made = image(&one, &two_layers(), &name);
     fixture.push(&one, &name, &anonymous).expect("pushed");
     let source = format!("docker://{name}");
@@ -308,7 +310,8 @@ fn damaged_layers_leave_nothing() {
     let Some(fixture) = fixture() else { return };
     let Some(daemon) = registry(fixture.directory.path(), "") else { return };
     let name = format!("127.0.0.1:{}/app:1", daemon.port);
-    let (one, anonymous) = (fixture.store("one"), Auth::default());
+    let one = fixture.store("one");
+    let anonymous = Auth::default();
     image(&one, &two_layers(), &name);
     fixture.push(&one, &name, &anonymous).expect("pushed");
     damage_blobs(&fixture.directory.path().join(format!("registry-{}", daemon.port)));
@@ -365,7 +368,8 @@ fn a_kill_at_any_moment_leaves_no_half_image() {
     let made = image(&source, &tars, "app:1");
     let mut out = fs::File::create(fixture.directory.path().join("archive.tar")).expect("made");
     source.save(&source.plan_save(&["app:1".into()]).expect("known"), &mut out).expect("saved");
-    let (mut whole, mut absent) = (0, 0);
+    let mut whole = 0;
+    let mut absent = 0;
     for round in 0..14u64 {
         let data = fixture.directory.path().join("data");
         let _ = fs::remove_dir_all(&data);

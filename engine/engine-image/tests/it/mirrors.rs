@@ -20,7 +20,8 @@ fn pull(fixture: &Fixture, store: &Store, name: &str, mirrors: &[String]) -> Res
     };
     let reference = Reference::parse(name).expect("fine");
     let client = Registry::new(config);
-    let (auth, sink) = (Auth::default(), fixture.sink());
+    let auth = Auth::default();
+    let sink = fixture.sink();
     let pulled = client.pull(store, &reference, &auth, None, &sink);
     fixture.runtime.block_on(pulled).map_err(|error| error.report())
 }
@@ -30,7 +31,8 @@ fn the_first_mirror_that_has_an_image_gives_it() {
     let Some(fixture) = fixture() else { return };
     let Some(empty) = registry(fixture.directory.path(), "") else { return };
     let Some(full) = registry(fixture.directory.path(), "") else { return };
-    let (one, anonymous) = (fixture.store("one"), Auth::default());
+    let one = fixture.store("one");
+    let anonymous = Auth::default();
     let made = image(&one, &two_layers(), &format!("127.0.0.1:{}/library/app:1", full.port));
     fixture.push(&one, &format!("127.0.0.1:{}/library/app:1", full.port), &anonymous).expect("pushed");
     fixture.reported();

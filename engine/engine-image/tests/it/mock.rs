@@ -65,11 +65,14 @@ impl Mock {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = listener.local_addr().expect("bound").port();
         let log: Arc<Mutex<Vec<Request>>> = Arc::default();
-        let (content, hook): (Arc<Mutex<Content>>, Arc<Hook>) = (Arc::default(), Arc::new(hook));
+        let content: Arc<Mutex<Content>> = Arc::default();
+        let hook: Arc<Hook> = Arc::new(hook);
         let written = log.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let (log, content, hook) = (written.clone(), content.clone(), hook.clone());
+                let log = written.clone();
+                let content = content.clone();
+                let hook = hook.clone();
                 // A client that leaves in the middle is not a failure of the server's.
                 std::thread::spawn(move || talk(stream, &log, &content, &*hook));
             }
@@ -133,8 +136,10 @@ fn read(reader: &mut impl BufRead, is_reused: bool) -> std::io::Result<Option<Re
         return Ok(None);
     }
     let mut words = line.split(' ').map(str::to_owned);
-    let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-    let (mut length, mut authorization) = (0, String::new());
+    let method = words.next().unwrap_or_default();
+    let target = words.next().unwrap_or_default();
+    let mut length = 0;
+    let mut authorization = String::new();
     let mut header = String::new();
     while reader.read_line(&mut header)? > 2 {
         let (name, value) = header.trim().split_once(": ").unwrap_or_default();

@@ -75,7 +75,8 @@ fn an_upload_location_elsewhere_gets_no_password() {
         want_password(request)
             .or_else(|| request.is("POST", "").then(|| Answer::header("202 Accepted", &location)))
     });
-    let (store, name) = (fixture.store("one"), registry.name("app:1"));
+    let store = fixture.store("one");
+    let name = registry.name("app:1");
     image(&store, &two_layers(), &name);
     let error = fixture.push(&store, &name, &user()).expect_err("no password there");
     assert!(error.ends_with("is not sent there") && !error.contains("secret"), "{error}");

@@ -23,7 +23,8 @@ fn four_failures_of_each_blob_are_survived_and_shown() {
         (count.fetch_add(1, Relaxed) % 5 < 4).then(|| Answer::text("503 Service Unavailable", ""))
     });
     let retries = || fixture.reported().iter().filter(|line| line.contains("Retrying in")).count();
-    let (store, name) = (fixture.store("one"), mock.name("app:1"));
+    let store = fixture.store("one");
+    let name = mock.name("app:1");
     let made = image(&store, &two_layers()[..1], &name);
     fixture.push(&store, &name, &Auth::default()).expect("pushed");
     assert_eq!(retries(), 12, "layer, configuration and manifest");
@@ -73,7 +74,8 @@ fn a_download_that_keeps_stalling_lasts_while_it_progresses() {
         let attempt = request.is("GET", "/blobs/").then(|| count.fetch_add(1, Relaxed))?;
         (1..=6).contains(&attempt).then_some(Answer::StallAfter(attempt * 10))
     });
-    let (store, name) = (fixture.store("one"), mock.name("app:1"));
+    let store = fixture.store("one");
+    let name = mock.name("app:1");
     let made = image(&store, &two_layers()[..1], &name);
     fixture.push(&store, &name, &Auth::default()).expect("pushed");
     let mut timing = short_pauses();
@@ -125,7 +127,8 @@ fn an_upload_may_take_longer_than_any_timeout() {
 fn slow_uplink_to(port: u16) -> u16 {
     let relay = move |mut client: TcpStream| -> io::Result<()> {
         let mut server = TcpStream::connect(("127.0.0.1", port))?;
-        let (mut from, mut to) = (server.try_clone()?, client.try_clone()?);
+        let mut from = server.try_clone()?;
+        let mut to = client.try_clone()?;
         thread::spawn(move || (io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)));
         let mut piece = vec![0; 64 << 10];
         while let length @ 1.. = client.read(&mut piece)? {

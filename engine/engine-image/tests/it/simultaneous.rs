@@ -27,8 +27,11 @@ struct World {
 impl World {
     fn new() -> Option<Self> {
         let fixture = fixture()?;
-        let (gate, base_requests) = (Arc::new(OnceLock::<bool>::new()), Arc::new(Mutex::new(0)));
-        let (opened, requests, base) = (gate.clone(), base_requests.clone(), OnceLock::new());
+        let gate = Arc::new(OnceLock::<bool>::new());
+        let base_requests = Arc::new(Mutex::new(0));
+        let opened = gate.clone();
+        let requests = base_requests.clone();
+        let base = OnceLock::new();
         let mock = Mock::serve(move |request| {
             if request.is("PUT", "/v2/base/blobs/") {
                 base.get_or_init(|| Digest::of(&request.body).to_string());
@@ -70,7 +73,9 @@ impl World {
 
 impl Fixture {
     fn start_pull(&self, store: &Store, name: &str) -> JoinHandle<bool> {
-        let (client, store, sink) = (self.client.clone(), store.clone(), self.sink());
+        let client = self.client.clone();
+        let store = store.clone();
+        let sink = self.sink();
         let reference = Reference::parse(name).expect("fine");
         self.runtime.spawn(async move {
             client.pull(&store, &reference, &Auth::default(), None, &sink).await.is_ok()
@@ -127,8 +132,10 @@ fn the_limit_counts_all_pulls_and_an_abandoned_download_frees_its_slot() {
 #[test]
 fn pushes_send_their_base_once() {
     let Some(fixture) = fixture() else { return };
-    let (mock, store, sink, auth) =
-        (Mock::serve(|_| None), fixture.store("one"), fixture.sink(), Auth::default());
+    let mock = Mock::serve(|_| None);
+    let store = fixture.store("one");
+    let sink = fixture.sink();
+    let auth = Auth::default();
     let references = [0, 1, 2].map(|number| {
         let name = mock.name(&format!("app{number}:1"));
         image(&store, &layers(number), &name);

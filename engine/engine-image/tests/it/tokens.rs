@@ -38,7 +38,8 @@ struct Tokens {
 impl Tokens {
     /// Serves until the test's process ends.
     fn serve(fixture: &Path) -> Option<Tokens> {
-        let (key, certificate) = (fixture.join("key.pem"), fixture.join("cert.pem"));
+        let key = fixture.join("key.pem");
+        let certificate = fixture.join("cert.pem");
         let made = Command::new("openssl")
             .args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", "-subj", "/CN=tokens"])
             .arg("-keyout")
@@ -54,7 +55,8 @@ impl Tokens {
         let listener = TcpListener::bind("127.0.0.1:0").ok()?;
         let port = listener.local_addr().ok()?.port();
         let requested: Arc<Mutex<Vec<SeenRequest>>> = Arc::default();
-        let (log, chain) = (requested.clone(), certificate.clone());
+        let log = requested.clone();
+        let chain = certificate.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 // A client that leaves in the middle is not a failure of the server's.
@@ -88,7 +90,8 @@ fn answer(
     let mut reader = BufReader::new(stream.try_clone()?);
     let mut line = String::new();
     reader.read_line(&mut line)?;
-    let (mut user, mut length) = (String::new(), 0);
+    let mut user = String::new();
+    let mut length = 0;
     let mut header = String::new();
     while reader.read_line(&mut header)? > 2 {
         let (name, value) = header.trim().split_once(": ").unwrap_or_default();
@@ -241,8 +244,8 @@ fn pushes_and_pulls_get_tokens_for_what_they_do() {
 #[test]
 fn what_may_not_be_had_is_refused() {
     let Some((fixture, tokens, daemon)) = set_up() else { return };
-    let (open, closed) =
-        (format!("127.0.0.1:{}/open/app:1", daemon.port), format!("127.0.0.1:{}/app:1", daemon.port));
+    let open = format!("127.0.0.1:{}/open/app:1", daemon.port);
+    let closed = format!("127.0.0.1:{}/app:1", daemon.port);
     let store = fixture.store("one");
     for name in [&open, &closed] {
         image(&store, &two_layers(), name);

@@ -160,7 +160,8 @@ mod tests {
         let mut at = 0;
         loop {
             let i = program[at];
-            let (to, from) = (usize::from(i.registers & 15), usize::from(i.registers >> 4));
+            let to = usize::from(i.registers & 15);
+            let from = usize::from(i.registers >> 4);
             at += 1;
             match i.code {
                 LOAD_WORD => registers[to] = i64::from(context[(i.offset / 4) as usize]),
@@ -182,7 +183,8 @@ mod tests {
         let mut rules = standard();
         rules.push(DeviceRule { kind: 'b', major: Some(8), minor: None, access: "r".into() });
         let program = compile(&rules);
-        let (block, char) = (1, 2);
+        let block = 1;
+        let char = 2;
         assert_eq!(run(&program, char, 6, 1, 3), 1, "null, read and write");
         assert_eq!(run(&program, char, 6, 1, 1), 0, "mem");
         assert_eq!(run(&program, char, 1, 1, 1), 1, "making any node");

@@ -61,7 +61,8 @@ fn cpu(dir: PathBuf, v2: bool, resources: &Resources) -> Result<()> {
     if let Some(shares) = positive(resources.cpu_shares) {
         controller.set_shares(if v2 { weight_of_shares(shares) } else { shares })?;
     }
-    let (quota, period) = (resources.quota(), positive(resources.cpu_period));
+    let quota = resources.quota();
+    let period = positive(resources.cpu_period);
     if v2 && (quota.is_some() || period.is_some()) {
         return controller.set_cfs_quota_and_period(quota.or(Some(-1)), period.or(Some(DEFAULT_PERIOD)));
     }

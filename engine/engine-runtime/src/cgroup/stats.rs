@@ -41,7 +41,9 @@ pub(super) fn usage_v2(spec: &Cgroup) -> Stats {
 
 pub(super) fn read_v1(spec: &Cgroup) -> Result<Stats, RuntimeError> {
     let dir = |controller| controller_dir(spec, controller);
-    let (memory, blkio, pids) = (dir("memory"), dir("blkio"), PidController::new(dir("pids"), false));
+    let memory = dir("memory");
+    let blkio = dir("blkio");
+    let pids = PidController::new(dir("pids"), false);
     let cpuacct = CpuAcctController::new(dir("cpuacct")).cpuacct();
     let usage = pairs(&cpuacct.stat);
     let throttling = pairs(&CpuController::new(dir("cpu"), false).cpu().stat);
@@ -138,7 +140,8 @@ fn device_lines(path: &Path) -> Vec<DeviceValue> {
 
 /// Parses lines such as `8:0 rbytes=1 wbytes=2 rios=3 wios=4 dbytes=0 dios=0`.
 fn io_v2(text: &str) -> (Vec<DeviceValue>, Vec<DeviceValue>) {
-    let (mut bytes, mut operations) = (Vec::new(), Vec::new());
+    let mut bytes = Vec::new();
+    let mut operations = Vec::new();
     for line in text.lines() {
         let mut words = line.split_whitespace();
         let Some((Ok(major), Ok(minor))) = words

@@ -127,7 +127,8 @@ fn compare(comparison: &Comparison, argument_bits: u64) -> Vec<Instruction> {
     let halves = |value: u64| (((value & argument_bits) >> 32) as u32, value as u32);
     let (high, low) = halves(comparison.value);
     let offset = FIRST_ARGUMENT + 8 * comparison.index;
-    let (load_high, load_low) = (op(LOAD, 0, 0, offset + 4), op(LOAD, 0, 0, offset));
+    let load_high = op(LOAD, 0, 0, offset + 4);
+    let load_low = op(LOAD, 0, 0, offset);
     let equal = |value| op(JUMP_EQUAL, 0, MISMATCH, value);
     let above = |test| {
         vec![load_high, op(JUMP_GREATER, 3, 0, high), equal(high), load_low, op(test, 0, MISMATCH, low)]

@@ -140,7 +140,8 @@ pub fn exec(path: &CStr, args: &[CString], env: &[CString]) -> io::Error {
     let pointers = |strings: &[CString]| {
         strings.iter().map(|s| s.as_ptr()).chain([std::ptr::null()]).collect::<Vec<_>>()
     };
-    let (args, env) = (pointers(args), pointers(env));
+    let args = pointers(args);
+    let env = pointers(env);
     // SAFETY: both vectors end with null and their strings are alive.
     unsafe { libc::execve(path.as_ptr(), args.as_ptr(), env.as_ptr()) };
     io::Error::last_os_error()

@@ -69,7 +69,8 @@ async fn a_container_writes_the_log_of_the_cri_and_its_termination_message() {
         target: "/dev/termination-log".into(),
         ..Mount::default()
     }];
-    let (log, moved) = (rig.path("logs/0.log"), rig.path("moved"));
+    let log = rig.path("logs/0.log");
+    let moved = rig.path("moved");
     let container = prepare(&rig, spec, &PodOptions::container(Some(log.clone()))).await;
     std::fs::rename(&log, moved).unwrap();
     container.reopen_log().await.unwrap();

@@ -16,7 +16,11 @@ fn median(mut times: Vec<Duration>) -> Duration {
 #[tokio::test]
 async fn starting_stays_cheap() {
     let Some(rig) = rig() else { return };
-    let (mut cgroup, mut prepare, mut start, mut wait, mut remove) = (vec![], vec![], vec![], vec![], vec![]);
+    let mut cgroup = vec![];
+    let mut prepare = vec![];
+    let mut start = vec![];
+    let mut wait = vec![];
+    let mut remove = vec![];
     for _ in 0..40 {
         let mut spec = rig.spec(&["true"]);
         let clock = Instant::now();

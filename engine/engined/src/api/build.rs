@@ -57,7 +57,8 @@ pub(super) async fn build(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
         false => super::transfer::body_pipe(call).await?,
     };
     let host = d.build_host(AuthConfigs::from_header(&auths));
-    let (lease, metrics) = (d.image_store().lease(), call.api.metrics.clone());
+    let lease = d.image_store().lease();
+    let metrics = call.api.metrics.clone();
     // A client that leaves cancels its build.
     progress::stream(call, true, |sink| async move {
         metrics.note_build_started();

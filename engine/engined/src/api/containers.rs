@@ -140,7 +140,8 @@ pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Ap
         d.unlink(id).await?;
         return call.empty(StatusCode::NO_CONTENT).await;
     }
-    let (force, volumes) = (call.query.flag("force"), call.query.flag("v"));
+    let force = call.query.flag("force");
+    let volumes = call.query.flag("v");
     let container = d.find_linked(id)?;
     d.remove(&container, force, volumes).await?;
     call.empty(StatusCode::NO_CONTENT).await
@@ -176,7 +177,8 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let filters = Filters::parse(call.query.text("filters"))?;
     filters.check(&["label", "label!", "until"])?;
     let until = filters.until(clock::now())?;
-    let (mut gone, mut freed) = (Vec::new(), 0);
+    let mut gone = Vec::new();
+    let mut freed = 0;
     for container in d.containers() {
         let record = container.view().clone();
         let labels = record.config.labels.clone().unwrap_or_default();
@@ -187,7 +189,8 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
         if !wanted {
             continue;
         }
-        let (sizing, sized) = (d.clone(), record.clone());
+        let sizing = d.clone();
+        let sized = record.clone();
         let size = blocking(move || sizing.sizes(&sized)).await.map_or(0, |s| s.0);
         if d.remove(&container, false, false).await.is_ok() {
             freed += size;

@@ -17,7 +17,9 @@ pub(super) async fn df(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     if let Some(unknown) = wanted.iter().find(|t| !TYPES.contains(&t.as_str())) {
         return Err(ApiError::bad(format!("unknown object type: {unknown}")));
     }
-    let (daemon, buildkit, legacy) = (d.clone(), call.api.buildkit.clone(), !call.at_least(44));
+    let daemon = d.clone();
+    let buildkit = call.api.buildkit.clone();
+    let legacy = !call.at_least(44);
     let mut body = blocking(move || disk_usage(&daemon, &buildkit, legacy)).await?;
     if !wanted.is_empty() {
         for (kind, key) in TYPES.into_iter().zip(["Containers", "Images", "Volumes", "BuildCache"]) {

@@ -18,11 +18,13 @@ pub(super) async fn events(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
         "" => Ok(None),
         text => timestamp::parse_unix(text).map(Some).ok_or_else(|| super::call::invalid_number(text)),
     };
-    let (since, until) = (time("since")?, time("until")?);
+    let since = time("since")?;
+    let until = time("until")?;
     if let (Some(since), Some(until)) = (since, until)
         && since > until
     {
-        let (since, until) = (call.query.text("since"), call.query.text("until"));
+        let since = call.query.text("since");
+        let until = call.query.text("until");
         return Err(ApiError::bad(format!("`since` time ({since}) cannot be after `until` time ({until})")));
     }
     let filters = Filters::parse(call.query.text("filters"))?;

@@ -20,8 +20,10 @@ async fn put_stat(
     shown: &str,
     path: &str,
 ) -> Result<(), ApiError> {
-    let (daemon, own) = (d.clone(), container.clone());
-    let (shown, path) = (shown.to_owned(), path.to_owned());
+    let daemon = d.clone();
+    let own = container.clone();
+    let shown = shown.to_owned();
+    let path = path.to_owned();
     let stat = blocking(move || daemon.path_stat(&own, &shown, &path)).await?;
     let stat = json!({
         "name": stat.name,
@@ -69,7 +71,9 @@ pub(super) async fn get(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiRe
     let path = path_of(call)?;
     let container = d.container(id)?;
     put_stat(d, call, &container, id, &path).await?;
-    let (daemon, own, shown) = (d.clone(), container.clone(), id.to_owned());
+    let daemon = d.clone();
+    let own = container.clone();
+    let shown = id.to_owned();
     stream_tar(call, "application/x-tar", move |out| daemon.pack_path(&own, &shown, &path, out)).await
 }
 
@@ -106,7 +110,8 @@ pub(super) async fn put(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiRe
     how.as_user = call.query.flag("copyUIDGID");
     let container = d.container(id)?;
     let archive = super::transfer::body_pipe(call).await?;
-    let (daemon, shown) = (d.clone(), id.to_owned());
+    let daemon = d.clone();
+    let shown = id.to_owned();
     blocking(move || daemon.extract_into(&container, &shown, &path, how, archive)).await?;
     call.empty(StatusCode::OK).await
 }

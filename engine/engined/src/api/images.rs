@@ -22,7 +22,8 @@ pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
         let Some(name) = filters.values(key).next() else { return Ok(None) };
         Ok(Some(moment(&*d.image_store().lookup(name)?)))
     };
-    let (since, before) = (bound("since")?, bound("before")?);
+    let since = bound("since")?;
+    let before = bound("before")?;
     let until = filters.until(clock::now())?;
     let legacy = !call.at_least(43);
     let old_filter = call.query.get("filter").filter(|name| !name.is_empty() && !call.at_least(41));
@@ -51,7 +52,8 @@ pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
                 |name: &&String| patterns.is_empty() || patterns.iter().any(|p| reference_matches(name, p));
             list.iter().filter(fits).cloned().collect()
         };
-        let (mut tags, mut digests) = (named(&tags), named(&digests));
+        let mut tags = named(&tags);
+        let mut digests = named(&digests);
         if !patterns.is_empty() && tags.is_empty() && digests.is_empty() {
             continue;
         }
@@ -199,7 +201,8 @@ pub(super) async fn tag(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Api
     if reference.familiar_name() == "sha256" {
         return Err(ApiError::bad("refusing to create an ambiguous tag using digest algorithm as name"));
     }
-    let (daemon, name) = (d.clone(), name.to_owned());
+    let daemon = d.clone();
+    let name = name.to_owned();
     blocking(move || daemon.tag_image(&name, &reference)).await?;
     call.empty(StatusCode::CREATED).await
 }
@@ -215,7 +218,8 @@ fn removed_json(removed: &[Removed]) -> Vec<Value> {
 }
 
 pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
-    let (force, prune) = (call.query.flag("force"), !call.query.flag("noprune"));
+    let force = call.query.flag("force");
+    let prune = !call.query.flag("noprune");
     if name.trim().is_empty() {
         return Err(ApiError::bad("image name cannot be blank"));
     }

@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use crate::version;
 
 pub(super) fn info(d: &Daemon, version: ApiVersion) -> Value {
-    let (config, live) = (d.config(), d.live());
+    let config = d.config();
+    let live = d.live();
     let os = host::os_release();
     let cgroup2 = host::is_pure_cgroup2();
     let has = |controller: &str| host::has_controller(controller);

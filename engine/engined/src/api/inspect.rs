@@ -13,7 +13,9 @@ fn shown_ulimits(d: &Daemon, host: &HostConfig) -> Option<Vec<Ulimit>> {
     let mut all = host.ulimits.clone();
     for default in &d.config().ulimits {
         if !all.iter().flatten().any(|own| own.name == default.name) {
-            let (name, soft, hard) = (default.name.clone(), default.soft, default.hard);
+            let name = default.name.clone();
+            let soft = default.soft;
+            let hard = default.hard;
             all.get_or_insert_default().push(Ulimit { name, soft, hard });
         }
     }

@@ -140,7 +140,8 @@ impl Lines<'_> {
 
     /// Returns the image name that the container was created from, or the image ID if the name has since moved.
     fn shown_image<'r>(&mut self, record: &'r Record) -> &'r str {
-        let (name, store) = (&record.config.image, self.d.image_store());
+        let name = &record.config.image;
+        let store = self.d.image_store();
         let look_up = || store.lookup(name).ok().map(|image| image.id.to_string());
         let meant = self.images.entry(name.clone()).or_insert_with(look_up);
         if meant.as_ref() == Some(&record.image_id) { name } else { &record.image_id }

@@ -208,7 +208,8 @@ impl Sink<'_> {
     }
 
     fn push(&mut self) -> bool {
-        let (wanted, entry) = (self.wanted, &self.entry);
+        let wanted = self.wanted;
+        let entry = &self.entry;
         if !(if entry.stderr { wanted.stderr } else { wanted.stdout }) {
             return true;
         }

@@ -134,7 +134,8 @@ fn is_named_local(d: &Daemon, name: &str, scope: &str) -> bool {
 pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let body = call.json_bytes().await?;
     let request: NetworkCreate = parse_json(if body.is_empty() { b"null" } else { &body })?;
-    let (name, for_swarm) = (&request.name, request.driver == "overlay" || request.scope == "swarm");
+    let name = &request.name;
+    let for_swarm = request.driver == "overlay" || request.scope == "swarm";
     let _turn = call.api.network_names.take_turn(name).await;
     let is_taken =
         if for_swarm { is_named_local(d, name, "") } else { swarm_networks::has_name(d, name).await };

@@ -25,7 +25,8 @@ pub(super) async fn set_networks(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiRes
 }
 
 pub(super) async fn set_keys(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
-    let (daemon, keys) = (d.clone(), body::<PublicKeys>(call).await?);
+    let daemon = d.clone();
+    let keys = body::<PublicKeys>(call).await?;
     let own = blocking(move || daemon.set_public_keys(&keys)).await?;
     call.ok_json(&own).await
 }

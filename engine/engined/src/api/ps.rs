@@ -127,7 +127,8 @@ impl Process {
         let busy = (seconds * 100).checked_div(self.age()).unwrap_or(0).min(99);
         let time = format!("{:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60);
         let ppid = self.number(4).to_string();
-        let (started, terminal) = (self.started(), self.terminal());
+        let started = self.started();
+        let terminal = self.terminal();
         vec![self.user, self.pid.to_string(), ppid, busy.to_string(), started, terminal, time, self.command]
     }
 
@@ -137,7 +138,8 @@ impl Process {
         let resident = self.number(24) * 4;
         let share = resident as f64 * 1024.0 * 100.0 / host::memory_total().max(1) as f64;
         let state = self.stat.first().cloned().unwrap_or_default();
-        let (started, terminal) = (self.started(), self.terminal());
+        let started = self.started();
+        let terminal = self.terminal();
         let time = format!("{}:{:02}", seconds / 60, seconds % 60);
         let virt = (self.number(23) / 1024).to_string();
         let shown = [

@@ -12,7 +12,8 @@ use super::call::{ApiError, ApiResult, Call};
 pub(super) async fn search(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let filters = Filters::parse(call.query.text("filters"))?;
     filters.check(&["is-automated", "is-official", "stars"])?;
-    let (automated, official) = (filters.flag("is-automated")?, filters.flag("is-official")?);
+    let automated = filters.flag("is-automated")?;
+    let official = filters.flag("is-official")?;
     let stars = least_stars(&filters)?;
     let limit = match call.query.text("limit") {
         "" => 0,

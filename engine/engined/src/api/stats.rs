@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 use super::call::{ApiError, ApiResult, Call};
 
 pub(super) async fn stats(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
-    let (streaming, one_shot) = (call.query.flag_or("stream", true), call.query.flag("one-shot"));
+    let streaming = call.query.flag_or("stream", true);
+    let one_shot = call.query.flag("one-shot");
     if streaming && one_shot {
         return Err(ApiError::bad("cannot have stream=true and one-shot=true"));
     }

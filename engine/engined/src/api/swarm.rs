@@ -60,7 +60,8 @@ fn with_advertise_addr(body: &[u8], address: &str) -> Option<Bytes> {
 }
 
 async fn relay(call: &mut Call<'_>, response: Response<Body>) -> ApiResult {
-    let (status, content_type) = (response.status(), content_type(&response));
+    let status = response.status();
+    let content_type = content_type(&response);
     let is_whole = response.headers().contains_key(CONTENT_LENGTH) || status == StatusCode::NO_CONTENT;
     let mut body = response.into_body();
     if is_whole {

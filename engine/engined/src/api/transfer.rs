@@ -94,7 +94,8 @@ pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
 }
 
 async fn import(d: &Arc<Daemon>, call: &mut Call<'_>, source: &str) -> ApiResult {
-    let (repo, tag) = (call.query.text("repo").to_owned(), call.query.text("tag").to_owned());
+    let repo = call.query.text("repo").to_owned();
+    let tag = call.query.text("tag").to_owned();
     let reference = match repo.as_str() {
         "" => None,
         repo => Some(engine_image::reference::with_optional_tag(repo, &tag).map_err(ImageError::from)?),
@@ -116,7 +117,8 @@ async fn import(d: &Arc<Daemon>, call: &mut Call<'_>, source: &str) -> ApiResult
 }
 
 async fn pull(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
-    let (name, tag) = (call.query.text("fromImage"), call.query.text("tag"));
+    let name = call.query.text("fromImage");
+    let tag = call.query.text("tag");
     let reference = engine_image::reference::with_tag_or_digest(name, tag).map_err(ImageError::from)?;
     // A bare name means all its tags.
     let all = tag.is_empty() && engine_image::Reference::parse(name).is_ok_and(|name| name.is_name_only());

@@ -46,7 +46,8 @@ fn repositories_are_fetched_over_https_with_a_token() {
          -addext subjectAltName=IP:127.0.0.1",
     );
     let _server = Server::start(&user, 443, "python3 server.py 443 cert key");
-    let (url, token) = ("https://127.0.0.1/private/app.git", "--secret id=GIT_AUTH_TOKEN,src=token");
+    let url = "https://127.0.0.1/private/app.git";
+    let token = "--secret id=GIT_AUTH_TOKEN,src=token";
     user.prints(&format!("docker build {token} {url}"), false, &["certificate"]);
     user.engine
         .mounted(&format!("mount --bind {} ${{SSL_CERT_DIR:-/etc/ssl/certs}}", user.path("certs").display()));

@@ -234,7 +234,8 @@ fn builds_work_over_tls_and_ssh() {
     let Some(user) = Workstation::start_with(&["openssl"], tls) else { return };
     user.write("c/Dockerfile", "FROM scratch\nCOPY large /\n");
     // Stands for ssh: it runs the command here, with the machine's own `docker`.
-    let (machine, socket) = (user.path("machine"), user.engine.socket());
+    let machine = user.path("machine");
+    let socket = user.engine.socket();
     user.write(
         "bin/ssh",
         &format!(

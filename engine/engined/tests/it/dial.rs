@@ -15,7 +15,8 @@ fn the_stock_client_reaches_the_engine_over_ssh() {
     let Some(own) = program() else { return must_run::skip("engine-cli is not built") };
     let engine = engine();
     let directory = tempfile::tempdir().expect("a directory");
-    let (socket, bin) = (engine.socket(), directory.path().join("bin"));
+    let socket = engine.socket();
+    let bin = directory.path().join("bin");
     fs::create_dir(&bin).expect("the directory is new");
     std::os::unix::fs::symlink(own, bin.join("docker")).expect("the directory is new");
     let ssh = directory.path().join("ssh");

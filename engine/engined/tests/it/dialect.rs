@@ -196,7 +196,8 @@ impl Bench {
     fn bake(&self, cases: &[&Case]) {
         let mut targets = BTreeMap::new();
         for case in cases {
-            let (name, dockerfile) = (&case.name, format!("../out/{}", case.name));
+            let name = &case.name;
+            let dockerfile = format!("../out/{}", case.name);
             self.write_dockerfile(case, &dockerfile);
             let output = [format!("type=image,name={name}"), format!("type=tar,dest=out/{name}.tar")];
             targets.insert(name, json!({ "context": "c", "dockerfile": dockerfile, "output": output }));

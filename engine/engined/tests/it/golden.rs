@@ -124,7 +124,8 @@ pub(crate) fn run_all(
 
 /// Returns the expected output of each line of a script, in order.
 pub(crate) fn wanted(transcript: &Transcript) -> Vec<(String, String)> {
-    let (expected, ours) = (read(&golden(transcript.expected)), read(&golden(transcript.ours)));
+    let expected = read(&golden(transcript.expected));
+    let ours = read(&golden(transcript.ours));
     let mut seen: BTreeMap<String, usize> = BTreeMap::new();
     let want = |step: Step| {
         let count = seen.entry(step.line.clone()).or_default();

@@ -149,7 +149,8 @@ fn a_kill_during_connect_or_disconnect_leaves_record_and_interfaces_alike() {
     let fifo = engine.dir.path().join("root/containers").join(id).join("generated.json");
     let interfaces = "docker exec app ls /sys/class/net | xargs";
     let describe = "docker inspect -f '{{json .NetworkSettings.Networks}}' app; docker exec app ip route";
-    let (connect, before) = ("docker network connect --ip 10.56.0.9 added app", engine.must(describe));
+    let connect = "docker network connect --ip 10.56.0.9 added app";
+    let before = engine.must(describe);
     for (change, changed) in
         [(connect, "eth0 eth1 lo own"), ("docker network disconnect added app", "eth0 lo own")]
     {

@@ -23,7 +23,8 @@ impl World {
     fn new(program: &Path, flags: &[&str], settings: &str) -> World {
         let engine = Engine::start_with(program, flags, settings).expect("the engine starts");
         let dir = engine.dir.path();
-        let (certificate, key) = (dir.join("hub.crt"), dir.join("hub.key"));
+        let certificate = dir.join("hub.crt");
+        let key = dir.join("hub.key");
         let made = Command::new("openssl")
             .args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2"])
             .args(["-subj", "/CN=hub", "-addext", &format!("subjectAltName=DNS:{HUB},IP:127.0.0.1")])

@@ -34,13 +34,16 @@ impl Registry {
 
     fn start_with(engine: &Engine, port: u16, tls: Option<(&Path, &Path)>, settings: &str) -> Registry {
         let at = |name: &str| engine.dir.path().join(format!("registry-{port}{name}"));
-        let (config, log, data) = (at(".yml"), at(".log"), at(""));
+        let config = at(".yml");
+        let log = at(".log");
+        let data = at("");
         let mut text = format!(
             "version: 0.1\nstorage:\n  filesystem:\n    rootdirectory: {}\nhttp:\n  addr: 127.0.0.1:{port}\n",
             data.display()
         );
         if let Some((certificate, key)) = tls {
-            let (certificate, key) = (certificate.display(), key.display());
+            let certificate = certificate.display();
+            let key = key.display();
             text += &format!("  tls:\n    certificate: {certificate}\n    key: {key}\n");
         }
         fs::write(&config, text + settings).expect("the directory is there");

@@ -243,7 +243,8 @@ fn files(engine: &Engine, name: &str) -> Value {
     let mut links = 0;
     for line in engine.must(&line).lines() {
         let fields: Vec<&str> = line.split('\t').collect();
-        let (path, facts) = (fields[0], fields[1]);
+        let path = fields[0];
+        let facts = fields[1];
         let (kind, rest) = facts.split_once(' ').expect("find prints both");
         if kind == "l" && path.starts_with("bin/") {
             links += 1;

@@ -18,7 +18,8 @@ use crate::normal::normalise;
 pub(crate) fn perform(engine: &Engine, line: &str) -> String {
     let (line, shaped) = line.strip_prefix("shape ").map_or((line, false), |line| (line, true));
     let mut words = line.splitn(3, ' ');
-    let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    let method = words.next().unwrap_or_default();
+    let path = words.next().unwrap_or_default();
     let mut body = words.next();
     let mut content_type = Some("application/json");
     if let Some(typed) = body.and_then(|b| b.strip_prefix('@')) {

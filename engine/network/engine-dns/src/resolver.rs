@@ -82,7 +82,8 @@ impl Resolver {
         let (stream, child) = self.find_or_start()?;
         stream.set_write_timeout(Some(TIMEOUT))?;
         let (sender, replies) = mpsc::sync_channel(1);
-        let (resolver, reader) = (self.clone(), stream.try_clone()?);
+        let resolver = self.clone();
+        let reader = stream.try_clone()?;
         std::thread::Builder::new()
             .name("resolver".into())
             .spawn(move || resolver.supervise(reader, sender, child))?;

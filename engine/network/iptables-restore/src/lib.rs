@@ -16,7 +16,8 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     let ipv6 = words[0].ends_with("ip6tables-restore");
     let program = if ipv6 { "ip6tables-restore" } else { "iptables-restore" };
     let usage = format!("Usage: {program} [--test] [FILE]");
-    let (mut path, mut is_test) = (None, false);
+    let mut path = None;
+    let mut is_test = false;
     let mut words = words[1..].iter().map(String::as_str).peekable();
     while let Some(word) = words.next() {
         match word {

@@ -100,7 +100,8 @@ impl Statement {
         if let Command::OnBuild(trigger) = &mut instruction.command {
             *trigger = heredoc::reassembled(trigger, &block.heredocs);
         }
-        let (command, text) = (instruction.command, instruction.text);
+        let command = instruction.command;
+        let text = instruction.text;
         Ok(Self { command, text, lines: block.lines, heredocs: block.heredocs, flags })
     }
 

@@ -180,7 +180,8 @@ impl Directives {
 /// Parses a line of the form `# name = value`.
 fn directive(line: &str) -> Option<(String, &str)> {
     let (name, value) = line.trim().strip_prefix('#')?.split_once('=')?;
-    let (name, value) = (name.trim(), value.trim());
+    let name = name.trim();
+    let value = value.trim();
     let fits = name.starts_with(|c: char| c.is_ascii_alphabetic())
         && name.chars().all(|c| c.is_ascii_alphanumeric());
     (fits && !value.is_empty()).then(|| (name.to_ascii_lowercase(), value))

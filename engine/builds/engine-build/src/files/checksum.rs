@@ -109,7 +109,8 @@ impl Walk<'_> {
         let directory = entry.open()?;
         hash_attributes(directory.as_fd(), hasher)?;
         for name in children(directory.as_fd(), path)? {
-            let (path, filtered) = (path.join(&name), filtered.join(&name));
+            let path = path.join(&name);
+            let filtered = filtered.join(&name);
             let digest = match self.remembered(&path) {
                 Some(digest) if self.selected.exclude.is_empty() => digest,
                 _ => {

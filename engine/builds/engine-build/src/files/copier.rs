@@ -132,7 +132,8 @@ impl<'a> Copier<'a> {
         let directory = source.open()?;
         let depth = if self.rules == Rules::Classic { DEEPEST_CLASSIC } else { DEEPEST };
         for name in children_within(directory.as_fd(), filtered, depth)? {
-            let (child, filtered) = (Entry::of(directory.as_fd(), &name)?, filtered.join(&name));
+            let child = Entry::of(directory.as_fd(), &name)?;
+            let filtered = filtered.join(&name);
             if selected.includes(&child, &filtered)? {
                 self.entry(&child, into, &target.join(&name), selected, &filtered)?;
             }

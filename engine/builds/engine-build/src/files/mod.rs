@@ -30,7 +30,9 @@ const DEEPEST_CLASSIC: usize = 512;
 /// written.
 pub(crate) fn resolve(root: BorrowedFd<'_>, path: &Path) -> io::Result<PathBuf> {
     let parts = |path: &Path| path.iter().rev().map(OsStr::to_owned).collect::<Vec<_>>();
-    let (mut ahead, mut resolved, mut links) = (parts(path), PathBuf::new(), 0);
+    let mut ahead = parts(path);
+    let mut resolved = PathBuf::new();
+    let mut links = 0;
     while let Some(name) = ahead.pop() {
         match name.as_bytes() {
             b"/" => resolved.clear(),

@@ -47,7 +47,8 @@ impl Selected {
         let exclude = Ignore::parse(&selection.exclude.join("\n"))
             .map_err(|reason| io::Error::other(format!("invalid --exclude: {reason}")))?;
         let is_pattern = |path: &str| selection.wildcards && copy::has_wildcards(path);
-        let (path, mut matches) = (&selection.path, Vec::new());
+        let path = &selection.path;
+        let mut matches = Vec::new();
         match selection.pivot.as_deref() {
             Some(pattern) if is_pattern(pattern) => {
                 for pivot in (Glob { root, start: Path::new(""), recursive: false }).names(pattern)? {

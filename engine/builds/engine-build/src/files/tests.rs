@@ -83,13 +83,16 @@ fn a_digest_stands_for_one_copy() {
         selection("a", Some("*"), &[]),
     ];
     let place = tempfile::tempdir().unwrap();
-    let (tree, out) = (place.path().canonicalize().unwrap().join("tree"), place.path().join("out"));
+    let tree = place.path().canonicalize().unwrap().join("tree");
+    let out = place.path().join("out");
     fs::create_dir(&tree).unwrap();
     let root = open_directory(&tree).unwrap();
-    let (kept, mut random, mut copies, mut hits) =
-        (Checksums::default(), Random { state: 1 }, BTreeMap::new(), 0);
-    let (rounds, mut before) =
-        (std::env::var("FILE_EDITS").map_or(100, |text| text.parse().unwrap()), String::new());
+    let kept = Checksums::default();
+    let mut random = Random { state: 1 };
+    let mut copies = BTreeMap::new();
+    let mut hits = 0;
+    let rounds = std::env::var("FILE_EDITS").map_or(100, |text| text.parse().unwrap());
+    let mut before = String::new();
     for round in 0..rounds {
         // Many edits are impossible in the tree as it is, or change nothing.
         let mut edited = (0..100).map(|_| {

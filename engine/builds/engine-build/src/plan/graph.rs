@@ -75,7 +75,8 @@ impl From<PlanError> for Blocked {
 
 impl Planner<'_> {
     fn plan_target(&mut self) -> Result<(), PlanError> {
-        let (document, options) = (self.document, self.settings.options);
+        let document = self.document;
+        let options = self.settings.options;
         let whole = |message: String| PlanError { message, lines: None };
         if document.stages.len() > MAX_STAGES {
             return Err(whole(format!("the Dockerfile has more than {MAX_STAGES} stages")));
@@ -151,7 +152,8 @@ impl Planner<'_> {
     }
 
     fn stage(&mut self, index: usize) -> Result<(), Blocked> {
-        let (stage, name) = (&self.document.stages[index], self.name(index));
+        let stage = &self.document.stages[index];
+        let name = self.name(index);
         let at = PlanError::at(&stage.lines);
         let (mut base, mut state) = self.begin(index, stage)?;
         let mut steps = Vec::new();

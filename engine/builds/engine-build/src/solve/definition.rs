@@ -95,8 +95,9 @@ impl Definition {
         let running = Running::start(progress, format!("[internal] load build definition from {name}"));
         let vertex = running.digest();
         let mut files = read(runner, &home, paths, "dockerfile", running).await?.into_iter();
-        let (exact, own_ignore, lower_case) =
-            (files.next().flatten(), files.next().flatten(), files.next().flatten());
+        let exact = files.next().flatten();
+        let own_ignore = files.next().flatten();
+        let lower_case = files.next().flatten();
         let bytes = exact.or(lower_case);
         let bytes = bytes
             .ok_or_else(|| format!("failed to read dockerfile: open {name}: no such file or directory"))?;

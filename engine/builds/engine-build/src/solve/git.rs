@@ -50,7 +50,8 @@ impl Runner {
         address: &Address,
         events: &Arc<dyn Sink>,
     ) -> Result<Revision, String> {
-        let (repository, address) = (self.repositories.get(address), address.clone());
+        let repository = self.repositories.get(address);
+        let address = address.clone();
         let resolve = || self.with_git(events, move |fetch| git_fetch::resolve(&address, fetch));
         repository.revision.get_or_init(resolve).await.clone()
     }
@@ -61,7 +62,8 @@ impl Runner {
         events: &Arc<dyn Sink>,
     ) -> Result<Directory, String> {
         let revision = self.revision(address, events).await?;
-        let (repository, address) = (self.repositories.get(address), address.clone());
+        let repository = self.repositories.get(address);
+        let address = address.clone();
         let check_out = move |fetch: &Fetch| {
             let failed = |error| format!("could not store {address}: {error}");
             let scratch = Scratch::new(fetch.solver.store()).map_err(failed)?;
@@ -118,7 +120,8 @@ impl Environment for Fetch {
         if !Handle::current().block_on(self.client.has_agent(AGENT)) {
             return None;
         }
-        let ((near, far), client) = (UnixStream::pair().ok()?, self.client.clone());
+        let (near, far) = UnixStream::pair().ok()?;
+        let client = self.client.clone();
         // Ends when `near` is dropped, or with the client's session.
         tokio::spawn(async move {
             if let Err(error) = client.forward_agent(AGENT, far).await {

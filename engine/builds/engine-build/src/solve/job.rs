@@ -189,7 +189,8 @@ impl Job<'_> {
     }
 
     async fn step(&self, stage: usize, number: usize, parent: &Snapshot) -> Result<Cached, SolveError> {
-        let (runner, cache) = (self.runner, &self.runner.solver.cache);
+        let runner = self.runner;
+        let cache = &self.runner.solver.cache;
         let ignores_cache = self.plan.stages[stage].ignores_cache;
         let step = &self.plan.stages[stage].steps[number];
         let imported = self
@@ -301,7 +302,8 @@ impl Job<'_> {
 
     async fn definition_keys(&self) -> Result<&Vec<Vec<Digest>>, SolveError> {
         let compute = async || {
-            let (mut all, mut last): (Vec<Vec<Digest>>, Vec<Digest>) = (Vec::new(), Vec::new());
+            let mut all: Vec<Vec<Digest>> = Vec::new();
+            let mut last: Vec<Digest> = Vec::new();
             for stage in &self.plan.stages {
                 let mut key = match &stage.base {
                     Root::Stage(below) => last[*below],

@@ -75,8 +75,11 @@ impl Mounts {
         for (index, cache) in runner.solver.cache.acquire_mounts(&run.mounts, &trees, not_before).await? {
             supplies[index] = Supply::Cache(cache);
         }
-        let (store, client, parent) = (runner.store().clone(), runner.client.clone(), parent.clone());
-        let (mount_point, listed) = (runner.solver.run_directory.join(id), run.mounts.clone());
+        let store = runner.store().clone();
+        let client = runner.client.clone();
+        let parent = parent.clone();
+        let mount_point = runner.solver.run_directory.join(id);
+        let listed = run.mounts.clone();
         blocking(move || {
             let tmpfs = Tmpfs::mount(&mount_point)
                 .map_err(|error| format!("could not mount a tmpfs for the step: {error}"))?;

@@ -48,7 +48,8 @@ impl Running {
     }
 
     pub(super) fn output(&self) -> StepOutput {
-        let (sink, vertex) = (self.sink.clone(), self.vertex.digest);
+        let sink = self.sink.clone();
+        let vertex = self.vertex.digest;
         Arc::new(move |stream, bytes| sink(Progress::Log { vertex, stream, bytes: bytes.to_vec() }))
     }
 
@@ -59,7 +60,8 @@ impl Running {
 
     /// Shows the progress of a pull or a download, layer by layer.
     pub(super) fn events(&self) -> Arc<dyn Sink> {
-        let (sink, vertex) = (self.sink.clone(), self.vertex.digest);
+        let sink = self.sink.clone();
+        let vertex = self.vertex.digest;
         let transfers: Mutex<HashMap<String, Transfer>> = Mutex::default();
         let show = move |event: Event| {
             let mut transfers = transfers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -107,7 +109,8 @@ impl Drop for Running {
 }
 
 fn vertex(name: String) -> Vertex {
-    let (digest, started) = (crate::builder::random_id(), Some(SystemTime::now()));
+    let digest = crate::builder::random_id();
+    let started = Some(SystemTime::now());
     Vertex { digest, inputs: Vec::new(), name, cached: false, started, completed: None, error: None }
 }
 

@@ -87,7 +87,9 @@ impl Runner {
         result: Cached,
         description: &str,
     ) -> Result<Cached, String> {
-        let (cache, description, used) = (self.solver.cache.clone(), description.to_owned(), self.started);
+        let cache = self.solver.cache.clone();
+        let description = description.to_owned();
+        let used = self.started;
         let (result, lease) =
             blocking(move || cache.put(key, &result, &description, used).map(|lease| (result, lease)))
                 .await?;
@@ -187,11 +189,13 @@ impl Runner {
             })
             .await?;
         }
-        let (store, parent) = (self.store().clone(), parent.clone());
+        let store = self.store().clone();
+        let parent = parent.clone();
         match &**op {
             Op::Run(run) => self.run(run, parent, trees, fresh, output, cancelled).await,
             Op::Copy(copy) => {
-                let (copy, sources) = (copy.clone(), self.sources_of(copy, &trees, events).await?);
+                let sources = self.sources_of(copy, &trees, events).await?;
+                let copy = copy.clone();
                 let is_cancelled = move || cancelled.has_changed().is_err();
                 let work = move || {
                     fill(&store, &parent, |root| copy_into(root, &store, &copy, &sources, &is_cancelled))
@@ -199,7 +203,8 @@ impl Runner {
                 Ok(blocking(work).await?)
             }
             Op::MakeDirectory { path, user } => {
-                let (path, user) = (path.clone(), user.clone());
+                let path = path.clone();
+                let user = user.clone();
                 let make = move |root: BorrowedFd<'_>| {
                     let owner = users::chown(&user, root)?.unwrap_or((0, 0));
                     let made = dirfd::make_directories_in(root, path.as_ref(), 0o755, Some(owner));
@@ -278,13 +283,14 @@ impl Runner {
                 Arc::new(BuildOptions { network_mode: mode.to_owned(), ..BuildOptions::clone(&self.options) })
             }
         };
-        let (solver, command) = (self.solver.clone(), run.args.join(" "));
+        let solver = self.solver.clone();
+        let command = run.args.join(" ");
         // A task of its own, which outlives a cancelled build until the container is gone.
         let task = tokio::spawn(async move {
             let store = solver.store().clone();
             let failed = |error: io::Error| format!("could not create the step's directories: {error}");
-            let (upper, work) =
-                (Scratch::new(&store).map_err(failed)?, Scratch::new(&store).map_err(failed)?);
+            let upper = Scratch::new(&store).map_err(failed)?;
+            let work = Scratch::new(&store).map_err(failed)?;
             let mut lower = parent.lowers(&store);
             lower.push(solver.cache.mount_points().map_err(failed)?);
             let rootfs =

@@ -84,7 +84,8 @@ impl Directory {
     }
 
     pub(crate) fn of_context(context: Arc<Context>) -> Self {
-        let (path, is_lone_dockerfile) = (context.path().to_owned(), context.is_lone_dockerfile());
+        let path = context.path().to_owned();
+        let is_lone_dockerfile = context.is_lone_dockerfile();
         Self {
             held: Arc::new(Held {
                 path,

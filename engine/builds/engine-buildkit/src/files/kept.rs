@@ -103,7 +103,8 @@ impl Contexts {
             Some(tree) => transfer.finish().await.map(|()| tree)?,
             None => self.update(transfer, key, filter, entries).await?,
         };
-        let (path, checksums) = (tree.path.clone(), tree.checksums.clone());
+        let path = tree.path.clone();
+        let checksums = tree.checksums.clone();
         let lease = Lease { tree: Some(tree), contexts: self.clone() };
         Ok(Directory::new(path, checksums, lease).map_err(not_stored)?)
     }
@@ -213,7 +214,9 @@ impl Contexts {
     fn collect(&self) {
         let (free, total) = self.space();
         let max_bytes = if free < LOW_SPACE.min(total / 10) { 0 } else { total / 10 };
-        let (mut trees, mut entries, mut bytes) = (0, 0, 0);
+        let mut trees = 0;
+        let mut entries = 0;
+        let mut bytes = 0;
         let mut all = self.kept();
         all.sort_by_key(|kept| std::cmp::Reverse(kept.last_used));
         let excess = all.extract_if(.., |kept| {

@@ -97,7 +97,8 @@ pub(super) struct Changes {
 
 /// Compares two valid listings. A file is unchanged if its size, time, mode and attributes are equal.
 pub(super) fn changes(old: &[Stat], new: &[Stat]) -> Changes {
-    let (old_at, new_at) = (positions(old), positions(new));
+    let old_at = positions(old);
+    let new_at = positions(new);
     let mut stays = vec![false; old.len()];
     let mut changes = Changes::default();
     for (position, entry) in new.iter().enumerate() {

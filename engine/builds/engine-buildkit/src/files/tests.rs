@@ -73,7 +73,8 @@ impl Rig {
 
 /// Everything about a tree that a build can see.
 fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
-    let (mut all, mut ahead) = (BTreeMap::new(), vec![root.to_owned()]);
+    let mut all = BTreeMap::new();
+    let mut ahead = vec![root.to_owned()];
     while let Some(directory) = ahead.pop() {
         for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
             let meta = path.symlink_metadata().unwrap();

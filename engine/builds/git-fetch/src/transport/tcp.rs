@@ -18,7 +18,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn connect(session: &Session<'_>, remote: &Remote) -> io::Result<TcpStream> {
     let mut stream = dial(session, remote.host(), remote.url.port().unwrap_or(GIT_PORT))?;
-    let (path, host) = (remote.path(), host_and_port(&remote.url));
+    let path = remote.path();
+    let host = host_and_port(&remote.url);
     stream.send(session, packets::encode(&format!("git-upload-pack {path}\0host={host}\0\0version=2\0")))?;
     Ok(stream)
 }

@@ -97,7 +97,8 @@ fn round(engine: &mut Engine, inputs: &Inputs, before: &State, random: &mut StdR
     judge(engine, inputs, before, &exchanges, kill_after.is_some()).unwrap_or_else(|problem| {
         let lines =
             Vec::from_iter(exchanges.iter().map(|(request, answer)| format!("{request:?} -> {answer:?}")));
-        let (lines, log) = (lines.join("\n"), engine.log());
+        let lines = lines.join("\n");
+        let log = engine.log();
         panic!("{problem}\nbefore: {before:?}\nkilled after: {kill_after:?}\n{lines}\n--- engine\n{log}")
     })
 }
@@ -109,7 +110,8 @@ fn send_at_once(
     kill_after: Option<Duration>,
     random: &mut StdRng,
 ) -> Vec<Option<Answer>> {
-    let (client, barrier) = (&Client::of(engine), &Barrier::new(requests.len() + 1));
+    let client = &Client::of(engine);
+    let barrier = &Barrier::new(requests.len() + 1);
     // Some rounds are spread out, so that a short request meets each part of a long one.
     let spread = [1, 2_000, 10_000][random.random_range(0..3)];
     let answers = thread::scope(|scope| {

@@ -29,7 +29,9 @@ impl Taken {
 
 /// Reads the engine's state. Fails if a resource was allocated twice, or is missing although it is in use.
 pub(super) fn state(engine: &Engine) -> Result<State, String> {
-    let (client, mut state, mut taken) = (Client::of(engine), State::default(), Taken::default());
+    let client = Client::of(engine);
+    let mut state = State::default();
+    let mut taken = Taken::default();
     let mut network_ids = BTreeMap::new();
     for network in items(&client.must("GET", "/networks")).filter(|it| it["Driver"] == "bridge") {
         let subnet = &network["IPAM"]["Config"][0]["Subnet"];
@@ -86,7 +88,8 @@ fn check_endpoints(
     network_ids: &BTreeMap<String, String>,
     taken: &mut Taken,
 ) -> Result<(), String> {
-    let (name, settings) = (&container.name, &shown["NetworkSettings"]);
+    let name = &container.name;
+    let settings = &shown["NetworkSettings"];
     for network in &container.networks {
         let endpoint = &settings["Networks"][network];
         let is_listed = network_ids.get(network) == Some(&text(&endpoint["NetworkID"]));

@@ -136,7 +136,9 @@ fn of_volumes(state: &State, random: &mut StdRng) -> Option<Request> {
 }
 
 fn of_images(_: &State, random: &mut StdRng) -> Option<Request> {
-    let (remote, from, to) = (pick(&TAGS[..2], random), pick(&TAGS, random), pick(&TAGS, random));
+    let remote = pick(&TAGS[..2], random);
+    let from = pick(&TAGS, random);
+    let to = pick(&TAGS, random);
     let image = format!("/images/{REPOSITORY}:{from}");
     Some(match random.random_range(0..13) {
         0 | 1 => post(format!("/images/create?fromImage={REPOSITORY}&tag={remote}"), Meaning::Fetch(remote)),

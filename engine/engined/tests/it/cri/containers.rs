@@ -149,7 +149,8 @@ fn mounts_are_as_writable_and_as_shared_as_requested() {
         );
     }
     for (propagation, enters, leaves) in [(0, "no", "!"), (1, "yes", "!"), (2, "yes", "")] {
-        let (inward, outward) = (format!("in{propagation}"), format!("out{propagation}"));
+        let inward = format!("in{propagation}");
+        let outward = format!("out{propagation}");
         on_host(&format!("mkdir $V/{inward} $V/{outward}"));
         let script = format!(
             "until [ -e /v/{inward}.go ]; do sleep 0.02; done; mount -t tmpfs o /v/{outward}; touch /v/{outward}/flag; \
@@ -166,7 +167,8 @@ fn mounts_are_as_writable_and_as_shared_as_requested() {
     }
 
     let of_image = |path: &str| {
-        let (container_path, image_sub_path) = ("/other".to_owned(), path.to_owned());
+        let container_path = "/other".to_owned();
+        let image_sub_path = path.to_owned();
         vec![Mount {
             image: image("busybox"),
             readonly: true,

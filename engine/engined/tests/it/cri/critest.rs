@@ -43,7 +43,8 @@ fn an_engine_without_a_kubelet_runs_pods_for_a_client_with_many_connections() {
         config.linux.get_or_insert_default().sysctls.insert("fs.mqueue.msg_max".into(), "100".into());
         publish(config);
     });
-    let (directory, link) = (node.path("directory"), node.path("link"));
+    let directory = node.path("directory");
+    let link = node.path("link");
     fs::create_dir_all(directory.join("flag")).unwrap();
     std::os::unix::fs::symlink(directory, &link).unwrap();
     let top = node.launch(&pod, "top", |config| {

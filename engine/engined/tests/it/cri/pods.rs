@@ -33,7 +33,8 @@ pub(super) fn publish(config: &mut PodSandboxConfig) {
 
 /// Asserts that no pod has left anything in the data root, the exec root or the cgroups.
 pub(super) fn assert_clean(node: &Node) {
-    let (engine, data) = (&node.engine, node.engine.data_root());
+    let engine = &node.engine;
+    let data = node.engine.data_root();
     let directories = [
         data.join("pods/records"),
         data.join("pods/network/attachments"),

@@ -19,7 +19,8 @@ fn exec_sync(node: &Node, id: &str, script: &str, timeout: i64) -> Result<ExecSy
 }
 
 fn exec_url(node: &Node, id: &str, script: &str, tty: bool) -> Text {
-    let (container_id, cmd) = (id.into(), shell(script));
+    let container_id = id.into();
+    let cmd = shell(script);
     node.must("Exec", &ExecRequest { container_id, cmd, tty, stdin: true, stdout: true, stderr: !tty })
 }
 
@@ -35,7 +36,8 @@ impl Client {
     /// Connects to a streaming URL. If the server refuses, the error is the head of its response.
     fn connect(node: &Node, url: &Text, version: u8) -> Result<Client, String> {
         let (address, path) = url.text.strip_prefix("http://").unwrap().split_once('/').unwrap();
-        let (network, address) = (std::fs::File::open(node.engine.net()).unwrap(), address.to_owned());
+        let network = std::fs::File::open(node.engine.net()).unwrap();
+        let address = address.to_owned();
         let connect = move || {
             setns(network, CloneFlags::CLONE_NEWNET).unwrap();
             TcpStream::connect(address).unwrap()
@@ -44,7 +46,8 @@ impl Client {
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
         let fields = "Upgrade: websocket\r\nSec-WebSocket-Key: a2V5\r\nSec-WebSocket-Protocol";
         write!(socket, "GET /{path} HTTP/1.1\r\n{fields}: v{version}.channel.k8s.io\r\n\r\n").unwrap();
-        let (mut client, mut head) = (Client { socket }, String::new());
+        let mut client = Client { socket };
+        let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
             head.push(client.read(1)[0].into());
         }

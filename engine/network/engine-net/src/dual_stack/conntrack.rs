@@ -43,7 +43,8 @@ pub struct Connection {
 
 /// Parses the source and destination of one direction of a connection.
 fn direction(nested: &[u8], protocol: Protocol) -> Option<(SocketAddr, SocketAddr)> {
-    let (mut addresses, mut ports) = ([None::<IpAddr>; 2], [0u16; 2]);
+    let mut addresses = [None::<IpAddr>; 2];
+    let mut ports = [0u16; 2];
     let port = |value: &[u8]| value.try_into().map_or(0, u16::from_be_bytes);
     for (kind, inner) in attributes(nested) {
         for (field, value) in attributes(inner) {

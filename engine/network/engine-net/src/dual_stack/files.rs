@@ -188,7 +188,8 @@ mod tests {
 
     #[test]
     fn edits_of_hosts_survive_a_change() {
-        let (old, new) = ("same\ndeleted\nleft\n", "same\ndeleted\njoined\n");
+        let old = "same\ndeleted\nleft\n";
+        let new = "same\ndeleted\njoined\n";
         assert_eq!(merge_hosts("same\nleft\nown", old, new), "same\nown\njoined\n");
     }
 

@@ -337,7 +337,8 @@ fn on_own_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Re
 }
 
 fn bind_mount(source: &Path, target: &Path) -> io::Result<()> {
-    let (source, target) = (c_path(source)?, c_path(target)?);
+    let source = c_path(source)?;
+    let target = c_path(target)?;
     // SAFETY: both paths outlive the call.
     check(unsafe {
         libc::mount(source.as_ptr(), target.as_ptr(), std::ptr::null(), libc::MS_BIND, std::ptr::null())

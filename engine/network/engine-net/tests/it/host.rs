@@ -98,7 +98,8 @@ fn containers_work_behind_a_closed_host_and_docker_user_restricts_their_ports() 
     let Some(rig) = rig() else { return };
     let ours = rig.network("br-0123456789ab", "10.7.0.0/16", "");
     let foreign = rig.network("br-lan", "10.8.0.0/16", "");
-    let (web, other) = (rig.container_in(&ours, "web"), rig.container_in(&foreign, "other"));
+    let web = rig.container_in(&ours, "web");
+    let other = rig.container_in(&foreign, "other");
     web.serve(80);
     rig.world.serve(80);
     serve_on_host(&[22, 23]);

@@ -78,7 +78,8 @@ fn subject(error: &NetError) -> String {
 
 #[test]
 fn a_port_is_reserved_on_one_address() {
-    let (local, any) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([0, 0, 0, 0]));
+    let local = IpAddr::from([127, 0, 0, 1]);
+    let any = IpAddr::from([0, 0, 0, 0]);
     let ports = Ports::new();
     let port: u16 = ports.reserve(Protocol::Tcp, local, None).unwrap();
     let error =
@@ -165,7 +166,8 @@ async fn a_container_gets_a_published_port_and_a_resolver() {
     let client = namespace.run(|| UdpSocket::bind("127.0.0.1:0")).unwrap();
     client.set_nonblocking(true).unwrap();
     client.send_to(b"\0\x07\x01\0\0\x01\0\0\0\0\0\0\x02db\0\0\x01\0\x01", "127.0.0.11:53").unwrap();
-    let (client, mut answer) = (tokio::net::UdpSocket::from_std(client).unwrap(), [0; 512]);
+    let client = tokio::net::UdpSocket::from_std(client).unwrap();
+    let mut answer = [0; 512];
     let length =
         tokio::time::timeout(Duration::from_secs(5), client.recv(&mut answer)).await.unwrap().unwrap();
     assert!(answer[..length].ends_with(&[10, 9, 8, 7]));

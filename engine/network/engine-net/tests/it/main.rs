@@ -42,7 +42,8 @@ fn firewall(networks: &[&Network], ports: Vec<PublishedPort>) -> Firewall {
 #[tokio::test]
 async fn published_ports_are_reached_from_everywhere_and_others_from_nowhere() {
     let Some(rig) = rig() else { return };
-    let (one, two) = (rig.container("one"), rig.container("two"));
+    let one = rig.container("one");
+    let two = rig.container("two");
     one.serve(80);
     one.serve(81);
     let ports = vec![port(&rig, "0.0.0.0", 8080, one.address), port(&rig, "127.0.0.1", 8081, one.address)];
@@ -74,7 +75,8 @@ fn sees_bridged() -> bool {
 #[tokio::test]
 async fn ipv6_has_ports_ways_and_walls_too() {
     let Some(rig) = rig() else { return };
-    let (one, two) = (rig.container("one"), rig.container("two"));
+    let one = rig.container("one");
+    let two = rig.container("two");
     one.serve(80);
     one.serve(81);
     let address = one.address6.unwrap();
@@ -108,8 +110,8 @@ async fn ports_come_and_go_one_by_one() {
     one.serve(80);
     let firewall = firewall(&[&rig.network], vec![port(&rig, "0.0.0.0", 8080, one.address)]);
     let only = |port: PublishedPort| Openings { ports: vec![port], links: vec![] };
-    let (first, second) =
-        (only(port(&rig, "0.0.0.0", 8080, one.address)), only(port(&rig, "0.0.0.0", 8081, one.address)));
+    let first = only(port(&rig, "0.0.0.0", 8080, one.address));
+    let second = only(port(&rig, "0.0.0.0", 8081, one.address));
     firewall.change(&Openings::default(), &second).unwrap();
     rig.world.request(rig::HOST, 8081).expect("opened");
     firewall.change(&first, &Openings::default()).unwrap();
@@ -136,7 +138,8 @@ async fn ports_come_and_go_one_by_one() {
 #[tokio::test]
 async fn a_udp_client_that_keeps_sending_follows_the_port() {
     let Some(rig) = rig() else { return };
-    let (old, new) = (rig.container("old"), rig.container("new"));
+    let old = rig.container("old");
+    let new = rig.container("new");
     let to = |host: &rig::Host| PublishedPort {
         protocol: Protocol::Udp,
         ..port(&rig, "0.0.0.0", 8080, host.address)
@@ -148,7 +151,8 @@ async fn a_udp_client_that_keeps_sending_follows_the_port() {
         socket.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
         socket
     };
-    let (at_old, at_new) = (bind(&old), bind(&new));
+    let at_old = bind(&old);
+    let at_new = bind(&new);
     let client = rig.world.namespace.run(|| std::net::UdpSocket::bind("0.0.0.0:0")).unwrap();
     let mut buffer = [0; 8];
     client.send_to(b"one", (rig::HOST, 8080)).unwrap();
@@ -206,8 +210,9 @@ async fn networks_are_apart_and_internal_ones_closed() {
 async fn without_icc_only_links_connect() {
     let Some(mut rig) = rig() else { return };
     rig.network.icc = false;
-    let (server, linked, stranger) =
-        (rig.container("server"), rig.container("linked"), rig.container("stranger"));
+    let server = rig.container("server");
+    let linked = rig.container("linked");
+    let stranger = rig.container("stranger");
     server.serve(80);
     server.serve(81);
     let link = Link {

@@ -224,7 +224,8 @@ fn only_nodes_and_trusted_hosts_are_heard() {
         let hears_stranger = |(vni, socket, _): &(u32, UdpSocket, Overlay)| {
             send(stranger, &vxlan_packet(*vni, b's'));
             send(node, &vxlan_packet(*vni, b'n'));
-            let (mut heard, mut byte) = (Vec::new(), [0]);
+            let mut heard = Vec::new();
+            let mut byte = [0];
             socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
             while socket.recv(&mut byte).is_ok() {
                 heard.push(byte[0]);

@@ -46,11 +46,12 @@ fn message<T>(result: Result<T, PodError>) -> String {
 #[test]
 fn without_a_cluster_pods_have_a_default_range_and_only_host_ports_are_open() {
     let Some(rig) = rig() else { return };
-    let (network, interfaces) = (open(&rig), rig::interfaces());
+    let network = open(&rig);
+    let interfaces = rig::interfaces();
     network.check().unwrap();
     assert_eq!(rig::interfaces(), interfaces, "no bridge before the first pod");
-    let (web, other) =
-        (attach(&rig, &network, "web", &[8080]).unwrap(), attach(&rig, &network, "other", &[]).unwrap());
+    let web = attach(&rig, &network, "web", &[8080]).unwrap();
+    let other = attach(&rig, &network, "other", &[]).unwrap();
     assert_eq!(web.address, Ipv4Addr::new(10, 88, 0, 2));
     rig.world.serve(80);
     assert_eq!(web.request(WORLD, 80).unwrap(), HOST.to_string());
@@ -158,7 +159,8 @@ fn cni_plugins_connect_pods_and_are_called_again_after_a_restart() {
         return must_run::skip("containernetworking-plugins is not installed");
     };
     let Some(rig) = rig() else { return };
-    let (configuration, leases) = (rig.dir.path().join("net.d"), rig.dir.path().join("leases"));
+    let configuration = rig.dir.path().join("net.d");
+    let leases = rig.dir.path().join("leases");
     configure(&rig, Some(CniDirectories { configuration: configuration.clone(), plugins }));
     let network = open(&rig);
     network.set_range("10.244.3.0/24").unwrap();

@@ -42,7 +42,9 @@ fn arrives(from: &UdpSocket, to: &UdpSocket) -> bool {
 #[test]
 fn containers_and_replies_get_in_but_no_neighbours_datagram() {
     let Some(rig) = rig() else { return };
-    let (workstation, neighbour, one) = (rig.container("workstation"), &rig.world, rig.container("one"));
+    let workstation = rig.container("workstation");
+    let neighbour = &rig.world;
+    let one = rig.container("one");
     rig::run("sh", &["-ec", &(link(2, 15, workstation.address) + &link(3, 15, neighbour.address))]);
     let route = |to, by| {
         format!(
@@ -58,7 +60,8 @@ fn containers_and_replies_get_in_but_no_neighbours_datagram() {
     {
         let address = |network: &str, host: u8| format!("{}{host}", prefix.replace('N', network));
         let ip = |network, host| address(network, host).parse::<IpAddr>().unwrap();
-        let (inside, outside) = (|| socket(&workstation, ip("2", 2)), || socket(neighbour, ip("3", 9)));
+        let inside = || socket(&workstation, ip("2", 2));
+        let outside = || socket(neighbour, ip("3", 9));
         let own = UdpSocket::bind(SocketAddr::new(ip("3", 15), 0)).unwrap();
         own.set_read_timeout(Some(rig::TIMEOUT * 2)).unwrap();
         let forged = socket(neighbour, ip("2", 7));
@@ -68,7 +71,8 @@ fn containers_and_replies_get_in_but_no_neighbours_datagram() {
         assert!(!arrives(&outside(), &inside()), "{prefix}: a neighbour");
         assert!(!arrives(&forged, &own), "{prefix}: a forged source");
         assert!(arrives(&socket(&one, container), &inside()), "{prefix}: a container");
-        let (client, server) = (inside(), outside());
+        let client = inside();
+        let server = outside();
         assert!(arrives(&client, &server) && arrives(&server, &client), "{prefix}: a reply");
     }
 }

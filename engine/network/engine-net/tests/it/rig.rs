@@ -117,7 +117,8 @@ impl Rig {
         let namespace = Netns::create(&self.dir.path().join(id)).unwrap();
         let endpoint = self.endpoint(network, id);
         namespace.connect(&endpoint, network, OUT).unwrap();
-        let (address, address6) = (endpoint.address.unwrap(), endpoint.address6);
+        let address = endpoint.address.unwrap();
+        let address6 = endpoint.address6;
         Host { namespace: Arc::new(namespace), address, address6 }
     }
 }

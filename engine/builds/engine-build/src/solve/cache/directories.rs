@@ -90,7 +90,8 @@ impl Cache {
         for (key, wanted) in wanted {
             let lock =
                 if wanted.sharing == Sharing::Locked { Some(Arc::new(self.lock(key).await)) } else { None };
-            let (cache, positions) = (self.clone(), wanted.mounts.clone());
+            let cache = self.clone();
+            let positions = wanted.mounts.clone();
             let open = move || {
                 cache
                     .open_mount(key, &wanted, not_before)

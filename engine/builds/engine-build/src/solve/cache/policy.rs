@@ -31,7 +31,9 @@ pub struct CacheRecord {
 impl CacheRecord {
     /// Creates a record of size zero that was used once, at its creation.
     pub fn new(id: String, kind: &'static str, description: String, created: SystemTime) -> Self {
-        let (mutable, in_use, shared) = (false, false, false);
+        let mutable = false;
+        let in_use = false;
+        let shared = false;
         Self {
             id,
             kind,

@@ -173,7 +173,8 @@ mod tests {
 
     /// Returns the number of seconds for which a response is served from the cache.
     fn lifetime(response: &[u8]) -> usize {
-        let (mut cache, now) = (Cache::default(), Instant::now());
+        let mut cache = Cache::default();
+        let now = Instant::now();
         let key = key(&query("a.test", A)).unwrap();
         cache.insert(&key, response, LIMIT, now);
         (0..100).filter_map(|age| cache.get(&key, now + Duration::from_secs(age))).count()
@@ -202,7 +203,8 @@ mod tests {
 
     #[test]
     fn another_client_gets_its_own_id_and_spelling_and_the_remaining_ttl() {
-        let (mut cache, now) = (Cache::default(), Instant::now());
+        let mut cache = Cache::default();
+        let now = Instant::now();
         let first = key(&with_edns("a.test", 0, &[])).unwrap();
         cache.insert(&first, &respond(&first.query(), &addresses(300, 2)), LIMIT, now);
         let with_cookie = with_edns("A.teST", 0, &[0, 10, 0, 8, 1, 2, 3, 4, 5, 6, 7, 8]);
@@ -219,7 +221,8 @@ mod tests {
 
     #[test]
     fn the_oldest_responses_make_room() {
-        let (mut cache, now) = (Cache::default(), Instant::now());
+        let mut cache = Cache::default();
+        let now = Instant::now();
         let nth = |number: usize| key(&query(&format!("{number}.test"), A)).unwrap();
         for key in (0..20_000).map(nth) {
             cache.insert(&key, &respond(&key.query, &addresses(300, 1)), LIMIT, now);

@@ -13,7 +13,8 @@ pub(super) async fn first_answer<F>(exchanges: Vec<F>, head_start: Duration) -> 
 where
     F: Future<Output = Option<Vec<u8>>> + Send + 'static,
 {
-    let (mut waiting, mut running) = (exchanges.into_iter(), JoinSet::new());
+    let mut waiting = exchanges.into_iter();
+    let mut running = JoinSet::new();
     let mut failure = None;
     loop {
         if let Some(exchange) = waiting.next() {

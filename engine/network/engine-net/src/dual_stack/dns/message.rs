@@ -59,7 +59,8 @@ pub(super) fn parse(message: &[u8]) -> Option<Question> {
         }
     }
     let rest = message.get(at..at + 4)?;
-    let (kind, class) = (u16::from_be_bytes([rest[0], rest[1]]), u16::from_be_bytes([rest[2], rest[3]]));
+    let kind = u16::from_be_bytes([rest[0], rest[1]]);
+    let class = u16::from_be_bytes([rest[2], rest[3]]);
     (class == INTERNET).then_some(Question { name: labels.join("."), kind, end: at + 4 })
 }
 

@@ -164,7 +164,8 @@ async fn serve_udp(socket: Arc<UdpSocket>, resolver: Arc<Resolver>) {
                     let _ = socket.send_to(&answer, client).await;
                     continue;
                 };
-                let (socket, resolver) = (socket.clone(), resolver.clone());
+                let socket = socket.clone();
+                let resolver = resolver.clone();
                 work.spawn(async move {
                     let answer = resolver.complete(&query, &question, partial, false).await;
                     let _ = socket.send_to(&answer, client).await;
@@ -326,7 +327,8 @@ impl Resolver {
             if let (SocketAddr::V6(server), None) = (&mut server, namespace) {
                 server.set_scope_id(host_interface(upstream).unwrap_or(0));
             }
-            let (query, namespace) = (query.to_vec(), namespace.map(Path::to_owned));
+            let query = query.to_vec();
+            let namespace = namespace.map(Path::to_owned);
             let exchange = async move {
                 if tcp {
                     query_tcp(server, &query, namespace.as_deref()).await
@@ -427,7 +429,8 @@ mod tests {
     async fn names_are_answered_over_both_transports() {
         let udp = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (udp_at, tcp_at) = (udp.local_addr().unwrap(), tcp.local_addr().unwrap());
+        let udp_at = udp.local_addr().unwrap();
+        let tcp_at = tcp.local_addr().unwrap();
         let server = DnsServer::serve(udp, tcp, Arc::new(Fixed), Path::new("")).unwrap();
         let ask =
             async |name: &str, kind| query_udp(udp_at, &message::query(name, kind), None).await.unwrap();

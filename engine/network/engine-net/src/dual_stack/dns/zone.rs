@@ -119,7 +119,8 @@ fn append(out: &mut Vec<u8>, question: &Question, record: &Record, ttl: u32, roo
     let name =
         if record.name == question.name { vec![0xc0, HEADER as u8] } else { encode_name(&record.name) };
     let length = (record.data.len() as u16).to_be_bytes();
-    let (kind, class) = (record.kind.to_be_bytes(), INTERNET.to_be_bytes());
+    let kind = record.kind.to_be_bytes();
+    let class = INTERNET.to_be_bytes();
     let bytes = [&name[..], &kind, &class, &ttl.to_be_bytes(), &length, &record.data].concat();
     let fits = out.len() + bytes.len() <= room;
     if fits {

@@ -116,7 +116,9 @@ fn routed(family: Family, networks: &[Network], now: Circumstances) -> Vec<Chain
     let chain = |name, hook, rules| Chain { family, name, hook, rules };
     let own: Vec<(&Network, &Pool)> =
         networks.iter().filter_map(|network| Some((network, family.pool(network)?))).collect();
-    let (mut publish, mut redirect, mut guard) = (vec![], vec![], vec![]);
+    let mut publish = vec![];
+    let mut redirect = vec![];
+    let mut guard = vec![];
     let now = Circumstances { publishes: now.publishes && !own.is_empty(), ..now };
     if now.publishes {
         publish = vec![vec![RedirectBy(Set::OnAddress)], vec![RedirectBy(Set::OnAll)]];
@@ -210,7 +212,8 @@ fn between_containers(networks: &[Network], links: &BTreeSet<Link>) -> Vec<Vec<E
 
 fn linked(link: &Link) -> [Vec<Expression>; 2] {
     let rule = |from: Ipv4Addr, to: Ipv4Addr, port| {
-        let (from, to) = (Subnet::new(from, 32), Subnet::new(to, 32));
+        let from = Subnet::new(from, 32);
+        let to = Subnet::new(to, 32);
         let carries = Carries(Family::Ip);
         vec![carries, SourceIn(from, true), DestinationIn(to, true), Protocol(link.protocol), port, Accept]
     };

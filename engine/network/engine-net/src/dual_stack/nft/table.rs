@@ -128,7 +128,9 @@ impl Installed {
 /// Returns the messages that turn `old` into `new`. Chains and sets are created before their first reference, and
 /// deleted after their last.
 fn changes(table: &str, old: &Table, new: &Table) -> Vec<Message> {
-    let (mut first, mut batch, mut last) = (Vec::new(), Vec::new(), Vec::new());
+    let mut first = Vec::new();
+    let mut batch = Vec::new();
+    let mut last = Vec::new();
     let empty = |name| about(table, DELETE_RULE, 0, name, "empty the firewall chain");
     for (name, chain) in &new.chains {
         match old.chains.get(name) {
@@ -151,7 +153,8 @@ fn changes(table: &str, old: &Table, new: &Table) -> Vec<Message> {
             first.push(set.create(table, name));
         }
         if before != Some(set) {
-            let (before, after) = (before.map(Set::members).unwrap_or_default(), set.members());
+            let before = before.map(Set::members).unwrap_or_default();
+            let after = set.members();
             batch.extend(change_members(table, DELETE_ELEMENTS, name, &before, &after));
             batch.extend(change_members(table, NEW_ELEMENTS, name, &after, &before));
         }

@@ -209,7 +209,8 @@ fn peer_message(target: Target, key: &Key, addresses: Option<(SocketAddr, Subnet
 
 fn describe_peer(peer: &mut Message, endpoint: SocketAddr, allowed: Subnet) {
     let family = u16::from(route::family(endpoint.ip())).to_ne_bytes();
-    let (address, port) = (route::bytes(endpoint.ip()), endpoint.port().to_be_bytes());
+    let address = route::bytes(endpoint.ip());
+    let port = endpoint.port().to_be_bytes();
     // `struct sockaddr_in` or `sockaddr_in6`.
     let (before, after) = if endpoint.is_ipv4() { (0, 8) } else { (4, 4) };
     let socket_address = [&family[..], &port, &[0; 8][..before], &address, &[0; 8][..after]].concat();

@@ -142,7 +142,8 @@ fn next_address(
     is_taken: &dyn Fn(Ipv4Addr) -> bool,
 ) -> Option<Ipv4Addr> {
     // The first address is the tunnel's, the second the bridge's, and the last is for broadcasts.
-    let (first, end) = (2, range.size() - 1);
+    let first = 2;
+    let end = range.size() - 1;
     let start = last.and_then(|last| range.offset_of(last.into())).map_or(first, |last| first.max(last + 1));
     let offsets = (start..end).chain(first..start.min(end));
     offsets.filter_map(|offset| nth(range, offset)).find(|address| !is_taken(*address))

@@ -188,7 +188,9 @@ fn addresses(result: &Value) -> Vec<IpAddr> {
 /// the plugin starts would keep a pipe open.
 fn exchange(command: &mut Command, input: &[u8]) -> io::Result<(ExitStatus, Vec<u8>, Vec<u8>)> {
     let file = || io::Result::Ok(File::from(memfd_create("cni", MemfdFlags::CLOEXEC)?));
-    let (mut stdin, stdout, stderr) = (file()?, file()?, file()?);
+    let mut stdin = file()?;
+    let stdout = file()?;
+    let stderr = file()?;
     stdin.write_all(input)?;
     stdin.rewind()?;
     let status = run(command.stdin(stdin).stdout(stdout.try_clone()?).stderr(stderr.try_clone()?))?;

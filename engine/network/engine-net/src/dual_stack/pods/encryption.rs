@@ -53,7 +53,8 @@ impl Tunnel {
         let purpose = format!("open UDP port {PORT} for WireGuard");
         routes.batch(&mut [Message::new(libc::RTM_NEWLINK, 0, &route::link_header(index, true), purpose)])?;
 
-        let (device, applied) = (control.read()?, std::mem::take(&mut self.applied));
+        let device = control.read()?;
+        let applied = std::mem::take(&mut self.applied);
         for key in device.peers.keys().filter(|key| !peers.contains_key(*key)) {
             control.apply(&Change::Remove(*key), PORT)?;
         }
