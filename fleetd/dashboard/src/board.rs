@@ -44,7 +44,8 @@ pub(crate) fn start() -> (mpsc::Sender<Observation>, watch::Receiver<Arc<Board>>
     let (sender, mut observations) = mpsc::channel(1024);
     let (boards, receiver) = watch::channel(Arc::<Board>::default());
     std::thread::spawn(move || {
-        let (mut observed, mut batch) = (Observed::default(), Vec::new());
+        let mut observed = Observed::default();
+        let mut batch = Vec::new();
         while observations.blocking_recv_many(&mut batch, usize::MAX) > 0 {
             let start = Instant::now();
             if batch.drain(..).fold(false, |changed, it| observed.apply(it, now()) | changed) {

@@ -71,8 +71,8 @@ async fn serve_session(
         found = endpoints::of(&config) => found?,
         () = signals.end() => return Ok(Ended::Signalled),
     };
-    let ((renewed_in, mut renewed), (role_changed_in, mut role_changed)) =
-        (mpsc::channel(1), mpsc::channel(1));
+    let (renewed_in, mut renewed) = mpsc::channel(1);
+    let (role_changed_in, mut role_changed) = mpsc::channel(1);
     let mut session = start_session(&config, cli, endpoints, renewed_in, role_changed_in).await?;
     if let Some(node) = session.node.clone() {
         engine.activate(node).await;

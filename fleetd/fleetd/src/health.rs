@@ -118,7 +118,8 @@ fn certificate(file: &Path, now: OffsetDateTime) -> Option<Problem> {
     if all.iter().take(if first.is_ca() { all.len() } else { 1 }).any(|it| period(it).contains(&now)) {
         return None;
     }
-    let (file, (from, until)) = (file.display(), period(first).into_inner());
+    let file = file.display();
+    let (from, until) = period(first).into_inner();
     Some(if now < from {
         let cause = format!(
             "the certificate in {file} is not valid before {}, and it is {}",
@@ -135,8 +136,8 @@ fn certificate(file: &Path, now: OffsetDateTime) -> Option<Problem> {
 
 fn full_disk(directory: &Path) -> Option<Problem> {
     let stat = nix::sys::statvfs::statvfs(directory).ok()?;
-    let (total, free) =
-        (stat.blocks() * stat.fragment_size(), stat.blocks_available() * stat.fragment_size());
+    let total = stat.blocks() * stat.fragment_size();
+    let free = stat.blocks_available() * stat.fragment_size();
     let left = if free < (total / 20).min(FULL_BYTES) {
         format!("{} MiB are free", free >> 20)
     } else if stat.files() > 0 && stat.files_available() == 0 {
@@ -155,7 +156,8 @@ mod tests {
     #[test]
     fn a_certificate_outside_its_period_is_named_with_its_date() {
         let dir = tempfile::tempdir().unwrap();
-        let (file, mut params) = (dir.path().join("cert.pem"), rcgen::CertificateParams::default());
+        let file = dir.path().join("cert.pem");
+        let mut params = rcgen::CertificateParams::default();
         (params.not_before, params.not_after) =
             (rcgen::date_time_ymd(2020, 1, 1), rcgen::date_time_ymd(2021, 1, 1));
         std::fs::write(&file, params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().pem())

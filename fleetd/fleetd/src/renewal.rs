@@ -60,7 +60,8 @@ pub(crate) async fn note(api: &Api, certificate: &CertificateDer<'_>) -> Result<
         return Ok(());
     };
     api.format.check().await?;
-    let (names, valid_until) = (names_of(certificate), issued.valid_until);
+    let names = names_of(certificate);
+    let valid_until = issued.valid_until;
     let member =
         Member { machine_id: machine_id.clone(), role, names, valid_until, certificates: Vec::new() };
     api.note_certificate(member, issued.clone(), OffsetDateTime::now_utc().unix_timestamp()).await?;

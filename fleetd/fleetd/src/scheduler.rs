@@ -162,7 +162,9 @@ async fn restarting(registry: &Registry, view: &mut View) -> Result<BTreeSet<Str
 
 /// Builds a new leader's state from the registry's contents.
 fn take_over(contents: Vec<Change>) -> (View, Departures) {
-    let (mut view, mut departures, mut reported) = (View::default(), Departures::default(), Vec::new());
+    let mut view = View::default();
+    let mut departures = Departures::default();
+    let mut reported = Vec::new();
     for change in contents {
         match change {
             Change::State(machine, unit, _) => reported.push((machine, unit)),

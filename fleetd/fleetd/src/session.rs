@@ -74,7 +74,8 @@ impl Session {
     }
 
     fn start_agents(&mut self, config: &Config, metrics: &Arc<Metrics>) -> Result<()> {
-        let (machine, record) = (config.machine_id.clone(), self.record.subscribe());
+        let machine = config.machine_id.clone();
+        let record = self.record.subscribe();
         let (lease_in, lease) = watch::channel(None);
         let checks = &self.api.checks;
         self.tasks.spawn(faults::watch(checks.faults.clone(), checks.directories.clone(), Units::of(config)));
@@ -130,9 +131,11 @@ impl Session {
     }
 
     fn start_scheduler(&mut self, config: &Config, metrics: Arc<Metrics>) {
-        let (id, interval, grace) =
-            (config.machine_id.clone(), config.engine_reconcile_interval, config.agent_ttl);
-        let (registry, api) = (self.registry.clone(), self.api.clone());
+        let id = config.machine_id.clone();
+        let interval = config.engine_reconcile_interval;
+        let grace = config.agent_ttl;
+        let registry = self.registry.clone();
+        let api = self.api.clone();
         let control = self.node.as_ref().map(|node| node.control.clone());
         self.spawn(async move {
             api.until_not_a_worker().await;

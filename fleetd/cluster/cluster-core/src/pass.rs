@@ -232,7 +232,8 @@ mod tests {
     fn idle(kind: Kind, role: Role) -> Vec<Step> {
         let member = (role == Role::Manager).then(|| Member::new(1, "a".into(), Vec::new(), false));
         let store = if member.is_some() { Store::Present } else { Store::Absent };
-        let (mut pass, mut steps) = (Pass::new(kind), Vec::new());
+        let mut pass = Pass::new(kind);
+        let mut steps = Vec::new();
         while let Some(step) = pass.next_step(role, store) {
             match step {
                 CheckCertificate => {

@@ -105,7 +105,8 @@ mod tests {
         let issue = |ca: &Authority, at| {
             der(&ca.issue_to_application("a", &prefix, at, Duration::DAY).expect("signed").cert)
         };
-        let (good, revoked) = (issue(&ours, now), issue(&ours, now));
+        let good = issue(&ours, now);
+        let revoked = issue(&ours, now);
         assert_eq!(Application::of(&good).expect("an application").prefix, "/größe/");
         assert_eq!(CertificateRole::of(&good), None);
 

@@ -86,7 +86,8 @@ mod tests {
                 authority.sign(&request, id, &[], MemberRole::Worker, now, MEMBER_LIFE).expect("signs");
             Issued::of(&CertificateDer::from_pem_slice(cert.as_bytes()).expect("PEM")).expect("a certificate")
         };
-        let (gone, stays) = (issued("m1"), issued("m2"));
+        let gone = issued("m1");
+        let stays = issued("m2");
         assert_eq!(gone.valid_until, (now + MEMBER_LIFE).unix_timestamp());
         let list = authority.revocation_list(std::slice::from_ref(&gone.serial), 7, now).expect("a list");
         let der = CertificateRevocationListDer::from_pem_slice(list.as_bytes()).expect("PEM");

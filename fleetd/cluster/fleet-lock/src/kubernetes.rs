@@ -15,7 +15,8 @@ pub const DRAINED: &str = "/_rmachine/kubernetes/drained/";
 
 /// Whether the node of a machine is drained; `None` for a machine that is not a node.
 pub(crate) async fn is_drained(client: &Client, machine: &str) -> Result<Option<bool>, Error> {
-    let (pairs, drained) = (client.get_prefix(PREFIX).await?.kvs, format!("{DRAINED}{machine}"));
+    let pairs = client.get_prefix(PREFIX).await?.kvs;
+    let drained = format!("{DRAINED}{machine}");
     let is_node =
         pairs.iter().any(|pair| pair.key.starts_with(NODES.as_bytes()) && pair.value == machine.as_bytes());
     Ok(is_node.then(|| pairs.iter().any(|pair| pair.key == drained.as_bytes())))

@@ -61,7 +61,8 @@ impl Coordinator<'_> {
     }
 
     async fn route(&self, request: Request<'_>) -> Result<String, Error> {
-        let (store, key) = (self.registry.client(), self.key(request.path));
+        let store = self.registry.client();
+        let key = self.key(request.path);
         match (request.method.as_str(), request.path.split_once('/').unwrap_or((request.path, ""))) {
             ("GET", ("", "")) => return Ok(json(&self.overview().await?)),
             ("POST", ("v1", "pre-reboot")) => self.pre_reboot(&request.lock_client()?).await?,

@@ -202,7 +202,8 @@ async fn the_next_machine_waits_for_a_swarm_task_that_could_not_move() {
     assert_eq!(cluster.unlock("b").await, "503 unhealthy");
 
     // As 0.3.0 writes it.
-    let (store, key) = (cluster.registry.client(), "/f/update/restarts");
+    let store = cluster.registry.client();
+    let key = "/f/update/restarts";
     let mut restarts: Value = serde_json::from_slice(&store.get(key).await.unwrap().unwrap().value).unwrap();
     restarts[0].as_object_mut().unwrap().remove("slots").unwrap();
     store.put(key, restarts.to_string()).await.unwrap();

@@ -184,7 +184,8 @@ fn interfaces() -> Result<Vec<Interface>> {
         if it.interface_name == floating_core::LABEL {
             return None;
         }
-        let (name, socket) = (it.interface_name, it.address?);
+        let name = it.interface_name;
+        let socket = it.address?;
         let v6 = socket.as_sockaddr_in6().map(|it| it.ip()).filter(|it| !it.is_unicast_link_local());
         let address = socket.as_sockaddr_in().map(|it| IpAddr::V4(it.ip())).or(v6.map(IpAddr::V6))?;
         let engines = name.starts_with("docker") || name.starts_with("br-");

@@ -45,7 +45,8 @@ impl Key {
     /// Encrypts `plain`. Decryption needs the same `purpose`.
     #[must_use]
     pub fn seal(&self, purpose: &str, plain: &[u8]) -> Vec<u8> {
-        let (nonce, mut bytes) = (rand::random::<[u8; NONCE_LEN]>(), plain.to_vec());
+        let nonce = rand::random::<[u8; NONCE_LEN]>();
+        let mut bytes = plain.to_vec();
         self.cipher()
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(purpose), &mut bytes)
             .expect("the cipher takes gigabytes");
@@ -58,7 +59,8 @@ impl Key {
     /// The data was sealed under another key or for another purpose, or was modified.
     pub fn open(&self, purpose: &str, sealed: &[u8]) -> Result<Vec<u8>> {
         let plain = sealed.split_first_chunk().and_then(|(nonce, rest)| {
-            let (nonce, mut bytes) = (Nonce::assume_unique_for_key(*nonce), rest.to_vec());
+            let nonce = Nonce::assume_unique_for_key(*nonce);
+            let mut bytes = rest.to_vec();
             self.cipher().open_in_place(nonce, Aad::from(purpose), &mut bytes).ok().map(|it| it.to_vec())
         });
         plain.with_context(|| format!("could not decrypt {purpose}: it is damaged or of another swarm"))

@@ -110,7 +110,8 @@ impl Launcher {
     }
 
     fn command(&self, ports: Ports) -> Command {
-        let (files, url) = (&self.directories, crate::voters::url(self.advertise));
+        let files = &self.directories;
+        let url = crate::voters::url(self.advertise);
         let state = if self.initial_cluster.contains(',') { "existing" } else { "new" };
         let mut command = Command::new(&self.program);
         command.arg0("kvd").env_clear().stdin(Stdio::null()).kill_on_drop(true);
@@ -144,7 +145,8 @@ impl Launcher {
 
 fn free_ports() -> std::io::Result<Ports> {
     let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
-    let (clients, peers) = (bind()?, bind()?);
+    let clients = bind()?;
+    let peers = bind()?;
     Ok(Ports { clients: clients.local_addr()?, peers: peers.local_addr()? })
 }
 

@@ -59,7 +59,8 @@ pub fn certify(
     names: &[String],
     life: time::Duration,
 ) -> Result<Joined, PkiError> {
-    let (request, role) = (SigningRequest::create(id)?, MemberRole::Manager);
+    let request = SigningRequest::create(id)?;
+    let role = MemberRole::Manager;
     let certificate =
         authority.sign(&request.request, id, names, role, time::OffsetDateTime::now_utc(), life)?;
     let pair = authority.pair().clone();

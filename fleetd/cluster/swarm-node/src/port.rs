@@ -43,7 +43,8 @@ pub async fn dispatch(mut stream: TcpStream, store: Option<Ports>) -> io::Result
     let mut kvd = TcpStream::connect(target.ok_or(io::ErrorKind::ConnectionRefused)?).await?;
     kvd.set_nodelay(true)?;
     kvd.write_all(&hello).await?;
-    let ((mut from_client, mut to_client), (mut from_kvd, mut to_kvd)) = (stream.split(), kvd.split());
+    let (mut from_client, mut to_client) = stream.split();
+    let (mut from_kvd, mut to_kvd) = kvd.split();
     // Either end closes both directions: a client that kvd rejected must not hold the relay.
     tokio::select! {
         copied = tokio::io::copy(&mut from_client, &mut to_kvd) => copied?,
@@ -54,7 +55,9 @@ pub async fn dispatch(mut stream: TcpStream, store: Option<Ports>) -> io::Result
 
 /// The bytes that were read, and the protocols offered in them.
 async fn read_hello(stream: &mut TcpStream) -> io::Result<(Vec<u8>, Vec<Vec<u8>>)> {
-    let (mut acceptor, mut bytes, mut parsed) = (Acceptor::default(), Vec::with_capacity(2048), 0);
+    let mut acceptor = Acceptor::default();
+    let mut bytes = Vec::with_capacity(2048);
+    let mut parsed = 0;
     while bytes.len() < LONGEST_HELLO {
         if parsed == bytes.len() && stream.read_buf(&mut bytes).await? == 0 {
             break;

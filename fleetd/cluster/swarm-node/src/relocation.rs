@@ -65,7 +65,8 @@ pub async fn choose_again(
 
 /// Records which of a node's addresses the host currently has.
 pub fn note_local(record: &Path, addresses: &[IpAddr]) -> Result<()> {
-    let (host, known) = (own_addresses()?, recorded(record));
+    let host = own_addresses()?;
+    let known = recorded(record);
     let local = addresses.iter().filter(|it| host.contains(it) || known.contains(it));
     if local.clone().all(|it| known.contains(it)) {
         return Ok(());
@@ -76,7 +77,8 @@ pub fn note_local(record: &Path, addresses: &[IpAddr]) -> Result<()> {
 /// One of a node's addresses that the host had, and has no longer.
 #[must_use]
 pub fn lost(record: &Path, addresses: &[IpAddr]) -> Option<IpAddr> {
-    let (host, known) = (own_addresses().ok()?, recorded(record));
+    let host = own_addresses().ok()?;
+    let known = recorded(record);
     addresses.iter().copied().find(|it| known.contains(it) && !host.contains(it))
 }
 
@@ -91,7 +93,8 @@ mod tests {
     #[test]
     fn an_address_that_the_host_never_had_is_not_lost() {
         let directory = tempfile::tempdir().unwrap();
-        let (record, public) = (directory.path().join("record"), [IpAddr::from([203, 0, 113, 7])]);
+        let record = directory.path().join("record");
+        let public = [IpAddr::from([203, 0, 113, 7])];
         note_local(&record, &public).unwrap();
         assert_eq!(lost(&record, &public), None);
         write(&record, "203.0.113.7\n").unwrap();

@@ -126,7 +126,8 @@ pub async fn verify(client: &Client, authority: &Authority) -> Result<()> {
 }
 
 fn worker_tls(authority: &Authority) -> Result<Tls> {
-    let (id, now) = ("rules-check", time::OffsetDateTime::now_utc());
+    let id = "rules-check";
+    let now = time::OffsetDateTime::now_utc();
     let request = SigningRequest::create(id)?;
     let certificate =
         authority.sign(&request.request, id, &[], MemberRole::Worker, now, time::Duration::HOUR)?;

@@ -20,7 +20,8 @@ const HOUR: Nanos = 3600 * SECOND;
 pub fn new_swarm(request: &EntryRequest) -> Result<Swarm, ApiError> {
     let mut spec = complete(request.spec.clone())?;
     spec.encryption_config.auto_lock_managers |= request.auto_lock_managers;
-    let (mut subnet_size, mut data_path_port) = (request.subnet_size, request.data_path_port);
+    let mut subnet_size = request.subnet_size;
+    let mut data_path_port = request.data_path_port;
     default(&mut subnet_size, 24);
     default(&mut data_path_port, 4789);
     if !(1024..=49151).contains(&data_path_port) {

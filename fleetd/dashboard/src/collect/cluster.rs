@@ -27,7 +27,8 @@ const DISK_PAUSE: Duration = Duration::from_millis(250);
 
 impl Collector {
     pub(super) async fn follow_cluster(self, cluster: Arc<Cluster>) {
-        let (registry, registered) = (&cluster.registry, &Registered::default());
+        let registry = &cluster.registry;
+        let registered = &Registered::default();
         let load = async {
             loop {
                 self.report(Observation::StoreIsSlow(!cluster.load.probe(registry).await)).await;
@@ -64,7 +65,8 @@ impl Collector {
     async fn poll_kubernetes(&self, cluster: &str) {
         let Some(workstation) = &self.workstation else { return };
         loop {
-            let (workstation, cluster) = (Arc::clone(workstation), cluster.to_owned());
+            let workstation = Arc::clone(workstation);
+            let cluster = cluster.to_owned();
             if let Ok(problems) = tokio::task::spawn_blocking(move || workstation.kubernetes(&cluster)).await
             {
                 self.report(Observation::Kubernetes(problems)).await;

@@ -98,7 +98,9 @@ pub(super) struct Identified {
 
 impl Collector {
     pub(super) async fn follow_engine(self, id: String, machine: Arc<Machine>) {
-        let (mut last_seen, mut lost, mut next_probe) = (None, Instant::now(), Instant::now());
+        let mut last_seen = None;
+        let mut lost = Instant::now();
+        let mut next_probe = Instant::now();
         loop {
             let before = last_seen;
             let Err(error) = self.stay_connected(&id, &machine, &mut last_seen).await;
@@ -181,7 +183,8 @@ impl Collector {
     async fn poll_ports(&self, id: &str, name: &str) -> Infallible {
         let Some(workstation) = &self.workstation else { return std::future::pending().await };
         loop {
-            let (workstation, name) = (Arc::clone(workstation), name.to_owned());
+            let workstation = Arc::clone(workstation);
+            let name = name.to_owned();
             if let Ok(access) = tokio::task::spawn_blocking(move || workstation.ports(&name)).await {
                 self.report_engine(id, EngineChange::Ports(access)).await;
             }

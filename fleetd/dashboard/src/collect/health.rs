@@ -21,7 +21,8 @@ const MAX_RELAYED: usize = 12;
 
 impl Collector {
     pub(super) async fn poll_health(&self, cluster: &Cluster, registered: &Registered) {
-        let (mut relayed, mut due) = (BTreeMap::new(), Vec::new());
+        let mut relayed = BTreeMap::new();
+        let mut due = Vec::new();
         loop {
             let direct = cluster.fleet.iter().map(read);
             let direct = join_all(direct.collect::<Vec<_>>()).await.into_iter().flatten();

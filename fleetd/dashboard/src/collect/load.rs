@@ -101,8 +101,8 @@ mod tests {
         let mut backoff = Backoff::new();
         for (lasted, seconds) in [(5, 1), (5, 2), (5, 4), (0, 8), (5, 16), (5, 30), (5, 30), (600, 1), (5, 2)]
         {
-            let (delay, full) =
-                (backoff.next_delay(Duration::from_secs(lasted)), Duration::from_secs(seconds));
+            let delay = backoff.next_delay(Duration::from_secs(lasted));
+            let full = Duration::from_secs(seconds);
             assert!((full * 3 / 4..=full).contains(&delay), "{delay:?} instead of {full:?}");
         }
     }

@@ -63,7 +63,8 @@ impl Info {
 
 impl Collector {
     pub(super) async fn follow_swarm(&self, machine: &str, engine: &Endpoint) -> Infallible {
-        let (mut changed, mut backoff) = (self.swarm_changed.subscribe(), Backoff::new());
+        let mut changed = self.swarm_changed.subscribe();
+        let mut backoff = Backoff::new();
         let report = |reading| self.report(Observation::Swarm(machine.to_owned(), reading));
         loop {
             if self.read_info(machine, engine).await.is_some_and(|info| !info.swarm.control_available) {
@@ -71,7 +72,8 @@ impl Collector {
                 sleep(INTERVAL).await;
                 continue;
             }
-            let (mut start, mut info_read) = (Instant::now(), Instant::now());
+            let mut start = Instant::now();
+            let mut info_read = Instant::now();
             while let Ok(swarm) = read(engine).await {
                 report(SwarmReading::Read(swarm)).await;
                 sleep((start.elapsed() * REST).clamp(MIN_PAUSE, MAX_PAUSE)).await;

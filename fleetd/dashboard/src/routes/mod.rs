@@ -83,7 +83,8 @@ impl Dashboard {
         request: Request<Incoming>,
     ) -> Result<Reply> {
         self.activity.notify_one();
-        let (method, segments) = (request.method().clone(), path.split('/').collect::<Vec<_>>());
+        let method = request.method().clone();
+        let segments = path.split('/').collect::<Vec<_>>();
         if !matches!(path, "api/rows" | "api/alive") {
             access.permit(&method)?;
         }

@@ -62,7 +62,8 @@ impl Dashboard {
         request: Request<Incoming>,
     ) -> Result<Reply> {
         access.permit(request.method())?;
-        let (cluster, (head, body)) = (self.cluster()?, request.into_parts());
+        let cluster = self.cluster()?;
+        let (head, body) = request.into_parts();
         let path = format!("/{resource}?{}", head.uri.query().unwrap_or_default());
         let request = fleet_client::Request::new(head.method.clone(), &path);
         let response = match (head.method.as_str(), resource.split('/').next()) {

@@ -47,7 +47,8 @@ impl<'a> Update<'a> {
 
 impl Dashboard {
     pub(super) fn updates(&self, access: Access) -> Reply {
-        let (mut boards, activity) = (self.board.clone(), Arc::clone(&self.activity));
+        let mut boards = self.board.clone();
+        let activity = Arc::clone(&self.activity);
         reply::stream(|browser| async move {
             let mut sent = Arc::default();
             loop {

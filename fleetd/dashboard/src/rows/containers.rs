@@ -11,7 +11,8 @@ use crate::observed::{Fleet, Observed};
 const STOPPED: [i64; 3] = [130, 137, 143];
 
 pub(super) fn rows(observed: &Observed) -> Vec<Row> {
-    let (mut all, units) = (Vec::new(), units_by_container(&observed.fleet));
+    let mut all = Vec::new();
+    let units = units_by_container(&observed.fleet);
     for (machine, engine) in &observed.engines {
         let access = ports::access(observed, machine);
         let container = |container: &Container| {

@@ -13,8 +13,9 @@ const DAY: i64 = 86_400;
 pub(super) fn rows(observed: &Observed, outage: bool, now: Millis) -> Vec<Row> {
     let Observed { topology, fleet, .. } = observed;
     let row = |id: &String| {
-        let (known, record, joined) =
-            (topology.machines.get(id), fleet.machines.get(id), fleet.joined.get(id));
+        let known = topology.machines.get(id);
+        let record = fleet.machines.get(id);
+        let joined = fleet.joined.get(id);
         let is_member = known.is_none_or(|it| it.is_member);
         let validity = joined.map(|it| it.valid_until - now / 1000);
         let absence = absence(observed, id, is_member, outage);
@@ -79,7 +80,8 @@ fn reported(observed: &Observed, id: &str, outage: bool) -> Option<Status> {
     let problem = match observed.engines.get(id).filter(|it| it.connected) {
         Some(engine) => &engine.problem,
         None => {
-            let (node, engines) = (swarm_api::node_id(id), observed.engines.values());
+            let node = swarm_api::node_id(id);
+            let engines = observed.engines.values();
             let current = engines.filter(|it| it.connected && it.swarm_failed == Some(false));
             let mut nodes = current.filter_map(|it| it.swarm.as_ref()).flat_map(|swarm| &swarm.nodes);
             &nodes.find(|it| it.id == node && it.status.state == swarm_api::NodeState::Ready)?.status.message
@@ -102,7 +104,8 @@ fn sentence(text: &str) -> String {
 
 /// Why a machine, or one of its daemons, is out of reach.
 fn absence(observed: &Observed, id: &str, is_member: bool, outage: bool) -> Option<Status> {
-    let (fleet, engine) = (&observed.fleet, observed.engines.get(id));
+    let fleet = &observed.fleet;
+    let engine = observed.engines.get(id);
     let last_seen = engine.and_then(|it| it.last_seen);
     if let Some(diagnosis) = engine.and_then(|it| it.diagnosis.clone()) {
         return Some(diagnosis.since(last_seen));

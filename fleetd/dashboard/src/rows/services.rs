@@ -96,7 +96,8 @@ pub(super) fn status(service: &Service, tasks: &[&Task], nodes: &[Node]) -> Stat
     let running =
         tasks.iter().filter(|task| task.status.state == TaskState::Running && !is_down(task)).count() as u64;
     let counts = service.service_status.clone().unwrap_or_default();
-    let (job, desired) = (service.spec.mode.replicated_job.as_ref(), counts.desired_tasks);
+    let job = service.spec.mode.replicated_job.as_ref();
+    let desired = counts.desired_tasks;
     let remaining =
         job.map(|job| job.total_completions.unwrap_or(desired).saturating_sub(counts.completed_tasks));
     let desired = remaining.map_or(desired, |remaining| remaining.min(desired));

@@ -214,7 +214,8 @@ fn a_lost_quorum_is_an_effect_of_each_of_its_causes() {
 
 #[test]
 fn a_unit_is_an_effect_of_a_missing_machine_only_if_that_would_help() {
-    let (mut observed, web) = (cluster("abc"), "[X-Fleet]\nConflicts=web@*\n");
+    let mut observed = cluster("abc");
+    let web = "[X-Fleet]\nConflicts=web@*\n";
     add_unit(&mut observed, "web@1.service", web, Some("a"));
     add_unit(&mut observed, "web@2.service", web, Some("b"));
     add_unit(&mut observed, "web@3.service", web, None);

@@ -17,7 +17,8 @@ pub(super) fn rows(observed: &Observed, outage: bool) -> Vec<Row> {
     let mut explanations = MAX_CHECKS / fleet.machines.len().max(1);
     let missing: Vec<_> = machines::members(observed).filter(|id| !fleet.is_registered(id)).collect();
     let row = |(name, description): (&UnitName, &String)| {
-        let (spec, mut suspects) = (fleet.index.unit(name), Vec::new());
+        let spec = fleet.index.unit(name);
+        let mut suspects = Vec::new();
         let (status, on) = match spec {
             _ if name.is_template() => (Status::new(Health::Idle, "template"), Vec::new()),
             Some(spec) => placed(observed, spec).unwrap_or_else(|| {

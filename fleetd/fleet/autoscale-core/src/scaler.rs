@@ -96,8 +96,8 @@ impl Scaler {
     }
 
     fn reason(&self, current: u32, to: u32, Assessment { usage, target, .. }: &Assessment) -> String {
-        let (Policy { min, max, down_delay, .. }, usage) =
-            (&self.policy, usage.as_deref().unwrap_or_default());
+        let Policy { min, max, down_delay, .. } = &self.policy;
+        let usage = usage.as_deref().unwrap_or_default();
         if current < *min {
             format!("the minimum is {min}")
         } else if current > *max {

@@ -44,7 +44,9 @@ impl Target {
         readings: &[Reading],
         earlier: &BTreeMap<String, Reading>,
     ) -> Assessment {
-        let (mut total, mut measured, mut gap) = (0.0, 0, None);
+        let mut total = 0.0;
+        let mut measured = 0;
+        let mut gap = None;
         for reading in readings {
             match self.value_of(reading, earlier.get(&reading.instance)).filter(|value| value.is_finite()) {
                 Some(value) => (total, measured) = (total + value.max(0.0), measured + 1),

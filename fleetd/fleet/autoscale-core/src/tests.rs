@@ -140,7 +140,8 @@ proptest! {
                 web.change_leader();
             }
             web.room = room;
-            let (from, to) = (web.instances, web.round(load));
+            let from = web.instances;
+            let to = web.round(load);
             calm_rounds = if dice == 0 || to > from { 0 } else { calm_rounds + 1 };
             prop_assert!((2..=20).contains(&to) && to <= from + from.max(4));
             prop_assert!(to <= from || load > f64::from(from) * 0.5);

@@ -72,7 +72,8 @@ impl<'a> Dependents<'a> {
     /// Returns the units that depend on `unit`, directly or indirectly.
     #[must_use]
     pub fn of(&self, unit: &UnitName) -> BTreeSet<&'a UnitName> {
-        let (mut found, mut pending) = (BTreeSet::new(), vec![unit]);
+        let mut found = BTreeSet::new();
+        let mut pending = vec![unit];
         while let Some(next) = pending.pop() {
             for &dependent in self.direct.get(next.as_str()).into_iter().flatten() {
                 if dependent != unit && found.insert(dependent) {

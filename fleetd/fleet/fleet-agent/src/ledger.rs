@@ -249,7 +249,8 @@ mod tests {
     #[test]
     fn a_revived_unit_is_remembered_until_it_is_stopped() -> Result<(), LedgerError> {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let (name, options) = ("side.service".parse().expect("a valid name"), UnitOptions(Vec::new()));
+        let name = "side.service".parse().expect("a valid name");
+        let options = UnitOptions(Vec::new());
         let mut ledger = Ledger::open(dir.path())?;
         ledger.add(&name, &options)?;
         ledger.revive(&name, &options)?;

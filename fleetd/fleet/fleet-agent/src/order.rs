@@ -38,7 +38,8 @@ pub(crate) fn sort_for_start(names: &mut [UnitName], orders: &BTreeMap<UnitName,
         }
     }
     names.sort_by_cached_key(|name| {
-        let (mut found, mut pending) = (BTreeSet::new(), vec![name.as_str()]);
+        let mut found = BTreeSet::new();
+        let mut pending = vec![name.as_str()];
         while let Some(next) = pending.pop() {
             pending.extend(earlier.get(next).into_iter().flatten().copied().filter(|it| found.insert(*it)));
         }

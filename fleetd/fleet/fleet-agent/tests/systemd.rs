@@ -219,7 +219,8 @@ fn units_are_run_by_a_real_systemd_over_the_message_bus() {
 
 async fn units_are_run(new: impl Fn() -> SystemdManager) {
     let mut manager = new();
-    let (a, b) = (name("a@1.service"), name("b.service"));
+    let a = name("a@1.service");
+    let b = name("b.service");
     let text = "[Service]\nExecStart=/bin/sleep infinity\n[Install]\nWantedBy=multi-user.target\n[X-Fleet]\nGlobal=true\n";
     manager.load(&a, text).await.expect("loads");
     manager.load(&b, "[Service]\nExecStart=/bin/false\n").await.expect("loads");

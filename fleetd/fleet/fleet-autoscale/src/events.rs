@@ -24,7 +24,8 @@ impl Events {
     pub async fn next(&mut self) -> Vec<ClusterEvent> {
         let batch = self.feed.next().await;
         let is_first = self.records.is_none();
-        let (known, mut events) = (self.records.get_or_insert_default(), Vec::new());
+        let known = self.records.get_or_insert_default();
+        let mut events = Vec::new();
         // What a new snapshot lacks was deleted meanwhile.
         let is_gone = |key: &&String| batch.is_snapshot && !batch.entries.iter().any(|it| it.key == **key);
         let deletion = |key: &String| Entry { key: key.clone(), value: None, revision: batch.revision };

@@ -34,7 +34,8 @@ pub async fn run(
     usage: &Usage,
 ) {
     let mut feed = Feed::new(registry.client().clone(), records::key(registry, ""));
-    let (start, mut state) = (Instant::now(), State::default());
+    let start = Instant::now();
+    let mut state = State::default();
     state.absorb(&feed.next().await);
     loop {
         let now = start.elapsed();

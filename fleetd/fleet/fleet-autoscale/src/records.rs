@@ -64,7 +64,8 @@ pub async fn set(registry: &Registry, template: &str, policy: Settings) -> Resul
 
 /// Ends the autoscaling of a template. Its instances stay.
 pub async fn remove(registry: &Registry, template: &str) -> Result<(), Error> {
-    let (name, key) = (crate::template::name(template)?, key(registry, template));
+    let name = crate::template::name(template)?;
+    let key = key(registry, template);
     let txn = Txn::new().when([compare::exists(key.clone())]).then([op::delete(key)]);
     if registry.client().txn(txn).await?.succeeded { Ok(()) } else { Err(Error::NoAutoscaler(name)) }
 }

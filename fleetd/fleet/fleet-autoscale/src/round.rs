@@ -106,7 +106,8 @@ impl<M: Machines> Round<'_, M> {
         let instances =
             tasks.map(|task| Instance { id: task.id, name: task.name, machine: task.machine }).collect();
         self.decide(job, record, instances).await;
-        let (from, to) = (replicas.count, record.instances.into());
+        let from = replicas.count;
+        let to = record.instances.into();
         if from == to { Some(Txn::new()) } else { self.control?.rescale(&job.id, &job.settings, from, to) }
     }
 

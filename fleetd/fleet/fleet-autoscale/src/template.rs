@@ -102,8 +102,8 @@ mod tests {
             ("web@canary", Launched, "active"),
             ("webhook@3", Launched, "active"),
         ] {
-            let (name, options) =
-                (format!("{name}.service").parse::<UnitName>().unwrap(), UnitOptions(Vec::new()));
+            let name = format!("{name}.service").parse::<UnitName>().unwrap();
+            let options = UnitOptions(Vec::new());
             let state = StateRecord { active: active.into(), ..StateRecord::default() };
             snapshot.states.insert((name.clone(), "m".into()), state);
             snapshot.schedule.insert(("m".into(), name.clone()), Assignment::new(options.clone(), target));

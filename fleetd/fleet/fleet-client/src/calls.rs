@@ -142,7 +142,8 @@ impl Client {
         first: &str,
         split: fn(P) -> (Vec<T>, String),
     ) -> Result<Vec<T>, Error> {
-        let (mut all, mut path) = (Vec::new(), first.to_owned());
+        let mut all = Vec::new();
+        let mut path = first.to_owned();
         loop {
             let (items, token) = split(self.get(&path).await?);
             all.extend(items);

@@ -55,7 +55,8 @@ impl Client {
         if response.status() != StatusCode::OK {
             return self.read(response).await.map(|_| 0);
         }
-        let (mut body, mut code) = (response.into_body(), 0);
+        let mut body = response.into_body();
+        let mut code = 0;
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|error| Error::Protocol(error.to_string()))?;
             if let Some(data) = frame.data_ref() {

@@ -35,7 +35,8 @@ fn machine(id: &str, facts: &BTreeMap<String, String>) -> Machine {
 /// Runs one command of a script. Its output is compared with the `>` lines below it.
 fn run(cluster: &mut Cluster, line: &str) -> String {
     let mut words = line.split_whitespace();
-    let (keyword, rest) = (words.next().unwrap_or_default(), words.clone().collect::<Vec<_>>());
+    let keyword = words.next().unwrap_or_default();
+    let rest = words.clone().collect::<Vec<_>>();
     let subject = rest.first().copied().unwrap_or_default();
     let pair = |word: &&str| word.split_once('=').map(|(k, v)| (k.to_owned(), v.to_owned()));
     match keyword {

@@ -88,7 +88,8 @@ impl Registry {
     pub async fn apply_moves(&self, moves: &[Move], lead: &Lead) -> Result<(), RegistryError> {
         let mut moves: Vec<&Move> = moves.iter().collect();
         moves.sort_by_key(|it| (it.from.is_none(), it.to.as_ref().map(|(machine, _)| machine)));
-        let (mut ops, mut bytes) = (Vec::with_capacity(OPS_PER_TXN), 0);
+        let mut ops = Vec::with_capacity(OPS_PER_TXN);
+        let mut bytes = 0;
         for change in moves {
             let (of_this, size) = self.ops_of(change);
             let is_full = ops.len() + of_this.len() > OPS_PER_TXN || bytes + size > BYTES_PER_TXN;
@@ -105,7 +106,8 @@ impl Registry {
     /// The operations of a move, and about how many bytes they take.
     fn ops_of(&self, change: &Move) -> (Vec<kv_client::pb::RequestOp>, usize) {
         let key = |machine: &str| self.keys.text(&Key::Schedule(machine.to_owned(), change.unit.clone()));
-        let (mut ops, mut bytes) = (Vec::with_capacity(2), 0);
+        let mut ops = Vec::with_capacity(2);
+        let mut bytes = 0;
         // The store refuses a transaction that names a key twice.
         let stays = change.from.as_deref() == change.to.as_ref().map(|(machine, _)| machine.as_str());
         if !stays && let Some(from) = change.from.as_deref() {

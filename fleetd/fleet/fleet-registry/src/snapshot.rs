@@ -77,7 +77,8 @@ impl Registry {
             range.keys_only = true;
         }
         let answer = self.client.txn(Txn::new().then([places])).await?;
-        let (revision, ending) = (answer.header.map_or(0, |header| header.revision), format!("/{name}"));
+        let revision = answer.header.map_or(0, |header| header.revision);
+        let ending = format!("/{name}");
         let mut keys = vec![Key::Unit(name.clone()), Key::Machine(machine.to_owned())];
         for pair in pairs(answer).iter().filter(|pair| pair.key.ends_with(ending.as_bytes())) {
             if let Some(Key::Schedule(on, _)) = self.keys.parse(&pair.key) {

@@ -104,7 +104,8 @@ fn start(options: &Options, ttl: Duration) -> anyhow::Result<Figures> {
         return runtime.block_on(scenario::simulate_with(options, ttl));
     };
     let store = store::Store::start(program, options.data.as_deref())?;
-    let (etcd_servers, processes) = (store.endpoints().to_vec(), store.processes());
+    let etcd_servers = store.endpoints().to_vec();
+    let processes = store.processes();
     let options = Options { etcd_servers, store: processes, ..options.clone() };
     runtime.block_on(scenario::simulate_with(&options, ttl))
 }

@@ -115,8 +115,10 @@ impl UnitManager for SimManager {
         self.account.told_to_start(name, fence);
         self.set(name, "activating");
         let delay = self.start_delay();
-        let (account, changed) = (Arc::clone(&self.account), Arc::clone(&self.changed));
-        let (units, name) = (Arc::downgrade(&self.units), name.clone());
+        let account = Arc::clone(&self.account);
+        let changed = Arc::clone(&self.changed);
+        let units = Arc::downgrade(&self.units);
+        let name = name.clone();
         tokio::spawn(async move {
             tokio::time::sleep(delay).await;
             let Some(units) = units.upgrade() else { return };

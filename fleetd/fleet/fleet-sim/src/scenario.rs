@@ -93,9 +93,11 @@ pub(crate) async fn simulate_with(options: &Options, ttl: Duration) -> Result<Fi
         .await?;
 
     let cpu = || [options.store.as_slice(), &[std::process::id()]].map(cpu::used_by);
-    let (before, cpu_before) = (fleet.requests(), cpu());
+    let before = fleet.requests();
+    let cpu_before = cpu();
     let (all_running_s, running_s) = fill(&registry, &mut observer, total).await?;
-    let (after, cpu_after) = (fleet.requests(), cpu());
+    let after = fleet.requests();
+    let cpu_after = cpu();
     let cpu_s = [0, 1].map(|of| cpu_after[of] - cpu_before[of]);
     let requests_per_unit = [0, 1].map(|kind| (after[kind] - before[kind]) as f64 / total as f64);
 
@@ -128,7 +130,9 @@ async fn submit(registry: &Registry, names: &[UnitName]) -> Result<()> {
     let unit = StoredUnit { options, target: TargetState::Launched };
     let mut submitters = JoinSet::new();
     for share in names.chunks(names.len().div_ceil(SUBMITTERS).max(1)) {
-        let (registry, share, unit) = (registry.clone(), share.to_vec(), unit.clone());
+        let registry = registry.clone();
+        let share = share.to_vec();
+        let unit = unit.clone();
         submitters.spawn(async move {
             for name in &share {
                 registry.put_unit(name, &unit).await?;
@@ -146,7 +150,8 @@ async fn submit(registry: &Registry, names: &[UnitName]) -> Result<()> {
 async fn fill(registry: &Registry, observer: &mut Observer, total: usize) -> Result<(f64, [f64; 4])> {
     let began = Instant::now();
     let submitting = {
-        let (registry, names) = (registry.clone(), units("unit", total));
+        let registry = registry.clone();
+        let names = units("unit", total);
         tokio::spawn(async move { submit(&registry, &names).await })
     };
     let mut curve = [0.0; 4];
@@ -154,7 +159,8 @@ async fn fill(registry: &Registry, observer: &mut Observer, total: usize) -> Res
         let count = (total * percent).div_ceil(100);
         observer.until("a part of the units runs", LIMIT, |seen| seen.count() >= count).await?;
         *at = began.elapsed().as_secs_f64();
-        let (machines, lost) = (observer.machines.len(), observer.lost_leases);
+        let machines = observer.machines.len();
+        let lost = observer.lost_leases;
         eprintln!(
             "    {percent} % of the units run after {at:.1} s, on {machines} machines; {lost} leases were lost"
         );

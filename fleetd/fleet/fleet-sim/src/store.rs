@@ -33,7 +33,8 @@ impl Store {
         let cluster = cluster.join(",");
         let mut store = Self { members: Vec::new(), endpoints: Vec::new(), dir };
         for (number, (client, peer)) in ports.iter().enumerate() {
-            let (client, peer) = (format!("http://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer}"));
+            let client = format!("http://127.0.0.1:{client}");
+            let peer = format!("http://127.0.0.1:{peer}");
             let log = std::fs::File::create(store.log(number))?;
             let child = Command::new(program)
                 .args(["--name", &format!("s{number}"), "--data-dir"])

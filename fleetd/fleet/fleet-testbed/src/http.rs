@@ -74,6 +74,7 @@ pub fn exchange(
     let response = request.send(stream, body.as_bytes()).expect("the server answers");
     let headers =
         response.headers().iter().map(|(name, value)| (name.to_ascii_lowercase(), value.clone())).collect();
-    let (status, body) = (response.status, response.into_bytes(u64::MAX).expect("the body is whole"));
+    let status = response.status;
+    let body = response.into_bytes(u64::MAX).expect("the body is whole");
     Answer { status, headers, body: String::from_utf8_lossy(&body).into_owned() }
 }

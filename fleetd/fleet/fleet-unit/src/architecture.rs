@@ -33,7 +33,8 @@ pub(crate) fn required(options: &UnitOptions) -> Option<String> {
 /// Returns whether the conditions can hold on `architecture`. All plain conditions must hold, and at least one `|`
 /// condition. An empty condition resets the list.
 fn may_hold(options: &UnitOptions, kind: &str, architecture: &str) -> bool {
-    let (mut all, mut any) = (true, None);
+    let mut all = true;
+    let mut any = None;
     for option in options.section("Unit") {
         let Some(subject) = option.name.strip_prefix(kind) else { continue };
         let value = option.value.trim();

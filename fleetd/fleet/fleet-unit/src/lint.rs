@@ -149,7 +149,8 @@ mod tests {
             ("MachineOf=db.service web@%i", "MachineOf `web@%i`"),
             ("Replaces=db.servcie", "Replaces `db.servcie`"),
         ] {
-            let (warnings, start) = (of_line(line), format!("line 2: {start} matches no unit"));
+            let warnings = of_line(line);
+            let start = format!("line 2: {start} matches no unit");
             assert!(matches!(&warnings[..], [only] if only.starts_with(&start)), "{warnings:?}");
         }
         for line in

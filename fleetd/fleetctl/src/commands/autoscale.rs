@@ -105,7 +105,8 @@ async fn set(client: &Client, argument: &str, settings: &Settings) -> Result<(),
 }
 
 async fn show(client: &Client, name: &str, json: bool) -> Result<(), CliError> {
-    let (all, unit) = (client.autoscalers().await?, unit_name(name)?);
+    let all = client.autoscalers().await?;
+    let unit = unit_name(name)?;
     let Some(autoscaler) = all.iter().find(|it| it.name == name || it.name == unit.as_str()) else {
         return Err(CliError::Usage(format!(
             "{name} has no autoscaler; flags such as --max 10 --cpu 70 set one"

@@ -119,7 +119,8 @@ fn replaceable(args: &SubmittingUnits, target: TargetState) -> Option<&'static [
 }
 
 pub(crate) async fn stop(client: &Client, args: &Units) -> Result<u8, CliError> {
-    let (mut units, mut only_loaded) = (Vec::new(), Vec::new());
+    let mut units = Vec::new();
+    let mut only_loaded = Vec::new();
     let Some(found) = found(client, &args.units).await? else { return Ok(0) };
     for unit in found {
         if !is_global(&unit) && unit.desired_state == TargetState::Inactive.as_str() {
@@ -389,7 +390,8 @@ async fn wait_for_all(
     if target == TargetState::Launched && !blocking.no_block {
         warn_of_failed_globals(client, units).await;
     }
-    let (began, mut code) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut code = 0;
     loop {
         let is_over = is_over(blocking, began);
         let mut still = Vec::new();
@@ -498,7 +500,8 @@ async fn report(client: &Client, unit: &Unit, target: TargetState) -> Result<(),
 
 /// Waits until no machine reports the unit. Returns false at the deadline.
 async fn is_gone(client: &Client, name: &str, blocking: &Blocking) -> Result<bool, CliError> {
-    let (began, mut reported) = (Instant::now(), false);
+    let began = Instant::now();
+    let mut reported = false;
     while !client.states(Some(name)).await?.is_empty() {
         if !reported && is_mount(name) && began.elapsed() > REPORT_AFTER {
             eprintln!("{name} waits: {BUSY}");

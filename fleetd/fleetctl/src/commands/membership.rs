@@ -32,7 +32,8 @@ pub(crate) fn init(args: &InitArgs) -> Result<u8, CliError> {
         let certificate =
             authority.sign(&request.request, &id, &names, MemberRole::Manager, now, MEMBER_LIFE)?;
         let pair = authority.pair().clone();
-        let (role, authority_key) = (MemberRole::Manager, Some(pair.key));
+        let role = MemberRole::Manager;
+        let authority_key = Some(pair.key);
         Ok(Joined { authority: pair.cert, certificate, key: request.key, role, authority_key })
     };
     let joined = joined().map_err(|error| CliError::Join(Box::new(error.into())))?;
@@ -87,10 +88,12 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<u8, CliError> {
     let token: JoinToken =
         args.token.parse().map_err(|error| CliError::Usage(format!("--token: {error}")))?;
     let id = machine_id(args.id.as_deref())?;
-    let (began, limit) = (Instant::now(), Duration::from_secs(args.timeout));
+    let began = Instant::now();
+    let limit = Duration::from_secs(args.timeout);
     let joined = loop {
         let left = limit.saturating_sub(began.elapsed());
-        let (members, names) = (&args.members, &args.name);
+        let members = &args.members;
+        let names = &args.name;
         let order = JoinOrder { members, token: &token, machine_id: &id, names, limit: left };
         match fleet_join::join(&order).await {
             Ok(joined) => break joined,

@@ -68,7 +68,9 @@ fn has_no_identity(dir: &Path) -> bool {
 #[test]
 fn a_machine_joins_by_its_token_leaves_and_another_is_removed() {
     let Some(etcd) = Etcd::start() else { return };
-    let (one, two, three) = (Machine::new("m1"), Machine::new("m2"), Machine::new("m3"));
+    let one = Machine::new("m1");
+    let two = Machine::new("m2");
+    let three = Machine::new("m3");
     let begun = one.run(&["init", "--cluster", "demo", "--dir", "tls", "--id", "m1", "--name", "m1.demo"]);
     assert_eq!((begun.code, begun.out.as_str()), (Some(0), "Cluster demo begins with manager m1\n"));
     assert!(begun.err.starts_with("hint: fleetd continues by itself when "), "{begun:?}");

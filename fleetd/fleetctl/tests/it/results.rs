@@ -79,7 +79,8 @@ fn odd_lines_are_named_and_accepted() {
 #[test]
 fn a_new_text_reaches_instances_one_after_another() {
     let Some(world) = World::start() else { return };
-    let (first, second) = (PLAIN, PLAIN.replace("sleeps", "sleeps well"));
+    let first = PLAIN;
+    let second = PLAIN.replace("sleeps", "sleeps well");
     world.write("w@.service", first);
     world.ok(&["submit", "w@.service"]);
     world.ok(&["scale", "w@", "3"]);

@@ -62,7 +62,8 @@ struct World {
 
 impl World {
     fn start() -> Option<Self> {
-        let (fleetd, supervisor) = (built("fleetd")?, built("hostos-units")?);
+        let fleetd = built("fleetd")?;
+        let supervisor = built("hostos-units")?;
         if !test_kit::can_unshare(&["-m"]) {
             return None;
         }

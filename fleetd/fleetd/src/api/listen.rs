@@ -271,7 +271,8 @@ where
     I: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
 {
     let service = service_fn(move |request| {
-        let (api, role) = (api.clone(), role.clone());
+        let api = api.clone();
+        let role = role.clone();
         async move { Ok::<_, std::convert::Infallible>(api.answer(role, request).await) }
     });
     let served = hyper::server::conn::http1::Builder::new()

@@ -32,7 +32,8 @@ impl Api {
         if request.headers().contains_key(PASSED_ON) {
             return Err(not_a_signer(&[]));
         }
-        let (method, uri) = (request.method().clone(), request.uri().clone());
+        let method = request.method().clone();
+        let uri = request.uri().clone();
         let path = uri.path_and_query().map_or("/", |it| it.as_str());
         let body = body_of(request, LONGEST_BODY).await?;
         self.pass_to_signer(&method, path, body).await

@@ -135,7 +135,8 @@ impl Api {
             tracing::warn!(machine = %id, reason = %why, "a machine was not admitted");
             return Err(api_error(StatusCode::FORBIDDEN, &why.to_string()));
         }
-        let (role, names) = (invitation.role, invitation.names);
+        let role = invitation.role;
+        let names = invitation.names;
         // An invitation travels in the clear, so it must not lead to the role of a machine that was promoted.
         self.reset_role(id).await?;
         // Used up before the certificate leaves this machine: of two that show it, one gets in.

@@ -153,7 +153,8 @@ impl Api {
 
     /// Reads the certificates again; connections that are open keep the old ones.
     pub(crate) fn reload(&self, config: &Config) -> Result<()> {
-        let (identity, signer) = (Identity::load(config)?, signer_of(config)?);
+        let identity = Identity::load(config)?;
+        let signer = signer_of(config)?;
         *self.identity.write().expect("no holder of this lock panics") = identity;
         self.signer.send_replace(signer);
         Ok(())
@@ -356,7 +357,8 @@ impl Api {
             return Err(api_error(StatusCode::METHOD_NOT_ALLOWED, ""));
         }
         let mut parts = inside.trim_start_matches('/').splitn(2, '/');
-        let (resource, item) = (parts.next().unwrap_or_default(), parts.next());
+        let resource = parts.next().unwrap_or_default();
+        let item = parts.next();
         // As fleet: a collection has no slash at its end, an item none inside.
         let collections = ["units", "state", "machines"];
         if collections.contains(&resource) && item.is_some_and(|it| it.is_empty() || it.contains('/')) {

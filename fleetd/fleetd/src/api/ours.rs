@@ -142,7 +142,8 @@ async fn send_events(registry: Registry, send: mpsc::Sender<Bytes>) {
             Err(error) => {
                 let Ok((revision, next)) = watch_from_now(&registry).await else { return };
                 watch = next;
-                let (kind, action) = ("events".to_owned(), "missed".to_owned());
+                let kind = "events".to_owned();
+                let action = "missed".to_owned();
                 vec![ClusterEvent {
                     revision,
                     kind,

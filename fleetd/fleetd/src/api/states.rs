@@ -15,7 +15,8 @@ impl Api {
     pub(super) async fn states(&self, request: &Request<Incoming>) -> Result<Reply, ApiError> {
         only_get(request)?;
         let token = page_token(request, self.token_limit)?;
-        let (of_unit, on_machine) = (query(request, "unitName").pop(), query(request, "machineID").pop());
+        let of_unit = query(request, "unitName").pop();
+        let on_machine = query(request, "machineID").pop();
         let wanted = |name: &str, machine: &str| {
             of_unit.as_deref().is_none_or(|it| it == name)
                 && on_machine.as_deref().is_none_or(|it| it == machine)

@@ -23,7 +23,8 @@ impl Api {
         role: &Role,
         request: Request<Incoming>,
     ) -> Result<Reply, ApiError> {
-        let (method, mut headers) = (request.method().clone(), request.headers().clone());
+        let method = request.method().clone();
+        let mut headers = request.headers().clone();
         // Workers may not write these keys.
         if self.signer().is_worker() && (method != Method::GET || path.is_empty()) {
             return self.by_manager(request).await;

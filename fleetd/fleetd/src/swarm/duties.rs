@@ -34,7 +34,8 @@ impl Node {
     }
 
     async fn enter_manager(&self) -> Result<()> {
-        let (setup, cluster) = (&self.membership.setup, &self.membership.cluster);
+        let setup = &self.membership.setup;
+        let cluster = &self.membership.cluster;
         let authority = self.authority()?;
         let default = (new_swarm(&Default::default())?, Availability::Active);
         let (swarm, availability) = setup.initial.clone().unwrap_or(default);
@@ -66,7 +67,8 @@ impl Node {
 
     /// Repeats the manager's duties until it is cancelled.
     pub(super) async fn perform_duties(&self) {
-        let (mut cluster, mut nodes) = (self.changed.subscribe(), self.control.nodes_changed());
+        let mut cluster = self.changed.subscribe();
+        let mut nodes = self.control.nodes_changed();
         let mut revisions = [0; 2];
         loop {
             let outcome =
@@ -140,7 +142,8 @@ impl Node {
 
     /// Performs a manager's steps concerning one machine.
     pub(super) async fn change_node(&self, machine: &str, steps: &[Step]) -> Result<()> {
-        let (cluster, registry) = (&self.membership.cluster, &self.membership.api.registry);
+        let cluster = &self.membership.cluster;
+        let registry = &self.membership.api.registry;
         let mut listed = None;
         for step in steps {
             match *step {
@@ -204,7 +207,8 @@ impl Node {
 
     async fn advance_rotation(&self, mut record: Record) -> Result<()> {
         let cluster = &self.membership.cluster;
-        let (mut known, mut reports) = (cluster.reports().await?, Vec::new());
+        let mut known = cluster.reports().await?;
+        let mut reports = Vec::new();
         for machine in self.control.nodes().await?.keys() {
             // A node that left is listed until `node rm`.
             if !self.membership.api.registry.is_removed(machine).await? {

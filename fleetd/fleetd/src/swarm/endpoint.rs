@@ -155,7 +155,8 @@ impl Membership {
 }
 
 pub(super) fn new(membership: &Arc<Membership>, control: &Control) -> Arc<Endpoint> {
-    let (membership, control) = (Arc::clone(membership), control.clone());
+    let membership = Arc::clone(membership);
+    let control = control.clone();
     Endpoint::new(Arc::new(Nodes { membership, control, last: watch::Sender::default() }))
 }
 
@@ -179,7 +180,9 @@ impl Nodes {
             self.membership.cluster.client().get_prefix(SETTINGS),
             self.control.read(|_| Ok(())),
         );
-        let (fleet, settings, ()) = (fleet?, settings?, synchronised?);
+        let fleet = fleet?;
+        let settings = settings?;
+        let () = synchronised?;
         self.last.send_modify(|last| {
             last.addresses
                 .extend(fleet.machines.iter().filter_map(|(id, it)| Some((id.clone(), address_of(it)?))));

@@ -34,8 +34,9 @@ impl Progress {
     }
 
     pub(super) async fn perform(&mut self, node: &Node, step: Step) -> Result<()> {
-        let (cluster, id, address) =
-            (&node.membership.cluster, node.machine(), node.membership.setup.address);
+        let cluster = &node.membership.cluster;
+        let id = node.machine();
+        let address = node.membership.setup.address;
         match step {
             Step::Prepare => node.prepare().await?,
             Step::CheckCertificate => {

@@ -45,7 +45,8 @@ impl Node {
             // Only to time it: a cluster's machine may run without our engine, and so without an agent.
             self.agent_problem().await;
             if self.is_locked_out().await {
-                let (socket, client) = (self.membership.engine_socket(), self.membership.cluster.client());
+                let socket = self.membership.engine_socket();
+                let client = self.membership.cluster.client();
                 // Repeated in the next round.
                 let _ = departure::stop_tasks(&socket, self.machine(), client).await;
             }
@@ -60,7 +61,8 @@ impl Node {
     }
 
     pub(super) fn certificate_problem(&self) -> Option<String> {
-        let (validity, now) = (self.membership.setup.identity.validity().ok()?, OffsetDateTime::now_utc());
+        let validity = self.membership.setup.identity.validity().ok()?;
+        let now = OffsetDateTime::now_utc();
         let when =
             |time: OffsetDateTime| format!("{} {:02}:{:02} UTC", time.date(), time.hour(), time.minute());
         if now > validity.until {

@@ -53,7 +53,8 @@ pub(super) async fn withdraw(
 /// Asks another manager to remove this node. A manager rereads the list of managers each time, since the cached list
 /// may lack a new manager.
 async fn notify(node: &Node) -> Next {
-    let (membership, path) = (&node.membership, format!("{PEER_PATH}leave"));
+    let membership = &node.membership;
+    let path = format!("{PEER_PATH}leave");
     loop {
         let mut other_managers = 0;
         if node.is_manager()

@@ -30,8 +30,8 @@ impl Node {
 
     /// Returns the join tokens, after rotating the tokens of the roles in `rotate` and any token of a former root.
     pub(super) async fn join_tokens(&self, record: &Record, rotate: &[MemberRole]) -> Result<JoinTokens> {
-        let (api, authority) =
-            (&self.membership.api, record.authorities(&*self.authority()?)?.swap_remove(0));
+        let api = &self.membership.api;
+        let authority = record.authorities(&*self.authority()?)?.swap_remove(0);
         let mut tokens = JoinTokens::default();
         for (role, text) in
             [(MemberRole::Worker, &mut tokens.worker), (MemberRole::Manager, &mut tokens.manager)]

@@ -91,7 +91,8 @@ pub(super) async fn serve<F>(
     let connection = move |stream: UnixStream, _| {
         let handle = handle.clone();
         let service = service_fn(move |request: Request<Incoming>| {
-            let (handle, (head, body)) = (handle.clone(), request.into_parts());
+            let handle = handle.clone();
+            let (head, body) = request.into_parts();
             let reply = async move {
                 let body = body.collect().await?.to_bytes();
                 handle(Request::from_parts(head, body)).await

@@ -46,7 +46,8 @@ impl Node {
         if self.lacks_engine() {
             return;
         }
-        let (socket, client) = (self.membership.engine_socket(), self.membership.cluster.client());
+        let socket = self.membership.engine_socket();
+        let client = self.membership.cluster.client();
         let has_failed_disk = std::path::Path::new(filesystem_errors::FAILURE_FILE).exists();
         if has_failed_disk || services::is_shutting_down().await {
             self.stop_tasks().await;
@@ -64,7 +65,8 @@ impl Node {
     }
 
     fn agent_config(self: &Arc<Self>) -> swarm_agent::Config {
-        let (node, setup) = (Arc::clone(self), &self.membership.setup);
+        let node = Arc::clone(self);
+        let setup = &self.membership.setup;
         swarm_agent::Config {
             machine: self.machine().to_owned(),
             engine_socket: self.membership.engine_socket(),

@@ -40,7 +40,8 @@ fn an_invited_machine_gets_in_once_and_as_nobody_else() {
     assert!(refusal(join(port, &token, "m7", &[])).contains("its secret is not one of this cluster"));
 
     // The machine boots anew: the next invitation takes the place of one that it never used.
-    let (unused, next) = (invited(dir, "m7", 60), invited(dir, "m7", 60));
+    let unused = invited(dir, "m7", 60);
+    let next = invited(dir, "m7", 60);
     assert!(refusal(join(port, &unused, "m7", &[])).contains("its secret is not one of this cluster"));
     // Somebody may be alive under that id: it is itself, before.
     join(port, &next, "m7", &[]).expect("it is admitted again");

@@ -107,7 +107,8 @@ fn a_daemon_that_waits_for_certificates_goes_on_when_they_come_and_when_they_cha
         if number == 1 {
             first_manager(dir);
         } else {
-            let (manager, identity) = (dir.with_file_name("m1"), Identity::at(dir.join("tls")));
+            let manager = dir.with_file_name("m1");
+            let identity = Identity::at(dir.join("tls"));
             std::thread::spawn(move || {
                 std::thread::sleep(Duration::from_secs(2));
                 let joined = join(ports[0], &token(&manager, "worker"), "m2", &["127.0.0.1"]);

@@ -165,7 +165,8 @@ fn a_unit_that_moves_starts_only_after_it_has_stopped() {
     let Some(world) = World::start_with(2, |_, _| vec!["agent_ttl=9s".to_owned()]) else { return };
     world.put("a.service", PLAIN, "launched");
     let from = world.runner("a.service");
-    let (old, new) = (&world.machines[from], &world.machines[1 - from]);
+    let old = &world.machines[from];
+    let new = &world.machines[1 - from];
     eventually("it is told of", SOON, || world.state_is("a.service", &old.id, "active"));
     // The machine that is to let go of it stands still: longer than a leader's lease, so that somebody
     // decides, and not so long that the machine is given up.

@@ -81,7 +81,8 @@ fn a_machine_registers_again_when_the_restored_record_has_its_former_lease() {
 fn health_names_a_full_disk_a_lost_address_and_a_lost_store_until_they_are_mended() {
     let Some(network) = Network::start(1) else { return };
     let Some(etcd) = fleet_testbed::Etcd::start_at(Network::HUB, &network.behind_hub()) else { return };
-    let (dir, address) = (tempfile::tempdir().expect("a directory"), Network::address(1));
+    let dir = tempfile::tempdir().expect("a directory");
+    let address = Network::address(1);
     let disk = dir.path().display().to_string();
     // `ip netns exec` gives the daemon a mount namespace of its own.
     let script = format!("mount -t tmpfs -o size=1m none {disk}; echo $$ > {disk}.pid; exec \"$@\"");
@@ -90,7 +91,8 @@ fn health_names_a_full_disk_a_lost_address_and_a_lost_store_until_they_are_mende
     let Some(world) = World::start_in(etcd, 1, |_| behind.clone(), |_, _| settings.clone()) else { return };
     let pid = std::fs::read_to_string(format!("{disk}.pid")).expect("its process id");
     std::fs::remove_file(format!("{disk}.pid")).expect("removes");
-    let (machine, filler) = (&world.machines[0], format!("/proc/{}/root{disk}/filler", pid.trim()));
+    let machine = &world.machines[0];
+    let filler = format!("/proc/{}/root{disk}/filler", pid.trim());
     until_problems(machine, &[]);
 
     std::fs::write(&filler, vec![1; 2 << 20]).expect_err("the disk is smaller");

@@ -128,10 +128,8 @@ fn world(authority: &Authority, ports: &[u16]) -> Option<World> {
 #[test]
 fn a_certificate_decides_what_its_holder_may_do() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let (ours, theirs) = (
-        Authority::new(&dir.path().join("ours"), "ours"),
-        Authority::new(&dir.path().join("theirs"), "theirs"),
-    );
+    let ours = Authority::new(&dir.path().join("ours"), "ours");
+    let theirs = Authority::new(&dir.path().join("theirs"), "theirs");
     let port = free_port();
     let Some(_world) = world(&ours, &[port]) else { return };
     ours.issue("admin", "", "127.0.0.1");

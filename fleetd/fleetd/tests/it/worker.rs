@@ -26,7 +26,8 @@ fn with_store(dir: &Path, port: u16) -> Vec<String> {
 /// Creates a worker's certificate that no member signed, as rmachine does.
 fn made_elsewhere(authority: &Authority, id: &str) -> Joined {
     let request = SigningRequest::create(id).expect("a request");
-    let (names, role) = (["127.0.0.1".to_owned()], MemberRole::Worker);
+    let names = ["127.0.0.1".to_owned()];
+    let role = MemberRole::Worker;
     let now = OffsetDateTime::now_utc();
     let certificate = authority.sign(&request.request, id, &names, role, now, MEMBER_LIFE).expect("signed");
     let authority = authority.pair().cert.clone();
@@ -87,7 +88,8 @@ fn a_store_without_rules_takes_no_secret() {
 #[test]
 fn a_worker_runs_its_units_and_leaves_the_cluster_to_managers() {
     let Some((world, _dir)) = cluster(3, RULES) else { return };
-    let (manager, worker) = (&world.machines[0], &world.machines[1]);
+    let manager = &world.machines[0];
+    let worker = &world.machines[1];
 
     // A unit is submitted on the worker, scheduled by the manager, and runs on the worker.
     let unit = "[Service]\nExecStart=/bin/sleep infinity\n[X-Fleet]\nMachineID=m2\n";

@@ -95,7 +95,8 @@ pub(crate) fn plan(
             let floating = floating.iter().map(|ip| json!({"ip": ip.to_string(), "ipMode": "Proxy"}));
             let ingress: Vec<Value> =
                 floating.chain(desired.iter().map(|ip| json!({"ip": ip.to_string()}))).collect();
-            let (namespace, name) = (&service.metadata.namespace, &service.metadata.name);
+            let namespace = &service.metadata.namespace;
+            let name = &service.metadata.name;
             let path = format!("/api/v1/namespaces/{namespace}/services/{name}/status");
             plan.push(Write::Patch(path, json!({"status": {"loadBalancer": {"ingress": ingress}}})));
         }
@@ -130,9 +131,11 @@ fn warning(service: &Service, message: String) -> Write {
 
 /// Why a node cannot open the Service's ports, if it has reported that.
 fn blocked(service: &Service, node: &Node) -> Option<String> {
-    let (reported, name) = (node.metadata.annotations.get(BLOCKED_PORTS)?, &node.metadata.name);
+    let reported = node.metadata.annotations.get(BLOCKED_PORTS)?;
+    let name = &node.metadata.name;
     service.spec.ports.iter().find_map(|port| {
-        let (protocol, port) = (port.protocol.as_str(), port.port);
+        let protocol = port.protocol.as_str();
+        let port = port.port;
         let id = port_id(&service.metadata.key(), protocol, port);
         reported.split(',').any(|it| it == id).then(|| {
             format!("port {port}/{protocol} of the node {name} is in use by another program or container; stop that, or choose another port")
@@ -146,7 +149,8 @@ fn owner(service: &Service) -> String {
 
 fn conflict(service: &Service, taken: &BTreeMap<(&str, u16), String>) -> Option<String> {
     service.spec.ports.iter().find_map(|port| {
-        let (protocol, port) = (port.protocol.as_str(), port.port);
+        let protocol = port.protocol.as_str();
+        let port = port.port;
         let user = taken.get(&(protocol, port)).filter(|user| **user != owner(service))?;
         Some(format!("port {port}/{protocol} of the nodes is in use by {user}; choose another port"))
     })
@@ -221,7 +225,8 @@ json!({"metadata": metadata, "status": status})
 
     #[test]
     fn a_port_stays_with_its_holder_or_else_goes_to_the_oldest() {
-        let (a, mut b) = (service("a", 80), service("b", 80));
+        let a = service("a", 80);
+        let mut b = service("b", 80);
         let in_use =
             |by| format!("port 80/TCP of the nodes is in use by the Service n/{by}; choose another port");
         assert_eq!(planned(&[a.clone(), b.clone()]), ["a=192.0.2.1,192.0.2.2".to_owned(), in_use("a")]);

@@ -74,10 +74,14 @@ async fn control(client: &Client, caches: Caches, dns_address: Ipv4Addr) {
         loop {
             let mut plan = Vec::new();
             {
-                let (nodes, services) = (nodes.borrow_and_update(), services.borrow_and_update());
-                let (slices, record) = (slices.borrow_and_update(), record.borrow_and_update());
-                let (api, classes) = (api.borrow_and_update(), classes.borrow_and_update());
-                let (claims, volumes) = (claims.borrow_and_update(), volumes.borrow_and_update());
+                let nodes = nodes.borrow_and_update();
+                let services = services.borrow_and_update();
+                let slices = slices.borrow_and_update();
+                let record = record.borrow_and_update();
+                let api = api.borrow_and_update();
+                let classes = classes.borrow_and_update();
+                let claims = claims.borrow_and_update();
+                let volumes = volumes.borrow_and_update();
                 if nodes.is_synced() && services.is_synced() && slices.is_synced() && record.is_synced() {
                     plan.extend(defaults::plan(&record, &api, &services, dns_address));
                     plan.extend(dns_endpoints::plan(&nodes, &services, &slices));

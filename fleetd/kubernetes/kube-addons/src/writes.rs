@@ -35,7 +35,9 @@ pub(crate) enum Write {
 impl Write {
     /// Creates a warning event about a namespaced object of the core API.
     pub(crate) fn warn(kind: &str, about: &Metadata, reason: &'static str, message: String) -> Self {
-        let (namespace, name, uid) = (&about.namespace, &about.name, &about.uid);
+        let namespace = &about.namespace;
+        let name = &about.name;
+        let uid = &about.uid;
         let object =
             json!({"apiVersion": "v1", "kind": kind, "namespace": namespace, "name": name, "uid": uid});
         Self::Warn { object, reason, message }

@@ -148,7 +148,8 @@ fn skipped(error: serde_json::Error) {
 
 fn follow(client: Client, path: String, mut store: Box<dyn Store>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let (mut delay, mut reported) = (FIRST_DELAY, None);
+        let mut delay = FIRST_DELAY;
+        let mut reported = None;
         loop {
             let began = Instant::now();
             let Err(error) = list_and_watch(&client, &path, &mut *store).await;

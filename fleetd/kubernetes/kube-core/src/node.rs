@@ -41,7 +41,8 @@ impl Node {
     /// # Errors
     /// Name or address is not the machine's, or the address belongs to Kubernetes.
     pub fn check(&self, id: &str, certified: &[String], settings: &Settings) -> Result<(), String> {
-        let (Self { name, address }, (names, addresses)) = (self, allowed(id, certified));
+        let Self { name, address } = self;
+        let (names, addresses) = allowed(id, certified);
         if !names.contains(name) || !addresses.contains(address) {
             let name = name.escape_debug();
             return Err(format!("the cluster certificate of machine {id} is not for `{name}` at {address}"));

@@ -52,7 +52,8 @@ mod tests {
 
     #[test]
     fn other_programs_wait_for_every_api_server() {
-        let (old, new) = (Version { minor: 34, patch: 3 }, Version { minor: 35, patch: 0 });
+        let old = Version { minor: 34, patch: 3 };
+        let new = Version { minor: 35, patch: 0 };
         let check = |versions: &[Version]| {
             check_api_servers(new, &(1..).map(Ipv4Addr::from_bits).zip(versions.iter().copied()).collect())
         };

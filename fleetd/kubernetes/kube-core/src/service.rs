@@ -35,8 +35,10 @@ fn flags_with_lease(
     node: &Node,
     [lease, deadline, retry]: [u32; 3],
 ) -> Vec<String> {
-    let (Node { name, address }, Settings { pod_range, service_range, .. }) = (node, settings);
-    let (dir, own) = (private(""), program.name());
+    let Node { name, address } = node;
+    let Settings { pod_range, service_range, .. } = settings;
+    let dir = private("");
+    let own = program.name();
     let controller = format!(
         "--kubeconfig={dir}{own}.kubeconfig --authentication-kubeconfig={dir}{own}.kubeconfig
          --authorization-kubeconfig={dir}{own}.kubeconfig --authentication-skip-lookup --client-ca-file={dir}ca.crt

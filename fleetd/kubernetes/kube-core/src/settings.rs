@@ -112,7 +112,8 @@ impl Settings {
     /// # Errors
     /// A setting is invalid. The message names the first one.
     pub fn check(&self) -> Result<(), String> {
-        let (pods, services) = (self.pod_range, self.service_range);
+        let pods = self.pod_range;
+        let services = self.service_range;
         if self.format > FORMAT {
             let format = self.format;
             return Err(format!(

@@ -46,7 +46,8 @@ pub fn run(caches: Caches, settings: &Settings, address: Ipv4Addr) -> BoxFuture<
 }
 
 async fn serve(cluster: &Arc<Cluster>, address: Ipv4Addr) -> io::Result<std::convert::Infallible> {
-    let (udp, tcp) = (UdpSocket::bind((address, PORT)).await?, TcpListener::bind((address, PORT)).await?);
+    let udp = UdpSocket::bind((address, PORT)).await?;
+    let tcp = TcpListener::bind((address, PORT)).await?;
     let mut caches = cluster.caches.clone();
     let listed = async {
         let _ = caches.services.wait_for(|it| it.is_synced()).await;

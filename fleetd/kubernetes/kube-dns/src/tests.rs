@@ -235,7 +235,8 @@ async fn it_completes_an_alias_upstream_and_forwards_a_name_once_for_all_pods() 
 
 #[tokio::test]
 async fn a_pod_with_unanswered_queries_and_idle_connections_does_not_affect_its_neighbour() {
-    let (busy, neighbour) = ("127.0.0.2", "127.0.0.3");
+    let busy = "127.0.0.2";
+    let neighbour = "127.0.0.3";
     with_server(async |_| {
         let mut idle = Vec::new();
         for _ in 0..300 {

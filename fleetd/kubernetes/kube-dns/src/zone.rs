@@ -113,7 +113,8 @@ impl Zone {
     }
 
     fn add_port(&mut self, service: &str, name: &str, protocol: &str, port: u16, target: &str) {
-        let (priority, weight) = (0_u16, 100_u16);
+        let priority = 0_u16;
+        let weight = 100_u16;
         let mut data = [priority, weight, port].map(u16::to_be_bytes).concat();
         data.extend(encode_name(target));
         if !name.is_empty() {
@@ -218,7 +219,10 @@ fn name_of(service: &Service) -> String {
 
 /// Returns the SOA record of the zone that contains `name`, which lets clients cache negative answers.
 fn soa(name: &str) -> Record {
-    let (serial, refresh, retry, expiry) = (1, 7200, 1800, 86400);
+    let serial = 1;
+    let refresh = 7200;
+    let retry = 1800;
+    let expiry = 86400;
     let times = [serial, refresh, retry, expiry, TTL].map(u32::to_be_bytes).concat();
     let data = [encode_name(SERVER), encode_name(&format!("hostmaster.{DOMAIN}")), times].concat();
     Record { name: if is_in_domain(name) { DOMAIN } else { "in-addr.arpa" }.to_owned(), kind: SOA, data }

@@ -25,7 +25,8 @@ impl Report {
 
     /// Keeps the annotations of the Node `name` up to date. Never returns.
     pub(crate) async fn publish(&self, kubelet: &Client, name: &str, mut nodes: Cache<Node>) {
-        let (mut desired, mut is_failing) = (self.annotations.subscribe(), false);
+        let mut desired = self.annotations.subscribe();
+        let mut is_failing = false;
         loop {
             let mut changes = Map::new();
             if let Some(node) = nodes.borrow_and_update().get(name) {

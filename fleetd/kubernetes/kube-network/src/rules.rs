@@ -35,8 +35,10 @@ const PRIORITY: i32 = -99;
 
 pub(crate) fn table(settings: &Settings, proxy: &Proxy) -> Table {
     let mut table = Table::default();
-    let (mut addresses, mut node_ports) = (BTreeMap::new(), BTreeMap::new());
-    let (mut cluster_ips, mut hairpins) = (Vec::new(), Vec::new());
+    let mut addresses = BTreeMap::new();
+    let mut node_ports = BTreeMap::new();
+    let mut cluster_ips = Vec::new();
+    let mut hairpins = Vec::new();
     for port in &proxy.ports {
         let mut chains = Chains { table: &mut table, port, pods: settings.pods, own_range: proxy.own_range };
         for &(frontend, kind) in &port.frontends {
@@ -133,7 +135,8 @@ impl Chains<'_> {
         if self.table.chains.contains_key(&name) {
             return name;
         }
-        let (mut returning, mut new): (Vec<Rule>, Vec<Rule>) = (Vec::new(), Vec::new());
+        let mut returning: Vec<Rule> = Vec::new();
+        let mut new: Vec<Rule> = Vec::new();
         for (index, target) in targets.iter().enumerate() {
             // Each takes its share of what the earlier ones left.
             let remaining = (targets.len() - index) as u32;

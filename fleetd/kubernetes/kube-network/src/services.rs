@@ -117,7 +117,8 @@ pub(crate) fn proxy(
             let all = slices.iter().flat_map(|slice| &slice.endpoints);
             let ready = all.filter(|it| it.is_ready() && it.node_name == settings.node_name);
             let local_endpoints = ready.filter_map(Endpoint::ip).collect::<BTreeSet<_>>().len();
-            let (namespace, name) = (service.metadata.namespace.clone(), service.metadata.name.clone());
+            let namespace = service.metadata.namespace.clone();
+            let name = service.metadata.name.clone();
             proxy
                 .checks
                 .insert(service.spec.health_check_node_port, Check { namespace, name, local_endpoints });

@@ -233,7 +233,8 @@ impl<'a> Compiler<'a> {
                 policy.spec.egress.iter().filter(|it| it.ports.is_empty() || it.ports.iter().any(is_port));
             open.any(|rule| rule.peers.is_empty() || rule.peers.iter().any(|peer| self.is_dns(policy, peer)))
         };
-        let (address, port) = (*self.node.dns_listener.ip(), self.node.dns_listener.port());
+        let address = *self.node.dns_listener.ip();
+        let port = self.node.dns_listener.port();
         let query = vec![
             Condition::Between(End::Destination, address..=address),
             Condition::Ports(protocol, port..=port),

@@ -63,7 +63,8 @@ pub(crate) fn of_node(node: &Node, settings: &Settings) -> [(&'static str, Subje
 
 /// Creates a client that presents the certificate `name`.
 pub(crate) fn client(url: &str, name: &str) -> Result<Client> {
-    let (ca, pair) = (private("ca.crt"), path(name));
+    let ca = private("ca.crt");
+    let pair = path(name);
     Ok(Client::from_files(url, ca.as_ref(), pair.as_ref(), pair.as_ref())?)
 }
 
@@ -106,7 +107,8 @@ pub(crate) fn sign(
     ] {
         files::write(&private(name), text)?;
     }
-    let (controllers, scheduler) = (Program::ControllerManager.name(), Program::Scheduler.name());
+    let controllers = Program::ControllerManager.name();
+    let scheduler = Program::Scheduler.name();
     ["admin", controllers, scheduler, "kubelet"].into_iter().try_for_each(write_kubeconfig)?;
     let names = [&member.certified, floating].concat();
     let of_manager = [

@@ -140,7 +140,8 @@ async fn first_ready(
     mut head_start: Duration,
     probe: &(dyn Fn(Ipv4Addr) -> BoxFuture<'static, bool> + Sync),
 ) -> Option<Ipv4Addr> {
-    let (mut probes, mut waiting) = (JoinSet::new(), servers.iter().copied());
+    let mut probes = JoinSet::new();
+    let mut waiting = servers.iter().copied();
     loop {
         if let Some(server) = waiting.next() {
             let is_ready = probe(server);

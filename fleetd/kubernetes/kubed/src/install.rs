@@ -37,7 +37,8 @@ pub(crate) async fn install() -> Result<()> {
         programs::command(program, settings.version)?;
     }
     let store = Store::of(&member)?;
-    let (view, own) = (store.view().await?, files::load_cluster()?);
+    let view = store.view().await?;
+    let own = files::load_cluster()?;
     let known: Vec<&Cluster> = own.iter().chain(&view.cluster).collect();
     ensure!(
         known.iter().all(|it| it.ca == secrets.ca) && files::load_secrets()?.is_none_or(|own| own == secrets),

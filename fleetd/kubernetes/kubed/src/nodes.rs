@@ -60,20 +60,25 @@ impl Nodes {
 
     /// Reconciles the Nodes once. Returns the revision that was read, or `None` if another pass is needed soon.
     async fn pass(&self, store: &Store) -> Result<Option<i64>> {
-        let (kv, keys) = (store.client(), store.registry.keys());
+        let kv = store.client();
+        let keys = store.registry.keys();
         let ours = kv.get_prefix(PREFIX).await?;
         let settings = kv.get_prefix(keys.settings()).await?.kvs;
         let is_set = |key: Key| settings.iter().any(|pair| keys.parse(&pair.key).as_ref() == Some(&key));
-        let (nodes, managers) = (self.cache.borrow().clone(), files::load_running()?.managers);
+        let nodes = self.cache.borrow().clone();
+        let managers = files::load_running()?.managers;
         let floating = store.floating_addresses().await?.join(",");
         let mut is_done = true;
         for pair in &ours.kvs {
             let key = String::from_utf8_lossy(&pair.key);
             let Some(name) = key.strip_prefix(NODES) else { continue };
-            let (id, node) = (String::from_utf8_lossy(&pair.value).into_owned(), nodes.get(name));
-            let (path, drained) = (format!("/api/v1/nodes/{name}"), format!("{DRAINED}{id}"));
+            let id = String::from_utf8_lossy(&pair.value).into_owned();
+            let node = nodes.get(name);
+            let path = format!("/api/v1/nodes/{name}");
+            let drained = format!("{DRAINED}{id}");
             let was_drained = ours.kvs.iter().any(|pair| pair.key == drained.as_bytes());
-            let (is_draining, is_removed) = (is_set(Key::Drain(id.clone())), is_set(Key::Removed(id)));
+            let is_draining = is_set(Key::Drain(id.clone()));
+            let is_removed = is_set(Key::Removed(id));
             let manager = node.and_then(Node::internal_ip).filter(|address| managers.contains(address));
             let addresses = if manager.is_some() { floating.as_str() } else { "" };
             let patch = node.and_then(|node| {

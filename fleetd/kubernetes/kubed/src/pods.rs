@@ -61,8 +61,8 @@ async fn remove_pods() -> Result<()> {
 /// Returns the mount points in kubelet's directory, the latest first.
 fn mount_points() -> Result<Vec<String>> {
     let Ok(directory) = std::fs::canonicalize(KUBELET) else { return Ok(Vec::new()) };
-    let (mounts, inside) =
-        (std::fs::read_to_string("/proc/self/mounts")?, format!("{}/", directory.display()));
+    let mounts = std::fs::read_to_string("/proc/self/mounts")?;
+    let inside = format!("{}/", directory.display());
     let points = mounts.lines().rev().filter_map(|line| line.split(' ').nth(1));
     Ok(points.filter(|point| point.starts_with(&inside)).map(str::to_owned).collect())
 }

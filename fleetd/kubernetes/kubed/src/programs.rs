@@ -19,7 +19,8 @@ const MAX_LIBRARIES: usize = 32;
 /// loader.
 pub(crate) fn command(program: Program, version: Version) -> Result<Vec<String>> {
     let directory = layout::programs(version);
-    let (path, loader) = (format!("{directory}/{}", program.name()), format!("{directory}/{LOADER}"));
+    let path = format!("{directory}/{}", program.name());
+    let loader = format!("{directory}/{LOADER}");
     ensure!(Path::new(&path).is_file(), "{path} does not exist");
     let prefers_own = missing_loader::is_supplied(Path::new(&path)) && Path::new(&loader).is_file();
     if !prefers_own && missing_loader::explain(Path::new(&path)).is_none() {
@@ -84,7 +85,8 @@ pub(crate) async fn fetch(version: Version, programs: &[Program], managers: &[Ip
             (is_program(&name) || is_library(&name)) && size <= LARGEST_FILE,
             "a manager sends the file {name:?}"
         );
-        let (path, part) = (format!("{directory}/{name}"), format!("{directory}/download.part"));
+        let path = format!("{directory}/{name}");
+        let part = format!("{directory}/download.part");
         let receive = async {
             std::fs::create_dir_all(format!("{directory}/lib"))?;
             let mut file = tokio::fs::File::options()

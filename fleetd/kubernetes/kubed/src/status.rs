@@ -67,8 +67,9 @@ pub(crate) async fn print() -> Result<()> {
 async fn observe(status: &mut Status) -> Result<()> {
     // Read first: the daemon writes them last.
     let notes = files::read(&path())?.and_then(|text| serde_json::from_str::<Notes>(&text).ok());
-    let (member, settings, running) =
-        (Member::load()?, files::load_cluster()?.map(|it| it.settings), files::load_running()?);
+    let member = Member::load()?;
+    let settings = files::load_cluster()?.map(|it| it.settings);
+    let running = files::load_running()?;
     (status.node, status.manager) = (member.node.name.clone(), member.is_manager);
     (status.version, status.api_server, status.kubelet) =
         (settings.as_ref().map(|it| it.version), running.api_server, running.kubelet);
@@ -130,7 +131,8 @@ async fn unit_problem(part: &str, unit: &str) -> Option<Problem> {
         .ok()?;
     let value =
         |name: &str| shown.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('=')).unwrap_or("");
-    let (state, restarts) = (value("ActiveState"), value("NRestarts").parse().unwrap_or(0_u32));
+    let state = value("ActiveState");
+    let restarts = value("NRestarts").parse().unwrap_or(0_u32);
     if state == "inactive" {
         return Some(problem(part, "it has not been started", false));
     }

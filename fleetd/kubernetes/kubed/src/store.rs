@@ -69,7 +69,8 @@ impl Store {
         let data = |address: &Ipv4Addr| {
             Some((*address, str::from_utf8(&pair(data_key(*address))?.value).ok()?.parse().ok()?))
         };
-        let (settings, header) = (pair(settings_key()), range.header.unwrap_or_default());
+        let settings = pair(settings_key());
+        let header = range.header.unwrap_or_default();
         let cluster = settings.map(|pair| files::parse_cluster(&pair.value)).transpose();
         let mut view = View::default();
         view.position = Position { cluster: header.cluster_id, revision: header.revision };
@@ -173,7 +174,8 @@ impl Store {
     /// Makes `name` the one node of the machine `id`. A worker cannot take the name of another member, even of one that
     /// is down: that would give it the Secrets of that node's pods.
     pub(crate) async fn bind(&self, name: &str, id: &str, is_manager: bool) -> Result<()> {
-        let (key, all) = (format!("{NODES}{name}"), self.client().get_prefix(NODES).await?.kvs);
+        let key = format!("{NODES}{name}");
+        let all = self.client().get_prefix(NODES).await?.kvs;
         let held = all.iter().find(|pair| pair.key == key.as_bytes());
         if let Some(holder) = held.map(|pair| String::from_utf8_lossy(&pair.value)) {
             if holder == id {

@@ -127,8 +127,8 @@ fn uptime() -> Result<Duration> {
 fn kv_roots() -> Result<String> {
     let roots =
         std::fs::read_to_string(Keys::default().path("ca.pem")).context("could not read the cluster's CA")?;
-    let (roots, known) =
-        (swarm_node::certificates_in(&roots), files::read(&private("kv-ca.crt"))?.unwrap_or_default());
+    let roots = swarm_node::certificates_in(&roots);
+    let known = files::read(&private("kv-ca.crt"))?.unwrap_or_default();
     Ok(if roots.iter().all(|root| known.contains(root.as_str())) { known } else { roots.concat() })
 }
 

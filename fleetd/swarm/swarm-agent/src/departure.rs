@@ -61,7 +61,9 @@ pub async fn stop_tasks(engine_socket: &Path, machine: &str, client: &Client) ->
     }
     let mut stops = JoinSet::new();
     for (task, container) in containers {
-        let (engine, store, status) = (engine.clone(), store.clone(), reports.remove(&task));
+        let engine = engine.clone();
+        let store = store.clone();
+        let status = reports.remove(&task);
         stops.spawn(async move {
             engine.stop(&container.id, container.grace_seconds()).await?;
             attempt(store.report(&[(task, shut_down(status.unwrap_or_default()))])).await;
@@ -106,7 +108,8 @@ fn shut_down(mut status: TaskStatus) -> TaskStatus {
     if let Some(container) = &mut status.container_status {
         container.pid = 0;
     }
-    let (timestamp, message) = (SystemTime::now().into(), "its node was stopped".into());
+    let timestamp = SystemTime::now().into();
+    let message = "its node was stopped".into();
     TaskStatus { state: TaskState::Shutdown, timestamp, message, err: String::new(), ..status }
 }
 

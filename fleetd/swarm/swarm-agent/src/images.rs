@@ -31,7 +31,8 @@ impl Images {
     /// Pulls an image. Succeeds if the image exists afterwards, even when the pull failed, since it may have been built
     /// locally.
     pub(crate) async fn ensure(&self, engine: &Engine, image: &str, auth: &str) -> Outcome {
-        let (needed_at, shared) = (Instant::now(), self.shared(image, auth));
+        let needed_at = Instant::now();
+        let shared = self.shared(image, auth);
         let mut last = shared.lock().await;
         match &*last {
             Some((began, outcome)) if *began + SAME_TIME >= needed_at => outcome.clone(),
@@ -78,7 +79,8 @@ pub(crate) async fn platform_mismatch(engine: &Engine, image: &str, error: &str)
     }
     let found = engine.call(Request::get(format!("/images/{image}/json"))).await.ok()?;
     let found: serde_json::Value = serde_json::from_slice(&found).ok()?;
-    let (theirs, own) = (found["Architecture"].as_str()?, image_architecture(std::env::consts::ARCH));
+    let theirs = found["Architecture"].as_str()?;
+    let own = image_architecture(std::env::consts::ARCH);
     (!["", own].contains(&image_architecture(theirs)))
         .then(|| format!("{UNSUPPORTED_PLATFORM}: the image is for {theirs}, and this node is {own}"))
 }

@@ -99,7 +99,8 @@ async fn announce(
     mut problems: watch::Receiver<String>,
     mut totals: watch::Receiver<Reservation>,
 ) {
-    let (mut engine, mut resumed) = (agent.engine_down.subscribe(), client.resumed());
+    let mut engine = agent.engine_down.subscribe();
+    let mut resumed = client.resumed();
     loop {
         let lease = retry(|| client.lease(agent.ttl)).await;
         while !lease.is_lost() {

@@ -120,7 +120,8 @@ impl Discovery {
             Self::Source(Source::File(_) | Source::Nodes(_))
                 if self.entries().await.is_ok_and(|all| all.iter().any(|it| it == entry)) => {}
             Self::Source(Source::File(path)) => {
-                let (mut file, text) = (open(path)?, fs::read(path)?);
+                let mut file = open(path)?;
+                let text = fs::read(path)?;
                 ensure!(!text.contains(&0), "{} is not UTF-8: add the line with an editor", path.display());
                 let separator = if text.last().is_none_or(|byte| *byte == b'\n') { "" } else { "\n" };
                 file.write_all(format!("{separator}{entry}\n").as_bytes())?;

@@ -47,8 +47,10 @@ pub(crate) struct Manage {
 
 impl Manage {
     pub(crate) async fn run(self, tokens: &Tokens) -> Result<()> {
-        let (discovery, settings) = (tokens.open(&self.url)?, self.settings()?);
-        let (tls, acceptor) = (self.tls.for_engines()?, self.tls.for_clients()?);
+        let discovery = tokens.open(&self.url)?;
+        let settings = self.settings()?;
+        let tls = self.tls.for_engines()?;
+        let acceptor = self.tls.for_clients()?;
         ensure!(
             tls.is_none() || acceptor.is_some() || self.host.iter().all(|host| host.starts_with("unix://")),
             "a TCP port without TLS would open engines that demand a certificate\nhint: add --tlsverify, or use -H unix://PATH"

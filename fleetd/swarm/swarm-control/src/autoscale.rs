@@ -74,7 +74,8 @@ impl Control {
 
 /// Refuses autoscaling labels that would have no effect.
 pub(crate) fn check_labels(spec: &ServiceSpec) -> Result<()> {
-    let (settings, mode) = (settings_of_labels(&spec.labels), &spec.mode);
+    let settings = settings_of_labels(&spec.labels);
+    let mode = &spec.mode;
     if settings.is_empty() {
         return Ok(());
     }

@@ -37,7 +37,8 @@ impl Control {
     }
 
     async fn expand(&self, task: &TaskRecord, id: &str, template: Vec<u8>) -> Result<String> {
-        let (mut secrets, mut configs) = (Labels::new(), Labels::new());
+        let mut secrets = Labels::new();
+        let mut configs = Labels::new();
         let references: Vec<_> = references(&task.spec).collect();
         for reference in references {
             let content = String::from_utf8_lossy(&self.required_content(reference.id).await?).into_owned();

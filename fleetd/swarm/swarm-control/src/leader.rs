@@ -142,7 +142,8 @@ impl Leader {
     }
 
     fn plan(&mut self) -> (Vec<Batch>, i64) {
-        let (began, date) = (Instant::now(), now());
+        let began = Instant::now();
+        let date = now();
         let now = self.epoch + nanos(began - self.epoch_instant);
         let mirror = self.mirror.borrow_and_update();
         let ledger = mirror.ledger().with(Holder::Units, &self.fleet.reserved);
@@ -196,7 +197,8 @@ fn key_batches(mirror: &Mirror) -> Vec<Batch> {
 }
 
 fn batches(state: &State, homes: &HomeChanges, steps: Vec<Vec<Change>>) -> Vec<Batch> {
-    let (mut batches, mut batch) = (Vec::new(), Batch::default());
+    let mut batches = Vec::new();
+    let mut batch = Batch::default();
     let homes =
         homes.iter().map(|(slot, home)| Write::new(format!("{}{}{slot}", keys::STATE, codec::HOMES), home));
     let steps = steps.into_iter().map(|step| (step.iter().flat_map(codec::writes).collect(), step));

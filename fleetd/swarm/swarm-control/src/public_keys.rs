@@ -45,8 +45,10 @@ mod tests {
 
     #[test]
     fn the_latest_valid_key_of_each_node_is_published() {
-        let (old, new) = ("0".repeat(KEY_LENGTH), "1".repeat(KEY_LENGTH));
-        let (before, after) = (old.as_str(), new.as_str());
+        let old = "0".repeat(KEY_LENGTH);
+        let new = "1".repeat(KEY_LENGTH);
+        let before = old.as_str();
+        let after = new.as_str();
         let mut keys = PublicKeys::default();
         for (key, value) in [
             ("machine/same/key", before),

@@ -33,7 +33,8 @@ impl<'a> Addresses<'a> {
         let used = self.used.entry(&network.id).or_default();
         let address = network.spec.ipam.config.first().and_then(|config| {
             let range: Ipv4Net = config.ip_range.parse().or_else(|_| config.subnet.parse()).ok()?;
-            let (first, last) = (range.network(), range.broadcast());
+            let first = range.network();
+            let last = range.broadcast();
             let highest = used.range(first..=last).next_back().copied().unwrap_or(first);
             (highest..=last)
                 .chain(first..highest)

@@ -36,7 +36,8 @@ pub fn explain(state: &State, term: &str, units: &Reservations, now: Timestamp) 
         return Err(swarm_api::ApiError::not_found("task", term));
     }
     let candidates = candidates(state, state.tasks.values().map(Box::as_ref), units);
-    let (leftovers, lines) = (Leftovers::of(state), vec![summary(state, service)]);
+    let leftovers = Leftovers::of(state);
+    let lines = vec![summary(state, service)];
     let mismatches = Mismatches::of(state);
     let mut report = Report { state, service, leftovers, mismatches, candidates, now, lines, detailed: None };
     slots.into_values().for_each(|tasks| report.add_slot(tasks));

@@ -65,7 +65,8 @@ pub fn service_statuses(state: &State) -> BTreeMap<&str, ServiceStatus> {
         if is_job && task.generation != service.generation {
             continue;
         }
-        let (counts, reached) = (statuses.entry(&service.id).or_default(), state.status(task).state);
+        let counts = statuses.entry(&service.id).or_default();
+        let reached = state.status(task).state;
         let is_done = is_job && reached == TaskState::Complete;
         counts.running_tasks += u64::from(reached == TaskState::Running && state.occupies_machine(task));
         counts.completed_tasks += u64::from(is_done);

@@ -68,7 +68,8 @@ impl<'a> Context<'a> {
 
     fn fill(&self, text: &str, methods: &Value) -> Result<String, String> {
         let value = self.value.get_or_init(|| {
-            let (task, node) = (self.task, self.node.cloned().unwrap_or_default());
+            let task = self.task;
+            let node = self.node.cloned().unwrap_or_default();
             json!({
                 "Service": { "ID": task.service_id, "Name": task.service_name, "Labels": task.service_labels },
                 "Node": {

@@ -123,7 +123,8 @@ impl Engine {
 
     /// The field `Node` of an inspected container.
     pub(crate) fn describe(&self) -> Value {
-        let (host, info) = (self.host(), lock(&self.info));
+        let host = self.host();
+        let info = lock(&self.info);
         json!({
             "ID": info.id, "IP": host, "Addr": self.address(), "Name": info.name,
             "Cpus": info.cpus, "Memory": info.mem_total, "Labels": info.all_labels(),

@@ -173,7 +173,8 @@ pub(crate) fn each<'a, T: Send + 'a, F: Future<Output = T> + Send + 'a>(
     engines: &[Arc<Engine>],
     mut work: impl FnMut(Arc<Engine>) -> F,
 ) -> BoxFuture<'a, Answers<T>> {
-    let (engines, all) = (engines.to_vec(), join_all(engines.iter().map(|engine| work(Arc::clone(engine)))));
+    let all = join_all(engines.iter().map(|engine| work(Arc::clone(engine))));
+    let engines = engines.to_vec();
     Box::pin(async move { engines.into_iter().zip(all.await).collect() })
 }
 

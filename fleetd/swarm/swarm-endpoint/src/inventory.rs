@@ -182,7 +182,8 @@ pub(crate) fn check_name_is_free(lists: &Answers<Containers>, name: &str) -> Res
         } else {
             format!("That machine is down: `docker rm -f {name}` frees the name.")
         };
-        let (id, machine) = (&holder.id, engine.name());
+        let id = &holder.id;
+        let machine = engine.name();
         return Err(ApiError::new(
             409,
             format!(

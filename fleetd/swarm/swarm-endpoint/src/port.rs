@@ -42,7 +42,8 @@ pub enum Purpose {
 /// The connection broke or stayed silent.
 pub async fn classify(stream: Stream) -> io::Result<(Purpose, Stream)> {
     let (reader, writer) = tokio::io::split(stream);
-    let (mut reader, mut line) = (BufReader::new(reader), Vec::new());
+    let mut reader = BufReader::new(reader);
+    let mut line = Vec::new();
     tokio::time::timeout(LINE_TIMEOUT, (&mut reader).take(LONGEST_LINE).read_until(b'\n', &mut line))
         .await??;
     let purpose = purpose(&String::from_utf8_lossy(&line));

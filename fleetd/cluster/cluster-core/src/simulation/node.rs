@@ -81,7 +81,8 @@ impl World {
     }
 
     fn next_step(&mut self, at: usize) -> Option<Step> {
-        let (had_quorum, node) = (self.has_quorum(), &mut self.nodes[at]);
+        let had_quorum = self.has_quorum();
+        let node = &mut self.nodes[at];
         require(node.is_up)?;
         if node.leaving.is_some() {
             let line = self.continue_leaving(at)?;

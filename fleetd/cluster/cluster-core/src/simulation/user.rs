@@ -55,7 +55,8 @@ impl World {
 
     /// `docker node rm --force`.
     pub(super) fn remove(&mut self, at: usize) {
-        let (node, by) = (&self.nodes[at], self.successors(at).find(|it| self.can_manage(*it)));
+        let node = &self.nodes[at];
+        let by = self.successors(at).find(|it| self.can_manage(*it));
         let is_permitted =
             node.desired.is_some_and(|it| roles::objection_to_removal("", it, node.is_up, true).is_none());
         let votes = self.member(at).is_some_and(|it| !it.is_learner);

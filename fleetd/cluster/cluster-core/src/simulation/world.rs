@@ -123,7 +123,8 @@ impl World {
             }
             return;
         };
-        let (mut job, had_quorum) = (self.jobs.remove(index), self.has_quorum());
+        let mut job = self.jobs.remove(index);
+        let had_quorum = self.has_quorum();
         let (at, step) = job.steps.pop_front().unwrap();
         let outcome = require(self.can_manage(by)).and_then(|()| self.apply(at, step, &mut job.was_listed));
         match (outcome, job.cause) {

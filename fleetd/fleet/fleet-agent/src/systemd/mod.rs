@@ -232,10 +232,14 @@ async fn stopped(systemd: &mut Connection, name: &UnitName) -> Result<(), CallEr
 /// object path, and the job's id, type and path.
 fn listed(answer: &wire::Message) -> Result<Vec<UnitStatus>, wire::Malformed> {
     answer.reader("a(ssssssouso)")?.structures(|unit| {
-        let (_name, _description) = (unit.text()?, unit.text()?);
+        let _name = unit.text()?;
+        let _description = unit.text()?;
         let [load, active, sub] = [unit.text()?, unit.text()?, unit.text()?];
-        let (_followed, _object) = (unit.text()?, unit.text()?);
-        let (_number, job, _job_object) = (unit.number()?, unit.text()?, unit.text()?);
+        let _followed = unit.text()?;
+        let _object = unit.text()?;
+        let _number = unit.number()?;
+        let job = unit.text()?;
+        let _job_object = unit.text()?;
         Ok(UnitStatus { load, active, sub, job })
     })
 }

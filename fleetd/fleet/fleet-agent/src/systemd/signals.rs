@@ -22,7 +22,8 @@ pub(super) fn parse_signal(signal: &Message) -> Signal {
     }
     let unit = match signal.member.as_str() {
         "JobNew" => signal.reader("uos").and_then(|mut reader| {
-            let (_job, _object) = (reader.number()?, reader.text()?);
+            let _job = reader.number()?;
+            let _object = reader.text()?;
             reader.text()
         }),
         "JobRemoved" => ended(signal).map(|job| job.unit),

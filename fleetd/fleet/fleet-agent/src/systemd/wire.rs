@@ -47,7 +47,8 @@ pub(super) struct Callee<'a> {
 
 /// Encodes a method call.
 pub(super) fn call(serial: u32, callee: Callee<'_>, method: &str, arguments: &[Argument<'_>]) -> Vec<u8> {
-    let (mut body, mut signature) = (Writer::default(), String::new());
+    let mut body = Writer::default();
+    let mut signature = String::new();
     for argument in arguments {
         match argument {
             Argument::Text(text) => {
@@ -108,7 +109,8 @@ impl Message {
         }
         let number =
             |at: usize| u32::from_ne_bytes(bytes[at..at + 4].try_into().expect("four bytes")) as usize;
-        let (body, fields) = (number(4), number(12));
+        let body = number(4);
+        let fields = number(12);
         if body > LONGEST || fields > LONGEST {
             return Err(Malformed("it is longer than any may be"));
         }

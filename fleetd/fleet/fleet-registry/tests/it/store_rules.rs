@@ -61,7 +61,8 @@ fn a_worker_may_do_with_each_key_what_its_daemon_needs() {
         assert_eq!(may(worker, &keys.text(&key)), should(&key), "{key:?}");
         assert_eq!(may(READ_ONLY, &keys.text(&key)), (should(&key).0, false), "{key:?}");
         // One read shows the fleet to workers too: it must hold nothing that is closed to them.
-        let ((first, end), text) = (keys.fleet(), keys.text(&key));
+        let (first, end) = keys.fleet();
+        let text = keys.text(&key);
         let is_in_fleet = first <= text && text < end;
         assert_eq!(is_in_fleet, should(&key).0 && !matches!(key, Key::Global(_)), "{key:?}");
     }

@@ -66,7 +66,9 @@ pub(super) async fn run(client: &Client, pattern: &str, args: &JournalArgs) -> R
             "no unit on a machine matches {pattern}; see `fleetctl list-units`"
         )));
     }
-    let (mut lines, mut newest, mut code) = (Vec::new(), BTreeMap::new(), 0);
+    let mut lines = Vec::new();
+    let mut newest = BTreeMap::new();
+    let mut code = 0;
     for (source, result) in
         sources.iter().zip(join_all(sources.iter().map(|it| backlog(client, it, args))).await)
     {
@@ -116,7 +118,8 @@ async fn backlog(
     source: &Source,
     args: &JournalArgs,
 ) -> Result<Vec<(i64, String)>, CliError> {
-    let (mut lines, query) = (Vec::new(), format!("lines={}", args.lines.max(1)));
+    let mut lines = Vec::new();
+    let query = format!("lines={}", args.lines.max(1));
     let reading = read(client, source, &query, &args.output, |micros, line| lines.push((micros, line)));
     timeout(BACKLOG_TIMEOUT, reading).await.map_err(|_| CliError::Plain("timed out".into()))??;
     Ok(lines)
@@ -124,7 +127,8 @@ async fn backlog(
 
 /// Prints what is newer than `newest`, until interrupted.
 async fn follow(client: &Client, pattern: &str, args: &JournalArgs, newest: &RefCell<BTreeMap<Source, i64>>) {
-    let (mut followed, mut streams) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut followed = BTreeSet::new();
+    let mut streams = FuturesUnordered::new();
     let stream = |source: Source| async move {
         let seen = newest.borrow().get(&source).copied().unwrap_or(0);
         let print = |micros, line| {

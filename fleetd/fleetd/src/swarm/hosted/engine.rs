@@ -44,7 +44,8 @@ pub(crate) struct EngineSocket {
 impl EngineSocket {
     /// Creates the server, which starts listening only once the machine is a node.
     pub(crate) fn new(config: &Config, cli: &Cli) -> Self {
-        let (directory, (sender, requests)) = (super::directory(config, cli), mpsc::channel(1));
+        let directory = super::directory(config, cli);
+        let (sender, requests) = mpsc::channel(1);
         Self {
             directory,
             phase: watch::Sender::new(Phase::Pending),
@@ -73,7 +74,8 @@ impl EngineSocket {
         let Some(directory) = self.directory.as_ref() else { return };
         match listen(directory).await {
             Ok(listener) => {
-                let (phase, sender) = (self.phase.subscribe(), self.sender.clone());
+                let phase = self.phase.subscribe();
+                let sender = self.sender.clone();
                 self.server
                     .spawn(socket::serve(listener, move |it| route(phase.clone(), sender.clone(), it)));
             }

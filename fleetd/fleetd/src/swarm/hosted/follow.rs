@@ -41,7 +41,8 @@ impl Follower {
     pub(crate) fn new(config: &Config) -> Option<Self> {
         let mut others = super::stores(config);
         others.retain(|address| *address != OWN_PORTS.clients);
-        let (keys, stores) = (Keys::default(), watch::Sender::new(others));
+        let keys = Keys::default();
+        let stores = watch::Sender::new(others);
         super::is_managed(config).then(|| Self {
             config: config.clone(),
             keys,
@@ -80,7 +81,8 @@ impl Follower {
     }
 
     async fn follow(mut self, node: Arc<Node>, role_changed: mpsc::Sender<()>) {
-        let (mut changed, mut last_error) = (node.changed.subscribe(), String::new());
+        let mut changed = node.changed.subscribe();
+        let mut last_error = String::new();
         loop {
             changed.mark_unchanged();
             match Box::pin(self.pass(&node)).await.map_err(|error| format!("{error:#}")) {
@@ -174,7 +176,8 @@ impl Follower {
             Err(_) if !self.keys.is_rotating() => Vec::new(),
             roots => roots?,
         };
-        let (mut own, is_rotating) = (self.keys.load()?, roots.len() > 1);
+        let mut own = self.keys.load()?;
+        let is_rotating = roots.len() > 1;
         if is_rotating || self.keys.is_rotating() {
             // During a restore, the store may briefly show the rotation of another cluster.
             let trusted = own.report().roots;
@@ -205,7 +208,8 @@ impl Follower {
     }
 
     async fn start_learner(&self, node: &Node) -> Result<()> {
-        let (client, address) = (node.membership.cluster.client(), node.membership.setup.address);
+        let client = node.membership.cluster.client();
+        let address = node.membership.setup.address;
         ensure!(self.keys.path("crl.pem").exists(), "kvd's revocation list is not written yet");
         let name = if self.config.hostname.is_empty() { node.machine() } else { &self.config.hostname };
         let initial = voters::initial_cluster(client, name, hosted::ports(address.ip()).peers).await?;

@@ -32,7 +32,8 @@ impl Daemon {
             return self.force_new_cluster(slot, stored, &request).await;
         }
         let addresses = Addresses::resolve(&request).await.map_err(bad_request)?;
-        let (swarm, authority) = (spec::new_swarm(&request)?, spec::authority(&request.spec.ca_config)?);
+        let swarm = spec::new_swarm(&request)?;
+        let authority = spec::authority(&request.spec.ca_config)?;
         let id = swarm_node::new_id();
         let life = time::Duration::nanoseconds(swarm.spec.ca_config.node_cert_expiry);
         let state = NodeState {
@@ -82,7 +83,8 @@ impl Daemon {
         let (Some(key), Some(_)) = (&state.credentials.issuer_key, &state.initial_cluster) else {
             return Err(status(503, NOT_A_MANAGER));
         };
-        let (id, authority) = (state.id.clone(), Authority::load(&state.credentials.issuer, key)?);
+        let id = state.id.clone();
+        let authority = Authority::load(&state.credentials.issuer, key)?;
         // Invalid settings are refused before anything changes.
         spec::complete(request.spec.clone())?;
         if !request.advertise_addr.is_empty() {
@@ -130,7 +132,8 @@ impl Daemon {
         let addresses = Addresses::resolve(&request).await.map_err(bad_request)?;
         // A port that is taken must show before the swarm learns of this node.
         drop(listen(addresses.listen).await?);
-        let (id, names) = (swarm_node::new_id(), [addresses.advertise.ip().to_string()]);
+        let id = swarm_node::new_id();
+        let names = [addresses.advertise.ip().to_string()];
         let mut order = JoinOrder {
             members: &members,
             token: &token,
@@ -197,7 +200,8 @@ async fn join_any(order: &mut JoinOrder<'_>) -> Result<Joined, JoinError> {
 
 /// Registers the node with a manager. A worker forwards a join, but cannot register a node.
 async fn register(order: &JoinOrder<'_>, joined: &Joined, request: &EntryRequest) -> Result<Registration> {
-    let (path, body) = (format!("{PEER_PATH}register"), serde_json::to_vec(&request.availability)?);
+    let path = format!("{PEER_PATH}register");
+    let body = serde_json::to_vec(&request.availability)?;
     let mut outcome = Err(status(400, "no manager was named"));
     for members in order.members.chunks(1) {
         match fleet_join::client::post(&JoinOrder { members, ..*order }, joined, &path, body.clone()).await {

@@ -28,7 +28,8 @@ impl Daemon {
             match step {
                 Step::Revive => {
                     if self.adapted(&running.state).await?.is_some() {
-                        let (state, unlock_key) = (running.state.clone(), running.unlock_key.clone());
+                        let state = running.state.clone();
+                        let unlock_key = running.unlock_key.clone();
                         running = self.start(slot, state, unlock_key, Start::Resume).await?;
                     }
                     running.session.api.format.check().await?;
@@ -52,7 +53,8 @@ impl Daemon {
     /// Updates the state with the host's current address and, on a manager, a valid certificate. Returns `None` if
     /// nothing changes. It does not use the store, which is unreachable without both.
     pub(super) async fn adapted(&self, state: &NodeState) -> Result<Option<NodeState>> {
-        let (mut next, old) = (state.clone(), state.addresses);
+        let mut next = state.clone();
+        let old = state.addresses;
         next.addresses = relocation::choose_again(&self.directories, old, &state.stores).await.unwrap_or(old);
         let [from, to] =
             [old, next.addresses].map(|it| format!("{}={}", state.id, voters::url(it.advertise)));
@@ -76,7 +78,8 @@ impl Running {
     }
 
     async fn perform(&mut self, step: Step, progress: &mut Progress) -> Result<()> {
-        let (cluster, address) = (&self.node.membership.cluster, self.state.addresses.advertise);
+        let cluster = &self.node.membership.cluster;
+        let address = self.state.addresses.advertise;
         match step {
             Step::FollowStores => {
                 let mut stores = cluster.stores().await?;
@@ -128,7 +131,8 @@ impl Running {
 
     /// Writes a revocation list for each root.
     async fn follow_revocations(&mut self) -> Result<()> {
-        let (record, now) = (self.node.record().await?, OffsetDateTime::now_utc());
+        let record = self.node.record().await?;
+        let now = OffsetDateTime::now_utc();
         let (serials, number) = crate::revocations::serials(&self.session.registry).await?;
         let content = (record.roots(), serials);
         if content != self.written.revocations {

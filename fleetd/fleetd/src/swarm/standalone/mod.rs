@@ -94,7 +94,8 @@ impl Daemon {
 
     /// Starts the stored node and keeps it in step, until it is cancelled.
     async fn maintain(&self) {
-        let (mut phases, mut last_error) = (self.phase.subscribe(), String::new());
+        let mut phases = self.phase.subscribe();
+        let mut last_error = String::new();
         loop {
             let mut slot = self.running.lock().await;
             let changed = slot.as_ref().map(|running| running.node.changed.subscribe());

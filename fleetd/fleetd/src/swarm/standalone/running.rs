@@ -53,10 +53,12 @@ impl Running {
         unlock_key: Option<Key>,
         how: Start,
     ) -> Result<Self> {
-        let (directories, addresses) = (daemon.directories.clone(), state.addresses);
+        let directories = daemon.directories.clone();
+        let addresses = state.addresses;
         let listener = listen(addresses.listen).await?;
         directories.expose(&state.credentials)?;
-        let (ports, stores) = (watch::Sender::new(None), watch::Sender::new(state.stores.clone()));
+        let ports = watch::Sender::new(None);
+        let stores = watch::Sender::new(state.stores.clone());
         let kvd = daemon.start_store(&state, &ports, matches!(how, Start::ForceNewCluster)).await?;
         let config = config(&directories, &state);
         let tls = crate::daemon::store_tls(&config)?.context("the node has no certificate")?;
@@ -174,7 +176,9 @@ fn config(directories: &Directories, state: &NodeState) -> Config {
 async fn serve_port(listener: TcpListener, api: Api, ports: watch::Receiver<Option<Ports>>) {
     let limit = connection_limit::Limit::new("swarm port", api::CONNECTIONS);
     let connection = move |stream: TcpStream, source: SocketAddr| {
-        let (api, store, source) = (api.clone(), *ports.borrow(), Some(source));
+        let api = api.clone();
+        let store = *ports.borrow();
+        let source = Some(source);
         async move {
             match port::dispatch(stream, store).await {
                 Ok(Some(stream)) => api::serve_tls_connection(stream, source, api).await,

@@ -99,13 +99,15 @@ impl Api {
 
     async fn scrape(&self, names: BTreeSet<&String>, usage: &mut BTreeMap<String, (Instant, Usage)>) {
         usage.retain(|_, (read, _)| read.elapsed() < KEEP);
-        let (nodes, files) = (self.nodes.borrow().clone(), Arc::new(self.files.clone()));
+        let nodes = self.nodes.borrow().clone();
+        let files = Arc::new(self.files.clone());
         let mut scrapes = JoinSet::new();
         for name in names.into_iter().filter(|name| !usage.contains_key(*name)) {
             let Some(address) = nodes.get(name).filter(|it| it.is_ready()).and_then(Node::internal_ip) else {
                 continue;
             };
-            let (name, files) = (name.clone(), files.clone());
+            let name = name.clone();
+            let files = files.clone();
             scrapes.spawn(async move {
                 (name, summary(&format!("https://{address}:{KUBELET_PORT}"), &files).await)
             });

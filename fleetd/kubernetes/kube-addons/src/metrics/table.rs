@@ -27,7 +27,8 @@ pub(super) fn of(answer: Value, query: &str) -> Value {
                 json!({"apiVersion": VERSION, "kind": "PartialObjectMetadata", "metadata": item["metadata"]})
             }
         };
-        let (cpu, memory) = (total(item, "cpu", "n"), total(item, "memory", "Ki"));
+        let cpu = total(item, "cpu", "n");
+        let memory = total(item, "memory", "Ki");
         json!({"cells": [item["metadata"]["name"], cpu, memory, item["window"]], "object": object})
     };
     let columns = [("Name", "name"), ("cpu", "quantity"), ("memory", "quantity"), ("Window", "duration")]

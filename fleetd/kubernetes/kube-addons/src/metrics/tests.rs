@@ -19,7 +19,8 @@ async fn only_the_front_proxy_is_served() {
     let nodes = tokio::sync::watch::channel(kube_client::Snapshot::default()).1;
     let server = serve(Client::new("http://127.0.0.1:1", None, None), nodes, files);
     let clients = async {
-        let (endpoint, path) = (format!("https://127.0.0.1:{PORT}"), "/apis/metrics.k8s.io/v1beta1");
+        let endpoint = format!("https://127.0.0.1:{PORT}");
+        let path = "/apis/metrics.k8s.io/v1beta1";
         for (issuer, name, served) in
             [(&proxy_ca, FRONT_PROXY, true), (&proxy_ca, "other", false), (&ca, FRONT_PROXY, false)]
         {

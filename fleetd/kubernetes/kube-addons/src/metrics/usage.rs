@@ -46,8 +46,8 @@ fn pod(summary: &Value) -> Option<Value> {
 }
 
 fn usage(summary: &Value) -> Option<Value> {
-    let (cpu, memory) =
-        (summary["cpu"]["usageNanoCores"].as_u64()?, summary["memory"]["workingSetBytes"].as_u64()?);
+    let cpu = summary["cpu"]["usageNanoCores"].as_u64()?;
+    let memory = summary["memory"]["workingSetBytes"].as_u64()?;
     Some(json!({"cpu": format!("{cpu}n"), "memory": format!("{}Ki", memory / 1024)}))
 }
 

@@ -25,7 +25,9 @@ pub(crate) async fn keep_directories(
 ) {
     let mut reported = String::new();
     loop {
-        let (volumes, name, root) = (cache.borrow_and_update().clone(), node.to_owned(), root.to_owned());
+        let volumes = cache.borrow_and_update().clone();
+        let name = node.to_owned();
+        let root = root.to_owned();
         let round = tokio::task::spawn_blocking(move || reconcile(&volumes, &name, &root));
         let (deleted, mut has_failed) = round.await.unwrap_or((String::new(), true));
         if deleted != reported {
@@ -54,7 +56,8 @@ fn reconcile(volumes: &Snapshot<PersistentVolume>, node: &str, root: &Path) -> (
         volumes.iter().filter(|it| is_ours(it) && it.metadata.annotation(NODE) == node).collect();
     // Pods wait for new directories, and deleting may take long.
     own.sort_by_key(|volume| is_discarded(volume));
-    let (mut deleted, mut has_failed) = (Vec::new(), false);
+    let mut deleted = Vec::new();
+    let mut has_failed = false;
     for volume in own {
         let done = directory(volume, root).and_then(|path| {
             if is_discarded(volume) {
@@ -151,7 +154,8 @@ mod tests {
     #[test]
     fn nothing_outside_is_deleted() {
         let temporary = tempfile::tempdir().unwrap();
-        let (root, outside) = (temporary.path().join("volumes"), temporary.path().join("outside"));
+        let root = temporary.path().join("volumes");
+        let outside = temporary.path().join("outside");
         fs::create_dir_all(root.join("holder")).unwrap();
         fs::create_dir_all(outside.join("data")).unwrap();
         for path in [outside.clone(), root.clone(), root.join(".."), root.join("../outside")] {

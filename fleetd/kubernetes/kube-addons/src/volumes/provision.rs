@@ -40,7 +40,8 @@ fn provision(
     classes: &Snapshot<Untyped>,
     nodes: &Snapshot<Node>,
 ) -> Option<Write> {
-    let (metadata, spec) = (&claim.metadata, &claim.spec);
+    let metadata = &claim.metadata;
+    let spec = &claim.spec;
     let class = classes.get(&spec.storage_class_name)?;
     if let Some(message) = unsupported(claim, &class.fields) {
         return Some(Write::warn(

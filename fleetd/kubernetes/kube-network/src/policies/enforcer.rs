@@ -98,7 +98,8 @@ impl Enforcer {
         }
         self.state = State::Unknown;
         // At the moment of a replacement, a packet could pass the new hooks too early and the old ones too late.
-        let (mut interim, mut installed) = (Installed::new(INTERIM_TABLE), Installed::new(TABLE));
+        let mut interim = Installed::new(INTERIM_TABLE);
+        let mut installed = Installed::new(TABLE);
         interim.apply(table.clone())?;
         installed.apply(table)?;
         interim.remove()?;

@@ -56,7 +56,8 @@ pub(crate) async fn run(agent: &Agent, client: &Client, mut nodes: Cache<Node>, 
         pod_waits: Notify::new(),
     });
     let rounds = async {
-        let (mut enforcer, monitor) = (Enforcer::new(agent.clone()), Monitor::new().ok());
+        let mut enforcer = Enforcer::new(agent.clone());
+        let monitor = Monitor::new().ok();
         loop {
             let objects = Objects {
                 policies: policies.borrow_and_update().clone(),

@@ -62,8 +62,10 @@ fn chosen(endpoints: &[Value]) -> [Vec<u8>; 2] {
 
 #[test]
 fn terminating_endpoints_are_the_last_resort_of_each_policy() {
-    let (unready, draining) = (endpoint(2, "a", false, false), endpoint(3, "a", true, true));
-    let (dying, remote) = (endpoint(4, "a", false, true), endpoint(5, "b", true, false));
+    let unready = endpoint(2, "a", false, false);
+    let draining = endpoint(3, "a", true, true);
+    let dying = endpoint(4, "a", false, true);
+    let remote = endpoint(5, "b", true, false);
     assert_eq!(chosen(&[unready.clone(), draining.clone(), dying.clone(), remote]), [[5], [3]]);
     assert_eq!(chosen(&[unready.clone(), draining, dying.clone()]), [[3], [3]]);
     assert!(chosen(&[unready, dying]).iter().all(Vec::is_empty));

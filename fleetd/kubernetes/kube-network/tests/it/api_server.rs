@@ -37,7 +37,8 @@ impl ApiServer {
     /// Serves on the loopback of the calling thread's namespace.
     pub(crate) fn listen(&self) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (address, server) = (listener.local_addr().unwrap(), self.clone());
+        let address = listener.local_addr().unwrap();
+        let server = self.clone();
         std::thread::spawn(move || {
             listener.incoming().flatten().for_each(|stream| drop(server.answer(stream)))
         });

@@ -46,11 +46,13 @@ fn assert_refused(answer: io::Result<String>) {
 }
 
 fn cluster_ips(rig: &Rig, publish: Publish<'_>) {
-    let ([a1, a2, b1, c1], a) = (&rig.pods, &rig.nodes[0].host);
+    let [a1, a2, b1, c1] = &rig.pods;
+    let a = &rig.nodes[0].host;
     let all = [endpoint(a1, "a"), endpoint(b1, "b"), endpoint(c1, "c")];
     let single = |index: usize| Service::new(&format!("one{index}"), index as u16 + 1, &all[index..=index]);
     let on_host = Service::new("host", 6, &[json!({"addresses": ["192.0.2.2"]})]);
-    let (spread, empty) = (Service::new("all", 4, &all), Service::new("none", 5, &[]));
+    let spread = Service::new("all", 4, &all);
+    let empty = Service::new("none", 5, &[]);
     publish(&[&single(0), &single(1), &single(2), &spread, &empty, &on_host]);
 
     for (to, name) in [("10.96.0.1:80", "a1"), ("10.96.0.2:80", "b1"), ("10.96.0.3:80", "c1")] {
@@ -73,7 +75,8 @@ fn cluster_ips(rig: &Rig, publish: Publish<'_>) {
 }
 
 fn node_ports(rig: &Rig, publish: Publish<'_>) {
-    let ([a1, a2, b1, c1], a) = (&rig.pods, &rig.nodes[0].host);
+    let [a1, a2, b1, c1] = &rig.pods;
+    let a = &rig.nodes[0].host;
     let at = |name, number: u16, endpoints: &[Value]| {
         Service::new(name, number, endpoints).with_node_port(30000 + number, "Cluster")
     };
@@ -101,7 +104,8 @@ fn node_ports(rig: &Rig, publish: Publish<'_>) {
 }
 
 fn local_policies(rig: &Rig, publish: Publish<'_>) {
-    let ([a1, a2, b1, c1], [a, b, c]) = (&rig.pods, [0, 1, 2].map(|index: usize| &rig.nodes[index].host));
+    let [a1, a2, b1, c1] = &rig.pods;
+    let [a, b, c] = [0, 1, 2].map(|index: usize| &rig.nodes[index].host);
     let endpoints = [endpoint(a1, "a"), endpoint(b1, "b")];
     let internal = Service::new("internal", 1, &endpoints).with("internalTrafficPolicy", json!("Local"));
     let external = Service::new("external", 2, &endpoints).with_node_port(30002, "Local");
@@ -164,7 +168,8 @@ fn affinity(rig: &Rig, publish: Publish<'_>) {
 
 fn draining(rig: &Rig, publish: Publish<'_>) {
     let [a1, a2, b1, c1] = &rig.pods;
-    let (mut leaving, mut unready) = (endpoint(a1, "a"), endpoint(c1, "c"));
+    let mut leaving = endpoint(a1, "a");
+    let mut unready = endpoint(c1, "c");
     leaving["conditions"] = json!({"ready": false, "serving": true, "terminating": true});
     unready["conditions"] = json!({"ready": false, "serving": false, "terminating": false});
     let endpoints = [leaving, unready, endpoint(b1, "b")];

@@ -92,7 +92,8 @@ fn pods_reach_each_other_with_their_own_addresses_and_strangers_do_not() {
     let packets = || received().split_whitespace().nth(2).unwrap().parse::<u32>().unwrap();
     // Acknowledgements of earlier connections may still arrive, so each sender sends many.
     let accepted = |sender: &rig::Host| {
-        let (before, socket) = (packets(), sender.socket());
+        let before = packets();
+        let socket = sender.socket();
         (0..100).for_each(|_| drop(socket.send_to(&frame.concat(), "192.0.2.1:4789")));
         packets() >= before + 50
     };
@@ -134,7 +135,8 @@ fn rules_outlive_the_process_and_return_after_a_flush() {
 fn load_balancers_open_on_the_nodes_and_dns_only_through_its_service() {
     let Some(mut rig) = Rig::new() else { return };
     rig.start("10.96.0.0/16");
-    let (a, a1) = (&rig.nodes[0].host, &rig.pods[0]);
+    let a = &rig.nodes[0].host;
+    let a1 = &rig.pods[0];
     let balancer = |name, number, port: u16| {
         let mut service = Service::new(name, number, &[endpoint(a1, "a")]);
         service.spec["type"] = "LoadBalancer".into();

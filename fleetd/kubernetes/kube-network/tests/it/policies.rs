@@ -18,7 +18,8 @@ fn packets_pass_as_the_model_says_directly_and_through_services() {
     let server = ApiServer::default();
     rig.start_agents(&server, false);
     let hosts: Vec<&Host> = rig.pods.iter().chain([&rig.outside]).collect();
-    let (mut services, mut probes) = (Vec::new(), Vec::new());
+    let mut services = Vec::new();
+    let mut probes = Vec::new();
     for (number, to) in (1..).zip(&hosts) {
         PORTS[1..].iter().for_each(|port| to.serve(Ipv4Addr::UNSPECIFIED, *port));
         services.push(Service::new(to.name, number, &[endpoint(to, &to.name[..1])]));
@@ -34,12 +35,14 @@ fn packets_pass_as_the_model_says_directly_and_through_services() {
     rig.publish(&services);
 
     let number = |name, default| std::env::var(name).map_or(default, |text| text.parse::<u64>().unwrap());
-    let (first, addresses) = (number("POLICY_SEED", 2), rig.pods.each_ref().map(|pod| pod.address));
+    let first = number("POLICY_SEED", 2);
+    let addresses = rig.pods.each_ref().map(|pod| pod.address);
     let seeds = first..first + number("POLICY_SEEDS", 4);
     let worlds = seeds
         .map(|seed| (format!("POLICY_SEED={seed}"), World::random(seed, &addresses, rig.outside.address)));
     // Each flow has a port of its own, or it could count as established.
-    let (mut ports, mut denied) = (10_000.., 0);
+    let mut ports = 10_000..;
+    let mut denied = 0;
     for (name, world) in worlds.chain([("no policies".into(), World::default())]) {
         server.replace("Namespace", world.namespaces.clone());
         server.replace("Pod", world.pods.clone());

@@ -90,7 +90,8 @@ impl Rig {
             node("c", "10.244.2.0/24", "198.51.100.3", "far", "default via 198.51.100.9"),
         ];
         let outside = plugged("outside", "192.0.2.7", "lan", "198.51.100.0/24 via 192.0.2.9");
-        let (a, workstation) = (&nodes[0].host, Host::new(dir, "workstation", "10.0.2.2"));
+        let a = &nodes[0].host;
+        let workstation = Host::new(dir, "workstation", "10.0.2.2");
         a.shell(&format!(
             "ip link add eth0 up type veth peer name eth0 netns {}",
             workstation.namespace.path().display()
@@ -105,7 +106,8 @@ impl Rig {
         let pods =
             [(0_usize, "a1"), (0, "a2"), (1, "b1"), (2, "c1")].map(|(node, name)| nodes[node].pod(dir, name));
         let container = container(dir, a);
-        let (services, slices) = (watch::Sender::default(), watch::Sender::default());
+        let services = watch::Sender::default();
+        let slices = watch::Sender::default();
         let rig = Self {
             nodes,
             pods,
@@ -258,7 +260,8 @@ impl Host {
     }
 
     pub(crate) fn serve(&self, address: Ipv4Addr, port: u16) {
-        let (name, address) = (self.name, (address, port));
+        let name = self.name;
+        let address = (address, port);
         let (tcp, udp) =
             self.within(|| (TcpListener::bind(address).unwrap(), UdpSocket::bind(address).unwrap()));
         std::thread::spawn(move || {
@@ -295,7 +298,8 @@ impl Host {
     }
 
     pub(crate) fn send(&self, to: &str, request: &str) -> io::Result<String> {
-        let (mut stream, mut text) = (self.connect(to, ANSWER)?, String::new());
+        let mut stream = self.connect(to, ANSWER)?;
+        let mut text = String::new();
         stream.set_read_timeout(Some(ANSWER))?;
         stream.write_all(request.as_bytes())?;
         stream.read_to_string(&mut text).map(|_| text)

@@ -82,7 +82,9 @@ fn an_address_carries_no_rights_of_a_pod_that_does_not_hold_it() {
 #[test]
 fn the_runtime_knows_addresses_better_than_the_api() {
     // After a reboot the two have each other's address.
-    let (mut world, mut node, neighbour) = (guarded(), node(0), address(0, 3));
+    let mut world = guarded();
+    let mut node = node(0);
+    let neighbour = address(0, 3);
     world.pods = vec![pod("server", neighbour), pod("client", SERVER)];
     world.pods[1]["metadata"]["annotations"] = json!({"kubernetes.io/config.mirror": "static"});
     node.add_sandbox(SERVER, "n", "server");

@@ -67,7 +67,8 @@ impl World {
             }
             is_isolated = true;
             for rule in list(&spec[rules]) {
-                let (peers, ports) = (list(&rule[peers]), list(&rule["ports"]));
+                let peers = list(&rule[peers]);
+                let ports = list(&rule["ports"]);
                 let has_peer = peers.is_empty() || peers.iter().any(|peer| self.is_peer(policy, peer, other));
                 let has_port = ports.is_empty() || ports.iter().any(|port| self.is_port(port, connection));
                 if has_peer && has_port {
@@ -212,7 +213,8 @@ impl Generator {
     }
 
     fn port(&mut self) -> Value {
-        let (protocol, number) = (self.pick(&PROTOCOLS), self.pick(&PORTS));
+        let protocol = self.pick(&PROTOCOLS);
+        let number = self.pick(&PORTS);
         match self.rng.random_range(0..4) {
             0 => json!({"protocol": protocol}),
             1 => json!({"protocol": protocol, "port": number}),

@@ -93,7 +93,8 @@ fn problem(reason: String, failed: bool) -> Problem {
 impl Daemon {
     /// Waits until the machine has its cluster certificate.
     async fn new() -> Result<Self> {
-        let (mut notes, since) = (Notes::default(), Instant::now());
+        let mut notes = Notes::default();
+        let since = Instant::now();
         let (store, member) = loop {
             match Member::load().and_then(|member| Ok((Store::of(&member)?, member))) {
                 Ok(found) => break found,
@@ -149,7 +150,8 @@ impl Daemon {
         if !member::is_in_cluster() {
             return Ok(Some("this machine has left its cluster"));
         }
-        let (old, new) = (&self.member, Member::load()?);
+        let old = &self.member;
+        let new = Member::load()?;
         if (&new.id, new.is_manager, &new.node) != (&old.id, old.is_manager, &old.node) {
             return Ok(Some("this machine's role, name or address has changed"));
         }

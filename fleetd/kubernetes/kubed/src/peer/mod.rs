@@ -104,7 +104,8 @@ async fn call_one(manager: Ipv4Addr, request: &Request) -> Result<(Reply, Connec
 
 /// The cluster's CAs as they are now; two during a rotation.
 fn roots() -> Result<Arc<RootCertStore>> {
-    let (path, mut roots) = (Keys::default().path("ca.pem"), RootCertStore::empty());
+    let path = Keys::default().path("ca.pem");
+    let mut roots = RootCertStore::empty();
     let certificates =
         CertificateDer::pem_file_iter(&path).with_context(|| format!("could not read {}", path.display()))?;
     roots.add_parsable_certificates(certificates.flatten());

@@ -95,7 +95,8 @@ async fn answer(store: &Store, certificate: &[u8], request: &Request) -> Result<
             files::load_secrets()?.map(Reply::Secrets).context("it has no secrets")
         }
         Request::Programs { version, arch, names } => {
-            let (own, directory) = (std::env::consts::ARCH, kube_core::layout::programs(*version));
+            let own = std::env::consts::ARCH;
+            let directory = kube_core::layout::programs(*version);
             ensure!(
                 arch == own,
                 "its programs are for {own}; put those for {arch} into {directory} of this node"
@@ -124,16 +125,19 @@ async fn authenticate(store: &Store, certificate: &[u8]) -> Result<Caller> {
 async fn sign(store: &Store, caller: &Caller, node: &Node, requests: &[String]) -> Result<Vec<String>> {
     let (cluster, secrets) =
         files::load_cluster()?.zip(files::load_secrets()?).context("it has no secrets")?;
-    let (settings, address) = (&cluster.settings, node.address);
+    let settings = &cluster.settings;
+    let address = node.address;
     node.check(&caller.id, &caller.certified, settings).map_err(|reason| anyhow!(reason))?;
     ensure!(
         caller.is_manager || !store.view().await?.managers.contains(&address),
         "{address} is a manager's address"
     );
-    let (ca, subjects) = (Ca::load(&secrets.ca, &secrets.ca_key)?, certificates::of_node(node, settings));
+    let ca = Ca::load(&secrets.ca, &secrets.ca_key)?;
+    let subjects = certificates::of_node(node, settings);
     ensure!(requests.len() == subjects.len(), "a node has {} certificates", subjects.len());
     store.bind(&node.name, &caller.id, caller.is_manager).await?;
-    let (until, mut signed) = (OffsetDateTime::now_utc() + certificates::life(settings), Vec::new());
+    let until = OffsetDateTime::now_utc() + certificates::life(settings);
+    let mut signed = Vec::new();
     for (request, (_, subject)) in requests.iter().zip(&subjects) {
         signed.push(ca.sign(request, subject, until)?);
     }

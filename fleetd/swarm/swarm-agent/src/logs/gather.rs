@@ -70,7 +70,8 @@ pub fn gather(
 
 impl Collector {
     async fn run(self: &Arc<Self>, mut tasks: watch::Receiver<Vec<LogSource>>, mut tail: String) {
-        let (mut seen, mut readers) = (BTreeSet::new(), JoinSet::new());
+        let mut seen = BTreeSet::new();
+        let mut readers = JoinSet::new();
         loop {
             for source in tasks.borrow_and_update().iter().filter(|source| seen.insert(source.task.clone())) {
                 readers.spawn(self.clone().copy(source.clone(), tail.clone()));

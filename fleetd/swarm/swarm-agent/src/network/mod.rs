@@ -109,7 +109,8 @@ async fn follow_engine(
     own_key: &watch::Sender<Option<String>>,
 ) -> Result<()> {
     let mut lines = agent.engine.client.messages(&Request::get("/_node/attachments")).await?;
-    let (mut assignments, mut ended) = (agent.assignments.subscribe(), agent.reports.ended.subscribe());
+    let mut assignments = agent.assignments.subscribe();
+    let mut ended = agent.reports.ended.subscribe();
     let mut latest: Option<Attachments> = lines.next().await?;
     while let Some(attachments) = &latest {
         let _ = timeout(BATCH, absorb(mesh)).await;

@@ -101,7 +101,8 @@ impl View<'_> {
 }
 
 fn port(port: &PortConfig) -> Option<Port> {
-    let (published, target) = (port.published_port.try_into().ok()?, port.target_port.try_into().ok()?);
+    let published = port.published_port.try_into().ok()?;
+    let target = port.target_port.try_into().ok()?;
     (port.protocol != Protocol::Sctp).then_some(Port {
         udp: port.protocol == Protocol::Udp,
         published,

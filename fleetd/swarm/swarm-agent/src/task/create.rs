@@ -61,7 +61,8 @@ pub(super) fn request<'a>(assignment: &'a Assignment, networks: &[String]) -> Re
 }
 
 fn host_config(assignment: &Assignment) -> Result<HostConfig> {
-    let (spec, resources) = (&assignment.container, &assignment.resources);
+    let spec = &assignment.container;
+    let resources = &assignment.resources;
     let limits = resources.limits.clone().unwrap_or_default();
     let dns = spec.dns_config.clone().unwrap_or_default();
     let log = assignment.log_driver.clone().unwrap_or_default();

@@ -62,7 +62,8 @@ impl Runner {
         let phase = phase.or(exit_code.map(Phase::Exited)).unwrap_or(Phase::Missing);
         let step = plan::next_step(assignment.as_ref().map(|it| it.desired), self.status.state, phase);
         // The plan has no step that needs one that is missing.
-        let (assignment, container) = (assignment.unwrap_or_default(), container.unwrap_or_default());
+        let assignment = assignment.unwrap_or_default();
+        let container = container.unwrap_or_default();
         match step {
             Step::Create => {
                 self.report(TaskState::Preparing);
@@ -107,7 +108,8 @@ impl Runner {
             container = engine.inspect(id).await?;
         }
         if let Some(container @ Container { id, state, .. }) = &container {
-            let (pid, exit_code) = (state.pid.into(), state.exit_code.into());
+            let pid = state.pid.into();
+            let exit_code = state.exit_code.into();
             self.status.container_status = Some(ContainerStatus { container_id: id.clone(), pid, exit_code });
             self.status.port_status.ports = container.ports();
         }
@@ -117,7 +119,8 @@ impl Runner {
     async fn create(&mut self, assignment: &Assignment) -> Result<()> {
         let agent = &self.agent;
         let prepare = async {
-            let (image, auth) = (&assignment.container.image, &assignment.registry_auth);
+            let image = &assignment.container.image;
+            let auth = &assignment.registry_auth;
             let pull_error = agent.images.ensure(&agent.engine, image, auth).await?;
             Ok((pull_error, network::wait_for(agent, assignment).await?))
         };

@@ -31,7 +31,9 @@ pub(super) async fn inspect(control: &Control, kind: FileKind, term: &str) -> Re
 }
 
 pub(super) async fn create(control: &Control, call: &Call, kind: FileKind) -> Result<Response> {
-    let (id, now, (spec, content)) = (new_id(), now(), spec_and_content(call)?);
+    let id = new_id();
+    let now = now();
+    let (spec, content) = spec_and_content(call)?;
     let file = Secret { id: id.clone(), created_at: now, updated_at: now, spec, ..Secret::default() };
     control
         .write(&mut |state| {
@@ -47,7 +49,8 @@ pub(super) async fn create(control: &Control, call: &Call, kind: FileKind) -> Re
 }
 
 pub(super) async fn update(control: &Control, call: &Call, kind: FileKind, term: &str) -> Result<Response> {
-    let ((spec, content), version) = (spec_and_content(call)?, call.version(kind.name())?);
+    let (spec, content) = spec_and_content(call)?;
+    let version = call.version(kind.name())?;
     let old = control.read(|state| find::file(state, kind, term).cloned()).await?;
     if spec.name != old.spec.name || !content.is_empty() && control.content(&old.id).await? != Some(content) {
         return Err(ApiError::invalid("only updates to Labels are allowed"));

@@ -66,7 +66,8 @@ pub(super) async fn inspect(control: &Control, call: &Call, term: &str) -> Resul
 }
 
 pub(super) async fn create(control: &Control, call: &Call) -> Result<Response> {
-    let (id, spec) = (new_id(), call.body::<NetworkSpec>()?);
+    let id = new_id();
+    let spec = call.body::<NetworkSpec>()?;
     control.write(&mut |state| networks::create(state, id.clone(), spec.clone(), now())).await?;
     Ok(json(StatusCode::CREATED, &json!({ "Id": id, "Warning": "" })))
 }
@@ -89,7 +90,8 @@ pub(super) async fn prune(control: &Control, call: &Call) -> Result<Response> {
             && filters.labels("label", &network.spec.labels)
             && filters.any("label!", |_| !filters.labels("label!", &network.spec.labels))
     };
-    let (mut deleted, mut batch) = (Vec::new(), Vec::new());
+    let mut deleted = Vec::new();
+    let mut batch = Vec::new();
     loop {
         control
             .write(&mut |state| {

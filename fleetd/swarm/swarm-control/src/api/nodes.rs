@@ -14,7 +14,8 @@ pub(super) async fn list(control: &Control, call: &Call) -> Result<Response> {
     let mut filters = call.filters(&["id", "name", "label", "node.label", "role", "membership"])?;
     filters.restrict("role", |word| word.parse::<NodeRole>().is_ok())?;
     filters.restrict("membership", |word| ["accepted", "pending"].contains(&word))?;
-    let (nodes, mut managers) = (control.nodes().await?, control.host.managers().await);
+    let nodes = control.nodes().await?;
+    let mut managers = control.host.managers().await;
     let matches = |node: &Node| {
         filters.identity(&node.id, &node.description.hostname, &node.description.engine.labels)
             && filters.labels("node.label", &node.spec.labels)
@@ -36,7 +37,8 @@ pub(super) async fn inspect(control: &Control, term: &str) -> Result<Response> {
 }
 
 pub(super) async fn update(control: &Control, call: &Call, term: &str) -> Result<Response> {
-    let (version, spec) = (call.version("node")?, complete_spec(call)?);
+    let version = call.version("node")?;
+    let spec = complete_spec(call)?;
     let check = |state: &State| {
         let (machine, node) = find::node(state, term)?;
         nodes::check_role(state, machine, spec.role)?;

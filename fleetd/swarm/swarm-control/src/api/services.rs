@@ -39,7 +39,9 @@ pub(super) async fn inspect(control: &Control, call: &Call, term: &str) -> Resul
 }
 
 pub(super) async fn create(control: &Control, call: &Call) -> Result<Response> {
-    let (id, spec, auth) = (new_id(), call.body::<ServiceSpec>()?, call.registry_auth().unwrap_or_default());
+    let id = new_id();
+    let spec = call.body::<ServiceSpec>()?;
+    let auth = call.registry_auth().unwrap_or_default();
     crate::autoscale::check_labels(&spec)?;
     let spec = builds::with_label(control, spec).await?;
     control
@@ -49,7 +51,8 @@ pub(super) async fn create(control: &Control, call: &Call) -> Result<Response> {
 }
 
 pub(super) async fn update(control: &Control, call: &Call, term: &str) -> Result<Response> {
-    let (spec, version) = (call.body::<ServiceSpec>()?, call.version("service")?);
+    let spec = call.body::<ServiceSpec>()?;
+    let version = call.version("service")?;
     crate::autoscale::check_labels(&spec)?;
     let spec = builds::with_label(control, spec).await?;
     control

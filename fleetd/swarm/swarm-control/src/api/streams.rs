@@ -81,7 +81,8 @@ fn sources(state: &State, id: &str) -> Option<Vec<LogSource>> {
 /// Streams the swarm's events. Filtering is left to the engine.
 pub(super) fn events(control: &Control, call: &Call) -> Result<Response> {
     let time = |name| Some(call.query.text(name)).filter(|text| !text.is_empty()).map(parse_time).transpose();
-    let (since, until) = (time("since")?, time("until")?);
+    let since = time("since")?;
+    let until = time("until")?;
     let log = control.events.subscribe();
     let position = if since.or(until).is_some() { 0 } else { log.borrow().end };
     let (sender, receiver) = mpsc::channel(16);

@@ -61,7 +61,8 @@ async fn a_secret_goes_only_to_the_machine_whose_task_uses_it() {
             post(control.clone(), "/secrets/create", json!({ "Name": name, "Data": "aHVudGVy" })).await;
         created["ID"].as_str().unwrap().to_owned()
     };
-    let (used, unused) = (create("used").await, create("unused").await);
+    let used = create("used").await;
+    let unused = create("unused").await;
     let mut spec = service("web", 1);
     spec["TaskTemplate"]["ContainerSpec"]["Secrets"] =
         json!([{ "SecretID": used, "SecretName": "used", "File": { "Name": "x" } }]);

@@ -94,7 +94,8 @@ async fn networks_created_at_once_get_subnets_and_vxlan_ids_of_their_own() {
     for (number, manager) in managers.iter().cycle().take(12).enumerate() {
         requests.spawn(post(manager.clone(), "/networks/create", json!({ "Name": format!("net{number}") })));
     }
-    let (mut subnets, mut ids) = (BTreeSet::new(), BTreeSet::new());
+    let mut subnets = BTreeSet::new();
+    let mut ids = BTreeSet::new();
     for (_, created) in requests.join_all().await {
         let path = format!("/networks/{}", created["Id"].as_str().unwrap());
         let (_, network) = send(&managers[0], "GET", &path, Value::Null).await;
@@ -107,7 +108,8 @@ async fn networks_created_at_once_get_subnets_and_vxlan_ids_of_their_own() {
 #[tokio::test]
 async fn a_manager_that_has_not_seen_an_attachment_does_not_remove_its_network() {
     let Some(mut swarm) = Swarm::start() else { return };
-    let (leader, lagging) = (swarm.manager().await, swarm.lagging_manager());
+    let leader = swarm.manager().await;
+    let lagging = swarm.lagging_manager();
     let _lease = swarm.lead(&leader).await;
     swarm.machine("m1", LONG).await;
     until(&leader, |state| state.health.len() == 1).await;

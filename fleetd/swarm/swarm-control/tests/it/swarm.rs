@@ -69,7 +69,9 @@ impl Swarm {
         let lease = self.client.lease(ttl).await.unwrap();
         store.announce(&Presence::default(), lease.id()).await.unwrap();
         self.tasks.spawn(async move {
-            let (_lease, mut assignments, mut reported) = (lease, store.assignments(), BTreeMap::new());
+            let _lease = lease;
+            let mut assignments = store.assignments();
+            let mut reported = BTreeMap::new();
             loop {
                 let desired =
                     assignments.next().await.tasks.iter().map(|(id, task)| (id.clone(), task.desired));

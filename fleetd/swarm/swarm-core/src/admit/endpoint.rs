@@ -64,7 +64,9 @@ fn check_ports(state: &State, service: &ServiceRecord) -> Result<()> {
             };
             if let Some(used) = other.endpoint.ports.iter().find(collides) {
                 let kind = if is_ingress(used) { "an ingress" } else { "a host-published" };
-                let (number, name, id) = (port.published_port, &other.spec.name, &other.id);
+                let number = port.published_port;
+                let name = &other.spec.name;
+                let id = &other.id;
                 return Err(ApiError::invalid(format!(
                     "port '{number}' is already in use by service '{name}' ({id}) as {kind} port"
                 )));

@@ -41,7 +41,8 @@ pub fn references(spec: &TaskSpec) -> impl Iterator<Item = Reference<'_>> {
 
 /// Checks a new secret or config whose content has `size` bytes.
 pub fn check_new(state: &State, kind: FileKind, spec: &SecretSpec, size: usize) -> Result<()> {
-    let (noun, name) = (kind.name(), &spec.name);
+    let noun = kind.name();
+    let name = &spec.name;
     require(!name.is_empty(), "name must be provided")?;
     require(
         name.len() <= 64 && is_name(name, "-_."),
@@ -79,7 +80,8 @@ pub fn check_unused(state: &State, kind: FileKind, file: &Secret) -> Result<()> 
         .filter(|service| references(&service.spec.task_template).any(|it| it.id == file.id));
     let mut users: Vec<_> = users.map(|service| service.spec.name.as_str()).collect();
     users.sort_unstable();
-    let (noun, name) = (kind.name(), &file.spec.name);
+    let noun = kind.name();
+    let name = &file.spec.name;
     require(
         users.is_empty(),
         format_args!(
@@ -93,7 +95,8 @@ pub fn check_unused(state: &State, kind: FileKind, file: &Secret) -> Result<()> 
 pub(super) fn check_references(state: &State, spec: &TaskSpec) -> Result<()> {
     let mut targets = BTreeMap::new();
     for reference in references(spec) {
-        let (noun, name) = (reference.kind.name(), reference.name);
+        let noun = reference.kind.name();
+        let name = reference.name;
         require(!reference.id.is_empty() && !name.is_empty(), format_args!("malformed {noun} reference"))?;
         let file = reference
             .file

@@ -190,7 +190,8 @@ fn complete_subnet(config: &mut IpamConfig, subnet: Ipv4Net) -> Result<()> {
     if config.gateway.is_empty() {
         config.gateway = Ipv4Addr::from(subnet.network().to_bits() + 1).to_string();
     }
-    let (range, gateway) = (&config.ip_range, &config.gateway);
+    let range = &config.ip_range;
+    let gateway = &config.gateway;
     let has_range = range.is_empty() || range.parse::<Ipv4Net>().is_ok_and(|range| subnet.contains(&range));
     require(has_range, format_args!("ipam configuration: subnet {subnet} does not contain range {range}"))?;
     let has_gateway = gateway.parse::<Ipv4Addr>().is_ok_and(|gateway| subnet.contains(&gateway));

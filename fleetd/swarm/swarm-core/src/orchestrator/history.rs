@@ -66,7 +66,8 @@ fn prune_slot<'a>(
     limit: usize,
     deleted: &mut Vec<&'a TaskRecord>,
 ) {
-    let (state, mut newer) = (pass.state, tasks.len());
+    let state = pass.state;
+    let mut newer = tasks.len();
     tasks.retain(|task| {
         newer -= 1;
         let Cow::Borrowed(task) = *task else { return true };

@@ -172,7 +172,8 @@ impl<'a> Candidate<'a> {
     }
 
     fn shortage(&self, request: &Request) -> Option<Obstacle> {
-        let (needed, free) = (request.reservation, self.free);
+        let needed = request.reservation;
+        let free = self.free;
         if needed.memory > free.memory {
             return Some(Obstacle::Memory { needed: needed.memory, free: free.memory });
         }

@@ -85,7 +85,8 @@ impl std::str::FromStr for Constraint {
             .split_once("==")
             .or_else(|| text.split_once("!="))
             .ok_or("constraint expected one operator from ==, !=")?;
-        let (key, value) = (key.trim(), value.trim());
+        let key = key.trim();
+        let value = value.trim();
         let consists_of =
             |text: &str, signs: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c));
         if key.len() < 2

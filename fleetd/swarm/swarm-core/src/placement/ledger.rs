@@ -59,7 +59,8 @@ mod tests {
 
     #[test]
     fn each_holder_sees_the_other_two_and_not_itself() {
-        let (units, tasks) = (account(&[("a", 1)]), account(&[("a", 20), ("b", 40)]));
+        let units = account(&[("a", 1)]);
+        let tasks = account(&[("a", 20), ("b", 40)]);
         let containers = account(&[("a", 300), ("c", 500)]);
         let ledger = Ledger::default()
             .with(Holder::Units, &units)
@@ -72,14 +73,16 @@ mod tests {
 
     #[test]
     fn a_newer_account_replaces_the_older() {
-        let (older, newer) = (account(&[("a", 1), ("b", 1)]), account(&[("a", 2)]));
+        let older = account(&[("a", 1), ("b", 1)]);
+        let newer = account(&[("a", 2)]);
         let ledger = Ledger::default().with(Holder::Tasks, &older).with(Holder::Tasks, &newer);
         assert_eq!(ledger.held_by_others(Holder::Units), newer);
     }
 
     #[test]
     fn an_absurd_report_fills_only_its_own_machine() {
-        let (units, containers) = (account(&[("a", 1), ("b", 1)]), account(&[("a", u64::MAX)]));
+        let units = account(&[("a", 1), ("b", 1)]);
+        let containers = account(&[("a", u64::MAX)]);
         let ledger = Ledger::default().with(Holder::Units, &units).with(Holder::Containers, &containers);
         assert_eq!(ledger.held_by_others(Holder::Tasks), account(&[("a", u64::MAX), ("b", 1)]));
     }

@@ -17,7 +17,8 @@ const SERVICES: [&str; 4] = ["web", "db", "files", "agent"];
 #[test]
 fn no_task_is_lost_or_duplicated() {
     for seed in seeds() {
-        let (mut world, mut random) = (deploy(), StdRng::seed_from_u64(seed));
+        let mut world = deploy();
+        let mut random = StdRng::seed_from_u64(seed);
         world.run_checking(40, |world| {
             world.leader_dies_after = random.random_bool(0.3).then(|| random.random_range(0..6));
             inject_fault(world, &mut random);
@@ -75,7 +76,8 @@ fn inject_fault(world: &mut World, random: &mut StdRng) {
 }
 
 fn make_request(world: &mut World, random: &mut StdRng) {
-    let (name, machine) = (*SERVICES.choose(random).unwrap(), *MACHINES.choose(random).unwrap());
+    let name = *SERVICES.choose(random).unwrap();
+    let machine = *MACHINES.choose(random).unwrap();
     match random.random_range(0..30) {
         0..3 => world.update(
             name,

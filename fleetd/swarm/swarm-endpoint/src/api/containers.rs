@@ -73,7 +73,8 @@ pub(super) fn set_host(bindings: &mut Value, key: &str, engine: &Engine) {
 }
 
 async fn rename(mut call: Call<'_>, engine: Arc<Engine>) -> Result {
-    let (endpoint, request) = (call.endpoint, &call.request);
+    let endpoint = call.endpoint;
+    let request = &call.request;
     let name = request.parameter("name").trim_start_matches('/');
     let renaming = async {
         let _turn = endpoint.placing.lock().await;

@@ -37,7 +37,8 @@ enum Attempt {
 }
 
 pub(super) async fn create(mut call: Call<'_>) -> Result {
-    let (endpoint, mut order) = (call.endpoint, Order::read(&call)?);
+    let endpoint = call.endpoint;
+    let mut order = Order::read(&call)?;
     let engines = endpoint.engines.current().await;
     order.locate_objects(&endpoint.engines).await?;
     order.locate_image(&endpoint.engines).await?;
@@ -167,7 +168,8 @@ impl Order {
 
     /// Translates the request for one engine, which does not understand `MACHINE/NAME`.
     fn request_for(&self, machine: &schedule::Machine) -> Request {
-        let (mut request, mut document) = (self.request.clone(), self.document.clone());
+        let mut request = self.request.clone();
+        let mut document = self.document.clone();
         let prefix = format!("{}/", machine.info.name);
         let host = field(&mut document, "HostConfig");
         for name in ["Binds", "Mounts", "Links", "VolumesFrom", "NetworkMode", "PidMode", "IpcMode"] {

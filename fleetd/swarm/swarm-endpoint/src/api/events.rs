@@ -45,7 +45,8 @@ pub(super) async fn follow(mut call: Call<'_>) -> Result {
         subscription.resume_at(now());
     }
     // A client that has the head of the answer must miss nothing.
-    let (request, mut readers) = (&call.request, Readers::new());
+    let request = &call.request;
+    let mut readers = Readers::new();
     for (engine, messages) in each(&engines, |engine| async move { open(&engine, request).await }).await {
         match messages {
             Err(error) if error.status != UNREACHABLE => return Err(error),

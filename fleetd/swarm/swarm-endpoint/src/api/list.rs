@@ -17,7 +17,8 @@ use crate::inventory::{self, Container, Containers};
 pub(super) async fn containers(mut call: Call<'_>) -> Result {
     call.request.path = "/containers/json".to_owned();
     let engines = call.selected_engines().await?;
-    let (before, since) = (call.take_filter("before")?, call.take_filter("since")?);
+    let before = call.take_filter("before")?;
+    let since = call.take_filter("since")?;
     let answers = call.gather(engines.clone()).await?;
     // The whole lists give the order, and are what is shown of a machine once it is down.
     let lists = each(&call.engines.known(), Engine::containers).await;

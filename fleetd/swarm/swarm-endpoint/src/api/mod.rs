@@ -47,7 +47,8 @@ impl Handler for Endpoint {
     async fn handle(&self, exchange: &mut Exchange) -> io::Result<()> {
         let answer = async {
             let call = Call::read(self, exchange).await?;
-            let (method, path) = (call.request.method.clone(), call.request.path.clone());
+            let method = call.request.method.clone();
+            let path = call.request.path.clone();
             route(call, method.as_str(), &path)?.await
         };
         let outcome = answer.await;

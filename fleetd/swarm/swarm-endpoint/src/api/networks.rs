@@ -74,7 +74,8 @@ async fn resolve(engines: &Engines, name: &str, template: &Request) -> Result<(A
 }
 
 pub(super) async fn list(mut call: Call<'_>) -> Result {
-    let (mut networks, mut overlays) = (Vec::new(), BTreeSet::new());
+    let mut networks = Vec::new();
+    let mut overlays = BTreeSet::new();
     let answers = call.gather_selected().await?;
     let has_manager = answers.iter().any(|(engine, _)| engine.is_manager());
     for (engine, list) in answers {
@@ -102,7 +103,8 @@ pub(super) async fn remove(mut call: Call<'_>, name: &str) -> Result {
     if !spans_machines(&network) || !engine.is_manager() {
         return call.forward(&engine).await;
     }
-    let (primary, deadline) = (call.engines.primary().await?, Instant::now() + RELEASE_TIMEOUT);
+    let primary = call.engines.primary().await?;
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
     let is_empty = network["Containers"].as_object().is_none_or(serde_json::Map::is_empty);
     while let Err(error) = primary.query(&call.request).await {
         if !is_empty || !error.message.contains(IN_USE_BY_TASK) || Instant::now() > deadline {

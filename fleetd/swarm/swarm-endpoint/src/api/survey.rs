@@ -22,7 +22,8 @@ pub(super) async fn machines(engines: &[Arc<Engine>], with_images: bool) -> Vec<
 
 async fn machine(engine: Arc<Engine>, with_images: bool) -> Machine {
     let containers = Arc::clone(&engine).containers().await;
-    let (mut usage, mut images) = (Vec::new(), Vec::new());
+    let mut usage = Vec::new();
+    let mut images = Vec::new();
     for container in containers.iter() {
         let details = if container.is_active() { engine.details(&container.id).await.ok() } else { None };
         usage.push(details.unwrap_or_default().usage);

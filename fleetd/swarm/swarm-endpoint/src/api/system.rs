@@ -83,7 +83,8 @@ fn counts(machine: &Machine) -> [usize; 4] {
 }
 
 fn rows(engine: &Engine, machine: &Machine, settings: Settings) -> Vec<[String; 2]> {
-    let ((reserved, total), [all, running, paused, stopped]) = (machine.capacity(settings), counts(machine));
+    let (reserved, total) = machine.capacity(settings);
+    let [all, running, paused, stopped] = counts(machine);
     let labels = machine.info.all_labels().into_iter().chain(machine.member.spec.labels.clone());
     let labels: Vec<_> = labels.map(|(key, value)| format!("{key}={value}")).collect();
     let (status, error) = match &*engine.health.borrow() {

@@ -97,7 +97,8 @@ async fn report(
 /// Sends an archive to all `engines`. The response looks like a single engine's, since clients read names and ids from
 /// it.
 async fn upload(call: Call<'_>, engines: &[Arc<Engine>], archive: ReaderStream<engine_http::Body>) -> Result {
-    let (request, mut outlets) = (&call.request, Vec::new());
+    let request = &call.request;
+    let mut outlets = Vec::new();
     let all = each(engines, |engine| {
         let (outlet, chunks) = mpsc::channel(BACKLOG);
         outlets.push((Arc::clone(&engine), outlet));

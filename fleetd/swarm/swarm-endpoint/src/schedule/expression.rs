@@ -76,7 +76,8 @@ impl Expression {
             .filter_map(|it| text.find(it))
             .min()
             .ok_or("One of operator ==, != is expected")?;
-        let (key, value) = (text[..at].trim(), text[at + 2..].trim());
+        let key = text[..at].trim();
+        let value = text[at + 2..].trim();
         if !key.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
             || !key.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c))
         {

@@ -52,7 +52,8 @@ pub(crate) fn choose(machines: &[Machine], needs: &Needs, settings: Settings, ra
     let candidates: Vec<_> =
         machines.iter().zip(&presences).map(|(machine, it)| machine.candidate(it)).collect();
     let request = needs.usage.request();
-    let (mut eligible, mut obstacles) = (Vec::new(), Vec::new());
+    let mut eligible = Vec::new();
+    let mut obstacles = Vec::new();
     for (index, machine) in machines.iter().enumerate() {
         match candidates[index].obstacle(&request).map(describe).or_else(|| machine.mismatch(needs)) {
             Some(obstacle) => obstacles.push(format!("{} {obstacle}", machine.info.name)),

@@ -266,7 +266,9 @@ fn no_unit_runs_twice_and_none_is_lost() {
         (Some(seed), _) => vec![seed],
         (None, count) => (1..=count.unwrap_or(2)).collect(),
     };
-    let (mut faults, mut starts, mut handed_over) = (0, 0, 0);
+    let mut faults = 0;
+    let mut starts = 0;
+    let mut handed_over = 0;
     for seed in &seeds {
         let outcome = std::panic::catch_unwind(|| FaultRun::new(*seed).run_with_faults());
         let Ok(seen) = outcome else { panic!("it was seed {seed}: FLEET_SEED={seed} repeats it") };

@@ -179,7 +179,8 @@ impl Watch for Store {
             return Err(Status::invalid_argument("a stream begins with a watch"));
         };
         let (send, receive) = mpsc::channel(16);
-        let (store, mut changed) = (self.clone(), self.changed.subscribe());
+        let store = self.clone();
+        let mut changed = self.changed.subscribe();
         tokio::spawn(async move {
             let header = store.look().header();
             let mut from = match create.start_revision {
