@@ -172,7 +172,8 @@ mod tests {
 
     #[test]
     fn mixed_addresses_get_a_warning() {
-        let (private, public) = (Ipv4Addr::new(10, 0, 0, 2), Ipv4Addr::new(192, 0, 2, 1));
+        let private = Ipv4Addr::new(10, 0, 0, 2);
+        let public = Ipv4Addr::new(192, 0, 2, 1);
         assert!(
             overlay_warning(private, &[private]).is_none() && overlay_warning(public, &[public]).is_none()
         );

@@ -86,7 +86,8 @@ pub fn lost_disk(machine: &Machine) -> Option<String> {
 }
 
 fn missing_disk(machine: &Machine) -> Option<(String, String)> {
-    let (name, dir) = (&machine.record.name, &machine.place.dir);
+    let name = &machine.record.name;
+    let dir = &machine.place.dir;
     if dir.join(files::DISK).exists() || !dir.join(files::REPORT).exists() {
         return None;
     }

@@ -144,7 +144,8 @@ fn mount(mount: &Node<'_>) -> Option<Bind> {
 
 /// Returns the bind of a volume of the local driver with `o=bind`.
 fn volume(driver: &Node<'_>, options: &Node<'_>) -> Option<Bind> {
-    let (flags, device) = (options.get("o").text(), options.get("device"));
+    let flags = options.get("o").text();
+    let device = options.get("device");
     if !matches!(driver.text(), "" | "local") || !(has_option(flags, "bind") || has_option(flags, "rbind")) {
         return None;
     }

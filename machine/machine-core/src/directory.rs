@@ -69,7 +69,8 @@ impl Directory {
     }
 
     fn overlaps(&self, other: &Self) -> bool {
-        let (this, other) = (Path::new(&self.target), Path::new(&other.target));
+        let this = Path::new(&self.target);
+        let other = Path::new(&other.target);
         this.starts_with(other) || other.starts_with(this)
     }
 }

@@ -113,7 +113,8 @@ impl Voter {
 /// Formats the quorum as in "1 of 3 kv members of cluster `demo` runs, 2 are needed".
 impl fmt::Display for Quorum {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (serving, needed) = (self.serving(), self.needed());
+        let serving = self.serving();
+        let needed = self.needed();
         write!(
             f,
             "{serving} of {} kv members of cluster `{}` {}, {needed} {} needed",

@@ -55,7 +55,8 @@ impl Change {
             disk: self.disk.unwrap_or(old.disk),
         };
         if new.disk < old.disk {
-            let (new, old) = (megabytes(new.disk), megabytes(old.disk));
+            let new = megabytes(new.disk);
+            let old = megabytes(old.disk);
             return Err(DriverError::check(format!("the disk has {old} and cannot shrink to {new}")).hint(
                 "create a new machine with a smaller disk, and copy what you need with `rmachine scp`",
             ));
@@ -71,15 +72,18 @@ impl Capacity {
     pub fn warnings(&self, wanted: &Resources) -> Vec<String> {
         let mut warnings = Vec::new();
         if u64::from(wanted.memory) > self.memory {
-            let (wanted, there) = (mebibytes(wanted.memory.into()), mebibytes(self.memory));
+            let wanted = mebibytes(wanted.memory.into());
+            let there = mebibytes(self.memory);
             warnings.push(format!("{wanted} of memory are more than this workstation has ({there})"));
         }
         if wanted.cpus as usize > self.cpus {
-            let (wanted, there) = (wanted.cpus, self.cpus);
+            let wanted = wanted.cpus;
+            let there = self.cpus;
             warnings.push(format!("{wanted} CPUs are more than this workstation has ({there})"));
         }
         if wanted.disk > self.disk {
-            let (wanted, there) = (megabytes(wanted.disk), megabytes(self.disk));
+            let wanted = megabytes(wanted.disk);
+            let there = megabytes(self.disk);
             warnings
                 .push(format!("a disk of {wanted} may fill up this workstation's, which has {there} free"));
         }
@@ -90,7 +94,8 @@ impl Capacity {
 impl fmt::Display for Resources {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cpus = if self.cpus == 1 { "processor" } else { "processors" };
-        let (memory, disk) = (mebibytes(self.memory.into()), megabytes(self.disk));
+        let memory = mebibytes(self.memory.into());
+        let disk = megabytes(self.disk);
         write!(f, "{memory} of memory, {} {cpus}, a disk of {disk}", self.cpus)
     }
 }

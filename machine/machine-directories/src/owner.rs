@@ -43,7 +43,8 @@ impl Record {
 
     fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split(':');
-        let (uid, gid) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        let uid = parts.next()?.parse().ok()?;
+        let gid = parts.next()?.parse().ok()?;
         Some(Self { uid, gid, mode: parts.next().and_then(|mode| u32::from_str_radix(mode, 8).ok()) })
     }
 
@@ -76,13 +77,15 @@ impl Owners {
         if has_attributes(object) {
             return Record::parse(&attribute::<40>(&object.link(), ATTRIBUTE)?);
         }
-        let (list, label) = (attribute::<LIST_BYTES>(&link(object.parent.as_ref()?), LIST)?, label(object));
+        let list = attribute::<LIST_BYTES>(&link(object.parent.as_ref()?), LIST)?;
+        let label = label(object);
         Record::parse(list.lines().find_map(|line| line.strip_prefix(&label))?)
     }
 
     pub(crate) fn write(&mut self, object: &Object, record: Record) -> Result<()> {
         if has_attributes(object) {
-            let (link, text) = (object.link(), record.text());
+            let link = object.link();
+            let text = record.text();
             match overriding(&[object], || setxattr(&link, ATTRIBUTE, text.as_bytes(), XattrFlags::empty())) {
                 Ok(()) => {
                     self.memory.remove(&object.stat.identity);
@@ -141,7 +144,8 @@ fn relist(object: &Object, record: Option<Record>) {
     else {
         return;
     };
-    let (old, label) = (attribute::<LIST_BYTES>(&dir.link(), LIST).unwrap_or_default(), label(object));
+    let old = attribute::<LIST_BYTES>(&dir.link(), LIST).unwrap_or_default();
+    let label = label(object);
     let added = record.map(|record| format!("{label}{}\n", record.text()));
     let all: String =
         old.split_inclusive('\n').filter(|line| !line.starts_with(&label)).chain(added.as_deref()).collect();

@@ -42,7 +42,8 @@ pub fn serve(stream: UnixStream, share: &Share, mut on_change: impl FnMut(Change
     let writer = Arc::new(Mutex::new(stream.try_clone()?));
     let mut frames = Frames::new(stream);
     let mut server = None;
-    let (mut message, mut reply) = (Vec::new(), vec![0; LARGEST_MESSAGE]);
+    let mut message = Vec::new();
+    let mut reply = vec![0; LARGEST_MESSAGE];
     while let Some(frame) = frames.next(&mut message)? {
         match frame {
             Frame::Hello(name) => {

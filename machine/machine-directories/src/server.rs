@@ -89,7 +89,8 @@ impl Server {
             message = gather(request, LARGEST_TRANSFER as usize);
         }
         let Ok(parsed) = Request::parse(&message) else { return Handled::Done(0) };
-        let (mut fields, unique) = (Reply::new(), parsed.unique);
+        let mut fields = Reply::new();
+        let unique = parsed.unique;
         let data = Data { request, skip: WRITE_HEADER, reply };
         let outcome = self.session().handle(parsed, data, &mut fields);
         let (head, rest) = match outcome {

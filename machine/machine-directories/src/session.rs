@@ -178,7 +178,10 @@ impl Session {
     }
 
     fn init(&mut self, mut body: Fields<'_>, reply: &mut Reply) -> Outcome {
-        let (_major, _minor, readahead, offered) = (body.u32()?, body.u32()?, body.u32()?, body.u32()?);
+        let _major = body.u32()?;
+        let _minor = body.u32()?;
+        let readahead = body.u32()?;
+        let offered = body.u32()?;
         self.tree.reset();
         self.queue.clear();
         self.replayer = None;

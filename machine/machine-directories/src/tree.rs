@@ -86,7 +86,8 @@ impl Tree {
     }
 
     pub(crate) fn add(&mut self, export: Export) -> Result<()> {
-        let (number, export) = (export.number, Arc::new(export));
+        let number = export.number;
+        let export = Arc::new(export);
         if self.sources.contains_key(&number) {
             return Err(Errno::EXIST);
         }
@@ -140,7 +141,8 @@ impl Tree {
     /// Reopens a share's source path, and returns whether another file is there now.
     pub(crate) fn follow(&mut self, number: u32) -> bool {
         let Some(source) = self.sources.get_mut(&number) else { return false };
-        let (watch, watcher) = (&mut self.nodes.watch, Watcher::Share(number));
+        let watch = &mut self.nodes.watch;
+        let watcher = Watcher::Share(number);
         let parent = source.export.source.parent().and_then(|parent| Export::open(parent).ok());
         let watched = parent.and_then(|parent| watch.add(&parent, watcher));
         watch.remove(std::mem::replace(&mut source.parent, watched), watcher);
@@ -263,7 +265,8 @@ impl Tree {
     }
 
     fn add_node(&mut self, object: &mut Object) -> u64 {
-        let (id, share) = (self.nodes.number(), object.export.number);
+        let id = self.nodes.number();
+        let share = object.export.number;
         let mut node = Node { share, shown: object.stat, key: Some(key(object)), ..Node::default() };
         if object.stat.is_dir() && object.path.as_os_str().len() < LONGEST_WATCHED_PATH {
             node.watched = self.nodes.watch.add(&object.fd, Watcher::Node(id));

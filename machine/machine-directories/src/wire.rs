@@ -110,8 +110,12 @@ impl<'a> Request<'a> {
     pub(crate) fn parse(message: &'a [u8]) -> Result<Self, Errno> {
         let mut fields = Fields { rest: message };
         fields.u32()?;
-        let (opcode, unique, node) = (fields.u32()?, fields.u64()?, fields.u64()?);
-        let (uid, gid, pid) = (fields.u32()?, fields.u32()?, fields.u32()?);
+        let opcode = fields.u32()?;
+        let unique = fields.u64()?;
+        let node = fields.u64()?;
+        let uid = fields.u32()?;
+        let gid = fields.u32()?;
+        let pid = fields.u32()?;
         Ok(Self {
             opcode,
             unique,

@@ -172,7 +172,8 @@ impl Directory {
     /// address.
     pub fn client(&self, address: SocketAddr) -> Result<Client> {
         self.admin(OffsetDateTime::now_utc())?;
-        let (ca, admin) = (self.path.join(CA), self.path.join(ADMIN));
+        let ca = self.path.join(CA);
+        let admin = self.path.join(ADMIN);
         let tls = Tls::reloading(Trust::Ca(&ca), Some((&admin, &admin)));
         let mut tls = tls.map_err(could_not("use the keys in", &self.path))?;
         tls.server_name = Some("localhost".into());

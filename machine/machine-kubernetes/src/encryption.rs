@@ -38,12 +38,15 @@ mod tests {
         let local = Settings::new("k", Version::DEFAULT);
         let mut cloud = local.clone();
         cloud.always_tunnel = true;
-        let (mut plugins, mut encrypted) = (cloud.clone(), cloud.clone());
+        let mut plugins = cloud.clone();
+        let mut encrypted = cloud.clone();
         plugins.network = Network::Cni;
         encrypted.set_encrypted(true);
-        let (none, old) = (&[][..], &["old".to_owned()][..]);
+        let none = &[][..];
+        let old = &["old".to_owned()][..];
         // Older releases refuse format 2.
-        let (on, off) = (Some((true, 2)), Some((false, 1)));
+        let on = Some((true, 2));
+        let off = Some((false, 1));
         for (before, requested, is_new, unable, expected) in [
             (&cloud, None, true, none, on),
             (&cloud, None, false, none, off),

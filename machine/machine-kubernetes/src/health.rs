@@ -145,7 +145,8 @@ fn judge(nodes: &[Node], pods: &[Pod], now: OffsetDateTime) -> Health {
         }
     }
     for pod in pods {
-        let (namespace, name) = (Some(pod.metadata.namespace.clone()), &pod.metadata.name);
+        let namespace = Some(pod.metadata.namespace.clone());
+        let name = &pod.metadata.name;
         let found = of_pod(pod, now)
             .map(|(state, reason)| finding(namespace, name, &pod.spec.node_name, state, &reason));
         health.findings.extend(found);

@@ -269,7 +269,8 @@ pub fn wait_until_drained(client: &Client, node: &str, limit: Duration, cancel: 
     };
     block_on(cancel, async {
         let mut emptied = None;
-        let (start, mut answered) = (Instant::now(), Instant::now());
+        let start = Instant::now();
+        let mut answered = Instant::now();
         loop {
             match client.list::<Pod>(&path).await {
                 Ok(pods) => {

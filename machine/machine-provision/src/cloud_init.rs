@@ -22,7 +22,8 @@ pub fn wait(shell: &Shell, session: &Session<'_>) -> Result<(), DriverError> {
         return Ok(());
     }
     session.observer.notice(Event::Step("waiting for cloud-init".into()));
-    let (start, limit) = (Instant::now(), LIMIT.max(session.ready_limit));
+    let start = Instant::now();
+    let limit = LIMIT.max(session.ready_limit);
     let mut timeout = WAIT;
     while start.elapsed() < limit {
         session.cancel.check()?;

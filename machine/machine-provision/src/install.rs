@@ -153,7 +153,8 @@ fn write_engine_files(shell: &Shell, ignition: &[u8], session: &Session<'_>) -> 
     let warn = |text| session.observer.notice(Event::Warning(text));
     let is_first = shell.root(&format!("test -e /etc/systemd/system/{UNIT} || echo first"))? == "first";
     for mut file in engine_files(ignition)? {
-        let (path, copy) = (quote(&file.path), quote(&format!("{}.before-rmachine", file.path)));
+        let path = quote(&file.path);
+        let copy = quote(&format!("{}.before-rmachine", file.path));
         if file.path == settings::HOST_FILE {
             let of_host = shell.root(&format!("test ! -e {path} || cat {path}"))?;
             let (merged, warnings) = settings::merge(&file.contents, &of_host);

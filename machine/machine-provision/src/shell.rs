@@ -109,7 +109,8 @@ impl Shell {
     /// Replaces a file on the host atomically.
     pub fn write(&self, path: &str, mode: u32, contents: &[u8]) -> Result<(), DriverError> {
         let dir = quote(path.rsplit_once('/').map_or("/", |(dir, _)| dir));
-        let (new, path) = (quote(&format!("{path}.new")), quote(path));
+        let new = quote(&format!("{path}.new"));
+        let path = quote(path);
         let command = format!(
             "mkdir -p {dir} && umask 077 && cat > {new} && chmod {mode:o} {new} && mv -f {new} {path}"
         );

@@ -331,7 +331,8 @@ pub(crate) mod tests {
         let option_43 = [43, 4, 6, 1, 8, 255];
         let answer = |options: &[(u8, &[u8])], proxy: bool| {
             let question = Question::parse(&ask(Mac([2; 6]), 1, options)).expect("a question");
-            let (server, loader) = (Ipv4Addr::new(10, 0, 0, 2), question.loader("http://10.0.0.2"));
+            let server = Ipv4Addr::new(10, 0, 0, 2);
+            let loader = question.loader("http://10.0.0.2");
             let bytes = if proxy {
                 question.proxy(server, &loader)
             } else {

@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn a_datagram_reads_back_and_scraps_are_nothing() {
-        let (from, to) = ((Ipv4Addr::new(10, 0, 0, 2), 67), (Ipv4Addr::BROADCAST, 68));
+        let from = (Ipv4Addr::new(10, 0, 0, 2), 67);
+        let to = (Ipv4Addr::BROADCAST, 68);
         let whole = frame((Mac([2; 6]), from), (Mac([4; 6]), to), b"hello");
         let read = datagram(&whole).expect("a datagram");
         assert_eq!((read.from_mac, read.from, read.to, read.payload), (Mac([2; 6]), from, to, &b"hello"[..]));
@@ -130,7 +131,8 @@ mod tests {
     #[test]
     fn an_advertisement_sums_up() {
         let frame = router_advertisement(Mac([2, 1, 2, 3, 4, 5]));
-        let (ip, icmp) = (&frame[ETHERNET..ETHERNET + 40], &frame[ETHERNET + 40..]);
+        let ip = &frame[ETHERNET..ETHERNET + 40];
+        let icmp = &frame[ETHERNET + 40..];
         let length = u8::try_from(icmp.len()).expect("short");
         let pseudo = [&ip[8..40], &[0, 0, 0, length, 0, 0, 0, ICMPV6]].concat();
         assert_eq!(checksum(&[&pseudo, icmp]), 0);

@@ -226,7 +226,8 @@ fn send_from(socket: &UdpSocket, own: Ipv4Addr, to: SocketAddrV4, reply: &[u8]) 
         ipi_spec_dst: in_addr { s_addr: u32::from_ne_bytes(own.octets()) },
         ipi_addr: in_addr { s_addr: 0 },
     };
-    let (parts, to) = ([IoSlice::new(reply)], SockaddrIn::from(to));
+    let parts = [IoSlice::new(reply)];
+    let to = SockaddrIn::from(to);
     sendmsg(
         socket.as_raw_fd(),
         &parts,
@@ -319,7 +320,8 @@ fn answer(service: &dyn Service, mut stream: TcpStream, peer: Ipv4Addr, stop: &A
     }
     let text = String::from_utf8_lossy(&head);
     let mut words = text.split_whitespace();
-    let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    let method = words.next().unwrap_or_default();
+    let target = words.next().unwrap_or_default();
     let answer = service.http(target, peer);
     stream.write_all(answer.head().as_bytes())?;
     if method == "GET" {

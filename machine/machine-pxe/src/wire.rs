@@ -302,7 +302,8 @@ fn read(boot_server: &BootServer, socket: &mut tcp::Socket<'_>, connection: &mut
     }
     let head = String::from_utf8_lossy(&connection.head).into_owned();
     let mut words = head.split_whitespace();
-    let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    let method = words.next().unwrap_or_default();
+    let target = words.next().unwrap_or_default();
     let peer = socket.remote_endpoint().map(|endpoint| match endpoint.addr {
         IpAddress::Ipv4(address) => IpAddr::V4(address),
         #[allow(unreachable_patterns, reason = "IPv6 is a feature of smoltcp that others may turn on")]

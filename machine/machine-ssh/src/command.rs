@@ -132,7 +132,8 @@ impl Session {
         command: &str,
         input: &mut (dyn AsyncRead + Send + Unpin),
     ) -> Result<(Exit, Vec<u8>, Vec<u8>), SshError> {
-        let (mut output, mut errors) = (Vec::new(), Vec::new());
+        let mut output = Vec::new();
+        let mut errors = Vec::new();
         let elevated = self.sudo.then(|| format!("sudo -n sh -c '{}'", command.replace('\'', r"'\''")));
         let exit = self
             .run(Some(elevated.as_deref().unwrap_or(command)), None, input, &mut output, &mut errors)

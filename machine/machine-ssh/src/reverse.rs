@@ -174,7 +174,8 @@ mod tests {
         let target = Target { address, user: "u".into(), private_key, host_key: None, limit: CONNECT_LIMIT };
         let serve = async { server::run_stream(config, listener.accept().await.unwrap().0, Server).await };
         let (session, server) = tokio::join!(Session::connect(&target), serve);
-        let (session, server) = (session.unwrap(), server.unwrap().handle());
+        let session = session.unwrap();
+        let server = server.unwrap().handle();
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("socket");
         let local = UnixListener::bind(&path).unwrap();

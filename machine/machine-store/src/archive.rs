@@ -114,7 +114,8 @@ pub fn read_archive<E: From<ArchiveError>>(
     let content = |what: String| E::from(ArchiveError::Content(what));
     let decoder = zstd::Decoder::new(from).map_err(damaged)?;
     let mut tar = tar::Archive::new(decoder);
-    let (mut found, mut sums) = (BTreeMap::new(), None);
+    let mut found = BTreeMap::new();
+    let mut sums = None;
     for entry in tar.entries().map_err(damaged)? {
         let mut entry = entry.map_err(damaged)?;
         let name = entry.path().map_err(damaged)?.to_string_lossy().into_owned();

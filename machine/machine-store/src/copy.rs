@@ -43,7 +43,8 @@ pub fn check_room(dir: &Path, bytes: u64) -> Result<(), StoreError> {
 }
 
 fn enough(stat: &StatVfs, bytes: u64) -> io::Result<()> {
-    let (free, needed) = (stat.f_bavail.saturating_mul(stat.f_frsize), bytes.saturating_add(LEFT_FREE));
+    let free = stat.f_bavail.saturating_mul(stat.f_frsize);
+    let needed = bytes.saturating_add(LEFT_FREE);
     if free >= needed {
         return Ok(());
     }
@@ -132,7 +133,8 @@ mod tests {
     #[test]
     fn a_copy_is_equal_and_keeps_the_holes() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (from, to) = (dir.path().join("from"), dir.path().join("to"));
+        let from = dir.path().join("from");
+        let to = dir.path().join("to");
         let file = File::create(&from).expect("made");
         file.set_len(300 << 20).expect("sparse");
         for at in [0, 70 << 20, (300 << 20) - 5] {
@@ -154,7 +156,8 @@ mod tests {
     #[test]
     fn giving_up_leaves_nothing() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (from, to) = (dir.path().join("from"), dir.path().join("to"));
+        let from = dir.path().join("from");
+        let to = dir.path().join("to");
         fs::write(&from, "data").expect("written");
         match copy_file(&from, &to, &|| true) {
             // The filesystem shares contents: there was nothing to wait for.

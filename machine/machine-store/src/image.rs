@@ -279,7 +279,8 @@ fn copy_release(source: &Path, target: &Path, manifest: &Manifest, bytes: &[u8])
     };
     fs::create_dir(target).map_err(write_error(target))?;
     for (name, file) in &manifest.files {
-        let (from, to) = (source.join(name), target.join(name));
+        let from = source.join(name);
+        let to = target.join(name);
         let mut reader = open(&from)?;
         let mut options = OpenOptions::new();
         let mut copy =

@@ -363,7 +363,8 @@ pub fn is_there(path: &Path) -> Result<bool, StoreError> {
 
 /// Keeps docker-machine's record beside ours, which it cannot read. docker-machine does the same at its own upgrades.
 fn keep_legacy(dir: &Path) -> Result<(), StoreError> {
-    let (config, backup) = (dir.join(CONFIG), dir.join("config.json.bak"));
+    let config = dir.join(CONFIG);
+    let backup = dir.join("config.json.bak");
     let Ok(text) = fs::read(&config) else { return Ok(()) };
     reject_newer(&config, &text)?;
     let is_legacy = version(&text).is_some_and(|version| version < CONFIG_VERSION.into());

@@ -62,7 +62,8 @@ mod tests {
 
     #[test]
     fn a_switch_learns_from_who_speaks_and_forgets_who_leaves() {
-        let (a, b) = (Port(1), Port(2));
+        let a = Port(1);
+        let b = Port(2);
         let mut switch = Forwarding::default();
         assert_eq!(switch.frame(a, &frame(20, 10)), Egress::Flood);
         assert_eq!(switch.frame(b, &frame(10, 20)), Egress::One(a));

@@ -99,7 +99,8 @@ mod tests {
     fn a_machine_keeps_its_address_across_restarts_of_the_switch() {
         let network = Network { base: Ipv4Addr::new(10, 88, 7, 0) };
         let mut leases = Leases::default();
-        let (a, b) = (Mac([2, 0, 0, 0, 0, 1]), Mac([2, 0, 0, 0, 0, 2]));
+        let a = Mac([2, 0, 0, 0, 0, 1]);
+        let b = Mac([2, 0, 0, 0, 0, 2]);
         assert_eq!(leases.address(network, a), Some((Ipv4Addr::new(10, 88, 7, 10), true)));
         assert_eq!(leases.address(network, b), Some((Ipv4Addr::new(10, 88, 7, 11), true)));
         let mut again = Leases::parse(&format!("{}rubbish\n", leases.to_text()));
@@ -110,7 +111,8 @@ mod tests {
     #[test]
     fn a_reserved_address_is_taken_from_its_holder() {
         let network = Network { base: Ipv4Addr::new(10, 88, 7, 0) };
-        let (old, new) = (Mac([2, 0, 0, 0, 0, 1]), Mac([2, 0, 0, 0, 0, 2]));
+        let old = Mac([2, 0, 0, 0, 0, 1]);
+        let new = Mac([2, 0, 0, 0, 0, 2]);
         let mut leases = Leases::default();
         leases.address(network, old);
         let mut reserved = Leases::default();

@@ -284,7 +284,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let options = Options { idle: Duration::from_secs(600), ..options(dir.path()) };
         let server = tokio::spawn(serve(options.clone()));
-        let (mut machine, mut command) = (connect(&options).await, connect(&options).await);
+        let mut machine = connect(&options).await;
+        let mut command = connect(&options).await;
         command.write_u32(DISMISS).await.expect("written");
         assert!(command.read_u8().await.is_err(), "it is closed");
         send_frame(&mut machine, &request_frame(Mac([2, 0, 0, 0, 0, 2]), 1, &[])).await;
@@ -298,8 +299,9 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let options = options(dir.path());
         let server = tokio::spawn(serve(options.clone()));
-        let (mut a, mut b, mut c) =
-            (connect(&options).await, connect(&options).await, connect(&options).await);
+        let mut a = connect(&options).await;
+        let mut b = connect(&options).await;
+        let mut c = connect(&options).await;
         assert!(matches!(serve(options.clone()).await, Err(ServeError::Taken(_))));
         let hello = frame([0xff; 6], 1, b"hello");
         // A connection is a port only once the switch took it.

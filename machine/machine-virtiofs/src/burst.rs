@@ -45,7 +45,8 @@ impl Burst {
 fn polling_is_suspended_when_it_loses_the_cpu() {
     let milliseconds = Duration::from_millis;
     for (lost, suspension) in [(0, 0), (3, 150), (60_000, 1000)] {
-        let (mut burst, offered) = (Burst::default(), Instant::now());
+        let mut burst = Burst::default();
+        let offered = Instant::now();
         let returned = offered + milliseconds(lost);
         burst.yielded(offered, returned);
         let resumed = (0..2000).find(|passed| {
@@ -59,7 +60,8 @@ fn polling_is_suspended_when_it_loses_the_cpu() {
 
 #[test]
 fn only_a_run_of_requests_is_polled_for_and_a_pause_ends_it() {
-    let (mut burst, mut now) = (Burst::default(), Instant::now());
+    let mut burst = Burst::default();
+    let mut now = Instant::now();
     for count in 1..=2 * THRESHOLD {
         now += WINDOW / 2;
         burst.served(now, now);

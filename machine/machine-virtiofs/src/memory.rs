@@ -24,7 +24,8 @@ struct Region {
 impl Memory {
     /// Maps what a `SET_MEM_TABLE` describes.
     pub(crate) fn map(message: &mut Message) -> io::Result<Self> {
-        let (mut regions, mut ranges) = (Vec::new(), Vec::new());
+        let mut regions = Vec::new();
+        let mut ranges = Vec::new();
         for (index, file) in std::mem::take(&mut message.files).into_iter().enumerate() {
             let word = |number: usize| message.u64(8 + 32 * index + 8 * number);
             let region = Region { guest_address: word(0)?, size: word(1)?, qemu_address: word(2)? };
@@ -81,7 +82,8 @@ impl Buffers {
         memory: &Memory,
         handle: impl FnOnce(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> T,
     ) -> io::Result<T> {
-        let (request, reply) = (self.pointers(memory)?, reply.pointers(memory)?);
+        let request = self.pointers(memory)?;
+        let reply = reply.pointers(memory)?;
         // SAFETY: each range is inside a mapping that `memory` keeps beyond this call, and any bytes are valid. A guest
         // that changes or overlaps them meanwhile garbles its own data only: they are copied or handed to the kernel.
         let request: Vec<_> = request.into_iter().map(|bytes| IoSlice::new(unsafe { &*bytes })).collect();

@@ -68,7 +68,8 @@ impl<T: Send + 'static> Workers<T> {
 
     fn spawn(&self) -> io::Result<Sender<Job<T>>> {
         let (worker, jobs) = channel();
-        let (results, wake) = (self.result_sender.clone(), Arc::clone(&self.wake_writer));
+        let results = self.result_sender.clone();
+        let wake = Arc::clone(&self.wake_writer);
         thread::Builder::new().name("deferred".into()).spawn(move || {
             for Job { work, worker } in jobs {
                 // Both fail only after the device has ended.
@@ -88,7 +89,8 @@ impl<T> AsFd for Workers<T> {
 
 #[test]
 fn a_thread_is_used_again_but_only_once_it_is_free() -> io::Result<()> {
-    let (mut workers, id) = (Workers::new()?, || thread::current().id());
+    let mut workers = Workers::new()?;
+    let id = || thread::current().id();
     workers.start(id)?;
     let first = workers.take()?;
     let (release, released) = channel();

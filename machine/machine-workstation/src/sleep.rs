@@ -46,7 +46,8 @@ pub fn check(context: &Context, machine: &Machine, delay: Delay) -> Result<(), F
 
 /// Stores the delay. Returns whether it has changed.
 pub fn set(machine: &Machine, delay: Delay) -> Result<bool, Failure> {
-    let (name, dir) = (&machine.record.name, &machine.place.dir);
+    let name = &machine.record.name;
+    let dir = &machine.place.dir;
     let before = recorded(dir).unwrap_or_default();
     save(dir, delay)?;
     match delay.duration() {

@@ -144,7 +144,8 @@ fn settings(options: &SwarmOptions) -> Result<Vec<(&str, &str)>, Failure> {
 
 /// Applies the flags of a machine that has just joined its cluster.
 pub(crate) fn apply_flags(context: &Context, machine: &Machine) -> Result<(), Failure> {
-    let (name, options) = (&machine.record.name, &machine.record.host_options.swarm_options);
+    let name = &machine.record.name;
+    let options = &machine.record.host_options.swarm_options;
     if !options.is_swarm {
         return Ok(());
     }

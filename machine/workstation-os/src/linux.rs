@@ -270,7 +270,8 @@ pub fn routes() -> Vec<(String, Ipv4Addr, u8)> {
     let route = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let number = |at: usize| u32::from_str_radix(fields.get(at)?, 16).ok();
-        let (destination, mask) = (number(1)?, number(7)?);
+        let destination = number(1)?;
+        let mask = number(7)?;
         Some((fields[0].to_owned(), destination.to_ne_bytes().into(), mask.count_ones() as u8))
     };
     fs::read_to_string("/proc/net/route").unwrap_or_default().lines().filter_map(route).collect()

@@ -63,6 +63,7 @@ fn record(name: &[u8], sector: usize, length: usize, flags: u8) -> Vec<u8> {
 /// Encodes a number as ISO 9660 does: little endian, then big endian.
 fn both_orders(number: usize) -> [u8; 8] {
     let number = u32::try_from(number).expect("images are small");
-    let (little, big) = (number.to_le_bytes(), number.to_be_bytes());
+    let little = number.to_le_bytes();
+    let big = number.to_be_bytes();
     [little[0], little[1], little[2], little[3], big[0], big[1], big[2], big[3]]
 }

@@ -92,7 +92,8 @@ impl<'a> Call<'a> {
     /// Repeats an idempotent request while the provider is busy or its response is lost.
     pub fn retry<T>(&self, mut request: impl FnMut() -> ApiResult<T>) -> ApiResult<T> {
         let backoff = Backoff { first: self.timing.pause, most: self.timing.pause * 32 };
-        let (start, mut attempt) = (Instant::now(), 0);
+        let start = Instant::now();
+        let mut attempt = 0;
         loop {
             let result = request();
             let requested = match &result {
@@ -118,7 +119,8 @@ impl<'a> Call<'a> {
         limit: Duration,
         mut query: impl FnMut() -> ApiResult<Option<T>>,
     ) -> ApiResult<Option<T>> {
-        let (start, mut interval) = (Instant::now(), self.timing.poll / 8);
+        let start = Instant::now();
+        let mut interval = self.timing.poll / 8;
         loop {
             let is_last = start.elapsed() >= limit;
             match query()? {

@@ -54,7 +54,8 @@ impl ServerDriver {
     ) -> Self {
         let driver =
             Self::with_record(name, Box::new(provider), ServerRecord::new(request.machine, settings));
-        let (hostbox, requested_arch) = (request.workstation.hostbox(), request.workstation.requested_arch());
+        let hostbox = request.workstation.hostbox();
+        let requested_arch = request.workstation.requested_arch();
         Self {
             secrets,
             hostbox,
@@ -122,7 +123,8 @@ impl ServerDriver {
         if self.record.borrow().has_server() {
             return Ok(());
         }
-        let (call, machine) = (Call::of(session, self.timing), session.place);
+        let call = Call::of(session, self.timing);
+        let machine = session.place;
         if self.is_creator || !cleanup::may_have_server(machine) {
             self.is_creator = true;
             account::record(&call, machine, self.provider.as_ref())?;
@@ -265,7 +267,8 @@ impl Driver for ServerDriver {
     }
 
     fn start(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
-        let (call, machine) = (Call::of(session, self.timing), session.place);
+        let call = Call::of(session, self.timing);
+        let machine = session.place;
         let mut requested = false;
         let mut server = call.wait_for("the server, which does not run or has no address", || {
             let server = self.server(&call, machine)?;
@@ -293,7 +296,8 @@ impl Driver for ServerDriver {
     }
 
     fn stop(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
-        let (call, limit) = (Call::of(session, self.timing), self.timing.shutdown());
+        let call = Call::of(session, self.timing);
+        let limit = self.timing.shutdown();
         self.request(&call, session.place, Power::Shutdown)?;
         if call.poll(limit, || self.stopped(&call, session.place))?.is_some() {
             return Ok(());
@@ -309,7 +313,8 @@ impl Driver for ServerDriver {
     }
 
     fn restart(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
-        let (call, before) = (Call::of(session, self.timing), self.boot_id(session.place));
+        let call = Call::of(session, self.timing);
+        let before = self.boot_id(session.place);
         if !self.provider.reboot(&call, session.place)? {
             self.stop(session)?;
         }
@@ -332,7 +337,8 @@ impl Driver for ServerDriver {
 
     fn remove(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
         self.check_removal(session)?;
-        let (call, machine) = (Call::of(session, self.timing), session.place);
+        let call = Call::of(session, self.timing);
+        let machine = session.place;
         self.provider.remove(&call, machine)?;
         if let Some(id) = &self.server_id
             && call
@@ -410,7 +416,8 @@ impl Driver for ServerDriver {
     }
 
     fn ssh(&self) -> Option<SshEndpoint> {
-        let (address, user) = (self.record.borrow().ssh()?, self.record.borrow().ssh_user.clone());
+        let address = self.record.borrow().ssh()?;
+        let user = self.record.borrow().ssh_user.clone();
         Some(SshEndpoint { host: address.ip().to_string(), port: address.port(), user })
     }
 

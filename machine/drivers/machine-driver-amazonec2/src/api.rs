@@ -220,7 +220,8 @@ impl<'a> Api<'a> {
         set: &str,
         is_expected: impl Fn(&str) -> bool,
     ) -> ApiResult<Option<Vec<T>>> {
-        let (mut all, mut token) = (Vec::new(), None);
+        let mut all = Vec::new();
+        let mut token = None;
         loop {
             let query = query.clone().with_some("NextToken", token.as_ref());
             let page = self.call.retry(|| {

@@ -82,13 +82,16 @@ pub(crate) fn is_true(value: Option<String>) -> bool {
 
 /// Heading, key and value of each setting that is not empty.
 fn entries(text: &str) -> Vec<(&str, String, String)> {
-    let (mut entries, mut heading, mut parent) = (Vec::new(), "", None::<(String, usize)>);
+    let mut entries = Vec::new();
+    let mut heading = "";
+    let mut parent = None::<(String, usize)>;
     for line in text.lines().filter(|line| !line.trim_start().starts_with(['#', ';'])) {
         let indent = line.len() - line.trim_start().len();
         if let Some((name, _)) = line.trim().strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             (heading, parent) = (name.trim(), None);
         } else if let Some((key, value)) = line.split_once(['=', ':']) {
-            let (key, value) = (key.trim().to_lowercase(), value.trim().to_owned());
+            let key = key.trim().to_lowercase();
+            let value = value.trim().to_owned();
             parent.take_if(|(_, outer)| indent <= *outer);
             match &parent {
                 Some((outer, _)) => entries.push((heading, format!("{outer}.{key}"), value)),

@@ -141,7 +141,8 @@ pub(crate) fn set_cluster_peers(
     } else {
         attach_own_group(api, machine, instance)?
     };
-    let (mut wanted, asked_for) = (rules::of_cluster(members, workstation), public_rules(api.settings)?);
+    let mut wanted = rules::of_cluster(members, workstation);
+    let asked_for = public_rules(api.settings)?;
     if machine.dir.join(machine_core::files::KUBERNETES).exists() {
         wanted.extend(rules::of_kubernetes(members, workstation));
     }
@@ -218,7 +219,8 @@ fn own_group(api: &Api<'_>, machine: &MachineDir, vpc: &str) -> ApiResult<String
 }
 
 fn attach_own_group(api: &Api<'_>, machine: &MachineDir, instance: &Instance) -> ApiResult<String> {
-    let (own, mut ids) = (own_group(api, machine, &instance.vpc_id)?, instance.group_ids());
+    let own = own_group(api, machine, &instance.vpc_id)?;
+    let mut ids = instance.group_ids();
     if ids.insert(&own) {
         let query = Query::new("ModifyInstanceAttribute").with("InstanceId", &instance.instance_id);
         let query =
@@ -247,7 +249,8 @@ fn change(
 ) -> ApiResult<()> {
     api.call.retry(|| {
         let group = groups(api, |query| query.filter("group-id", id))?.pop().unwrap_or_default();
-        let (rules, mut query) = (select(&group.rules()), Query::new(action).with("GroupId", id));
+        let rules = select(&group.rules());
+        let mut query = Query::new(action).with("GroupId", id);
         for (number, rule) in (1..).zip(&rules) {
             let name = |field| format!("IpPermissions.{number}.{field}");
             query = query

@@ -22,7 +22,8 @@ pub(crate) struct Image {
 
 /// The image that the flags name, or the newest Ubuntu. It fits the instance type.
 pub(crate) fn find(api: &Api<'_>) -> ApiResult<Image> {
-    let (settings, arch) = (api.settings, architecture(api)?);
+    let settings = api.settings;
+    let arch = architecture(api)?;
     let query = match &settings.ami {
         Some(id) => Query::new("DescribeImages").with("ImageId.1", id),
         None => Query::new("DescribeImages")
@@ -34,7 +35,8 @@ pub(crate) fn find(api: &Api<'_>) -> ApiResult<Image> {
         .into_iter()
         .partition(|it| it.architecture.parse() == Ok(arch));
     usable.into_iter().max_by_key(|image| image.creation_date.clone()).ok_or_else(|| {
-        let (region, kind) = (&settings.region, &settings.instance_type);
+        let region = &settings.region;
+        let kind = &settings.instance_type;
         let message = match (&settings.ami, other.first()) {
             (Some(id), Some(image)) => {
                 format!("the image {id} is for {}, and `{kind}` instances are {arch}", image.architecture)
@@ -59,7 +61,8 @@ fn ubuntu_owner(region: &str) -> &'static str {
 /// Returns the instance type's architecture. If EC2 does not report it, as under an IAM policy written for an earlier
 /// release, the type's name decides.
 pub(crate) fn architecture(api: &Api<'_>) -> ApiResult<Arch> {
-    let (region, name) = (&api.settings.region, &api.settings.instance_type);
+    let region = &api.settings.region;
+    let name = &api.settings.instance_type;
     let refuse = |message: String| {
         Err(DriverError::check(message).hint("choose a type such as t3.small, or t4g.small for arm64").into())
     };

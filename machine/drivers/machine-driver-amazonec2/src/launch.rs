@@ -13,7 +13,8 @@ use crate::{AmazonEc2, firewall, network};
 pub(crate) const MAX_USER_DATA: usize = 16 * 1024;
 
 pub(crate) fn create(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
-    let (settings, machine) = (api.settings, launch.machine);
+    let settings = api.settings;
+    let machine = launch.machine;
     let user_data = binary_user_data(launch.ignition, settings.userdata.as_deref(), MAX_USER_DATA)?;
     let subnet = network::subnet(api)?;
     let image = match &settings.own_image {

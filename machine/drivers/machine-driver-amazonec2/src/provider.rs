@@ -314,7 +314,8 @@ impl Cloud for AmazonEc2 {
     }
 
     fn resources(&self, call: &Call<'_>, machine: Option<Uuid>) -> ApiResult<Vec<Resource>> {
-        let (api, mut resources) = (Api::new(self, call)?, Vec::new());
+        let api = Api::new(self, call)?;
+        let mut resources = Vec::new();
         let mut add = |tags: &Tags, kind, id: &String, name: &str| {
             resources.extend(tags.owner().map(|owner| owner.resource(kind, id, name)));
         };

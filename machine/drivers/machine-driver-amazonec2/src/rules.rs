@@ -128,7 +128,8 @@ mod tests {
     #[test]
     fn only_the_clusters_own_rules_are_revoked() {
         let [a, b, desk] = [1, 2, 3].map(|host| IpAddr::from([192, 0, 2, host]));
-        let (old, users) = (Rule::public("tcp", KV_PORT), Rule::public("udp", OVERLAY_PORT));
+        let old = Rule::public("tcp", KV_PORT);
+        let users = Rule::public("udp", OVERLAY_PORT);
         let existing = [of_cluster(&[a, b], Some(desk)), vec![old.clone(), users]].concat();
         assert_eq!(outdated(&existing, &of_cluster(&[a], None), true), of_cluster(&[b], None));
         assert_eq!(outdated(&existing, &of_cluster(&[a, b], Some(desk)), false), [old]);

@@ -112,7 +112,8 @@ impl Api {
         key: u64,
         user_data: &str,
     ) -> Result<Droplet, ApiError> {
-        let (config, user_data) = (config.clone(), user_data.to_owned());
+        let config = config.clone();
+        let user_data = user_data.to_owned();
         self.run("create the droplet", move |client| client.create_droplet(&config, key, &user_data, None))
             .await
     }
@@ -130,13 +131,15 @@ impl Api {
 
     /// Performs an action such as `power_on`, and waits until it is completed.
     pub async fn act(&self, id: u64, action: &str) -> Result<(), ApiError> {
-        let (what, action) = (format!("{} the droplet", action.replace('_', " ")), action.to_owned());
+        let what = format!("{} the droplet", action.replace('_', " "));
+        let action = action.to_owned();
         self.run(&what, move |client| client.call.retry(|| client.act(id, &action))).await
     }
 
     /// The id of this key, which is added under this name if it is missing.
     pub async fn key(&self, name: &str, public: &str) -> Result<u64, ApiError> {
-        let (name, public) = (name.to_owned(), public.to_owned());
+        let name = name.to_owned();
+        let public = public.to_owned();
         self.run("add the ssh key", move |client| {
             client.call.retry(|| {
                 client.find_key(&name, &public)?.map_or_else(|| client.create_key(&name, &public), Ok)
@@ -161,8 +164,10 @@ impl Api {
         what: &str,
         operation: impl FnOnce(&Client<'_>) -> ApiResult<T> + Send + 'static,
     ) -> Result<T, ApiError> {
-        let (base, token, timing, cancel) =
-            (self.base.clone(), self.token.clone(), self.timing, Cancel::default());
+        let base = self.base.clone();
+        let token = self.token.clone();
+        let timing = self.timing;
+        let cancel = Cancel::default();
         let _guard = CancelOnDrop { flag: cancel.clone() };
         let task = tokio::task::spawn_blocking(move || {
             operation(&Client::new(&base, &token, &Call { cancel: &cancel, observer: None, timing })?)

@@ -78,7 +78,8 @@ pub(crate) struct DigitalOcean {
 impl DigitalOcean {
     /// The driver of a new machine.
     pub(crate) fn driver(&self, request: &CreateRequest<'_>) -> Result<DigitalOceanDriver, DriverError> {
-        let (machine, workstation) = (request.machine, request.workstation);
+        let machine = request.machine;
+        let workstation = request.workstation;
         // `--hostos` replaces a distribution, which needs no import and allows IPv6.
         let prefers_distribution = workstation.is_docker_machine() || workstation.wants_hostos();
         let ours = || if prefers_distribution { None } else { workstation.disk_image_url() };

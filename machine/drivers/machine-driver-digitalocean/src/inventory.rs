@@ -27,7 +27,8 @@ struct Object {
 impl Inventory for Account {
     fn list(&self, cancel: &Cancel) -> Result<Vec<Resource>, DriverError> {
         let call = Call { cancel, observer: None, timing: self.timing };
-        let (client, mut resources) = (self.provider.client(&call)?, Vec::new());
+        let client = self.provider.client(&call)?;
+        let mut resources = Vec::new();
         for (kind, path, query) in
             [(DROPLET, DROPLETS, ""), (DROPLET, DROPLETS, "type=gpus&"), (KEY, KEYS, "")]
         {

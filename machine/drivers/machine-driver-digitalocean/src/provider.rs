@@ -67,7 +67,8 @@ impl DropletProvider {
     }
 
     fn resources(&self, client: &Client<'_>, machine: &MachineDir) -> ApiResult<Vec<Resource>> {
-        let (owner, tag) = (Owner { machine: machine.id, store: None }, &self.config.tag());
+        let owner = Owner { machine: machine.id, store: None };
+        let tag = &self.config.tag();
         let public_key = fs::read_to_string(machine.dir.join(files::PUBLIC_KEY)).unwrap_or_default();
         let mut droplets = client.droplets_of(&self.config)?;
         if let (true, Some(id)) = (droplets.is_empty(), self.droplet.get()) {
@@ -120,7 +121,9 @@ impl Provider for DropletProvider {
 
     fn create(&self, call: &Call<'_>, launch: &Launch<'_>) -> ApiResult<()> {
         let user_data = user_data(launch.ignition.or(Some(&self.user_data)), None, MAX_USER_DATA)?;
-        let (client, machine, tag) = (self.client(call)?, launch.machine, self.config.tag());
+        let client = self.client(call)?;
+        let machine = launch.machine;
+        let tag = self.config.tag();
         let mut config = self.config.clone();
         config.tags.extend(launch.owner.tags().into_iter().filter(|other| *other != tag));
         if config.image.contains("://") {

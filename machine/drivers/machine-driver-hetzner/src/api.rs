@@ -113,7 +113,8 @@ impl<'a> Api<'a> {
 
     /// All pages of a collection.
     pub(crate) fn list(&self, collection: &str, filter: (&str, &str)) -> ApiResult<Vec<Object>> {
-        let (mut all, mut next) = (Vec::new(), Some(1));
+        let mut all = Vec::new();
+        let mut next = Some(1);
         while let Some(page) = next {
             let path = format!("/{collection}?{}&per_page=50&page={page}", form(&[filter]));
             let (objects, whole): (Vec<Object>, Value) = self.call.retry(|| {

@@ -15,7 +15,8 @@ pub(crate) fn architecture(settings: &Hetzner, api: &Api<'_>) -> ApiResult<Arch>
 
 /// Returns the id or name of the image that the flags select and that fits the server type.
 pub(crate) fn find(settings: &Hetzner, api: &Api<'_>) -> ApiResult<String> {
-    let (arch, name) = (architecture(settings, api)?, &settings.image);
+    let arch = architecture(settings, api)?;
+    let name = &settings.image;
     let refuse = |message: String| {
         let hint = "`hcloud image list` shows the images and their architectures";
         Err(DriverError::check(message).hint(hint).into())

@@ -28,7 +28,8 @@ impl Provider for Hetzner {
     }
 
     fn check(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()> {
-        let (api, name) = (Api::new(self, call)?, machine.name.host_name());
+        let api = Api::new(self, call)?;
+        let name = machine.name.host_name();
         if !api.list("servers", ("name", &name))?.is_empty() {
             let hint = "choose another name; `rmachine gc -d hetzner` removes leftovers";
             return Err(DriverError::check(format!("the project has a server `{name}` already"))
@@ -160,7 +161,8 @@ impl Cloud for Hetzner {
     }
 
     fn resources(&self, call: &Call<'_>, machine: Option<Uuid>) -> ApiResult<Vec<Resource>> {
-        let (api, mut resources) = (Api::new(self, call)?, Vec::new());
+        let api = Api::new(self, call)?;
+        let mut resources = Vec::new();
         let shared: &[&str] = if machine.is_none() { &cluster::KINDS } else { &[] };
         for kind in [SERVER, KEY].iter().chain(shared) {
             let objects = api.owned(&format!("{kind}s"), machine)?;

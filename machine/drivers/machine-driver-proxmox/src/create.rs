@@ -23,7 +23,8 @@ pub(crate) fn vm_id(machine: Uuid) -> u32 {
 }
 
 pub(crate) fn create(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
-    let (settings, machine) = (api.settings, launch.machine);
+    let settings = api.settings;
+    let machine = launch.machine;
     let image = upload_image(api, machine)?;
     let config = upload_config(api, launch)?;
     let vlan = settings.vlan.map(|tag| format!(",tag={tag}")).unwrap_or_default();
@@ -52,7 +53,8 @@ pub(crate) fn create(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
         || api.run("POST", &path, &fields),
     )?;
     // Proxmox checks the right to set tags before it adds a new machine to its pool, where a token may have its rights.
-    let (config_path, tags) = (format!("{path}/{}/config", vm_id(machine.id)), launch.owner.tags().join(";"));
+    let config_path = format!("{path}/{}/config", vm_id(machine.id));
+    let tags = launch.owner.tags().join(";");
     api.call.retry(|| api.send::<IgnoredAny>("PUT", &config_path, &[("tags", tags.clone())]))?;
     add_rng(api, &config_path)?;
     let size = [("disk", "virtio0".into()), ("size", format!("{}G", settings.disk.div_ceil(1000)))];

@@ -156,7 +156,8 @@ impl Provider for Proxmox {
     }
 
     fn power(&self, call: &Call<'_>, _machine: &MachineDir, server: &Server, power: Power) -> ApiResult<()> {
-        let (api, id) = (Api::new(self, call)?, &server.id);
+        let api = Api::new(self, call)?;
+        let id = &server.id;
         match power {
             Power::On => api.run("POST", &format!("/nodes/{id}/status/start"), &[]),
             // This task lasts until the machine is off, which the caller watches with its own timeout.
@@ -202,7 +203,8 @@ impl Cloud for Proxmox {
 
     fn resources(&self, call: &Call<'_>, machine: Option<Uuid>) -> ApiResult<Vec<Resource>> {
         let api = Api::new(self, call)?;
-        let (vms, uploads) = (vms(&api, machine)?, api.uploads()?);
+        let vms = vms(&api, machine)?;
+        let uploads = api.uploads()?;
         let vms = vms.iter().filter_map(|vm| {
             // Until it has its tags, its config drive is still there and has them.
             let mut owners = uploads.iter().filter_map(|id| Owner::from_tags(id));
@@ -215,7 +217,8 @@ impl Cloud for Proxmox {
     }
 
     fn delete(&self, call: &Call<'_>, resource: &Resource) -> ApiResult<()> {
-        let (api, id) = (Api::new(self, call)?, &resource.id);
+        let api = Api::new(self, call)?;
+        let id = &resource.id;
         if resource.kind == UPLOAD {
             return delete_upload(&api, id);
         }

@@ -68,7 +68,8 @@ pub(crate) fn arguments(
         args.pair("-fw_cfg", format!("name={FW_CFG_IDENTITY},file={}", files::IDENTITY));
     }
     if machine.dir.join(machine_core::files::WORKSTATION).exists() {
-        let (name, file) = (hostos_api::workstation::FW_CFG, machine_core::files::WORKSTATION);
+        let name = hostos_api::workstation::FW_CFG;
+        let file = machine_core::files::WORKSTATION;
         args.pair("-fw_cfg", format!("name={name},file={file}"));
     }
     if machine.dir.join(sleep_core::FILE).exists() {
@@ -327,8 +328,8 @@ mod tests {
 
     #[test]
     fn an_arm_machine_without_firmware_has_a_keyboard_for_its_power_key() {
-        let (config, tcg) =
-            (QemuConfig::new("w1", Uuid::nil(), "x"), Verdict { kvm: false, reason: String::new() });
+        let config = QemuConfig::new("w1", Uuid::nil(), "x");
+        let tcg = Verdict { kvm: false, reason: String::new() };
         let has = |arch, boot, word: &str| {
             let options = QemuOptions { arch, boot, ..QemuOptions::default() };
             arguments(&config, &options, &machine("/s"), &image("/s"), &tcg, Transport::Serial)

@@ -298,7 +298,8 @@ mod tests {
         let driver = QemuDriver::load(stored.clone()).expect("it reads");
         assert_eq!((driver.data(), driver.options().boot), (stored.clone(), Boot::Uefi));
         assert_eq!(driver.arch(), Arch::Arm64);
-        let (name, hypervisor) = ("w2".parse().expect("a name"), DRIVER.hypervisor().expect("it is one"));
+        let name = "w2".parse().expect("a name");
+        let hypervisor = DRIVER.hypervisor().expect("it is one");
         let attached = hypervisor.attach(stored, Attachment::Detached);
         for changed in [driver.renamed(&name), driver.copied(&name, Uuid::max()), attached] {
             assert_eq!(

@@ -97,7 +97,8 @@ pub(crate) fn arguments(
         ];
     }
     let pair = |directory: &Directory| {
-        let (number, id) = (directory.number, id(directory.number));
+        let number = directory.number;
+        let id = id(directory.number);
         [
             ("-chardev", format!("socket,id={id},path={},server=on,wait=off", socket(number))),
             ("-device", format!("virtserialport,chardev={id},name={PORT_PREFIX}{number},id={id}")),

@@ -72,7 +72,8 @@ pub(crate) fn replace(session: &Session<'_>, from: &Path, old: &Path) -> Result<
             .hint(format!("stop it first with `rmachine stop {}`", machine.name)));
     }
     wait_until_free(machine)?;
-    let (disk, new) = (machine.dir.join(files::DISK), machine.dir.join(".disk.new"));
+    let disk = machine.dir.join(files::DISK);
+    let new = machine.dir.join(".disk.new");
     // Of an earlier try.
     let _ = fs::remove_file(&new);
     copy_plain(session, from, &new)?;
@@ -143,12 +144,15 @@ fn follow(session: &Session<'_>, qmp: &mut Qmp) -> Result<(), DriverError> {
     let name = &session.place.name;
     let failed =
         |why: &str| DriverError::failed(format!("the disk of machine `{name}` was not copied: {why}"));
-    let (mut moved, mut reported, mut offset) = (Instant::now(), Instant::now(), Value::Null);
+    let mut moved = Instant::now();
+    let mut reported = Instant::now();
+    let mut offset = Value::Null;
     loop {
         session.cancel.check()?;
         let event = qmp.event(TICK).map_err(|error| failed("QEMU ended").source(error))?;
         if let Some(event) = event {
-            let (kind, data) = (event["event"].as_str().unwrap_or_default(), &event["data"]);
+            let kind = event["event"].as_str().unwrap_or_default();
+            let data = &event["data"];
             match (kind, data["error"].as_str()) {
                 ("BLOCK_JOB_COMPLETED", None) if data["device"] == COPY => return Ok(()),
                 ("BLOCK_JOB_COMPLETED", Some(why)) if data["device"] == COPY => return Err(failed(why)),

@@ -32,7 +32,9 @@ impl DiskHeader {
         if &bytes[..4] != b"QFI\xfb" || short(4) != 3 {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "it is not a qcow2 disk of version 3"));
         }
-        let (backing_file, encryption, features) = (long(8), short(32), long(72));
+        let backing_file = long(8);
+        let encryption = short(32);
+        let features = long(72);
         let is_alone = backing_file == 0 && encryption == 0 && features & !DIRTY == 0;
         Ok(Self { size: long(24), is_alone })
     }

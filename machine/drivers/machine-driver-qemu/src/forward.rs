@@ -147,7 +147,8 @@ fn taken(forward: &Forward) -> DriverError {
 /// A few consecutive attempts cover a small range completely.
 fn candidate(id: Uuid, range: PortRange, guest_port: u16, attempt: u16) -> u16 {
     let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
-    let (round, step) = (attempt / RUN, attempt % RUN);
+    let round = attempt / RUN;
+    let step = attempt % RUN;
     for byte in id.as_bytes().iter().copied().chain(guest_port.to_be_bytes()).chain(round.to_be_bytes()) {
         hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     }
@@ -178,7 +179,8 @@ mod tests {
 
     #[test]
     fn choices_are_stable_and_spread() {
-        let (id, range) = (Uuid::from_u128(42), PortRange::default());
+        let id = Uuid::from_u128(42);
+        let range = PortRange::default();
         assert_eq!(candidate(id, range, 22, 0), candidate(id, range, 22, 0));
         let all: BTreeSet<u16> = (0..500).map(|n| candidate(Uuid::from_u128(n), range, 2376, 0)).collect();
         assert!(all.len() > 450, "{}", all.len());

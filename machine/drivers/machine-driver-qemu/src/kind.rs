@@ -161,7 +161,8 @@ impl Hypervisor for Kind {
                 .hint("use a file that `rmachine export` wrote"));
         }
         let driver = QemuDriver::load(exported)?;
-        let (exported, &QemuOptions { arch, boot, next, .. }) = (driver.config().clone(), driver.options());
+        let exported = driver.config().clone();
+        let &QemuOptions { arch, boot, next, .. } = driver.options();
         let mut config = QemuConfig {
             program: arch.qemu_program().into(),
             ssh_user: exported.ssh_user,

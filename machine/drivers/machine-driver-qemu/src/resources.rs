@@ -87,7 +87,8 @@ mod tests {
 
     #[test]
     fn a_change_waits_for_the_next_start_and_can_be_taken_back() {
-        let (mut config, mut options) = (QemuConfig::new("w1", Uuid::nil(), "x"), QemuOptions::default());
+        let mut config = QemuConfig::new("w1", Uuid::nil(), "x");
+        let mut options = QemuOptions::default();
         let larger = Change { memory: Some(2048), disk: Some(40_000), ..Change::default() };
         change(&config, &mut options, &larger, &image(0)).expect("fine");
         assert_eq!((config.memory, config.disk_size), (1024, 20_000), "it runs with what it has");
@@ -108,7 +109,8 @@ mod tests {
 
     #[test]
     fn what_cannot_work_changes_nothing() {
-        let (config, mut options) = (QemuConfig::new("w1", Uuid::nil(), "x"), QemuOptions::default());
+        let config = QemuConfig::new("w1", Uuid::nil(), "x");
+        let mut options = QemuOptions::default();
         for (wanted, size) in [
             (Change { memory: Some(64), ..Change::default() }, 0),
             (Change { memory: Some(140), ..Change::default() }, 50 << 20),

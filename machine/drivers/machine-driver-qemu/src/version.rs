@@ -40,7 +40,8 @@ pub(crate) fn check_arm_emulation(program: &Path) -> Result<(), DriverError> {
     let Some((major, minor)) = installed(program)?.filter(|found| *found < FOR_ARM_EMULATION) else {
         return Ok(());
     };
-    let (needed, program) = (FOR_ARM_EMULATION, program.display());
+    let needed = FOR_ARM_EMULATION;
+    let program = program.display();
     Err(DriverError::check(format!(
         "emulated arm64 machines need QEMU {}.{}; {program} is {major}.{minor}",
         needed.0, needed.1

@@ -195,7 +195,8 @@ fn a_qemu_whose_folder_was_removed_by_hand_is_found_by_the_disk_it_holds() {
 #[test]
 fn a_start_waits_for_a_qemu_that_is_exiting() {
     let Some(stage) = Stage::new() else { return };
-    let (dir, limit) = (&stage.place.dir, Duration::from_secs(5));
+    let dir = &stage.place.dir;
+    let limit = Duration::from_secs(5);
     let mut driver = stage.driver(|_| {});
     let cancel = Cancel::default();
     let session =

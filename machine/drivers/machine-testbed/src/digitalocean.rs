@@ -81,7 +81,8 @@ impl DigitalOceanMock {
 
     fn route(&mut self, request: &Request) -> Option<Response> {
         let path: Vec<&str> = request.path.strip_prefix("/v2/")?.split('/').collect();
-        let (id, tag) = (path.get(1).and_then(|id| id.parse::<u64>().ok()), request.field("tag_name"));
+        let id = path.get(1).and_then(|id| id.parse::<u64>().ok());
+        let tag = request.field("tag_name");
         let is_selected = |object: &Value| {
             let has_tag = object["tags"].as_array().is_some_and(|tags| tags.contains(&tag.into()));
             object["status"] != INVISIBLE && id.map_or(tag.is_empty() || has_tag, |id| object["id"] == id)

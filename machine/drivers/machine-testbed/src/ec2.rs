@@ -101,8 +101,8 @@ impl Service for Ec2Mock {
         if request.path.starts_with("/snapshots") {
             return self.handle_ebs(request);
         }
-        let (root, namespace) =
-            (format!("{}Response", request.field("Action")), "http://ec2.amazonaws.com/doc/2016-11-15/");
+        let root = format!("{}Response", request.field("Action"));
+        let namespace = "http://ec2.amazonaws.com/doc/2016-11-15/";
         match verify(request, "ec2").ok_or("AuthFailure").and_then(|()| self.act(request)) {
             Ok(xml) => Response::ok(format!(
                 "<?xml version=\"1.0\"?>\n<{root} xmlns=\"{namespace}\">\n  {xml}\n</{root}>"
@@ -395,7 +395,8 @@ fn image(year: &str, is_arm: bool) -> String {
 fn verify(request: &Request, service: &str) -> Option<()> {
     let part =
         |name: &str| request.header("authorization").split([' ', ',']).find_map(|it| it.strip_prefix(name));
-    let (names, (id, scope)) = (part("SignedHeaders=")?, part("Credential=")?.split_once('/')?);
+    let names = part("SignedHeaders=")?;
+    let (id, scope) = part("Credential=")?.split_once('/')?;
     let headers: Vec<String> =
         names.split(';').map(|name| format!("{name}:{}", request.header(name))).collect();
     let payload = if request.method == "PUT" { "UNSIGNED-PAYLOAD".into() } else { sha256(&request.body) };

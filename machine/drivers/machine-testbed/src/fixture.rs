@@ -98,7 +98,9 @@ impl Fixture {
 
     /// The driver that `create` would build.
     pub fn configure(&self, kind: &dyn DriverKind, flags: &[String]) -> Result<Box<dyn Driver>, DriverError> {
-        let (machine, flags, size) = (&self.machine, &Self::parse(kind, flags), Default::default());
+        let machine = &self.machine;
+        let flags = &Self::parse(kind, flags);
+        let size = Default::default();
         kind.configure(&CreateRequest {
             machine,
             flags,

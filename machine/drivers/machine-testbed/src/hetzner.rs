@@ -145,10 +145,8 @@ impl HetznerMock {
             None => object["labels"][selector].is_string() || object["name"] == request.field("name"),
         });
         let page: usize = request.field("page").parse().unwrap_or(1);
-        let (objects, next) = (
-            all.chunks(PAGE).nth(page - 1).unwrap_or_default(),
-            (all.len() > page * PAGE).then_some(page + 1),
-        );
+        let objects = all.chunks(PAGE).nth(page - 1).unwrap_or_default();
+        let next = (all.len() > page * PAGE).then_some(page + 1);
         Response::ok(json!({ collection: objects, "meta": { "pagination": { "next_page": next } } }))
     }
 
@@ -178,7 +176,8 @@ impl HetznerMock {
             object["public_net"]["ipv4"]["ip"] = json!(start(&object, &login_key));
         }
         self.servers.insert(self.last_id, Server { object, upcoming, _host: host });
-        let (action, next) = (self.describe(self.last_id), self.describe(self.last_id + APPLY_FIREWALL));
+        let action = self.describe(self.last_id);
+        let next = self.describe(self.last_id + APPLY_FIREWALL);
         Response::ok(json!({ "action": action, "next_actions": [next] }))
     }
 

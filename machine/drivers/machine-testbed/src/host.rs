@@ -88,7 +88,8 @@ impl Host {
     }
 
     fn listen(address: Ipv4Addr, system: System) -> Self {
-        let (for_ssh, for_engine) = (system.clone(), system.clone());
+        let for_ssh = system.clone();
+        let for_engine = system.clone();
         let ssh = Listener::start((address, Self::SSH_PORT).into(), move |stream| {
             for_ssh.clone().serve_ssh(stream)
         });
@@ -122,7 +123,8 @@ impl System {
     }
 
     async fn serve_channel(self, mut channel: Channel<Msg>) -> Option<()> {
-        let (mut command, mut input) = (Vec::new(), Vec::new());
+        let mut command = Vec::new();
+        let mut input = Vec::new();
         loop {
             match channel.wait().await? {
                 ChannelMsg::Exec { command: text, .. } => command = text,

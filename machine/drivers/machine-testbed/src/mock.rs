@@ -126,11 +126,12 @@ impl<S: Service> Mock<S> {
     }
 
     fn listen(tls: Option<TlsAcceptor>) -> Self {
-        let (world, scheme) =
-            (Arc::<Mutex<World<S>>>::default(), if tls.is_some() { "https" } else { "http" });
+        let world = Arc::<Mutex<World<S>>>::default();
+        let scheme = if tls.is_some() { "https" } else { "http" };
         let shared = Arc::clone(&world);
         let listener = Listener::start(([127, 0, 0, 1], 0).into(), move |stream| {
-            let (world, tls) = (Arc::clone(&shared), tls.clone());
+            let world = Arc::clone(&shared);
+            let tls = tls.clone();
             async move {
                 match tls {
                     Some(tls) => serve(tls.accept(stream).await.ok()?, &world).await,

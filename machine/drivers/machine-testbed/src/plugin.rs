@@ -75,10 +75,13 @@ impl Plugin {
         let mut reader = BufReader::new(stream.try_clone().ok()?);
         assert_eq!((&mut reader).lines().take(2).flatten().collect::<String>(), "CONNECT /_goRPC_ HTTP/1.0");
         stream.write_all(b"HTTP/1.0 200 Connected to Go RPC\n\n").ok()?;
-        let (mut decoder, mut encoder, mut state) = (Decoder::new(reader), Encoder::default(), json!({}));
+        let mut decoder = Decoder::new(reader);
+        let mut encoder = Encoder::default();
+        let mut state = json!({});
         let mut is_exiting = false;
         loop {
-            let (header, argument) = (decoder.read().ok()?, decoder.read().ok()?);
+            let header = decoder.read().ok()?;
+            let argument = decoder.read().ok()?;
             let method = header.get("ServiceMethod").text().strip_prefix("RPCServerDriver.")?;
             let (body, error) = match self.account().call(method, argument, &mut state) {
                 Ok(body) => (body, ""),

@@ -165,13 +165,13 @@ impl ProxmoxMock {
     }
 
     fn upload(&mut self, request: &Request) -> Option<Value> {
-        let (boundary, marker) =
-            (request.header("content-type").split_once("boundary=")?.1, b"octet-stream\r\n\r\n");
+        let boundary = request.header("content-type").split_once("boundary=")?.1;
+        let marker = b"octet-stream\r\n\r\n";
         let (head, rest) = request
             .body
             .split_at(request.body.windows(marker.len()).position(|it| it == marker)? + marker.len());
-        let (head, contents) =
-            (str::from_utf8(head).ok()?, rest.strip_suffix(format!("\r\n--{boundary}--\r\n").as_bytes())?);
+        let head = str::from_utf8(head).ok()?;
+        let contents = rest.strip_suffix(format!("\r\n--{boundary}--\r\n").as_bytes())?;
         let field = |name: &str| head.split_once(&format!("name=\"{name}\"\r\n\r\n"))?.1.lines().next();
         let name = head.split_once("filename=\"")?.1.split('"').next()?;
         (field("checksum")? == sha256(contents)).then_some(())?;

@@ -28,9 +28,11 @@ impl Listener {
         F: Future<Output = Option<()>> + Send + 'static,
     {
         assert!(address.ip().is_loopback());
-        let (listener, _context) = (std::net::TcpListener::bind(address)?, RUNTIME.enter());
+        let listener = std::net::TcpListener::bind(address)?;
+        let _context = RUNTIME.enter();
         listener.set_nonblocking(true)?;
-        let (address, listener) = (listener.local_addr()?, TcpListener::from_std(listener)?);
+        let address = listener.local_addr()?;
+        let listener = TcpListener::from_std(listener)?;
         let task = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let _ = stream.set_nodelay(true);
@@ -55,6 +57,7 @@ pub(crate) fn acceptor(cert: &[u8], key: &[u8], client_ca: Option<&[u8]>) -> Opt
         roots.add(CertificateDer::from_pem_slice(ca).ok()?).ok()?;
         clients = Some(net_tls::clients_of(roots.into()).build().ok()?);
     }
-    let (cert, key) = (CertificateDer::from_pem_slice(cert).ok()?, PrivateKeyDer::from_pem_slice(key).ok()?);
+    let cert = CertificateDer::from_pem_slice(cert).ok()?;
+    let key = PrivateKeyDer::from_pem_slice(key).ok()?;
     Some(Arc::new(net_tls::server(clients).with_single_cert(vec![cert], key).ok()?).into())
 }

@@ -138,7 +138,8 @@ impl Workstation<'_> {
         if let Some(Suspect { link, .. }) = suspects.iter().find(|it| !path.starts_with(it.within))
             && !self.permanent.iter().chain(self.on_demand).any(covers)
         {
-            let (link, path) = (link.display(), path.display());
+            let link = link.display();
+            let path = path.display();
             return Err(refuse(format!(
                 "a container may have created the symbolic link {link}, which leads to {path}; \
                  if you want that path, name it in the mount"
@@ -182,8 +183,10 @@ impl Workstation<'_> {
 
     /// Resolves the symbolic links in a path, whose last components need not exist.
     fn resolve(&self, path: &Path) -> Result<(PathBuf, Vec<Suspect<'_>>), String> {
-        let (mut resolved, mut rest) = (PathBuf::new(), path.to_owned());
-        let (mut suspects, mut links) = (Vec::new(), 0);
+        let mut resolved = PathBuf::new();
+        let mut rest = path.to_owned();
+        let mut suspects = Vec::new();
+        let mut links = 0;
         loop {
             let mut parts = rest.components();
             let Some(part) = parts.next() else { return Ok((resolved, suspects)) };

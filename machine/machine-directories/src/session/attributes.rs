@@ -44,12 +44,23 @@ impl Session {
     }
 
     pub(super) fn setattr(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
-        let (id, mut body) = (request.node, request.body);
-        let (valid, _padding, handle, size) = (body.u32()?, body.u32()?, body.u64()?, body.u64()?);
+        let id = request.node;
+        let mut body = request.body;
+        let valid = body.u32()?;
+        let _padding = body.u32()?;
+        let handle = body.u64()?;
+        let size = body.u64()?;
         let _lock_owner = body.u64()?;
-        let (atime, mtime, _ctime) = (body.u64()?.cast_signed(), body.u64()?.cast_signed(), body.u64()?);
-        let (atime_part, mtime_part, _ctime_part) = (body.u32()?, body.u32()?, body.u32()?);
-        let (mode, _unused, uid, gid) = (body.u32()?, body.u32()?, body.u32()?, body.u32()?);
+        let atime = body.u64()?.cast_signed();
+        let mtime = body.u64()?.cast_signed();
+        let _ctime = body.u64()?;
+        let atime_part = body.u32()?;
+        let mtime_part = body.u32()?;
+        let _ctime_part = body.u32()?;
+        let mode = body.u32()?;
+        let _unused = body.u32()?;
+        let uid = body.u32()?;
+        let gid = body.u32()?;
         let has = |flag: u32| valid & flag != 0;
         if self.is_serial() && has(set::MTIME) && (mtime, mtime_part) == NOTICE_TIME {
             return self.noticed(id, reply);
@@ -111,7 +122,8 @@ impl Session {
         change: impl FnOnce(&mut Stat),
     ) -> Result<(), Errno> {
         object.refresh()?;
-        let (old, kind) = (self.tree.present(object), object.stat.kind());
+        let old = self.tree.present(object);
+        let kind = object.stat.kind();
         let mut new = old;
         change(&mut new);
         let record = self.tree.owners.read(object);
@@ -145,7 +157,8 @@ impl Session {
     pub(super) fn access(&mut self, request: Request<'_>) -> Outcome {
         const EXECUTE: u32 = 1;
         const WRITE: u32 = 2;
-        let (mask, object) = ({ request.body }.u32()?, self.tree.resolve(request.node)?);
+        let mask = { request.body }.u32()?;
+        let object = self.tree.resolve(request.node)?;
         let stat = self.tree.present(&object);
         if mask & WRITE != 0 && object.export.is_read_only {
             return Err(Errno::ROFS);
@@ -158,7 +171,8 @@ impl Session {
     pub(super) fn statfs(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
         /// The size of `fuse_statfs_out`.
         const STATFS_REPLY_SIZE: usize = 80;
-        let (mut counts, mut sizes) = ([0; 5], [4096, 255, 4096]);
+        let mut counts = [0; 5];
+        let mut sizes = [4096, 255, 4096];
         if let Ok(object) = self.tree.resolve(request.node) {
             let stat = fstatvfs(&object.fd)?;
             counts = [stat.f_blocks, stat.f_bfree, stat.f_bavail, stat.f_files, stat.f_ffree];

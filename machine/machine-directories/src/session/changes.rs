@@ -175,7 +175,8 @@ impl Session {
             }
             return;
         };
-        let (known, is_dir) = (self.tree.nodes.find(&name), flags.contains(ReadFlags::ISDIR));
+        let known = self.tree.nodes.find(&name);
+        let is_dir = flags.contains(ReadFlags::ISDIR);
         if own.names.contains(&name) {
             return;
         }
@@ -331,7 +332,8 @@ impl Session {
 
     /// Compares a directory of the mirror with the files. Its size is bounded by the kernel's cache.
     fn differences(&self, id: u64) -> Vec<(What, Name, bool)> {
-        let (mut found, dir) = (Vec::new(), self.tree.dir(id));
+        let mut found = Vec::new();
+        let dir = self.tree.dir(id);
         if id != ROOT && dir.is_err() {
             return found;
         }

@@ -34,8 +34,10 @@ const WRITE_DROPS_PRIVILEGES: u32 = 1 << 2;
 impl Session {
     /// Opens the file as it is now, even if its latest change has not been replayed yet.
     pub(super) fn open(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
-        let (id, mut body) = (request.node, request.body);
-        let (flags, extra) = (open_flags(body.u32()?), body.u32()?);
+        let id = request.node;
+        let mut body = request.body;
+        let flags = open_flags(body.u32()?);
+        let extra = body.u32()?;
         let found = self.tree.resolve(id);
         let shown = self.tree.nodes.get(id).ok_or(Errno::STALE)?.shown;
         let is_as_shown =
@@ -59,7 +61,8 @@ impl Session {
             }
         }
         self.own.nodes.extend(flags.contains(OFlags::TRUNC).then_some(id));
-        let (before, file) = (object.stat, object.open(flags)?);
+        let before = object.stat;
+        let file = object.open(flags)?;
         if extra & OPEN_DROPS_PRIVILEGES != 0 && flags.contains(OFlags::TRUNC) && shown.mode & 0o6000 != 0 {
             self.set_rights(&mut object, false, drop_privileges)?;
             self.refresh(id);
@@ -90,7 +93,10 @@ impl Session {
 
     pub(super) fn create(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
         let mut body = request.body;
-        let (given, mode, umask, _extra) = (body.u32()?, body.u32()?, body.u32()?, body.u32()?);
+        let given = body.u32()?;
+        let mode = body.u32()?;
+        let umask = body.u32()?;
+        let _extra = body.u32()?;
         let (dir, name) = self.change_in(request.node, body.name()?)?;
         let mode = creation_mode(&dir, mode, umask);
         self.retrying.remove(&request.pid);
@@ -117,7 +123,9 @@ impl Session {
     /// `O_TMPFILE`: the file is found by its handle until a link gives it a name.
     pub(super) fn tmpfile(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
         let mut body = request.body;
-        let (_flags, mode, umask) = (body.u32()?, body.u32()?, body.u32()?);
+        let _flags = body.u32()?;
+        let mode = body.u32()?;
+        let umask = body.u32()?;
         let dir = self.tree.dir(request.node)?.writable()?;
         let mode = creation_mode(&dir, mode, umask);
         let flags = OFlags::RDWR | OFlags::TMPFILE | OFlags::CLOEXEC;
@@ -164,7 +172,9 @@ impl Session {
     }
 
     pub(super) fn read(&mut self, mut body: Fields<'_>, buffers: &mut [IoSliceMut<'_>]) -> Outcome {
-        let (handle, offset, size) = (body.u64()?, body.u64()?, body.u32()?);
+        let handle = body.u64()?;
+        let offset = body.u64()?;
+        let size = body.u32()?;
         let file = self.file(handle)?;
         let mut window = Window { skip: REPLY_HEADER, take: size.min(self.largest_transfer()) as usize };
         let parts = buffers.iter_mut().map(|part| {
@@ -172,7 +182,8 @@ impl Session {
             IoSliceMut::new(&mut part[range])
         });
         let mut parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
-        let (mut left, mut count) = (&mut parts[..], 0);
+        let mut left = &mut parts[..];
+        let mut count = 0;
         while !left.is_empty() {
             match preadv(&file, left, offset.saturating_add(count as u64)) {
                 Ok(0) => break,
@@ -188,8 +199,12 @@ impl Session {
     }
 
     pub(super) fn write(&mut self, mut body: Fields<'_>, data: &Data<'_, '_>, reply: &mut Reply) -> Outcome {
-        let (handle, offset, size) = (body.u64()?, body.u64()?, body.u32()?);
-        let (extra, _lock_owner, flags) = (body.u32()?, body.u64()?, body.u32()?);
+        let handle = body.u64()?;
+        let offset = body.u64()?;
+        let size = body.u32()?;
+        let extra = body.u32()?;
+        let _lock_owner = body.u64()?;
+        let flags = body.u32()?;
         let id = self.tree.handles.get(&handle).ok_or(Errno::BADF)?.node;
         let mut window = Window { skip: data.skip, take: size as usize };
         let parts = data.request.iter().map(|part| IoSlice::new(&part[window.of(part.len())]));
@@ -198,7 +213,8 @@ impl Session {
         let appends = flags & OFlags::APPEND.bits() != 0 && extra & WRITE_OF_MAPPING == 0;
         let how = if appends { ReadWriteFlags::APPEND } else { ReadWriteFlags::empty() };
         let (count, end) = self.changing(handle, |object| {
-            let (mut left, mut count) = (&mut parts[..], 0);
+            let mut left = &mut parts[..];
+            let mut count = 0;
             while !left.is_empty() {
                 match pwritev2(&object.fd, left, offset.saturating_add(count as u64), how) {
                     Ok(0) => break,
@@ -231,8 +247,12 @@ impl Session {
     }
 
     pub(super) fn copy(&mut self, mut body: Fields<'_>, reply: &mut Reply) -> Outcome {
-        let (from, mut from_offset, _node) = (self.file(body.u64()?)?, body.u64()?, body.u64()?);
-        let (to, mut to_offset, length) = (body.u64()?, body.u64()?, body.u64()?);
+        let from = self.file(body.u64()?)?;
+        let mut from_offset = body.u64()?;
+        let _node = body.u64()?;
+        let to = body.u64()?;
+        let mut to_offset = body.u64()?;
+        let length = body.u64()?;
         // The reply has 32 bits for it, and no other request is served meanwhile.
         let length = usize::try_from(length).unwrap_or(usize::MAX).min(64 << 20);
         let copy = |to: &Object| {
@@ -244,14 +264,19 @@ impl Session {
     }
 
     pub(super) fn fallocate(&mut self, mut body: Fields<'_>) -> Outcome {
-        let (handle, offset, length, mode) = (body.u64()?, body.u64()?, body.u64()?, body.u32()?);
+        let handle = body.u64()?;
+        let offset = body.u64()?;
+        let length = body.u64()?;
+        let mode = body.u32()?;
         let mode = FallocateFlags::from_bits(mode).ok_or(Errno::OPNOTSUPP)?;
         self.changing(handle, |object| fallocate(&object.fd, mode, offset, length))?;
         Ok(Done::Answered)
     }
 
     pub(super) fn seek(&mut self, mut body: Fields<'_>, reply: &mut Reply) -> Outcome {
-        let (handle, offset, whence) = (body.u64()?, body.u64()?, body.u32()?);
+        let handle = body.u64()?;
+        let offset = body.u64()?;
+        let whence = body.u32()?;
         let position = match whence {
             3 => SeekFrom::Data(offset),
             4 => SeekFrom::Hole(offset),
@@ -264,7 +289,8 @@ impl Session {
     /// Syncs a file as deferred work, so that other requests are served meanwhile.
     pub(super) fn fsync(&mut self, request: Request<'_>) -> Outcome {
         let mut body = request.body;
-        let (handle, is_data_only) = (body.u64()?, body.u32()? & 1 != 0);
+        let handle = body.u64()?;
+        let is_data_only = body.u32()? & 1 != 0;
         let file = match request.opcode {
             opcode::FSYNCDIR => Arc::new(self.tree.dir(request.node)?.open(OFlags::RDONLY)?),
             _ => self.file(handle)?,

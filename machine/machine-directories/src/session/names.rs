@@ -150,14 +150,18 @@ impl Session {
 
     pub(super) fn symlink(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
         let mut body = request.body;
-        let ((dir, name), target) = (self.redirect_in(request.node, body.name()?)?, body.text()?);
+        let (dir, name) = self.redirect_in(request.node, body.name()?)?;
+        let target = body.text()?;
         overriding(&[&dir], || symlinkat(target, &dir.fd, &name.1))?;
         self.created(request, &name, dir.child(&name.1)?, 0o777, reply).map(|_| Done::Answered)
     }
 
     pub(super) fn mknod(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
         let mut body = request.body;
-        let (mode, _device, umask, _padding) = (body.u32()?, body.u32()?, body.u32()?, body.u32()?);
+        let mode = body.u32()?;
+        let _device = body.u32()?;
+        let umask = body.u32()?;
+        let _padding = body.u32()?;
         let (dir, name) = self.change_in(request.node, body.name()?)?;
         let mode = creation_mode(&dir, mode, umask);
         let kind = FileType::from_raw_mode(mode);
@@ -172,7 +176,8 @@ impl Session {
 
     pub(super) fn mkdir(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
         let mut body = request.body;
-        let (mode, umask) = (body.u32()?, body.u32()?);
+        let mode = body.u32()?;
+        let umask = body.u32()?;
         let (dir, name) = self.change_in(request.node, body.name()?)?;
         let mode = creation_mode(&dir, mode, umask);
         let real = Mode::from_raw_mode(real_mode(FileType::Directory, mode));
@@ -299,7 +304,9 @@ impl Session {
     /// added and removed.
     pub(super) fn readdir(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
         let mut body = request.body;
-        let (_handle, offset, size) = (body.u64()?, body.u64()?, body.u32()?);
+        let _handle = body.u64()?;
+        let offset = body.u64()?;
+        let size = body.u32()?;
         let extra = if request.opcode == opcode::READDIRPLUS { ENTRY_SIZE } else { 0 };
         let limit = REPLY_HEADER + size.min(self.largest_transfer()) as usize;
         let fits =

@@ -35,7 +35,8 @@ impl Session {
         if name.1 == "." {
             return;
         }
-        let (known, now) = (self.tree.nodes.find(name), self.tree.at(name).ok());
+        let known = self.tree.nodes.find(name);
+        let now = self.tree.at(name).ok();
         let now = now.and_then(|object| self.tree.node_of(&object));
         known.into_iter().chain(now).for_each(|id| self.notices.invalidate_attributes(id));
         if known != now {

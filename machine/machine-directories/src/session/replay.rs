@@ -91,7 +91,9 @@ impl Session {
 
     fn hand_out(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
         let mut body = request.body;
-        let (_handle, _offset, size) = (body.u64()?, body.u64()?, body.u32()?);
+        let _handle = body.u64()?;
+        let _offset = body.u64()?;
+        let size = body.u32()?;
         if request.uid != 0 || request.pid == 0 {
             return Err(Errno::PERM);
         }
@@ -167,7 +169,8 @@ impl Session {
     }
 
     fn follow_up(&mut self, Step { pending, has_happened, .. }: Step) {
-        let (name, mut next) = (&pending.name, Vec::new());
+        let name = &pending.name;
+        let mut next = Vec::new();
         let check = |name: &Name| {
             let parent =
                 self.tree.nodes.ancestry(name.0).next().map(|parent| (What::Refresh, parent.clone()));

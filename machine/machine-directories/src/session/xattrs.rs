@@ -23,7 +23,9 @@ const MAX_BYTES: usize = 64 << 10;
 impl Session {
     pub(super) fn getxattr(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
         let mut body = request.body;
-        let (room, _padding, name) = (body.u32()?, body.u32()?, supported(body.text()?)?);
+        let room = body.u32()?;
+        let _padding = body.u32()?;
+        let name = supported(body.text()?)?;
         let mut value = Vec::with_capacity(MAX_BYTES);
         let read = self.holder(request.node).and_then(|object| {
             overriding(&[&object], || getxattr(object.link(), name, spare_capacity(&mut value)))
@@ -49,7 +51,9 @@ impl Session {
 
     pub(super) fn setxattr(&mut self, request: Request<'_>) -> Outcome {
         let mut body = request.body;
-        let (size, flags, name) = (body.u32()?, body.u32()?, supported(body.text()?)?);
+        let size = body.u32()?;
+        let flags = body.u32()?;
+        let name = supported(body.text()?)?;
         let value = body.rest.get(..size as usize).ok_or(Errno::INVAL)?;
         let flags = XattrFlags::from_bits_retain(flags);
         self.change_xattr(request.node, |session, object| {

@@ -23,7 +23,8 @@ fn an_open_sees_new_content_of_the_same_size_and_time() {
 fn open_files_and_mappings_see_changes() {
     let Some(dir) = Mounted::virtiofs() else { return };
     dir.change("head -c 200 /dev/zero > f");
-    let (file, mut byte) = (File::open(dir.there("f")).expect("open"), [9]);
+    let file = File::open(dir.there("f")).expect("open");
+    let mut byte = [9];
     file.read_exact_at(&mut byte, 50).expect("read");
     dir.change("printf a | dd of=f bs=1 seek=50 conv=notrunc");
     file.read_exact_at(&mut byte, 50).expect("read");
@@ -62,7 +63,8 @@ fn events(dir: &Path, change: impl FnOnce()) -> Vec<String> {
 #[test]
 fn events_are_those_of_a_local_directory() {
     let Some(dir) = Mounted::virtiofs() else { return };
-    let (local, start) = (dir.beside("local"), "mkdir unlisted; echo 1 > watched");
+    let local = dir.beside("local");
+    let start = "mkdir unlisted; echo 1 > watched";
     sh(&local, start);
     dir.change(start);
     for script in [

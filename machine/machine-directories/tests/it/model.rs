@@ -62,7 +62,8 @@ fn random(rng: &mut StdRng, is_machine: bool) -> (PathBuf, Op) {
 
 /// Applies an operation and returns its error number, if any.
 fn apply(top: &Path, (path, op): &(PathBuf, Op)) -> Option<i32> {
-    let (path, mut options) = (top.join(path), File::options());
+    let path = top.join(path);
+    let mut options = File::options();
     let options = options.write(true).mode(0o644);
     let mut run = || -> io::Result<()> {
         match op {
@@ -143,9 +144,12 @@ fn show_link(dir: &Mounted, there: &Path, (path, op): &(PathBuf, Op)) {
 fn a_share_behaves_like_a_local_directory() {
     let Some(dir) = Mounted::virtiofs() else { return };
     for seed in seeds() {
-        let (mut rng, name) = (StdRng::seed_from_u64(seed), seed.to_string());
-        let (here, there, local, mut history) =
-            (dir.here(&name), dir.there(&name), dir.beside(&name), Vec::new());
+        let mut rng = StdRng::seed_from_u64(seed);
+        let name = seed.to_string();
+        let here = dir.here(&name);
+        let there = dir.there(&name);
+        let local = dir.beside(&name);
+        let mut history = Vec::new();
         dir.change(&format!("mkdir {name}"));
         for _ in 0..300 {
             let user = *[None, None, Some(0), Some(USER)].choose(&mut rng).expect("sides");
@@ -181,8 +185,11 @@ fn a_share_behaves_like_a_local_directory() {
 fn the_cache_is_right_after_both_sides_raced() {
     let Some(dir) = Mounted::virtiofs() else { return };
     for seed in seeds() {
-        let (mut rng, name) = (StdRng::seed_from_u64(seed), seed.to_string());
-        let (here, there, mut history) = (dir.here(&name), dir.there(&name), Vec::new());
+        let mut rng = StdRng::seed_from_u64(seed);
+        let name = seed.to_string();
+        let here = dir.here(&name);
+        let there = dir.there(&name);
+        let mut history = Vec::new();
         dir.change(&format!("mkdir {name}"));
         for _ in 0..25 {
             for _ in 0..rng.random_range(1..40) {

@@ -89,7 +89,9 @@ impl Mounted {
             })
             .expect("mounted");
         };
-        let (round_trips, mut server, mut changes) = (Arc::default(), None, None);
+        let round_trips = Arc::default();
+        let mut server = None;
+        let mut changes = None;
         if transport == Transport::Serial {
             let (ours, machine) = UnixStream::pair().expect("a pair");
             let mount = Mount { target: "/there".into(), source: "here".into(), read_only };
@@ -103,7 +105,9 @@ impl Mounted {
                 server.insert(Server::new(move || ring.send(()).unwrap_or_default()).expect("a server"));
             ours.add(1, &here, read_only, &hidden).expect("shared");
             attach(&root, ",default_permissions");
-            let (ours, counter, path) = (ours.clone(), Arc::clone(&round_trips), root.clone());
+            let ours = ours.clone();
+            let counter = Arc::clone(&round_trips);
+            let path = root.clone();
             let (attached, is_attached) = channel();
             thread::spawn(move || pass(&fuse, &ours, &counter, || attached.send(()).unwrap_or_default()));
             as_user(0, || thread::spawn(move || replay(&path, &doorbell)));
@@ -154,7 +158,8 @@ pub(crate) fn bind(source: &Path, target: &Path) {
 
 /// Switches to this user. The saved uid stays 0, so that the thread can switch back.
 fn become_user(id: u32) {
-    let (uid, gid) = (Uid::from_raw(id), Gid::from_raw(id));
+    let uid = Uid::from_raw(id);
+    let gid = Gid::from_raw(id);
     set_thread_res_uid(Uid::ROOT, Uid::ROOT, Uid::ROOT).expect("root");
     set_thread_groups(&[]).expect("no groups");
     set_thread_res_gid(gid, gid, gid).expect("a group");
@@ -183,7 +188,8 @@ pub(crate) fn sh(dir: &Path, script: &str) -> String {
 
 /// Splits requests and replies at odd places, as a virtqueue may.
 fn pass(mut fuse: &File, server: &Server, round_trips: &AtomicUsize, on_read: impl Fn()) {
-    let (mut request, mut reply) = (vec![0; 2 << 20], vec![0; 2 << 20]);
+    let mut request = vec![0; 2 << 20];
+    let mut reply = vec![0; 2 << 20];
     while let Ok(length) = fuse.read(&mut request) {
         round_trips.fetch_add(usize::from(!IN_BACKGROUND.contains(&request[4])), Ordering::Relaxed);
         let (head, rest) = request[..length].split_at(33);
@@ -219,9 +225,11 @@ fn carry(fuse: File, mut port: UnixStream, round_trips: Arc<AtomicUsize>) -> Rec
         &[&40_u32.to_le_bytes()[..], &OPCODE_CAN_INVALIDATE.to_le_bytes(), &[0; 32], &END].concat(),
     )
     .expect("sent");
-    let ((invalidate, names), mut kernel) = (channel::<Vec<u8>>(), fuse.try_clone().expect("cloned"));
+    let (invalidate, names) = channel::<Vec<u8>>();
+    let mut kernel = fuse.try_clone().expect("cloned");
     thread::spawn(move || names.iter().for_each(|notice| drop(kernel.write(&notice))));
-    let (mut requests, mut replies) = (fuse.try_clone().expect("cloned"), port.try_clone().expect("cloned"));
+    let mut requests = fuse.try_clone().expect("cloned");
+    let mut replies = port.try_clone().expect("cloned");
     thread::spawn(move || {
         let mut bytes = vec![0; LARGEST_MESSAGE + END.len()];
         while let Ok(length) = requests.read(&mut bytes[..LARGEST_MESSAGE]) {

@@ -56,7 +56,8 @@ fn the_users_files_are_the_users_and_open_to_every_container() {
 fn another_uid_is_never_denied_while_changes_are_replayed_and_root_looks() {
     let Some(dir) = Mounted::virtiofs() else { return };
     dir.change("mkdir d; echo 1 | tee d/shared d/private; chmod 600 d/private");
-    let (here, there) = (&dir.here, &dir.there);
+    let here = &dir.here;
+    let there = &dir.there;
     let use_files = || {
         for name in ["d/shared", "d/private"] {
             File::options().append(true).open(there.join(name)).expect(name);

@@ -26,7 +26,8 @@ fn a_source_that_is_made_again_is_served_again() {
 #[test]
 fn a_single_file_is_followed_and_its_neighbours_stay_out_of_reach() {
     let Some(dir) = Mounted::virtiofs() else { return };
-    let (server, other) = (dir.server.as_ref().expect("virtiofs"), dir.beside("other"));
+    let server = dir.server.as_ref().expect("virtiofs");
+    let other = dir.beside("other");
     sh(&other, "echo 1 > config; echo private > neighbour");
     server.add(7, &other.join("config"), false, &[]).expect("shared");
     assert_eq!(as_user(0, || sh(&dir.root, "ls; cat 7; echo 2 >> 7")), "1\n7\n1\n");
@@ -46,7 +47,8 @@ fn a_single_file_is_followed_and_its_neighbours_stay_out_of_reach() {
 #[test]
 fn overlapping_shares_agree_and_a_removed_one_is_closed() {
     let Some(dir) = Mounted::virtiofs() else { return };
-    let (server, inner) = (dir.server.as_ref().expect("virtiofs"), dir.root.join("2"));
+    let server = dir.server.as_ref().expect("virtiofs");
+    let inner = dir.root.join("2");
     dir.change("mkdir sub; echo 1 > sub/f; touch sub/alone");
     server.add(2, &dir.here("sub"), false, &[]).expect("shared");
     let mut alone = as_user(0, || File::options().write(true).open(inner.join("alone"))).expect("open");

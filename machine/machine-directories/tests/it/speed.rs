@@ -71,7 +71,8 @@ fn over_a_serial_port_cached_names_and_attributes_follow_the_workstation() {
         "echo back >> d/e/f",
     ] {
         sh(&dir.here, change);
-        let (expected, start) = (sh(&dir.here, probe), Instant::now());
+        let expected = sh(&dir.here, probe);
+        let start = Instant::now();
         while sh(&dir.there, probe) != expected {
             assert!(start.elapsed() < Duration::from_secs(20), "not seen: {change}");
             sleep(Duration::from_millis(50));

@@ -34,7 +34,8 @@ fn acls_are_stored_inherited_and_enforced() {
 fn user_attributes_pass_but_no_others() {
     let Some(dir) = Mounted::virtiofs() else { return };
     sh(&dir.there, "touch f");
-    let (file, mut buffer) = (dir.there("f"), [0_u8; 64]);
+    let file = dir.there("f");
+    let mut buffer = [0_u8; 64];
     let set = |name: &str| as_user(0, || setxattr(&file, name, b"0:0", XattrFlags::CREATE));
     assert_eq!([set("user.a"), set("user.a")], [Ok(()), Err(Errno::EXIST)]);
     for name in ["user.rmachine.owner", "trusted.a", "security.a"] {

@@ -312,7 +312,8 @@ struct Lock {
 
 impl Lock {
     fn take(file: &Path) -> Result<Self> {
-        let (mut path, start) = (file.as_os_str().to_owned(), Instant::now());
+        let mut path = file.as_os_str().to_owned();
+        let start = Instant::now();
         path.push(".lock");
         let path = PathBuf::from(path);
         loop {

@@ -96,7 +96,8 @@ async fn fetch(url: &str, version: Version, archive: &Path) -> std::result::Resu
     let size =
         size.filter(|size| (1..=MAX_SIZE).contains(size)).ok_or_else(|| invalid("it has no valid length"))?;
     let _ = writeln!(io::stderr(), "downloading Kubernetes {version} ({} MB) from {url}", size / 1_000_000);
-    let (is_terminal, shown) = (io::stderr().is_terminal(), std::cell::Cell::new(u64::MAX));
+    let is_terminal = io::stderr().is_terminal();
+    let shown = std::cell::Cell::new(u64::MAX);
     let report = |done: u64| {
         if is_terminal && shown.replace(done / 1_000_000) != done / 1_000_000 {
             let _ = write!(io::stderr(), "\r{}", bar(done, size));

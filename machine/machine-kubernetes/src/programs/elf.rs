@@ -50,10 +50,12 @@ impl Elf {
             183 => Arch::Arm64,
             _ => return None,
         };
-        let (table, size) = (number(32, 8)?.min(length), number(54, 2)?);
+        let table = number(32, 8)?.min(length);
+        let size = number(54, 2)?;
         let segment = |index: u64| {
             let at = table + index * size;
-            let (offset, size) = (number(at + 8, 8)?, number(at + 32, 8)?);
+            let offset = number(at + 8, 8)?;
+            let size = number(at + 32, 8)?;
             (offset.checked_add(size)? <= length).then_some(())?;
             Some(Segment { kind: number(at, 4)?, offset, address: number(at + 16, 8)?, size })
         };

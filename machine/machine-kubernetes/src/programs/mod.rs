@@ -108,7 +108,8 @@ impl Request {
         };
         let programs = Programs::open(&directory)?;
         if let Some(arch) = arch.filter(|arch| *arch != programs.arch) {
-            let (directory, found) = (directory.display(), programs.arch);
+            let directory = directory.display();
+            let found = programs.arch;
             let message = format!("the programs in {directory} are for {found}, and a machine is {arch}");
             return Err(DriverError::check(message)
                 .hint(format!("put those for {arch} into the subdirectory `{arch}` of `--kubernetes-dir`")));
@@ -122,7 +123,8 @@ impl Programs {
         let arch = read_program(directory, Program::Kubelet)?.arch;
         let mut programs = Self { arch, directory: directory.to_owned(), files: BTreeMap::new() };
         for program in Program::ALL {
-            let (elf, path) = (read_program(directory, program)?, directory.join(program.name()));
+            let elf = read_program(directory, program)?;
+            let path = directory.join(program.name());
             if elf.arch != arch {
                 let message = format!("{} is for {}, and kubelet for {arch}", path.display(), elf.arch);
                 return Err(DriverError::check(message));
@@ -137,7 +139,8 @@ impl Programs {
     fn add_libraries(&mut self, program: Program, elf: Elf) -> Result<()> {
         let Some(named) = elf.loader.map(PathBuf::from) else { return Ok(()) };
         let loader_name = named.file_name().unwrap_or_default();
-        let (arch, own) = (self.arch, self.directory.join("lib"));
+        let arch = self.arch;
+        let own = self.directory.join("lib");
         let missing = |what: &str| {
             DriverError::check(format!(
                 "{} needs {what} for Linux on {arch}, which was not found",
@@ -231,7 +234,8 @@ fn version_in(directory: &Path, requested: Option<Version>) -> Result<Version> {
 fn reported_version(path: &Path) -> Option<Version> {
     let mut command = Command::new(path);
     command.arg("--version").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-    let (mut child, start) = (command.spawn().ok()?, Instant::now());
+    let mut child = command.spawn().ok()?;
+    let start = Instant::now();
     while matches!(child.try_wait(), Ok(None)) && start.elapsed() < VERSION_TIMEOUT {
         std::thread::sleep(Duration::from_millis(5));
     }
@@ -257,7 +261,8 @@ fn check_listed_hash(path: &Path) -> Result<()> {
 
 fn hash<D: Digest>(path: &Path) -> Result<String> {
     let mut file = fs::File::open(path).map_err(could_not("read", path))?;
-    let (mut digest, mut buffer) = (D::new(), vec![0; 1 << 18]);
+    let mut digest = D::new();
+    let mut buffer = vec![0; 1 << 18];
     loop {
         match file.read(&mut buffer).map_err(could_not("read", path))? {
             0 => return Ok(hex::encode(digest.finalize())),

@@ -63,7 +63,8 @@ fn a_directory_is_refused_for_what_is_wrong_with_it() {
     );
 
     let check = || request(Some(UNPINNED)).settings("k", None);
-    let (kubelet, list) = (directory.path().join("kubelet"), directory.path().join("kubelet.sha256"));
+    let kubelet = directory.path().join("kubelet");
+    let list = directory.path().join("kubelet.sha256");
     fs::write(&list, format!("{}  kubelet\n", hash::<Sha256>(&kubelet).unwrap())).unwrap();
     check().unwrap();
     fs::write(&list, "0".repeat(64)).unwrap();
@@ -82,8 +83,8 @@ fn mirror() -> (String, Arc<AtomicUsize>) {
     }
     let archive = tar.into_inner().unwrap().finish().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (url, requests) =
-        (format!("http://{}/", listener.local_addr().unwrap()), Arc::new(AtomicUsize::new(0)));
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    let requests = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&requests);
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
@@ -113,7 +114,8 @@ fn mirror() -> (String, Arc<AtomicUsize>) {
 #[test]
 fn a_download_is_checked_and_happens_once() {
     let root = tempfile::tempdir().unwrap();
-    let (store, (mirror, requests)) = (Store::at(root.path()).unwrap(), mirror());
+    let store = Store::at(root.path()).unwrap();
+    let (mirror, requests) = mirror();
     let request = Request { mirror: Some(mirror), ..Request::default() };
     let get = |patch| {
         request.programs(Version { minor: 34, patch }, Some(Arch::NATIVE), &store, &Cancel::default())
@@ -133,7 +135,8 @@ fn a_download_is_checked_and_happens_once() {
 
 #[test]
 fn the_programs_of_another_architecture_are_in_a_subdirectory() {
-    let (directory, root) = (directory(), tempfile::tempdir().unwrap());
+    let directory = directory();
+    let root = tempfile::tempdir().unwrap();
     let (other, machine) = if Arch::NATIVE.is_amd64() { (Arch::Arm64, 183) } else { (Arch::Amd64, 62) };
     let request = Request { directory: Some(directory.path().into()), ..Request::default() };
     let store = Store::at(root.path()).unwrap();

@@ -51,7 +51,8 @@ impl Guest {
     /// caller's environment controls QEMU.
     fn rule(&self) -> String {
         let escaped = |bytes: [u8; 20]| bytes.map(|byte| format!("\\x{byte:02x}")).concat();
-        let (mut magic, mut mask) = ([0; 20], [0xff; 20]);
+        let mut magic = [0; 20];
+        let mut mask = [0xff; 20];
         magic[..7].copy_from_slice(&[0x7f, b'E', b'L', b'F', self.class, 1, 1]);
         (magic[16], magic[18]) = (2, self.machine);
         (mask[7], mask[16]) = (0, 0xfe);
@@ -140,7 +141,8 @@ fn script(guests: &[Guest]) -> String {
         "set -e\ntest -e {HANDLERS}/register || mount -t binfmt_misc binfmt_misc {HANDLERS} || test -e {HANDLERS}/register\n"
     );
     for guest in guests {
-        let (handler, rule) = (format!("{HANDLERS}/qemu-{}", guest.name), guest.rule());
+        let handler = format!("{HANDLERS}/qemu-{}", guest.name);
+        let rule = guest.rule();
         // The kernel takes each write as a whole command.
         script += &format!("test ! -e {handler} || env printf %s -1 >{handler}\n");
         script += &format!("env printf %s '{rule}' >{HANDLERS}/register\n");
@@ -171,7 +173,8 @@ fn is_static(path: &Path, arch: Arch) -> Option<bool> {
     if number(0, 6)? != u64::from_le_bytes(*b"\x7fELF\x02\x01\0\0") || number(18, 2)? != u64::from(machine) {
         return Some(false);
     }
-    let (table, size) = (number(32, 8)?, number(54, 2)?);
+    let table = number(32, 8)?;
+    let size = number(54, 2)?;
     let kinds = (0..number(56, 2)?).map(|index| number(table.checked_add(index * size)?, 4));
     Some(!kinds.collect::<Option<Vec<_>>>()?.contains(&PT_INTERP))
 }

@@ -123,7 +123,8 @@ fn a_proxy_answers_discovers_on_67_and_requests_on_4011() {
     let mut server = server(dir.path(), true);
     server.config.proxy = true;
     let firmware: [(u8, &[u8]); 2] = [(60, b"PXEClient:Arch:00007"), (93, &[0, 7])];
-    let (discover, request) = (ask(MAC, 1, &firmware), ask(MAC, 3, &firmware));
+    let discover = ask(MAC, 1, &firmware);
+    let request = ask(MAC, 3, &firmware);
     let kind = |answer: Option<Vec<u8>>| answer.map(|answer| answer[242]);
     assert_eq!(kind(server.dhcp_on(67, &discover)), Some(2), "an offer");
     assert_eq!(kind(server.dhcp_on(67, &request)), None, "it is meant for the network's own server");
@@ -149,7 +150,8 @@ fn each_machine_gets_the_release_of_its_architecture() {
     let dir = tempfile::tempdir().expect("a directory");
     let BootServer { config, groups, host, .. } = server(dir.path(), true);
     let release = |arch: Arch| {
-        let (bytes, dir) = (arch.name().as_bytes(), dir.path().join(arch.name()));
+        let bytes = arch.name().as_bytes();
+        let dir = dir.path().join(arch.name());
         std::fs::create_dir(&dir)
             .and_then(|()| std::fs::write(dir.join("manifest.json"), bytes))
             .expect("written");

@@ -144,7 +144,8 @@ mod inside {
         if std::env::var_os(CLIENTS).is_none() {
             return;
         }
-        let (near, far) = (client("lab-client"), client("net-client"));
+        let near = client("lab-client");
+        let far = client("net-client");
         let to = (Ipv4Addr::BROADCAST, 67);
         far.send_to(&discover(), to).expect("asked");
         near.send_to(&discover(), to).expect("asked");

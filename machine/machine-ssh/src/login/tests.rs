@@ -65,7 +65,8 @@ async fn serve(public: PublicKey) -> SocketAddr {
     });
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (config, handler) = (Arc::clone(&config), Server { authorized_key: public.clone() });
+            let config = Arc::clone(&config);
+            let handler = Server { authorized_key: public.clone() };
             tokio::spawn(async move {
                 if let Ok(session) = russh::server::run_stream(config, stream, handler).await {
                     let _ = session.await;

@@ -53,7 +53,8 @@ pub fn check(context: &Context, machine: &Machine, enabled: bool) -> Result<(), 
         return Ok(());
     }
     if machine.kind.hypervisor().is_none() {
-        let (name, driver) = (&machine.record.name, &machine.record.driver_name);
+        let name = &machine.record.name;
+        let driver = &machine.record.driver_name;
         return Err(Failure::new(format!(
             "machine `{name}` of the driver `{driver}` does not run on this workstation"
         ))
@@ -66,7 +67,8 @@ pub fn check(context: &Context, machine: &Machine, enabled: bool) -> Result<(), 
 /// Turns autostart on or off for a machine, and for the other members of its cluster: one alone would have no quorum.
 pub fn set(context: &Context, machine: &Machine, enabled: bool) -> Result<(), Failure> {
     check(context, machine, enabled)?;
-    let (name, cluster) = (&machine.record.name, &machine.record.host_options.cluster);
+    let name = &machine.record.name;
+    let cluster = &machine.record.host_options.cluster;
     let is_meant = |it: &Machine| {
         it.record.name == *name || cluster.is_some() && it.record.host_options.cluster == *cluster
     };

@@ -73,7 +73,8 @@ pub(super) fn mount(context: &Context, machine: &Machine, directory: &Directory)
 
 /// Ensures that the server of a directory is connected to its machine.
 pub(super) fn ensure(context: &Context, machine: &Machine, directory: &Directory) -> Result<(), Failure> {
-    let (dir, number) = (&machine.place.dir, directory.number);
+    let dir = &machine.place.dir;
+    let number = directory.number;
     let failed = |error: io::Error| {
         Failure::because(format!("could not serve {}", directory.source.display()), &error)
     };

@@ -77,7 +77,8 @@ pub fn recorded(dir: &Path) -> Option<PathBuf> {
 
 /// Applies `set --ssh-agent[=false]`, which takes effect at once. Call [`check`] first.
 pub fn set(context: &Context, machine: &Machine, is_wanted: bool) -> Result<(), Failure> {
-    let (name, dir) = (&machine.record.name, &machine.place.dir);
+    let name = &machine.record.name;
+    let dir = &machine.place.dir;
     let runs = machine.state(LIMIT)? == State::Running;
     if is_wanted {
         if runs {

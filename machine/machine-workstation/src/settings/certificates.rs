@@ -80,7 +80,8 @@ pub(super) fn of_registries(
     directory: &Path,
     warnings: &mut Vec<String>,
 ) -> BTreeMap<String, BTreeMap<String, String>> {
-    let (mut all, mut room) = (BTreeMap::<_, BTreeMap<_, _>>::new(), LIMIT);
+    let mut all = BTreeMap::<_, BTreeMap<_, _>>::new();
+    let mut room = LIMIT;
     for (registry, path) in entries(directory) {
         for (name, path) in entries(&path) {
             let contents = match name.rsplit_once('.') {
@@ -141,7 +142,8 @@ mod tests {
     #[test]
     fn added_cas_are_passed_once_and_the_distributions_are_not() {
         let dir = tempfile::tempdir().unwrap();
-        let (root, mut warnings) = (dir.path(), Vec::new());
+        let root = dir.path();
+        let mut warnings = Vec::new();
         let [debian, fedora, named, distributed] = [(); 4].map(|()| certificate());
         write(root, "usr/local/share/ca-certificates/corp/root.crt", &debian);
         write(root, "etc/pki/ca-trust/source/anchors/root.cer", &fedora);
@@ -161,7 +163,8 @@ mod tests {
     #[test]
     fn only_certificates_and_keys_of_certs_d_are_passed() {
         let dir = tempfile::tempdir().unwrap();
-        let (ca, mut warnings) = (certificate(), Vec::new());
+        let ca = certificate();
+        let mut warnings = Vec::new();
         write(dir.path(), "r.test:5000/ca.crt", &format!("\u{feff}{}", ca.replace('\n', "\r\n")));
         for name in ["r.test:5000/client.key", "r.test:5000/notes.txt", "other/bad.crt", "stray.key"] {
             write(dir.path(), name, "text");

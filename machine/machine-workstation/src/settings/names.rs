@@ -42,7 +42,8 @@ fn translate(text: &str, own: &str) -> (BTreeMap<String, Vec<IpAddr>>, Option<St
     if entries.iter().map(cost).sum::<usize>() > BUDGET {
         entries.retain(|entry| !is_blocked(entry));
     }
-    let (mut hosts, mut spent) = (BTreeMap::<String, Vec<IpAddr>>::new(), 0);
+    let mut hosts = BTreeMap::<String, Vec<IpAddr>>::new();
+    let mut spent = 0;
     for entry in entries {
         spent += cost(&entry);
         let (name, address) = entry;

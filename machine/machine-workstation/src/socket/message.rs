@@ -180,7 +180,9 @@ mod tests {
     fn a_chunked_body_ends_at_the_same_byte_however_it_arrives() {
         let bytes = b"3;x=y\r\none\r\nA\r\n0123456789\r\n0\r\nSum: 1\r\n\r\nGET /next";
         for step in 1..bytes.len() {
-            let (mut body, mut content, mut used) = (Body::ChunkSize, Vec::new(), 0);
+            let mut body = Body::ChunkSize;
+            let mut content = Vec::new();
+            let mut used = 0;
             for arrived in (0..bytes.len() + step).step_by(step) {
                 let waiting = &bytes[used..arrived.min(bytes.len())];
                 used += body.advance(waiting, |part| content.extend_from_slice(part)).unwrap();

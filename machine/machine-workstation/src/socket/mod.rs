@@ -81,7 +81,8 @@ pub fn can_share(machine: &Machine) -> bool {
 
 /// Makes the machine the one that this user's Docker clients talk to.
 pub fn select(context: &Context, machine: &Machine) -> Result<(), Failure> {
-    let (name, dir) = (&machine.record.name, &machine.place.dir);
+    let name = &machine.record.name;
+    let dir = &machine.place.dir;
     let contexts = Contexts::of_user()?;
     contexts.check(&context_name(name))?;
     check_length(dir)?;
@@ -124,7 +125,8 @@ pub fn is_selected(dir: &Path) -> bool {
 
 /// Starts the server of a machine that was ever selected, unless it runs.
 pub fn ensure(context: &Context, machine: &Machine) -> Result<(), Failure> {
-    let (name, dir) = (&machine.record.name, &machine.place.dir);
+    let name = &machine.record.name;
+    let dir = &machine.place.dir;
     let is_served = || UnixStream::connect(path(dir)).is_ok();
     if !dir.join(USAGE).exists() || is_served() {
         return Ok(());
@@ -162,7 +164,8 @@ pub fn restart(context: &Context, machine: &Machine) -> Result<(), Failure> {
 
 /// Moves the context of a machine whose directory has just been renamed. Only warns.
 pub fn follow_rename(context: &Context, old: &MachineName, machine: &Machine) {
-    let (new, dir) = (&machine.record.name, &machine.place.dir);
+    let new = &machine.record.name;
+    let dir = &machine.place.dir;
     let Some(usage) = Usage::read(dir) else { return };
     let old_socket = path(&context.store.machine(old));
     for contexts in usage.contexts_of(old, &old_socket) {

@@ -107,7 +107,8 @@ mod tests {
     #[test]
     fn what_another_product_set_up_stays() {
         let home = tempfile::tempdir().unwrap();
-        let (file, link) = (home.path().join(PROPERTIES), home.path().join(LINK));
+        let file = home.path().join(PROPERTIES);
+        let link = home.path().join(LINK);
         fs::write(&file, "docker.host = tcp://desktop:1\n").unwrap();
         user_file::create_parent(&link).unwrap();
         std::os::unix::fs::symlink("../desktop/docker.sock", &link).unwrap();

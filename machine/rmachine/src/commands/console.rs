@@ -92,7 +92,9 @@ fn connect(dir: &Path, socket: &str, limit: Duration) -> io::Result<Option<UnixS
 fn relay(mut console: &UnixStream) -> io::Result<bool> {
     // Unbuffered, so that `poll` sees all that is unread.
     let mut input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
-    let (mut buffer, mut typed, mut has_input) = ([0_u8; 4096], Vec::<u8>::new(), true);
+    let mut buffer = [0_u8; 4096];
+    let mut typed = Vec::<u8>::new();
+    let mut has_input = true;
     // A guest that does not read must not block the escape key.
     console.set_nonblocking(true)?;
     loop {

@@ -55,7 +55,8 @@ fn retry_removals(context: &Context, args: &Gc) -> Result<Vec<Failure>, Failure>
         return Ok(Vec::new());
     }
     let results = leftovers.into_iter().map(|(store, record)| {
-        let (name, id) = (record.name.clone(), record.id);
+        let name = record.name.clone();
+        let id = record.id;
         if !args.forget {
             let removed =
                 Machine::in_store(&store, record).and_then(|mut it| it.remove_resources(context.cancel()));
@@ -74,7 +75,8 @@ fn retry_removals(context: &Context, args: &Gc) -> Result<Vec<Failure>, Failure>
 fn search(context: &Context, args: &Gc, inventory: &dyn Inventory) -> Result<Vec<Failure>, Failure> {
     // A record is saved before its resources are created. In this order, a concurrent create is never a leftover.
     let resources = inventory.list(&Default::default())?;
-    let (in_use, store) = (ids_in_use(context)?, context.store.id()?);
+    let in_use = ids_in_use(context)?;
+    let store = context.store.id()?;
     let unused = resources.into_iter().filter(|resource| !in_use.contains(&resource.machine));
     let (ours, others): (Vec<_>, Vec<_>) = unused.partition(|it| args.all_stores || it.store == Some(store));
     if !others.is_empty() {

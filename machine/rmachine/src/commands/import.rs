@@ -116,7 +116,8 @@ impl PendingImport<'_> {
             );
         }
         let description: Description = serde_json::from_value(version).map_err(damaged)?;
-        let (context, name) = (self.context, self.wanted.clone().unwrap_or_else(|| description.name.clone()));
+        let context = self.context;
+        let name = self.wanted.clone().unwrap_or_else(|| description.name.clone());
         let taken = |failure: Failure| failure.hint("give it another name with `--name`");
         refuse_taken(context, &name).map_err(taken)?;
         let lock = context.lock(&name)?;

@@ -91,7 +91,8 @@ fn mount(context: &Context, dir: &str, name: &str) -> Result<(), Failure> {
     let (mut machine, _lock) = locked(context, &name)?;
     let wanted = resolve(context, dir, machine.driver.login_user())?;
     let printer = Printer::new(&name);
-    let (source, target) = (wanted.source.display().to_string(), wanted.target.clone());
+    let source = wanted.source.display().to_string();
+    let target = wanted.target.clone();
     if !wanted.read_only && socket::can_share(&machine) {
         exposed::add(context, &wanted.source)?;
     }

@@ -138,7 +138,9 @@ fn open_inner(
     port: &ContainerPort,
     wanted: &Forward,
 ) -> Result<Forward, Failure> {
-    let (name, number, container) = (&machine.record.name, wanted.guest_port, &port.container);
+    let name = &machine.record.name;
+    let number = wanted.guest_port;
+    let container = &port.container;
     let refuse = |reason: &str| {
         Failure::new(format!("port {number} of `{container}` {reason}"))
             .hint(format!("publish it with `-p {number}:…`, without an address"))

@@ -70,7 +70,9 @@ fn remove_images(context: &Context, args: &Prune) -> Result<u64, Failure> {
     }
     let mut freed = 0;
     for image in images {
-        let (id, size, disk) = (image.id.clone(), size(&image), cached_disk(context, &image));
+        let id = image.id.clone();
+        let size = size(&image);
+        let disk = cached_disk(context, &image);
         image.remove(&context.store)?;
         // Mostly there is none.
         let _ = std::fs::remove_file(disk);

@@ -27,7 +27,8 @@ pub(crate) struct Rename {
 const STATE_LIMIT: Duration = Duration::from_secs(10);
 
 pub(crate) fn run(context: &Context, args: &Rename) -> Result<ExitCode, Failure> {
-    let (old, new) = (known(&args.name)?, &args.new);
+    let old = known(&args.name)?;
+    let new = &args.new;
     if old == *new {
         return Err(Failure::new(format!("machine `{old}` has that name already")));
     }

@@ -85,7 +85,8 @@ struct Removal {
 
 impl Removal {
     fn check(context: &Context, words: &[String], force: bool, answer: Answer) -> Result<Self, Failure> {
-        let (mut machines, mut errors) = (Vec::new(), Vec::new());
+        let mut machines = Vec::new();
+        let mut errors = Vec::new();
         for word in words {
             match removable(context, word, force, answer) {
                 Ok(Some(name)) => machines.push(name),

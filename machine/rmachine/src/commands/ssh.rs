@@ -128,7 +128,8 @@ async fn run_remote(session: &Session, options: &Options, command: Option<&str>)
     let wants_terminal = options.terminal.unwrap_or(command.is_none() && stdin.is_terminal());
     let raw = if wants_terminal && stdin.is_terminal() { RawTerminal::enter().ok() } else { None };
     let pty = wants_terminal.then(pty);
-    let (output, errors) = (tokio::io::stdout(), tokio::io::stderr());
+    let output = tokio::io::stdout();
+    let errors = tokio::io::stderr();
     let exit = if options.no_input {
         session.run(command, pty, tokio::io::empty(), output, errors).await
     } else {

@@ -159,7 +159,8 @@ fn images_for(
         }
     }
     for machine in machines {
-        let (name, arch) = (&machine.record.name, machine.driver.arch());
+        let name = &machine.record.name;
+        let arch = machine.driver.arch();
         let is_metal =
             args.image.is_empty() && machine.driver.image().is_none() && own_disk::is_metal(machine)?;
         if let Entry::Vacant(entry) = images.entry((arch, is_metal)) {

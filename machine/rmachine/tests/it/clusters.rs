@@ -387,7 +387,8 @@ fn status_counts_the_days_of_the_certificate_that_a_machine_uses() {
 
 #[test]
 fn the_workstations_certificate_for_a_cluster_is_renewed_when_it_is_used() {
-    let (demo, now) = (Demo::new(&["a"]), time::OffsetDateTime::now_utc());
+    let demo = Demo::new(&["a"]);
+    let now = time::OffsetDateTime::now_utc();
     let text = |file| read(&demo.dir().join(file));
     let ca = machine_pki::Pair { cert: text("ca.pem"), key: text("ca-key.pem") };
     let old = machine_pki::client(&ca, "ada", now - machine_pki::CERTIFICATE_LIFE * 0.7).unwrap();

@@ -126,7 +126,8 @@ fn without_time(line: &str) -> String {
 
 /// Returns the first lines that differ.
 fn difference(wanted: &str, found: &str) -> String {
-    let (wanted, found): (Vec<_>, Vec<_>) = (wanted.lines().collect(), found.lines().collect());
+    let wanted: Vec<_> = wanted.lines().collect();
+    let found: Vec<_> = found.lines().collect();
     let at = wanted.iter().zip(&found).position(|(a, b)| a != b).unwrap_or(wanted.len().min(found.len()));
     let show = |lines: &[&str], mark: &str| {
         let from = at.saturating_sub(3).min(lines.len());

@@ -264,7 +264,8 @@ fn a_client_with_less_than_a_third_of_its_life_left_is_renewed_before_it_is_hand
         }
     }
     here.ok(&["env", "m1"]);
-    let (cert, key) = (read(&dir.join("cert.pem")), read(&dir.join("key.pem")));
+    let cert = read(&dir.join("cert.pem"));
+    let key = read(&dir.join("key.pem"));
     let found = machine_pki::Certificate::read(&cert, &ca.cert).expect("a certificate");
     assert!(found.signed_by_authority && !found.is_old(time::OffsetDateTime::now_utc()));
     assert!(cert == read(&certs.join("cert.pem")) && machine_pki::key_matches(&cert, &key));
@@ -273,7 +274,8 @@ fn a_client_with_less_than_a_third_of_its_life_left_is_renewed_before_it_is_hand
 #[test]
 fn a_store_can_be_moved() {
     let here = Workstation::new();
-    let (old, new) = (here.store().join("old"), here.store().join("new"));
+    let old = here.store().join("old");
+    let new = here.store().join("new");
     let run = |store: &Path, words: &[&str]| {
         decode_output(
             Command::new(env!("CARGO_BIN_EXE_rmachine"))

@@ -159,7 +159,8 @@ fn the_context_comes_and_goes_and_leaves_the_configuration_as_it_was() {
     }
     let host = || docker(&["context", "inspect", "--format", "{{.Name}} {{.Endpoints.docker.Host}}"]);
     docker(&["context", "create", "office", "--docker", "host=unix:///nowhere"]);
-    let (link, file) = (user.home.path().join("config/config.json"), user.home.path().join("dotfile"));
+    let link = user.home.path().join("config/config.json");
+    let file = user.home.path().join("dotfile");
     let before = json!({ "auths": { "a.test": { "auth": "YTpi" } }, "currentContext": "office", "new": [1] });
     fs::write(&file, before.to_string()).unwrap();
     let _ = fs::remove_file(&link);

@@ -29,8 +29,8 @@ impl Chain<'_> {
             None => variable("AWS_CONTAINER_AUTHORIZATION_TOKEN"),
         };
         let headers: Vec<_> = token.map(|token| ("authorization", token)).into_iter().collect();
-        let (http, call) =
-            (Http::new("container credentials", &url[..Position::BeforePath], None)?, self.quick());
+        let http = Http::new("container credentials", &url[..Position::BeforePath], None)?;
+        let call = self.quick();
         let path = &url[Position::BeforePath..];
         Ok(Some(call.retry(|| successful(send(&http, &call, "GET", path, &headers)?)?.json())?))
     }
@@ -38,7 +38,8 @@ impl Chain<'_> {
     /// Fetches the credentials of the instance's role. Returns `None` outside EC2, or if the instance has no role.
     pub(super) fn of_instance(&self) -> Result<Option<Credentials>, DriverError> {
         let Some(service) = self.instance_service() else { return Ok(None) };
-        let (http, call) = (Http::new("instance metadata", &service, None)?, self.quick());
+        let http = Http::new("instance metadata", &service, None)?;
+        let call = self.quick();
         let lifetime = [("x-aws-ec2-metadata-token-ttl-seconds", "60".to_owned())];
         // `None`: there is no such service. No header: it has no tokens, or they do not reach this container.
         let headers = call.retry(|| match send(&http, &call, "PUT", "/latest/api/token", &lifetime) {

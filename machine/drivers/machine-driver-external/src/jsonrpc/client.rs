@@ -42,7 +42,8 @@ pub(super) fn request<T: DeserializeOwned>(
     limit: Duration,
 ) -> Result<T, DriverError> {
     let request = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
-    let (mut process, start) = (Process::start(program, &[], format!("{request}\n"))?, Instant::now());
+    let mut process = Process::start(program, &[], format!("{request}\n"))?;
+    let start = Instant::now();
     loop {
         let line = process.read_line(call.cancel, method, start, limit)?;
         match serde_json::from_str(&line).ok().filter(|message: &Message| message.jsonrpc == "2.0") {

@@ -55,11 +55,13 @@ struct JsonRpcProvider {
 impl JsonRpcKind {
     fn describe(&self) -> Result<Description, DriverError> {
         let cancel = Cancel::default();
-        let (call, params) = (quiet(&cancel), json!({ "protocol": PROTOCOL }));
+        let call = quiet(&cancel);
+        let params = json!({ "protocol": PROTOCOL });
         let description: Description =
             client::request(self.program, &call, "describe", &params, call.timing.request)?;
         if description.protocol != PROTOCOL {
-            let (name, version) = (self.program.name, description.protocol);
+            let name = self.program.name;
+            let version = description.protocol;
             return Err(DriverError::failed(format!(
                 "the driver `{name}` speaks protocol {version}, not {PROTOCOL}"
             )));
@@ -90,8 +92,8 @@ impl DriverKind for JsonRpcKind {
         if provider.settings.system == System::Hostos {
             provider.settings.release = Some(request.workstation.release(None)?);
         }
-        let (settings, secrets) =
-            (json!(provider.settings), Secrets::from_iter([(FLAGS.into(), json!(provider.flags))]));
+        let settings = json!(provider.settings);
+        let secrets = Secrets::from_iter([(FLAGS.into(), json!(provider.flags))]);
         Ok(Box::new(ServerDriver::new(self.program.name, provider, request, settings, secrets)))
     }
 

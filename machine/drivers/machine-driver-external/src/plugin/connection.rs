@@ -37,8 +37,8 @@ pub(super) struct Connection<'a> {
 impl<'a> Connection<'a> {
     pub(super) fn open(program: Program, context: &Call<'a>) -> Result<Self, DriverError> {
         let variables = [("MACHINE_PLUGIN_TOKEN", "42"), ("MACHINE_PLUGIN_DRIVER_NAME", program.own_name())];
-        let (mut process, limit) =
-            (Process::start(program, &variables, String::new())?, context.timing.request);
+        let mut process = Process::start(program, &variables, String::new())?;
+        let limit = context.timing.request;
         let line = process.read_line(context.cancel, "startup", Instant::now(), limit)?;
         let address = line.parse().ok().filter(|address: &SocketAddr| address.ip().is_loopback());
         let address = address
@@ -86,8 +86,9 @@ impl<'a> Connection<'a> {
     }
 
     pub(super) fn try_call(&mut self, method: &str, argument: &Value) -> Result<Reply, DriverError> {
-        let (sequence, start, limit) =
-            (self.begin(method, argument), Instant::now(), self.context.timing.call);
+        let sequence = self.begin(method, argument);
+        let start = Instant::now();
+        let limit = self.context.timing.call;
         while start.elapsed() < limit {
             self.context.cancel.check()?;
             self.receive(method)?;
@@ -180,7 +181,8 @@ fn connect(address: SocketAddr, limit: Duration) -> io::Result<(TcpStream, BufRe
 fn read_responses(mut decoder: Decoder<impl Read>, sender: &SyncSender<io::Result<(u64, Reply)>>) {
     loop {
         let response = decoder.read().and_then(|header| {
-            let (body, error) = (decoder.read()?, header.get("Error").text());
+            let body = decoder.read()?;
+            let error = header.get("Error").text();
             let reply = if error.is_empty() { Ok(body) } else { Err(error.to_owned()) };
             Ok((header.get("Seq").number().cast_unsigned(), reply))
         });

@@ -59,10 +59,13 @@ impl<'a> PluginSession<'a> {
     }
 
     fn call_with_snapshots(&mut self, method: &str, limit: Duration) -> Result<Reply, DriverError> {
-        let (sequence, start) = (self.connection.begin(method, &Value::empty()), Instant::now());
-        let (mut reply, mut cancelled) = (None, None);
+        let sequence = self.connection.begin(method, &Value::empty());
+        let start = Instant::now();
+        let mut reply = None;
+        let mut cancelled = None;
         // The pending `GetConfigRaw`, and whether it was sent after the reply.
-        let (mut snapshot, mut last_snapshot) = (None, start);
+        let mut snapshot = None;
+        let mut last_snapshot = start;
         while start.elapsed() < limit {
             reply = reply.or_else(|| self.connection.take(sequence));
             if snapshot.is_none() && (reply.is_some() || last_snapshot.elapsed() >= SNAPSHOT_INTERVAL) {

@@ -48,7 +48,8 @@ fn final_errors_are_explained_and_leave_nothing() {
         (UBUNTU, "stuck", SECRET, "timed out"),
         (UBUNTU, "offline", SECRET, "timed out"),
     ] {
-        let (mock, fixture) = (Account::start(), Fixture::default());
+        let mock = Account::start();
+        let fixture = Fixture::default();
         let config = DropletConfig { region: region.into(), ..config(&mock, &fixture, image) };
         let boot = if region == "nyc3" { QUICK.boot } else { Duration::from_millis(200) };
         let mut failing =
@@ -63,7 +64,8 @@ fn final_errors_are_explained_and_leave_nothing() {
 
 #[test]
 fn user_data_is_measured_before_anything_is_created() {
-    let (mock, mut fixture) = (Account::start(), Fixture::default());
+    let mock = Account::start();
+    let mut fixture = Fixture::default();
     fixture.ignition.resize(65_537, b' ');
     let error = create(&mock, &fixture, DISK).err().unwrap();
     assert!(error.message.contains("65537") && error.message.contains("65536"), "{error}");
@@ -74,8 +76,10 @@ fn user_data_is_measured_before_anything_is_created() {
 
 #[test]
 fn a_busy_droplet_is_waited_for_and_keys_are_never_listed() {
-    let (mock, fixture) = (Account::start(), Fixture::default());
-    let (mut driver, session) = (create(&mock, &fixture, UBUNTU).unwrap(), &fixture.session());
+    let mock = Account::start();
+    let fixture = Fixture::default();
+    let mut driver = create(&mock, &fixture, UBUNTU).unwrap();
+    let session = &fixture.session();
     mock.world().service.begin_snapshot();
     driver.restart(session).unwrap();
     assert_eq!(mock.world().service.actions, ["shutdown", "power_on"]);
@@ -86,7 +90,8 @@ fn a_busy_droplet_is_waited_for_and_keys_are_never_listed() {
 
 #[test]
 fn a_droplet_that_ignores_the_shutdown_is_powered_off() {
-    let (mock, fixture) = (Account::start(), Fixture::default());
+    let mock = Account::start();
+    let fixture = Fixture::default();
     mock.world().service.ignores_shutdown = true;
     let timing = Timing { call: Duration::from_secs(1), ..QUICK };
     let mut driver = create(&mock, &fixture, UBUNTU).unwrap().with_timing(timing);
@@ -112,9 +117,12 @@ fn a_droplet_of_docker_machine_is_removed_by_its_ids_and_with_its_own_token() {
 /// The first release made these calls, and stored these two files.
 #[test]
 fn a_droplet_of_the_first_release_is_used_and_removed() {
-    let (mock, fixture) = (Account::start(), Fixture::default());
-    let (config, api) = (config(&mock, &fixture, UBUNTU), Api::new(&mock.url, SECRET, QUICK).unwrap());
-    let (tag, dir) = (config.tag(), &fixture.machine.dir);
+    let mock = Account::start();
+    let fixture = Fixture::default();
+    let config = config(&mock, &fixture, UBUNTU);
+    let api = Api::new(&mock.url, SECRET, QUICK).unwrap();
+    let tag = config.tag();
+    let dir = &fixture.machine.dir;
     let public = std::fs::read_to_string(dir.join(files::PUBLIC_KEY)).unwrap();
     let id = tokio::runtime::Runtime::new().unwrap().block_on(async {
         let key = api.key(&tag, &public).await.unwrap();
@@ -144,7 +152,8 @@ fn a_droplet_of_the_first_release_is_used_and_removed() {
 
 #[test]
 fn a_token_alone_gives_ubuntu() {
-    let (mock, mut fixture) = (Account::start(), Fixture::default());
+    let mock = Account::start();
+    let mut fixture = Fixture::default();
     fixture.is_docker_machine = false;
     let mut driver = fixture.configure(machine_driver_digitalocean::DRIVER, &mock.flags()).unwrap();
     driver.check(&fixture.session()).unwrap();

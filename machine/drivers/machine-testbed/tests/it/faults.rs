@@ -38,7 +38,8 @@ pub(crate) fn assert_one_of_each<S: Service>(mock: &Mock<S>) {
 /// Runs a machine's life cycle. Returns the requests, and how many of them belong to the create.
 fn life<S: Service>(kind: &dyn DriverKind, fault: Option<(Fault, usize)>) -> (Vec<bool>, usize) {
     println!("{fault:?}");
-    let (mock, fixture) = (Mock::<S>::start(), Fixture::default());
+    let mock = Mock::<S>::start();
+    let fixture = Fixture::default();
     mock.world().fault = fault;
     let mut driver = fixture.configure(kind, &mock.flags()).unwrap();
     launch(&fixture, driver.as_mut()).unwrap();
@@ -74,7 +75,8 @@ fn aborted_creates<K: DriverKind, S: Service>(kind: fn(Timing) -> K) {
     for at in (0..of_create).filter(|at| requests[*at]) {
         for next in ["create", "rm", "gc"] {
             println!("{next} after request {at}");
-            let (mock, fixture) = (Mock::<S>::start(), Fixture::default());
+            let mock = Mock::<S>::start();
+            let fixture = Fixture::default();
             mock.world().fault = Some((Fault::Abort, at));
             let mut driver = fixture.configure(kind, &mock.flags()).unwrap();
             let record = driver.data();
@@ -97,8 +99,10 @@ fn aborted_creates<K: DriverKind, S: Service>(kind: fn(Timing) -> K) {
 
 /// A second mock stands for another account, in which a finished or an interrupted create is neither removed nor resumed.
 fn another_account<K: DriverKind, S: Service>(kind: fn(Timing) -> K) {
-    let (kind, mock, other, fixture) =
-        (kind(QUICK), Mock::<S>::start(), Mock::<S>::start(), Fixture::default());
+    let kind = kind(QUICK);
+    let mock = Mock::<S>::start();
+    let other = Mock::<S>::start();
+    let fixture = Fixture::default();
     let mut driver = fixture.configure(&kind, &mock.flags()).unwrap();
     let interrupted = driver.data();
     launch(&fixture, driver.as_mut()).unwrap();
@@ -118,7 +122,8 @@ fn another_account<K: DriverKind, S: Service>(kind: fn(Timing) -> K) {
 }
 
 pub(crate) fn collect_garbage(kind: &dyn DriverKind, flags: &[String]) {
-    let (inventory, cancel) = (kind.inventory(&Fixture::parse(kind, flags)).unwrap(), Cancel::default());
+    let inventory = kind.inventory(&Fixture::parse(kind, flags)).unwrap();
+    let cancel = Cancel::default();
     // Lets the mock's time pass.
     inventory.list(&cancel).unwrap();
     for resource in inventory.list(&cancel).unwrap() {

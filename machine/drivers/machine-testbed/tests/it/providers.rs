@@ -92,7 +92,8 @@ fn a_long_rate_limit_is_reported_at_once() {
 
 #[test]
 fn hetzners_hourly_limit_is_waited_out_request_by_request() {
-    let (mock, fixture) = (Mock::<HetznerMock>::start(), Fixture::default());
+    let mock = Mock::<HetznerMock>::start();
+    let fixture = Fixture::default();
     mock.world().service.over_limit = 4;
     let driver = create::<Hetzner>(&fixture, &mock, "disable-public-ipv4 existing-key-id=0").unwrap();
     assert_eq!(driver.engine_url().as_deref(), Some("tcp://[2001:db8::1]:2376"));
@@ -100,7 +101,8 @@ fn hetzners_hourly_limit_is_waited_out_request_by_request() {
 
 #[test]
 fn a_server_that_lost_its_labels_is_not_forgotten() {
-    let (mock, fixture) = (Mock::<HetznerMock>::start(), Fixture::default());
+    let mock = Mock::<HetznerMock>::start();
+    let fixture = Fixture::default();
     let mut driver = create::<Hetzner>(&fixture, &mock, "").unwrap();
     mock.world().service.remove_labels_of_servers();
     for _ in 0..2 {
@@ -110,7 +112,8 @@ fn a_server_that_lost_its_labels_is_not_forgotten() {
 
 #[test]
 fn a_server_that_ignores_the_shutdown_is_powered_off() {
-    let (mock, fixture) = (Mock::<HetznerMock>::start(), Fixture::default());
+    let mock = Mock::<HetznerMock>::start();
+    let fixture = Fixture::default();
     mock.world().service.ignores_shutdown = true;
     let kind = CloudKind::<Hetzner>::new(Timing { call: Duration::from_secs(1), ..QUICK });
     let mut driver = fixture
@@ -124,7 +127,8 @@ fn a_server_that_ignores_the_shutdown_is_powered_off() {
 
 #[test]
 fn ec2_receives_the_flags_and_keeps_a_shared_group() {
-    let (mock, fixture) = (Mock::<Ec2Mock>::start(), Fixture::default());
+    let mock = Mock::<Ec2Mock>::start();
+    let fixture = Fixture::default();
     let flags =
         "request-spot-instance spot-price= tags=team,ci security-group=shared open-port=53/udp root-size=40";
     let mut driver = create::<AmazonEc2>(&fixture, &mock, flags).unwrap();
@@ -179,7 +183,8 @@ fn proxmox_takes_a_cpu_type_and_may_refuse_the_rng() {
 
 #[test]
 fn a_machine_under_proxmoxs_ha_is_killed_and_removed() {
-    let (mock, fixture) = (Mock::<ProxmoxMock>::start(), Fixture::default());
+    let mock = Mock::<ProxmoxMock>::start();
+    let fixture = Fixture::default();
     let mut driver = create::<Proxmox>(&fixture, &mock, "").unwrap();
     mock.world().service.has_ha = true;
     driver.kill(&fixture.session()).unwrap();
@@ -190,7 +195,8 @@ fn a_machine_under_proxmoxs_ha_is_killed_and_removed() {
 
 #[test]
 fn hetzner_gets_the_users_key_once_and_keeps_it() {
-    let (mock, user) = (Mock::<HetznerMock>::start(), Fixture::default());
+    let mock = Mock::<HetznerMock>::start();
+    let user = Fixture::default();
     let path = user.machine.dir.join("id_ed25519");
     for _ in 0..2 {
         let fixture = Fixture::default();

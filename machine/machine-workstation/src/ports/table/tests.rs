@@ -63,7 +63,8 @@ impl Hypervisor {
     }
 
     fn table(&self, recorded: &[Forward]) -> Table {
-        let (address, limit) = (SocketAddr::new(LOCALHOST, 0), Duration::ZERO);
+        let address = SocketAddr::new(LOCALHOST, 0);
+        let limit = Duration::ZERO;
         let (user, private_key, host_key) = Default::default();
         let login = Login::new(machine_ssh::Target { address, user, private_key, host_key, limit });
         Table::new(&mut self.clone(), recorded, login).unwrap()

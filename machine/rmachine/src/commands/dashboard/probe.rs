@@ -45,7 +45,9 @@ fn examine(store: &Store, name: &MachineName, is_member: bool) -> Result<Option<
 
 fn judge(state: State, reports: &[Report], is_member: bool) -> Status {
     let status = |health| Status::new(health, state.to_string().to_lowercase());
-    let (mut warning, mut shut_down, mut failed) = (String::new(), reports.is_empty(), None);
+    let mut warning = String::new();
+    let mut shut_down = reports.is_empty();
+    let mut failed = None;
     for report in reports {
         match report {
             Report::Failed(failure) => failed = Some(failure),

@@ -122,18 +122,21 @@ pub(super) fn gather(store: &Store) -> Facts {
         let answer = spawn(deadline, move || run(program, args));
         move || answer().unwrap_or(Answer::TimedOut)
     };
-    let (qemu, docker) = (ask(QEMU, &["--version"]), ask("docker", &["--version"]));
+    let qemu = ask(QEMU, &["--version"]);
+    let docker = ask("docker", &["--version"]);
     let foreign = Arch::ALL.into_iter().filter(|arch| *arch != Arch::NATIVE);
     let mut foreign_qemus: Vec<_> =
         foreign.map(|arch| (arch, ask(arch.qemu_program(), &["--version"]))).collect();
-    let (buildx, compose) = (ask("docker", &["buildx", "version"]), ask("docker", &["compose", "version"]));
+    let buildx = ask("docker", &["buildx", "version"]);
+    let compose = ask("docker", &["compose", "version"]);
     let context = ask("docker", &["context", "inspect", "--format", "{{.Name}} {{.Endpoints.docker.Host}}"]);
     let kvm = spawn(deadline, kvm);
     let is_docker_a_snap = spawn(deadline, is_docker_a_snap);
     let own = store.clone();
     let stored = spawn(deadline, move || stored(&own))().unwrap_or(Err(ProbeError::TimedOut));
     let examine = |name: &MachineName| {
-        let (store, own) = (store.clone(), name.clone());
+        let store = store.clone();
+        let own = name.clone();
         (name.clone(), spawn(deadline, move || machine(&store, &own).map_err(ProbeError::from)))
     };
     let machines: Vec<_> = stored.iter().flat_map(|it| &it.names).map(examine).collect();
@@ -237,7 +240,8 @@ fn stored(store: &Store) -> Result<Stored, ProbeError> {
 fn machine(store: &Store, name: &MachineName) -> Result<MachineFacts, Failure> {
     let machine = Machine::in_store(store, store.load(name)?)?;
     let state = machine.state(STEP_LIMIT)?;
-    let (url, socket) = (machine.driver.engine_url(), socket::path(&machine.place.dir));
+    let url = machine.driver.engine_url();
+    let socket = socket::path(&machine.place.dir);
     let runs = state == State::Running;
     Ok(MachineFacts {
         state,

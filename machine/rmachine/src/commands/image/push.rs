@@ -206,7 +206,8 @@ fn to_send(reach: &Reach, args: &Push, ids: &str, printer: &Printer) -> Vec<Stri
     let Ok(arch) = output(client(reach).args(["version", "--format", "{{.Server.Arch}}"])) else {
         return args.images.clone();
     };
-    let (arch, mut images) = (arch.trim(), Vec::new());
+    let arch = arch.trim();
+    let mut images = Vec::new();
     for (index, image) in args.images.iter().enumerate() {
         let theirs = ids.lines().nth(index).and_then(architecture);
         if let Some(theirs) = theirs.filter(|theirs| theirs != arch) {

@@ -68,7 +68,8 @@ impl Plan {
             })?;
         let old = engine_settings_with(machine, &machine.record.host_options.engine_options, extra)?;
         let new = engine_settings_with(machine, &options, extra)?;
-        let (before, after) = (Value::Object(before.clone()), changed(before, &old, &new));
+        let after = changed(before, &old, &new);
+        let before = Value::Object(before.clone());
         let parsed = engine_options::parse(after.to_string().as_bytes());
         parsed.and_then(|it| engine_options::Config::new(&it, &|_| None)).map_err(|problem| {
             Failure::new(format!("with {path} of the machine, the engine would not start: {problem}"))
@@ -80,7 +81,8 @@ impl Plan {
         }
         let path = format!("/etc/systemd/system/{unit}.d/10-environment.conf");
         let new = if options.env.is_empty() { String::new() } else { engine_environment(&options.env) };
-        let (old, new) = (read(&path)?, new.trim_end().to_owned());
+        let old = read(&path)?;
+        let new = new.trim_end().to_owned();
         if old != new {
             files.push(File { path, old, new });
         }
@@ -147,7 +149,8 @@ impl Plan {
 
 /// Returns the machine's settings with our part changed from `old` to `new`. All other settings stay.
 fn changed(settings: Map<String, Value>, old: &Value, new: &Value) -> Value {
-    let (mut old, mut new) = (old.clone(), new.clone());
+    let mut old = old.clone();
+    let mut new = new.clone();
     // A machine may have its keys and its port elsewhere.
     for key in FIXED.into_iter().chain(["hosts"]) {
         if let (Some(old), Some(new)) = (old.as_object_mut(), new.as_object_mut())
@@ -174,7 +177,8 @@ fn merge(present: Value, old: &Value, new: &Value) -> Value {
             if all.is_empty() { Value::Null } else { Value::Object(all) }
         }
         (Value::Array(mut all), Value::Array(_)) => {
-            let (old, new) = (items(old), items(new));
+            let old = items(old);
+            let new = items(new);
             all.retain(|item| !old.contains(item) && !new.contains(item));
             all.extend(new);
             if all.is_empty() { Value::Null } else { Value::Array(all) }

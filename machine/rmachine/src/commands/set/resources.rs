@@ -37,7 +37,8 @@ impl ResourceFlags {
         if self.is_empty() {
             return Ok(());
         }
-        let (place, cancel) = (&machine.place, context.cancel());
+        let place = &machine.place;
+        let cancel = context.cancel();
         let session = Session { place, observer: &Silent, cancel, ready_limit: READY_LIMIT };
         Machine::of(context, machine.record.clone())?.driver.change_resources(&session, &self.change())?;
         Ok(())

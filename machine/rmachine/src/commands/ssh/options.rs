@@ -189,7 +189,8 @@ fn remote_tunnel(text: &str) -> Result<(Endpoint, Endpoint), Failure> {
 
 /// Splits at the colons outside brackets, and removes the brackets.
 fn split(text: &str) -> Option<Vec<String>> {
-    let (mut parts, mut inside) = (vec![String::new()], false);
+    let mut parts = vec![String::new()];
+    let mut inside = false;
     for c in text.chars() {
         match c {
             '[' if !inside => inside = true,

@@ -89,7 +89,8 @@ impl Coordinator {
 
     fn call(&self, method: &Method, path: &str, body: &impl Serialize) -> Result<String, Failure> {
         let runtime = runtime()?;
-        let (mut unreachable, mut is_too_old) = (None, false);
+        let mut unreachable = None;
+        let mut is_too_old = false;
         for endpoint in &self.endpoints {
             let mut request = Request::new(serde_json::to_string(body).expect("requests are plain JSON"));
             *request.method_mut() = method.clone();

@@ -30,7 +30,8 @@ pub(super) fn upgrade(
     program: &Path,
     timeout: Duration,
 ) -> Result<(), Failure> {
-    let (login, printer) = (shell(machine)?, Printer::new(&machine.record.name));
+    let login = shell(machine)?;
+    let printer = Printer::new(&machine.record.name);
     machine.drive(context, &printer, timeout, |driver, session| {
         let is_new = machine_provision::upgrade(&login, program, session)?;
         driver.wait_ready(session)?;

@@ -14,7 +14,8 @@ use super::{Job, STATE_TIMEOUT};
 const FLEET_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn upgrade(job: &mut Job<'_>) -> Result<(), Failure> {
-    let (old, new) = (job.machine.driver.image().unwrap_or_default(), &job.image.id);
+    let old = job.machine.driver.image().unwrap_or_default();
+    let new = &job.image.id;
     let cluster = if job.takes_lock { job.machine.record.host_options.cluster.as_ref() } else { None };
     let coordinator = Coordinator::of(job.context, cluster)?;
     if old == *new {
@@ -32,7 +33,8 @@ pub(super) fn upgrade(job: &mut Job<'_>) -> Result<(), Failure> {
         job.printer.step(&format!("runs image {new}"));
         return coordinator.newest(job, FLEET_TIMEOUT).wait_for(job, STEADY_STATE);
     };
-    let (name, reason) = (job.machine.record.name.to_string(), failure.message);
+    let name = job.machine.record.name.to_string();
+    let reason = failure.message;
     job.printer.step(&format!("failed: {reason}"));
     job.printer.step(&format!("changing back to image {old}"));
     // If this fails, the machine keeps the lock, which stops all others.

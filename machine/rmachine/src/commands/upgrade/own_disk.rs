@@ -100,7 +100,9 @@ fn apply(job: &Job<'_>) -> Result<(), Failure> {
 /// Shows each change of the updater's status until `is_done`. The machine may be unreachable for `silence`.
 fn follow(job: &Job<'_>, silence: Duration, is_done: impl Fn(&Status) -> bool) -> Result<Status, Failure> {
     let name = &job.machine.record.name;
-    let (mut shown, mut changed, mut answered) = (String::new(), Instant::now(), Instant::now());
+    let mut shown = String::new();
+    let mut changed = Instant::now();
+    let mut answered = Instant::now();
     while changed.elapsed() < STEP_TIMEOUT {
         job.context.cancel().check()?;
         match status(&job.machine) {

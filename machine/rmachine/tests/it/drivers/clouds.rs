@@ -9,15 +9,16 @@ use super::Home;
 
 #[test]
 fn an_instance_is_used_and_removed_also_from_docker_machines_record() {
-    let (home, mock) = (Home::new(), Mock::<Ec2Mock>::start());
+    let home = Home::new();
+    let mock = Mock::<Ec2Mock>::start();
     home.ok(&format!(
         "create -d amazonec2 {} --amazonec2-security-group docker-machine web",
         mock.flags().join(" ")
     ));
     let first_address = home.ok("ip web");
     home.exercise("web");
-    let (record, key) =
-        (home.read_json("web/config.json"), mock.world().service.last_launch["KeyName"].clone());
+    let record = home.read_json("web/config.json");
+    let key = mock.world().service.last_launch["KeyName"].clone();
     assert_ne!(record["Driver"]["IPAddress"], first_address);
     let driver = json!({
         "InstanceId": record["Driver"]["ProviderId"], "KeyName": key, "ExistingKey": false, "Region": "us-east-1",
@@ -33,7 +34,8 @@ fn an_instance_is_used_and_removed_also_from_docker_machines_record() {
 
 #[test]
 fn a_server_of_the_hetzner_plugin_is_removed_by_its_ids() {
-    let (mut home, mock) = (Home::new(), Mock::<HetznerMock>::start());
+    let mut home = Home::new();
+    let mock = Mock::<HetznerMock>::start();
     home.variables.push(("HCLOUD_ENDPOINT", format!("{}/v1", mock.url)));
     home.ok(&format!("create -d hetzner {} web", mock.flags().join(" ")));
     home.downgrade(
@@ -47,7 +49,8 @@ fn a_server_of_the_hetzner_plugin_is_removed_by_its_ids() {
 
 #[test]
 fn droplets_boot_our_image_or_a_distribution() {
-    let (home, mock) = (Home::new(), Mock::<DigitalOceanMock>::start());
+    let home = Home::new();
+    let mock = Mock::<DigitalOceanMock>::start();
     let driver = format!("-d digitalocean {}", mock.flags().join(" "));
     home.ok(&format!("create {driver} --digitalocean-image https://releases.example/hostos.qcow2.gz web"));
     home.ok(&format!("create {driver} lost"));
@@ -81,7 +84,8 @@ fn instances_boot_one_uploaded_image_which_gc_removes_after_the_last() {
 
 #[test]
 fn user_data_holds_no_key_that_lasts() {
-    let (home, mock) = (Home::new(), Mock::<DigitalOceanMock>::start());
+    let home = Home::new();
+    let mock = Mock::<DigitalOceanMock>::start();
     let driver = format!("-d digitalocean {}", mock.flags().join(" "));
     home.ok(&format!("create {driver} --digitalocean-image https://releases.example/hostos.qcow2.gz web"));
     let config: serde_json::Value = serde_json::from_str(&mock.world().service.user_data).unwrap();
@@ -104,7 +108,8 @@ fn user_data_holds_no_key_that_lasts() {
 
 #[test]
 fn a_proxmox_machine_boots_our_disk_image() {
-    let (home, (mock, fingerprint)) = (Home::new(), Mock::<ProxmoxMock>::start_with_tls());
+    let home = Home::new();
+    let (mock, fingerprint) = Mock::<ProxmoxMock>::start_with_tls();
     let release = boot_disk::testing::release(&home.path("image"), "1.0.0").unwrap();
     let flags = format!("{} --proxmox-fingerprint {fingerprint}", mock.flags().join(" "));
     home.ok(&format!(
@@ -151,7 +156,8 @@ fn a_proxmox_machine_with_dhcp_is_found_by_its_guest_agent() {
 
 #[test]
 fn droplets_with_gpus_are_found_and_the_users_key_stays() {
-    let (home, mock) = (Home::new(), Mock::<DigitalOceanMock>::start());
+    let home = Home::new();
+    let mock = Mock::<DigitalOceanMock>::start();
     let driver = format!("-d digitalocean {} --digitalocean-size gpu-h100x1-80gb", mock.flags().join(" "));
     home.fails(
         &format!("create {driver} --digitalocean-image 4711 --digitalocean-ipv6 a"),
@@ -175,7 +181,9 @@ fn droplets_with_gpus_are_found_and_the_users_key_stays() {
 
 #[test]
 fn gc_removes_only_what_this_store_has_lost() {
-    let (home, colleague, mock) = (Home::new(), Home::new(), Mock::<HetznerMock>::start());
+    let home = Home::new();
+    let colleague = Home::new();
+    let mock = Mock::<HetznerMock>::start();
     let driver = format!("-d hetzner {}", mock.flags().join(" "));
     home.ok(&format!("create {driver} used lost forced"));
     colleague.ok(&format!("create {driver} theirs"));
@@ -208,9 +216,11 @@ fn a_machine_that_cannot_be_a_member_is_refused() {
 
 #[test]
 fn the_generic_driver_passes_the_conformance_suite() {
-    let (home, key) = (Home::new(), machine_ssh::KeyPair::generate("test").unwrap());
+    let home = Home::new();
+    let key = machine_ssh::KeyPair::generate("test").unwrap();
     std::fs::write(home.path("key"), &key.private).unwrap();
-    let (host, port) = (Host::start("root", &key.public), Host::SSH_PORT);
+    let host = Host::start("root", &key.public);
+    let port = Host::SSH_PORT;
     let flags =
         format!("--generic-ip-address {} --generic-ssh-port {port} --generic-ssh-key key", host.address);
     assert_eq!(home.ok(&format!("driver check generic {flags}")), "driver generic passed");
@@ -222,7 +232,8 @@ fn the_generic_driver_passes_the_conformance_suite() {
 
 #[test]
 fn an_existing_host_may_drop_the_first_login() {
-    let (home, key) = (Home::new(), machine_ssh::KeyPair::generate("test").unwrap());
+    let home = Home::new();
+    let key = machine_ssh::KeyPair::generate("test").unwrap();
     std::fs::write(home.path("key"), &key.private).unwrap();
     let host = Host::start("root", &key.public);
     let address = host.address;
@@ -251,7 +262,9 @@ const ARM_PROGRAM: &[u8] = b"\x7fELF\x02\x01\x01\0\0\0\0\0\0\0\0\0\x02\0\xb7\0";
 
 #[test]
 fn an_arm_server_gets_its_own_image_and_refuses_another_architecture() {
-    let (home, ec2, hetzner) = (Home::new(), Mock::<Ec2Mock>::start(), Mock::<HetznerMock>::start());
+    let home = Home::new();
+    let ec2 = Mock::<Ec2Mock>::start();
+    let hetzner = Mock::<HetznerMock>::start();
     std::fs::write(home.path("hostbox-arm64"), ARM_PROGRAM).unwrap();
     let graviton =
         format!("create -d amazonec2 {} --amazonec2-instance-type t4g.small", ec2.flags().join(" "));
@@ -272,9 +285,11 @@ fn an_arm_server_gets_its_own_image_and_refuses_another_architecture() {
 
 #[test]
 fn an_existing_host_gets_the_daemons_of_its_architecture() {
-    let (home, key) = (Home::new(), machine_ssh::KeyPair::generate("test").unwrap());
+    let home = Home::new();
+    let key = machine_ssh::KeyPair::generate("test").unwrap();
     std::fs::write(home.path("key"), &key.private).unwrap();
-    let (host, port) = (Host::start("root", &key.public).on_arm(true), Host::SSH_PORT);
+    let host = Host::start("root", &key.public).on_arm(true);
+    let port = Host::SSH_PORT;
     let create = format!(
         "create -d generic --generic-ip-address {} --generic-ssh-port {port} --generic-ssh-key key",
         host.address

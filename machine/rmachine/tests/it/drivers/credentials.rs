@@ -26,7 +26,8 @@ impl Home {
 
 #[test]
 fn aws_profiles_and_regions_rank_as_in_the_aws_cli() {
-    let (mut home, mock) = (Home::new(), Mock::<Ec2Mock>::start());
+    let mut home = Home::new();
+    let mock = Mock::<Ec2Mock>::start();
     home.with_aws(&mock, &[]).fails(LIST, 3, "there are no credentials for AWS");
     let keys = format!("\u{feff}[ci]\r\naws_access_key_id = AKID\r\naws_secret_access_key = {SECRET}\r\n");
     home.write(".aws/credentials", &keys);
@@ -61,7 +62,8 @@ fn aws_profiles_and_regions_rank_as_in_the_aws_cli() {
 
 #[test]
 fn a_role_is_looked_up_once_and_despite_throttling() {
-    let (mut home, mock) = (Home::new(), Mock::<Ec2Mock>::start());
+    let mut home = Home::new();
+    let mock = Mock::<Ec2Mock>::start();
     mock.world().service.throttled_lookups = 1;
     home.with_aws(&mock, &[("AWS_EC2_METADATA_DISABLED", "false"), ("AWS_ROOT_SIZE", "")]).ok(LIST);
     assert_eq!(mock.world().service.lookups, 3, "the token, the role's name, its keys");
@@ -78,7 +80,8 @@ fn a_role_is_looked_up_once_and_despite_throttling() {
 #[test]
 #[ignore = "needs openssl: `cargo xtask test` provides for it"]
 fn a_private_ca_is_trusted_when_it_is_named() {
-    let (mut home, (mock, ca)) = (Home::new(), Mock::<Ec2Mock>::start_with_ca());
+    let mut home = Home::new();
+    let (mock, ca) = Mock::<Ec2Mock>::start_with_ca();
     let mut openssl = Command::new("openssl");
     openssl.args("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=mock".split(' '));
     openssl.args("-addext subjectAltName=IP:127.0.0.1 -keyout own.key -out own.pem".split(' '));
@@ -97,8 +100,9 @@ fn a_private_ca_is_trusted_when_it_is_named() {
 
 #[test]
 fn tokens_come_from_the_contexts_of_hcloud_and_doctl() {
-    let (mut home, hetzner, digitalocean) =
-        (Home::new(), Mock::<HetznerMock>::start(), Mock::<DigitalOceanMock>::start());
+    let mut home = Home::new();
+    let hetzner = Mock::<HetznerMock>::start();
+    let digitalocean = Mock::<DigitalOceanMock>::start();
     let context = |name, token| format!("[[contexts]]\nname = '{name}'\ntoken = '{token}'\n");
     home.write(
         ".config/hcloud/cli.toml",

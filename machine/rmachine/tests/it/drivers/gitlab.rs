@@ -14,7 +14,8 @@ const MACHINE_OPTIONS: &str = "--amazonec2-region=us-east-1 --amazonec2-zone=a -
 
 #[test]
 fn twenty_machines_come_and_go_and_none_is_left() {
-    let (home, mock) = (&Home::new(), Mock::<Ec2Mock>::start());
+    let home = &Home::new();
+    let mock = Mock::<Ec2Mock>::start();
     mock.world().fault = Some((Fault::RateLimit(1), 60));
     let create = &format!("{FIRST} create --driver amazonec2 {} {MACHINE_OPTIONS}", mock.flags().join(" "));
     std::thread::scope(|scope| {

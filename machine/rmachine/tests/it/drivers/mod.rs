@@ -78,7 +78,8 @@ impl Home {
 
     /// Runs a command and kills it as soon as a file of the machine contains `text`.
     fn kill_when(&self, line: &str, file: &str, text: &str) {
-        let (mut child, start) = (self.command(line).spawn().unwrap(), Instant::now());
+        let mut child = self.command(line).spawn().unwrap();
+        let start = Instant::now();
         let is_reached =
             || std::fs::read_to_string(self.machine(file)).is_ok_and(|found| found.contains(text));
         while !is_reached() && start.elapsed() < Duration::from_secs(120) {
@@ -111,7 +112,8 @@ impl Home {
 
     /// Reduces a machine's files to what docker-machine would have stored, with these driver fields.
     fn downgrade(&self, name: &str, mut driver: Value) {
-        let (dir, record) = (self.machine(name), self.read_json(&format!("{name}/config.json")));
+        let dir = self.machine(name);
+        let record = self.read_json(&format!("{name}/config.json"));
         for key in ["IPAddress", "SSHUser", "SSHPort"] {
             driver[key] = record["Driver"][key].clone();
         }

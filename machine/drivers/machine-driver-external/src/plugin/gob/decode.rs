@@ -99,7 +99,9 @@ impl<R: Read> Decoder<R> {
     /// Go's `wireType`, whose only field is a slice type (2), a struct type (3) or a map type (4).
     fn definition(&mut self) -> Result<Type> {
         let kind = self.uint()?;
-        let (mut name, mut fields, mut ids) = (String::new(), Vec::new(), Vec::new());
+        let mut name = String::new();
+        let mut fields = Vec::new();
+        let mut ids = Vec::new();
         self.fields(|this, index| {
             match (kind, index) {
                 (_, 0) => name = this.name_and_id()?.0,
@@ -118,7 +120,8 @@ impl<R: Read> Decoder<R> {
     }
 
     fn name_and_id(&mut self) -> Result<(String, i64)> {
-        let (mut name, mut id) = (String::new(), 0);
+        let mut name = String::new();
+        let mut id = 0;
         self.fields(|this, index| match index {
             0 => this.string().map(|text| name = text),
             _ => this.int().map(|number| id = number),

@@ -82,7 +82,8 @@ fn define(id: i64, definition: &Type) -> Vec<u8> {
 }
 
 fn structure(fields: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
-    let (mut bytes, mut previous) = (Vec::new(), 0);
+    let mut bytes = Vec::new();
+    let mut previous = 0;
     // Every zero value is encoded as one zero byte.
     for (number, field) in (1..).zip(fields).filter(|(_, field)| *field != [0]) {
         bytes.extend([uint(number - previous), field].concat());

@@ -91,7 +91,8 @@ pub(super) fn issue(
 
 /// Issues a certificate, and returns it with its serial number, and a client that presents it.
 fn sign(ca: &str, ca_key: &str, args: &Issue) -> Result<(Pair, Issued, Tls), Box<dyn Error>> {
-    let (now, life) = (OffsetDateTime::now_utc(), time::Duration::days(args.days.into()));
+    let now = OffsetDateTime::now_utc();
+    let life = time::Duration::days(args.days.into());
     let pair = Authority::load(ca, ca_key)?.issue_to_application(&args.name, &args.prefix, now, life)?;
     let certificate = CertificateDer::from_pem_slice(pair.cert.as_bytes())?;
     let issued = Issued::of(&certificate).ok_or("it has no serial number")?;
@@ -104,7 +105,8 @@ fn sign(ca: &str, ca_key: &str, args: &Issue) -> Result<(Pair, Issued, Tls), Box
 
 /// Tries the certificate on each running member. Fails if none accepts it.
 fn probe(applications: &Applications<'_>, observation: &Observation, tls: &Tls) -> Result<(), Failure> {
-    let (mut kv, runtime) = (Kv::of(applications.context, applications.cluster)?, runtime()?);
+    let mut kv = Kv::of(applications.context, applications.cluster)?;
+    let runtime = runtime()?;
     kv.retain(|machine| observation.statuses.contains_key(machine));
     let mut refusing = Vec::new();
     for (machine, endpoint) in kv.endpoints() {

@@ -118,7 +118,8 @@ pub(super) fn add_tools(cloud: &Cloud) {
         format!("mkdir {name}; mount --bind '{}' {name}\n", source.display())
     };
     let mounts = [("kubernetes", current), ("older", older), ("kube-tests", steps)].map(mount).concat();
-    let (here, docker) = (cloud.path(""), find("docker-current"));
+    let here = cloud.path("");
+    let docker = find("docker-current");
     cloud.configure(&format!(
         "cd {}; mkdir tools; cp '{}' tools/docker; {mounts}{TOOLS}",
         here.display(),

@@ -89,7 +89,8 @@ impl Cloud {
     }
 
     fn enter(&self) -> Command {
-        let (mut command, pid) = (Command::new("/usr/bin/nsenter"), self.holder.id());
+        let mut command = Command::new("/usr/bin/nsenter");
+        let pid = self.holder.id();
         command.args([format!("--target={pid}"), format!("--pid=/proc/{pid}/ns/pid_for_children")]);
         command.args(["--net", "--mount"]).stdin(Stdio::null()).env_clear();
         command.env("PATH", format!("{0}/bin:{0}/tools:/usr/sbin:/usr/bin", self.dir.path().display()));
@@ -103,7 +104,8 @@ impl Cloud {
 
     /// Runs a script as the workstation's user.
     fn run(&self, script: &str) -> crate::RunOutput {
-        let (mut command, start) = (self.enter(), Instant::now());
+        let mut command = self.enter();
+        let start = Instant::now();
         command.args(["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "sh", "-ec"]);
         command
             .arg(format!("cd; {script}"))
@@ -182,7 +184,8 @@ impl Drop for Cloud {
     fn drop(&mut self) {
         // Waiting closes its input, which ends every process in the namespaces.
         let _ = self.holder.wait();
-        let (pattern, mut find) = (format!("*/{}*", self.cgroup()), Command::new("find"));
+        let pattern = format!("*/{}*", self.cgroup());
+        let mut find = Command::new("find");
         let _ = find.args(["/sys/fs/cgroup", "-depth", "-type", "d", "-path", &pattern, "-delete"]).status();
     }
 }
