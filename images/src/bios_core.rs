@@ -29,7 +29,8 @@ pub(crate) fn build(program: &Command, directory: &Path) -> io::Result<Vec<u8>> 
     let dependencies = fs::read_to_string(directory.join("moddep.lst"))?;
     let mut order = BUILT_IN.to_vec();
     MODULES.split(' ').for_each(|name| add_after_dependencies(name, &dependencies, &mut order));
-    let (mut partition, mut commands) = (vec![0; CORE_BYTES], String::new());
+    let mut partition = vec![0; CORE_BYTES];
+    let mut commands = String::new();
     for name in &order[BUILT_IN.len()..] {
         let first = partition.len() / SECTOR;
         partition.extend(fs::read(directory.join(name).with_extension("mod"))?);

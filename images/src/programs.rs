@@ -267,7 +267,8 @@ mod tests {
     #[test]
     fn only_a_foreign_build_has_a_linker_and_a_sysroot_of_its_own() {
         let dir = tempfile::tempdir().unwrap();
-        let (workspace, target) = (Path::new("/source"), dir.path());
+        let workspace = Path::new("/source");
+        let target = dir.path();
         let foreign = Arch::ALL.into_iter().find(|arch| *arch != Arch::NATIVE).unwrap();
         let added = |arch| flags_for(arch, workspace, target).replace(&flags(workspace, target), "");
         let linker = format!("\x1f-C\x1flinker={}-linux-gnu-gcc", foreign.uname());

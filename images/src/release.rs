@@ -545,7 +545,8 @@ pub(crate) mod tests {
 
     #[test]
     fn two_builds_in_two_places_give_the_same_bytes() {
-        let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let one = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         let key = one.path().join("key.pem");
         let first = options(one.path(), &key, &["etc/passwd", "etc/shadow", "usr/lib/a"]);
         let second = options(other.path(), &key, &["usr/lib/a", "etc/shadow", "etc/passwd"]);

@@ -63,7 +63,8 @@ pub(crate) fn read(image: &[u8]) -> Result<(Tree, u32), BackhandError> {
     let mut tree = Tree::default();
     for node in reader.files() {
         let path = node.fullpath.to_string_lossy();
-        let (path, mode) = (path.trim_start_matches('/'), u32::from(node.header.permissions));
+        let path = path.trim_start_matches('/');
+        let mode = u32::from(node.header.permissions);
         match &node.inner {
             InnerNode::Dir(_) if path.is_empty() => {}
             InnerNode::Dir(_) => tree.dir(path, mode),
