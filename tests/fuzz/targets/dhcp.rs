@@ -13,7 +13,8 @@ libfuzzer_sys::fuzz_target!(|datagram: &[u8]| {
         assert!(Packet::decode(&packet.encode()).is_some(), "what was read can be written");
     }
     if let Some(request) = Question::parse(datagram) {
-        let (server, loader) = (Ipv4Addr::LOCALHOST, request.loader("http://127.0.0.1"));
+        let server = Ipv4Addr::LOCALHOST;
+        let loader = request.loader("http://127.0.0.1");
         let _ = request.foreign_firmware();
         assert!(Packet::decode(&request.lease(server, server, &loader)).is_some());
         assert!(Packet::decode(&request.proxy(server, &loader)).is_some());

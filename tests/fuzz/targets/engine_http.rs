@@ -17,6 +17,7 @@ impl Handler for Echo {
 
 libfuzzer_sys::fuzz_target!(|sent: &[u8]| {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
-    let (reader, writer) = (Box::new(io::Cursor::new(sent.to_vec())), Box::new(tokio::io::sink()));
+    let reader = Box::new(io::Cursor::new(sent.to_vec()));
+    let writer = Box::new(tokio::io::sink());
     let _ = runtime.block_on(serve_connection(reader, writer, Arc::new(Echo), Limits::default(), None));
 });

@@ -105,7 +105,8 @@ fn change_on_workstation(source: &Path, choice: u8) {
 
 fn run(input: &[u8], transport: fn(&Path, &[u8]) -> io::Result<()>) -> io::Result<()> {
     let dir = tempfile::tempdir()?;
-    let (source, outside) = (dir.path().join("shared"), dir.path().join("o"));
+    let source = dir.path().join("shared");
+    let outside = dir.path().join("o");
     fs::create_dir_all(source.join("d"))?;
     fs::write(source.join("f"), "inside")?;
     fs::write(&outside, "outside")?;

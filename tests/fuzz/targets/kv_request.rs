@@ -9,7 +9,8 @@ use prost::Message as _;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let mut state = State::open(Arc::new(Memory::default())).expect("an empty state");
-    let (mut rest, mut time_ms) = (input, 0);
+    let mut rest = input;
+    let mut time_ms = 0;
     while let Ok(op) = Op::decode_length_delimited(&mut rest) {
         time_ms += 1000;
         if check_op(&op).is_ok() {

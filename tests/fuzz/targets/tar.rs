@@ -19,10 +19,12 @@ fn with_checksums(archive: &[u8]) -> Vec<u8> {
 
 fn run(archive: &[u8]) -> io::Result<()> {
     let dir = tempfile::tempdir()?;
-    let (root, outside) = (dir.path().join("root"), dir.path().join("o"));
+    let root = dir.path().join("root");
+    let outside = dir.path().join("o");
     fs::create_dir(&root)?;
     fs::write(&outside, "outside")?;
-    let (layer, rooted) = (archive.len() & 1 == 0, archive.len() & 2 == 0);
+    let layer = archive.len() & 1 == 0;
+    let rooted = archive.len() & 2 == 0;
     let options = ExtractOptions { layer, rooted, most_bytes: 1 << 20, ..ExtractOptions::default() };
     let archive = with_checksums(archive);
     let _ = extract(fs::File::open(root)?.as_fd(), &mut Reader::new(&archive[..], NoWatch), &options);

@@ -9,7 +9,8 @@ use units_core::config::general::InstallConfig;
 
 libfuzzer_sys::fuzz_target!(|text: &str| {
     let Ok(file) = UnitFile::parse(text) else { return };
-    let (name, host): (UnitName, _) = ("a@b.service".parse().expect("a name"), Specifiers::default());
+    let name: UnitName = "a@b.service".parse().expect("a name");
+    let host = Specifiers::default();
     let _ = UnitFile::parse_strict(&file.serialize());
     let _ = InstallConfig::parse(&Section::new(&file, "Install", &name, &host));
     for value in file.assignments.iter().map(|assignment| assignment.value.as_str()) {

@@ -34,7 +34,8 @@ fn run(input: &[u8]) -> io::Result<()> {
     let mut ram = tempfile::tempfile()?;
     ram.write_all(memory)?;
     ram.set_len(RAM)?;
-    let ((mut qemu, backend), (_guest, kick)) = (UnixStream::pair()?, UnixStream::pair()?);
+    let (mut qemu, backend) = UnixStream::pair()?;
+    let (_guest, kick) = UnixStream::pair()?;
     // SET_FEATURES, with or without event indices; SET_MEM_TABLE; SET_VRING_NUM, _ADDR and _KICK.
     send(&qemu, 2, &[u64::from(length % 2) << 29], None)?;
     send(&qemu, 5, &[1, 0, RAM, 0, 0], Some(ram.as_fd()))?;

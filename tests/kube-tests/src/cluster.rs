@@ -129,7 +129,8 @@ impl Cluster {
         let installation = Installation { settings, secrets };
         let first = &self.nodes[0];
         fs::write(first.dir().join("installation"), json!(installation).to_string()).expect("written");
-        let (source, programs) = (kubernetes_dir(), layout::programs(Version::DEFAULT));
+        let source = kubernetes_dir();
+        let programs = layout::programs(Version::DEFAULT);
         first.wait_for("set -a; . /etc/environment; kvctl get nothing", "");
         first.must(&format!(
             "mkdir -p $(dirname {programs}) && ln -s '{}' {programs} && kubed install <installation",
@@ -209,7 +210,8 @@ fn kubernetes_dir() -> PathBuf {
 /// nodes.
 fn write_workstation(lab: &Lab, nodes: &[Node], dir: &Path) {
     let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
-    let (home, path) = (dir.display(), std::env::var("PATH").unwrap_or_default());
+    let home = dir.display();
+    let path = std::env::var("PATH").unwrap_or_default();
     let script = format!(
         "exec nsenter --net={} env -i HOME={home} KUBECONFIG={home}/kubeconfig PATH='{home}/lab:{}:{path}' \
          NODES='{}' PATIENCE=\"${{PATIENCE:-120}}\" WORKSTATION={WORKSTATION} \"$@\"\n",

@@ -80,11 +80,13 @@ async fn run_tasks(manager: &Node, tasks: usize) {
 }
 
 async fn simulate(number: usize, client: Client, received: watch::Sender<usize>) -> kv_client::Result<()> {
-    let (lease, store) = (client.lease(LEASE).await?, MachineStore::new(client, format!("m{number}")));
+    let lease = client.lease(LEASE).await?;
+    let store = MachineStore::new(client, format!("m{number}"));
     let mut presence = Presence { addr: format!("192.168.77.{}", 100 + number), ..Presence::default() };
     presence.description.engine.plugins.push(Plugin { kind: "Network".into(), name: "overlay".into() });
     store.announce(&presence, lease.id()).await?;
-    let (mut assignments, mut started) = (store.assignments(), BTreeSet::new());
+    let mut assignments = store.assignments();
+    let mut started = BTreeSet::new();
     let running = TaskStatus { state: TaskState::Running, ..TaskStatus::default() };
     loop {
         let tasks = assignments.next().await.tasks.iter();
@@ -103,7 +105,8 @@ fn print_memory(manager: &Node, when: &str) {
     };
     let [fleetd, kvd] = ["fleetd", "kvd"].map(|program| manager.pids(program).remove(0));
     for field in ["Pss", "Anonymous"] {
-        let (fleetd, kvd) = (mebibytes(&fleetd, field), mebibytes(&kvd, field));
+        let fleetd = mebibytes(&fleetd, field);
+        let kvd = mebibytes(&kvd, field);
         println!("{field}, {when}: fleetd {fleetd:.1} + kvd {kvd:.1} = {:.1} MiB", fleetd + kvd);
     }
 }

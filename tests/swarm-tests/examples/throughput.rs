@@ -31,7 +31,8 @@ fn main() -> io::Result<()> {
     let client = |node: &Node| {
         node.container_network(&node.must("docker run -d --name client --network app busybox sleep 3600"))
     };
-    let (near, far) = (client(&manager), client(&worker));
+    let near = client(&manager);
+    let far = client(&worker);
     let outside = worker.inside(|| File::open("/proc/thread-self/ns/net"))?;
     let in_task = inside(&manager.container_network(&task), || TcpListener::bind("0.0.0.0:80"))?;
     let on_host = manager.inside(|| TcpListener::bind("0.0.0.0:80"))?;
@@ -74,7 +75,8 @@ fn main() -> io::Result<()> {
         let (with, without): (Vec<_>, Vec<_>) = pairs.collect::<io::Result<_>>()?;
         // Neighbouring rounds meet the same load from other programs.
         let ratio = median(with.iter().zip(&without).map(|(with, without)| with / without).collect());
-        let (with, without) = (median(with), median(without));
+        let with = median(with);
+        let without = median(without);
         println!("{name:<28}{with:>8.1}{without:>8.1}{ratio:>7.2}{target:>8.2}");
     }
     Ok(())
@@ -89,7 +91,8 @@ fn measure((network, address, listener): &Route<'_>) -> io::Result<f64> {
     let data = buffer.clone();
     // Ends when the receiver is dropped.
     std::thread::spawn(move || while sender.write_all(&data).is_ok() {});
-    let (start, mut bytes) = (Instant::now(), 0);
+    let start = Instant::now();
+    let mut bytes = 0;
     while start.elapsed() < ROUND {
         bytes += receiver.read(&mut buffer)?;
     }

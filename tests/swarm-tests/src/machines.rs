@@ -88,12 +88,11 @@ pub fn install(node: &Node, id: &str, config: &serde_json::Value) {
 fn ignition(node: &Node, id: &str, managers: &[Node], authority: &Authority) -> serde_json::Value {
     let initial_members = managers.iter().map(|it| (it.name.clone(), it.address)).collect();
     let others: Vec<_> = managers.iter().map(|it| it.address).filter(|it| *it != node.address).collect();
-    let (is_manager, now) = (others.len() < managers.len(), OffsetDateTime::now_utc());
+    let is_manager = others.len() < managers.len();
+    let now = OffsetDateTime::now_utc();
     let role = if is_manager { MemberRole::Manager } else { MemberRole::Worker };
-    let (request, names) = (
-        SigningRequest::create(id).unwrap(),
-        [node.name.clone(), node.address.to_string(), "127.0.0.1".into()],
-    );
+    let request = SigningRequest::create(id).unwrap();
+    let names = [node.name.clone(), node.address.to_string(), "127.0.0.1".into()];
     let cert = authority.sign(&request.request, id, &names, role, now, MEMBER_LIFE).unwrap();
     let revoked = authority.revocation_list(&[], 0, now).unwrap();
     cluster::config(&Part {

@@ -49,7 +49,9 @@ impl Node {
     }
 
     pub(crate) fn plug_in(&self) {
-        let (name, address, namespaces) = (&self.name, self.address, self.namespaces());
+        let name = &self.name;
+        let address = self.address;
+        let namespaces = self.namespaces();
         let peer =
             format!("eth0 address 02:00:00:00:00:{:02x} netns {}", address.octets()[3], namespaces.pid());
         self.switch.configure(&format!("ip link add {name} up master switch type veth peer name {peer}"));

@@ -56,7 +56,8 @@ impl Etcd {
 
     fn spawn(mut command: Command, scheme: &str, address: &str) -> Option<Self> {
         let data = tempfile::tempdir().expect("a temporary directory");
-        let (port, peer_port) = (free_port(), free_port());
+        let port = free_port();
+        let peer_port = free_port();
         let client = format!("{scheme}://{address}:{port}");
         let peer = format!("http://{address}:{peer_port}");
         command

@@ -73,8 +73,8 @@ impl Wait {
     /// Pauses for a fraction of the time waited so far: for polls that take CPU time from what they wait for.
     #[must_use]
     pub const fn backing_off_ms(self, shortest: u64, longest: u64, divisor: u32) -> Self {
-        let (shortest_pause, longest_pause) =
-            (Duration::from_millis(shortest), Duration::from_millis(longest));
+        let shortest_pause = Duration::from_millis(shortest);
+        let longest_pause = Duration::from_millis(longest);
         Self { shortest_pause, longest_pause, divisor, ..self }
     }
 

@@ -20,7 +20,8 @@ fn engine_id(here: &Workstation, machine: &str) -> Result<String> {
 
 #[test]
 fn a_machine_grows_goes_back_in_time_and_moves_to_another_workstation() -> Result<()> {
-    let (here, there) = (Workstation::new()?, Workstation::new()?);
+    let here = Workstation::new()?;
+    let there = Workstation::new()?;
     here.rmachine(&["create", "-d", "qemu", "--qemu-memory", "512", "--qemu-disk-size", "2G", "web"])?;
     here.as_root("web", "echo first > /var/note && head -c 20000000 /dev/urandom > /var/data && sync")?;
     let sum = here.as_root("web", "sha256sum /var/data")?;
@@ -58,7 +59,8 @@ fn a_machine_grows_goes_back_in_time_and_moves_to_another_workstation() -> Resul
 
     // A copy is another machine with the same data.
     here.rmachine(&["clone", "--start", "web", "copy"])?;
-    let (web, copy) = (facts(&here, "web")?, facts(&here, "copy")?);
+    let web = facts(&here, "web")?;
+    let copy = facts(&here, "copy")?;
     ensure!(web[0] == copy[0] && web[1..].iter().zip(&copy[1..]).all(|(a, b)| a != b), "{web:?} {copy:?}");
     ensure!(engine_id(&here, "web")? != engine_id(&here, "copy")?);
     here.rmachine(&["rm", "-y", "copy"])?;

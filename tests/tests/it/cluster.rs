@@ -174,7 +174,8 @@ fn one_leaves_and_joins_again(cluster: &Cluster) -> Result<()> {
 
 fn a_token_is_rotated(cluster: &Cluster) -> Result<()> {
     let token = |words: &[&str]| cluster.here.rmachine(&[&["cluster", "token", "demo"], words].concat());
-    let (worker, manager) = (token(&[])?, token(&["--manager"])?);
+    let worker = token(&[])?;
+    let manager = token(&["--manager"])?;
     ensure!(worker.starts_with("SWMTKN-1-") && worker != manager);
     let new = token(&["--rotate"])?;
     ensure!(new != worker && token(&[])? == new && token(&["--manager"])? == manager);

@@ -18,7 +18,8 @@ fn a_machine_uses_the_company_network_changes_its_engine_and_returns_space() -> 
     let here = Workstation::unprivileged()?;
     let certs_d = here.home().join(".docker/certs.d").join(REGISTRY);
     here.sh(&format!("mkdir -p .docker/certs.d/{REGISTRY}"))?;
-    let (ca, key) = (here.home().join("corp.pem"), here.home().join("corp.key"));
+    let ca = here.home().join("corp.pem");
+    let key = here.home().join("corp.key");
     self_signed(&here, &ca, &key)?;
     self_signed(&here, &certs_d.join("client.cert"), &certs_d.join("client.key"))?;
     let registry = Registry::start_with(&format!(
@@ -42,7 +43,8 @@ fn a_machine_uses_the_company_network_changes_its_engine_and_returns_space() -> 
         let kilobytes = text.lines().find_map(|line| line.strip_prefix("RssShmem:")?.strip_suffix("kB"))?;
         Some(kilobytes.trim().parse::<u64>().ok()? >> 10)
     };
-    let (full, cached) = (megabytes(), resident().context("no memory of the guest")?);
+    let full = megabytes();
+    let cached = resident().context("no memory of the guest")?;
     here.as_root("dev", "rm /var/junk")?;
 
     let image = format!("{REGISTRY}/tools/busybox");

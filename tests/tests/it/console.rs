@@ -12,7 +12,8 @@ const INVITATION: &str = "Press Enter to log in.";
 #[test]
 fn a_password_opens_the_serial_console() -> Result<()> {
     let here = Workstation::unprivileged()?;
-    let (config, image) = (here.home().join("login.bu"), here.home().join("root.tar"));
+    let config = here.home().join("login.bu");
+    let image = here.home().join("root.tar");
     fs::write(&config, include_str!("../../configs/servers/console-login.bu"))?;
     fs::copy(busybox(tempfile::tempdir()?.path())?, &image)?;
     here.rmachine(&["create", "--ignition", &config.to_string_lossy(), "m"])?;

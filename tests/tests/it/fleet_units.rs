@@ -10,7 +10,8 @@ use system_tests::{Config, Registry, Workstation, eventually};
 
 #[test]
 fn units_as_people_gave_them_to_fleet_run_as_they_are() -> Result<()> {
-    let (here, registry) = (Workstation::new()?, Registry::start()?);
+    let here = Workstation::new()?;
+    let registry = Registry::start()?;
     let image = format!("{}/app", registry.from_machine());
     let config = here.store().join("units.ign");
     std::fs::write(&config, units(&image)?.enable("kv.service").text())?;

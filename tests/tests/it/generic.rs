@@ -11,9 +11,12 @@ use system_tests::{Workstation, eventually, image, ran, stock_client};
 #[ignore = "needs a Debian guest: `cargo xtask test --long` runs it"]
 fn a_debian_host_is_adopted_secured_and_forgotten() -> Result<()> {
     let here = Workstation::new()?;
-    let (guest, ssh, engine) = (guest()?, test_kit::free_port(), test_kit::free_port());
+    let guest = guest()?;
+    let ssh = test_kit::free_port();
+    let engine = test_kit::free_port();
     let _host = boot(&guest, ssh, engine)?;
-    let (ssh, engine) = (ssh.to_string(), engine.to_string());
+    let ssh = ssh.to_string();
+    let engine = engine.to_string();
     // Its server answers long before a host that boots on a busy computer lets anybody in.
     eventually("the host lets us in", Duration::from_secs(600), || {
         let mut client = stock_client("ssh", &guest.join("id_ed25519"));

@@ -80,7 +80,8 @@ fn packages_and_archive_make_machines_on_a_clean_debian() -> Result<()> {
 fn cargo_install_gives_a_program_that_fetches_its_image() -> Result<()> {
     let debian = Debian::new("qemu-system-x86,busybox")?;
     let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("the root of the checkout")?;
-    let (url, root) = (format!("file://{}", checkout.display()), debian.path().join("usr"));
+    let url = format!("file://{}", checkout.display());
+    let root = debian.path().join("usr");
     run(
         env!("CARGO"),
         &["install", "--locked", "--debug", "--git", &url, "--root", &root.to_string_lossy(), "rmachine"],

@@ -69,7 +69,8 @@ pub fn client_url(number: usize) -> String {
 pub fn store_member(programs: &Path, data: &Path, number: usize, size: usize) -> Daemon {
     let peer_url = |number| format!("http://127.0.0.{number}:2380");
     let members: Vec<String> = (1..=size).map(|number| format!("n{number}={}", peer_url(number))).collect();
-    let (client, peer) = (client_url(number), peer_url(number));
+    let client = client_url(number);
+    let peer = peer_url(number);
     let mut kvd = Command::new(programs.join("kvd"));
     kvd.args(["--name", &format!("n{number}"), "--initial-cluster", &members.join(","), "--enable-v2=true"]);
     kvd.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
@@ -91,7 +92,8 @@ impl Machine {
         let dir = Path::new("/run").join(id);
         let _ = fs::remove_dir_all(&dir);
         fs::create_dir(&dir).expect("a directory");
-        let (units_socket, socket) = (dir.join("run/units.sock"), dir.join("fleet.sock"));
+        let units_socket = dir.join("run/units.sock");
+        let socket = dir.join("fleet.sock");
         let mut supervisor = Command::new(current_build().join("hostos-units"));
         supervisor.arg("--below").arg(&dir).args(["--cgroup", "/run/no/cgroup", "--start", "basic.target"]);
         let supervisor = Daemon::start(&mut supervisor, dir.join("units.log")).listening_on(&units_socket);

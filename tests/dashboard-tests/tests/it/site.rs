@@ -57,7 +57,8 @@ impl Site {
         let mut cluster =
             json!({"version": 1, "name": "demo", "created": "", "token": "", "network": "192.168.77.0"});
         for node @ Node { name, address, .. } in &site.nodes {
-            let (id, file) = (machine_id(address.octets()[3]), format!("store/machines/{name}/config.json"));
+            let id = machine_id(address.octets()[3]);
+            let file = format!("store/machines/{name}/config.json");
             let mut record: Value = serde_json::from_slice(&fs::read(site.path(&file)).unwrap()).unwrap();
             (record["Id"], record["HostOptions"]["Cluster"]) = (json!(id), json!("demo"));
             site.write(&file, &record.to_string());
@@ -79,7 +80,8 @@ impl Site {
 
     #[track_caller]
     fn run_on(&self, node: &Node, script: &str) -> String {
-        let (site, page) = (self.dir.path().display(), std::env::var("DASHBOARD_PAGE").unwrap_or_default());
+        let site = self.dir.path().display();
+        let page = std::env::var("DASHBOARD_PAGE").unwrap_or_default();
         node.must(&format!(
             "set -e; export SITE={site} PATH={site}/bin:$PATH RMACHINE_STORAGE_PATH={site}/store DASHBOARD_PAGE='{page}' \
              FLEETCTL_REQUEST_TIMEOUT=60\n{script}"
@@ -108,7 +110,8 @@ impl Site {
     }
 
     fn certify_machine(&self, number: u8) {
-        let (id, names) = (machine_id(number), [format!("node{number}"), format!("192.168.77.{number}")]);
+        let id = machine_id(number);
+        let names = [format!("node{number}"), format!("192.168.77.{number}")];
         let SigningRequest { request, key } = SigningRequest::create(&id).unwrap();
         let cert = self.authority.sign(
             &request,
@@ -122,7 +125,8 @@ impl Site {
     }
 
     fn write_keys(&self, directory: &str, cert: &str, key: &str) {
-        let (ca, both) = (self.authority.pair(), [cert, key].concat());
+        let ca = self.authority.pair();
+        let both = [cert, key].concat();
         for (name, text) in
             [("cert", cert), ("key", key), ("identity", &both), ("ca", &ca.cert), ("ca-key", &ca.key)]
         {

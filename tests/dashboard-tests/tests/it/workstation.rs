@@ -43,7 +43,8 @@ fn only_the_holder_of_the_link_is_admitted() {
 #[test]
 fn a_machine_without_a_cluster_is_shown() {
     let Some(site) = Site::new(1) else { return };
-    let (link, browser) = (site.dashboard(""), Browser::start(&site.nodes[0]));
+    let link = site.dashboard("");
+    let browser = Browser::start(&site.nodes[0]);
     let base = link.split('#').next().unwrap();
     browser.open(base).sees("#banner", "Open the last link");
     let tab = browser.open(&link);

@@ -75,7 +75,8 @@ fn machine_id(node: &Node) -> String {
 }
 
 fn certify(node: &Node, authority: &Authority, role: MemberRole) {
-    let (id, names) = (machine_id(node), [node.address.to_string(), "127.0.0.1".to_owned()]);
+    let id = machine_id(node);
+    let names = [node.address.to_string(), "127.0.0.1".to_owned()];
     let SigningRequest { request, key } = SigningRequest::create(&id).unwrap();
     let cert =
         authority.sign(&request, &id, &names, role, time::OffsetDateTime::now_utc(), MEMBER_LIFE).unwrap();
@@ -99,7 +100,9 @@ fn start_store(node: &Node) {
 
 /// fleetd runs as a unit of the real supervisor, below the cgroup that the node removes at its end.
 fn start_fleet(node: &Node, cgroups: &str) {
-    let (dir, id, address) = (node.dir().display(), machine_id(node), node.address);
+    let dir = node.dir().display();
+    let id = machine_id(node);
+    let address = node.address;
     let settings = format!(
         "machine_id={id}\npublic_ip={address}\nlisten={SOCKET},0.0.0.0:{FLEET_PORT}\nagent_ttl=60s\n\
          units_socket={dir}/host/run/units.sock\nunits_directory={dir}/fleet\nauthority_key_file={dir}/tls/ca-key.pem\n\

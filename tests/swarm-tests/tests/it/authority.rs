@@ -9,8 +9,8 @@ fn a_root_rotation_reaches_every_node_and_keeps_secrets() {
     let Some(lab) = Lab::new() else { return };
     let [first, second, worker] = lab.swarm_with_managers(2);
     first.must("printf hunter2 | docker secret create password -");
-    let (old_root, old_token) =
-        (first.must("docker swarm ca"), first.must("docker swarm join-token -q worker"));
+    let old_root = first.must("docker swarm ca");
+    let old_token = first.must("docker swarm join-token -q worker");
     let root = second.must("docker swarm ca --rotate --quiet --cert-expiry 48h && docker swarm ca");
     assert_ne!(root, old_root);
     for node in [&first, &second, &worker] {
@@ -46,7 +46,8 @@ fn a_locked_manager_has_no_key_or_secret_on_its_disk() {
         "grep -rlE 'PRIVATE KEY|hunter2|aHVudGVyMg|SWMKEY' root/swarm /run/docker/swarm | wc -l";
     assert!(node.must("docker swarm init --autolock").contains("SWMKEY-1-"));
     node.must("printf hunter2 | docker secret create password -");
-    let (id, old) = (node.id(), node.must("docker swarm unlock-key -q"));
+    let id = node.id();
+    let old = node.must("docker swarm unlock-key -q");
     let key = node.must("docker swarm unlock-key -q --rotate");
     assert_ne!(node.must(in_the_clear), "0");
     restart();

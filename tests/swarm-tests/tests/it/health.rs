@@ -22,8 +22,8 @@ fn renumber(node: &Node, address: &str) {
 
 /// A certificate that ended yesterday, and its key.
 fn expired(authority: &Authority, id: &str, node: &Node, role: MemberRole) -> (String, String) {
-    let (request, names) =
-        (SigningRequest::create(id).unwrap(), [node.address.to_string(), "127.0.0.1".into()]);
+    let request = SigningRequest::create(id).unwrap();
+    let names = [node.address.to_string(), "127.0.0.1".into()];
     let signed = OffsetDateTime::now_utc() - Duration::days(91);
     (authority.sign(&request.request, id, &names, role, signed, Duration::days(90)).unwrap(), request.key)
 }
@@ -67,7 +67,8 @@ fn after_certificates_expired_a_manager_renews_and_a_worker_reports() {
         Authority::load(keys["issuer"].as_str().unwrap(), keys["issuer_key"].as_str().unwrap()).unwrap();
     let nodes = [(&manager, MemberRole::Manager), (&worker, MemberRole::Worker)];
     for (node, role) in nodes {
-        let ((certificate, key), mut state) = (expired(&authority, &node.id(), node, role), read(node));
+        let (certificate, key) = expired(&authority, &node.id(), node, role);
+        let mut state = read(node);
         node.kill_daemons();
         let credentials = &mut state["node"]["plain"]["credentials"];
         (credentials["certificate"], credentials["key"]) = (certificate.into(), key.into());
@@ -87,7 +88,8 @@ fn a_clusters_manager_renews_an_expired_certificate() {
     node.must("systemctl stop fleet kv");
     let tls = node.dir().join("var/lib/fleet/tls");
     let [root, root_key] = ["ca.pem", "ca-key.pem"].map(|name| fs::read_to_string(tls.join(name)).unwrap());
-    let (id, role) = (node.must("cat /etc/machine-id"), MemberRole::Manager);
+    let id = node.must("cat /etc/machine-id");
+    let role = MemberRole::Manager;
     let (certificate, key) = expired(&Authority::load(&root, &root_key).unwrap(), &id, &node, role);
     Identity::at(tls).save(&Joined { authority: root, certificate, key, role, authority_key: None }).unwrap();
     node.must("systemctl start kv fleet");

@@ -52,14 +52,16 @@ fn machines_change_their_roles_leave_and_join_again() {
 #[test]
 fn a_cluster_with_a_plain_host_locks_and_rotates_its_keys() {
     let Some(lab) = Lab::new() else { return };
-    let ([manager, worker], plain) = (cluster(&lab), lab.node());
+    let [manager, worker] = cluster(&lab);
+    let plain = lab.node();
     manager.wait_for("ss -Htln | grep -c :2377", "1");
     plain.join(&manager, "worker");
     manager.must("printf hunter2 | docker secret create password -");
     let keys_on_disk = "grep -rl 'PRIVATE KEY' /var/lib /etc | wc -l";
     once_accepted(&manager, "docker swarm update --autolock");
     manager.wait_for(keys_on_disk, "0");
-    let (key, old_root) = (manager.must("docker swarm unlock-key -q"), manager.must("docker swarm ca"));
+    let key = manager.must("docker swarm unlock-key -q");
+    let old_root = manager.must("docker swarm ca");
 
     let root = manager.must("docker swarm ca --rotate --quiet && docker swarm ca");
     assert_ne!(root, old_root);

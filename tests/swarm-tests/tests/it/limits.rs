@@ -23,7 +23,8 @@ fn leaked_connections_leave_the_daemons_their_files() {
 
     let to_engine: Vec<_> = (0..300).map(|_| UnixStream::connect(node.socket()).unwrap()).collect();
     node.wait_for("docker ps 2>&1 | grep -c 'too many connections for the limit of 256 open files'", "1");
-    let (mut early, mut status) = (&to_engine[0], [0; 12]);
+    let mut early = &to_engine[0];
+    let mut status = [0; 12];
     early
         .write_all(
             b"POST /volumes/create HTTP/1.1\r\nContent-Type: application/json\r\nContent-Length: 2\r\n\r\n{}",

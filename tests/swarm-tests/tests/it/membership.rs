@@ -41,7 +41,8 @@ fn leaving_leaves_nothing_behind_again_and_again() {
 #[test]
 fn nodes_join_change_their_roles_and_are_removed() {
     let Some(lab) = Lab::new() else { return };
-    let ([first], second) = (lab.swarm(), lab.node());
+    let [first] = lab.swarm();
+    let second = lab.node();
     let old = first.must("docker swarm join-token -q worker");
     first.must("docker swarm join-token --rotate worker");
     let join = |token: &str, port: u16| format!("docker swarm join --token {token} {}:{port}", first.address);
@@ -99,7 +100,8 @@ fn local_machines_form_a_swarm_at_the_address_that_rmachine_prints() {
 fn an_engine_that_was_copied_alone_names_what_is_missing() {
     let Some(lab) = Lab::new() else { return };
     let directory = tempfile::tempdir().unwrap();
-    let (program, script) = (directory.path().join("engined"), directory.path().join("start"));
+    let program = directory.path().join("engined");
+    let script = directory.path().join("start");
     std::fs::copy(built("engined"), &program).unwrap();
     std::fs::write(&script, format!("#!/bin/sh\nPATH=/nowhere exec {} \"$@\"\n", program.display())).unwrap();
     std::fs::set_permissions(&script, program.metadata().unwrap().permissions()).unwrap();
@@ -121,7 +123,9 @@ fn the_state_of_a_newer_release_is_refused_untouched() {
 #[test]
 fn the_hosts_own_client_forms_a_swarm() {
     let Some(lab) = Lab::new() else { return };
-    let (manager, worker, client) = (lab.node(), lab.node(), built("engine-cli"));
+    let manager = lab.node();
+    let worker = lab.node();
+    let client = built("engine-cli");
     if !client.exists() {
         return must_run::skip("engine-cli is not built");
     }
@@ -140,7 +144,8 @@ fn the_hosts_own_client_forms_a_swarm() {
 #[test]
 fn a_manager_leaves_right_after_its_successor_joined() {
     let Some(lab) = Lab::new() else { return };
-    let ([mut old], mut new) = (lab.swarm(), lab.node());
+    let [mut old] = lab.swarm();
+    let mut new = lab.node();
     for round in 0..10 {
         new.join(&old, "manager");
         old.must("docker swarm leave --force");

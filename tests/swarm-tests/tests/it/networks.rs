@@ -191,7 +191,8 @@ fn a_node_that_sends_from_another_address_is_dropped_and_named_until_it_is_trust
     let Some(lab) = Lab::new() else { return };
     let [manager, worker] = lab.swarm();
     web(&manager, "web", "--constraint node.role==worker -p 8080:80");
-    let (request, warnings) = (answers("127.0.0.1:8080"), "docker info --format '{{.Warnings}}'");
+    let request = answers("127.0.0.1:8080");
+    let warnings = "docker info --format '{{.Warnings}}'";
     let warns = |text: &str| format!("{warnings} | grep -c '{text}'");
     manager.wait_for(&request, "web-1");
 
@@ -230,7 +231,8 @@ fn udp_crosses_the_mesh_and_follows_a_replaced_task() {
         socket.set_read_timeout(Some(Duration::from_millis(300))).map(|()| socket).unwrap()
     };
     // One flow throughout, to the node without a task; larger than a packet of the overlay.
-    let (client, message) = (worker.inside(|| bind(0)), [7; 3000]);
+    let client = worker.inside(|| bind(0));
+    let message = [7; 3000];
     client.connect((manager.address, 5353)).unwrap();
     web(&manager, "echo", "--constraint node.role==worker -p 5353:5300/udp --container-label round=0");
     for round in 0..2 {

@@ -52,15 +52,19 @@ fn random_faults_leave_one_writer_and_obedient_nodes() {
     use Fault::*;
     let Some(lab) = Lab::new() else { return };
     let number = |name| std::env::var(name).map_or(0, |it| it.parse().expect("a number"));
-    let (duration, seed) = (Duration::from_secs(60 * number("SOAK_MINUTES")), number("SOAK_SEED"));
-    let (mut random, mut soak, start) = (StdRng::seed_from_u64(seed), Soak::start(&lab), Instant::now());
+    let duration = Duration::from_secs(60 * number("SOAK_MINUTES"));
+    let seed = number("SOAK_SEED");
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut soak = Soak::start(&lab);
+    let start = Instant::now();
     let longest_fault = if duration.is_zero() { 3 } else { 15 };
     if !duration.is_zero() {
         for node in &soak.nodes {
             node.must(SHORT_HISTORY);
         }
     }
-    let (mut usage, mut is_restored) = (Vec::new(), false);
+    let mut usage = Vec::new();
+    let mut is_restored = false;
     while usage.is_empty() || start.elapsed() < duration {
         let mut faults = vec![Kill, EngineStop, PowerCut, Pause, Partition, FullDisk, StoreOutage];
         if !is_restored && start.elapsed() >= duration / 4 {
@@ -69,7 +73,8 @@ fn random_faults_leave_one_writer_and_obedient_nodes() {
         }
         faults.shuffle(&mut random);
         for fault in faults {
-            let (victim, seconds) = (random.random_range(0..3), random.random_range(1..=longest_fault));
+            let victim = random.random_range(0..3);
+            let seconds = random.random_range(1..=longest_fault);
             println!("{:.0?}, seed {seed}: {fault:?} of node{} for {seconds} s", start.elapsed(), victim + 1);
             soak.inject(fault, victim, Duration::from_secs(seconds));
             soak.settle(fault == Pause || fault == Partition);
@@ -107,7 +112,8 @@ impl Soak {
             node.power_on();
             boot(node);
         }
-        let (first, shared) = (&soak.nodes[0], soak.shared.path().display());
+        let first = &soak.nodes[0];
+        let shared = soak.shared.path().display();
         for (name, voters) in [("node2", "2"), ("node3", "3")] {
             first.wait_for(&format!("docker node promote {name} >/dev/null"), "");
             first.wait_for(VOTERS, voters);
@@ -127,7 +133,8 @@ impl Soak {
     }
 
     fn inject(&mut self, fault: Fault, victim: usize, duration: Duration) {
-        let (node, other) = (&self.nodes[victim], &self.nodes[(victim + 1) % 3]);
+        let node = &self.nodes[victim];
+        let other = &self.nodes[(victim + 1) % 3];
         let on_all = |line| self.nodes.iter().for_each(|node| drop(node.must(line)));
         let meanwhile = || {
             // It may be refused, and must do no harm.
@@ -231,7 +238,8 @@ impl Soak {
     /// Starts a unit and a job on every node, and returns how long it took until all six had run.
     fn command_all(&mut self) -> Duration {
         self.commands += 1;
-        let (name, start) = (format!("command{}", self.commands), Instant::now());
+        let name = format!("command{}", self.commands);
+        let start = Instant::now();
         let dir = self.shared.path().join(&name);
         self.nodes[0].must(&format!(
             "mkdir {dir} && printf '[Service]\\nExecStart=/bin/mktemp -p {dir}\\n[X-Fleet]\\nGlobal=true\\n' >{name}.service && \

@@ -85,8 +85,8 @@ fn a_clusters_machine_waits_for_its_containers_when_it_goes_down() {
     const UNIT: &str = include_str!("../../../../images/rootfs/usr/lib/systemd/system/docker.service");
     let Some(lab) = Lab::new() else { return };
     let [node] = cluster(&lab);
-    let (engine, dir) =
-        (node.must("tr '\\0' ' ' </proc/$(cat /run/docker.pid)/cmdline"), node.dir().display());
+    let engine = node.must("tr '\\0' ' ' </proc/$(cat /run/docker.pid)/cmdline");
+    let dir = node.dir().display();
     // The engine must ask for more time than this.
     let settings = format!(
         "[Service]\nExecStart=\nExecStart={engine}\nEnvironment=PATH={dir}/bin\nStandardOutput=append:{dir}/log\nTimeoutStopSec=3"

@@ -50,7 +50,8 @@ fn check(file: &str) {
     let is_recording = std::env::var_os("SWARM_RECORD").is_some();
     let nodes = if is_recording { reference_swarm(&lab) } else { lab.swarm() };
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/transcript").join(file);
-    let (mut recording, mut mismatches) = (String::new(), 0);
+    let mut recording = String::new();
+    let mut mismatches = 0;
     let script = blocks(&std::fs::read_to_string(&path).unwrap());
     for (index, (line, recorded)) in script.iter().enumerate() {
         let actual = run(&nodes, line).unwrap_or_else(|| recorded.clone());

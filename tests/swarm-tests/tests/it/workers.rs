@@ -22,8 +22,9 @@ fn a_worker_gets_the_secrets_of_its_own_tasks_only() {
         manager.wait_for(&format!("docker service ls -f name={role} --format '{{{{.Replicas}}}}'"), "1/1");
         (manager.must(&format!("docker service ps -q --no-trunc {role}")), secret)
     });
-    let (url, manager_id, worker_id) =
-        (format!("https://{}:2377", manager.address), manager.id(), worker.id());
+    let url = format!("https://{}:2377", manager.address);
+    let manager_id = manager.id();
+    let worker_id = worker.id();
     let etcdctl = |line: &str| {
         format!("etcdctl --endpoints {url} {IDENTITY} --dial-timeout 20s --command-timeout 20s {line}")
     };

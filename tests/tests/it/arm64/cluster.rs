@@ -7,8 +7,10 @@ use super::{TIMEOUT, on, workstation};
 
 #[test]
 fn a_mixed_cluster_places_by_architecture_and_survives_a_loss() -> Result<()> {
-    let (cluster, registry) = (Cluster { here: workstation()?, name: "mixed" }, Registry::start()?);
-    let (here, remote) = (&cluster.here, registry.from_machine());
+    let cluster = Cluster { here: workstation()?, name: "mixed" };
+    let registry = Registry::start()?;
+    let here = &cluster.here;
+    let remote = registry.from_machine();
     here.add_cluster_clients()?;
     let create = format!(
         "rmachine create --cluster mixed --memory 512M --timeout 400 --engine-insecure-registry {remote}"

@@ -36,7 +36,8 @@ const INSTALLER: &str = r#"
 
 #[test]
 fn one_setting_runs_and_builds_arm_images() -> Result<()> {
-    let (here, registry) = (workstation()?, Registry::start()?);
+    let here = workstation()?;
+    let registry = Registry::start()?;
     let named = |script: &str| script.replace("REGISTRY", &registry.from_machine());
     here.sh(&named(CREATE))?;
     let platforms = on(&here, "m", "docker buildx inspect | grep Platforms")?;

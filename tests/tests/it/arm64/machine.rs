@@ -40,7 +40,8 @@ fn a_machine_runs_containers_builds_shares_a_directory_and_stops() -> Result<()>
 fn is_confined(here: &Workstation, image: &str) -> Result<()> {
     let script = "grep Seccomp: /proc/self/status; unshare -U true 2>&1 && echo allowed; true";
     let run = |flags: &str| on(here, "m", &format!("docker run --rm {flags} {image} sh -c '{script}'"));
-    let (confined, free) = (run("")?, run("--security-opt seccomp=unconfined")?);
+    let confined = run("")?;
+    let free = run("--security-opt seccomp=unconfined")?;
     ensure!(
         confined.starts_with("Seccomp:\t2\n") && confined.contains("not permitted"),
         "{image}: {confined}"

@@ -32,7 +32,8 @@ fn only_wireguard_passes_between_encrypted_nodes() -> Result<()> {
         story::run();
         return Ok(());
     }
-    let (here, dir) = (Workstation::new()?, tempfile::tempdir()?);
+    let here = Workstation::new()?;
+    let dir = tempfile::tempdir()?;
     ran(Command::new("sh").args(["-ec", PACK]).arg(std::env::current_exe()?).current_dir(&dir))?
         .stdout_if_ok(PACK)?;
     here.rmachine(&["create", "-d", "qemu", "--timeout=300", "m"])?;

@@ -8,7 +8,8 @@ use super::objects::{Service, endpoint};
 use super::rig::{self, Host, LIMIT, Rig};
 
 pub(super) fn run() {
-    let (mut rig, server) = (Rig::new().expect("a privileged container"), ApiServer::default());
+    let mut rig = Rig::new().expect("a privileged container");
+    let server = ApiServer::default();
     server.replace("Node", rig.nodes.iter().map(rig::Node::object).collect());
     rig.publish(&[Service::new("web", 1, &[endpoint(&rig.pods[3], "c")]).with_node_port(30001, "Cluster")]);
     rig.start_agents(&server, false);
@@ -47,7 +48,8 @@ pub(super) fn run() {
 }
 
 fn all_are_connected(rig: &Rig, stage: &str) {
-    let ([a1, a2, b1, c1], a) = (&rig.pods, &rig.nodes[0].host);
+    let [a1, a2, b1, c1] = &rig.pods;
+    let a = &rig.nodes[0].host;
     let expect = |from: &Host, to: &str, answer: String| {
         let what = format!("{} to reach {to} {stage}", from.name);
         eventually(&what, LIMIT, || equal!(from.tcp(to).unwrap_or_default(), answer));

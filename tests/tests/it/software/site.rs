@@ -84,7 +84,8 @@ pub trait Site: Sync {
     fn copy_example(&self, name: &str) -> Result<()> {
         ran(self.client("cp").arg("-r").arg(example(name)).arg("."))?.stdout_if_ok("cp")?;
         for (file, setting, seconds, most) in INTERVALS.into_iter().filter(|it| it.0.starts_with(name)) {
-            let (path, usual) = (self.dir().join(file), format!("{setting} {seconds}"));
+            let path = self.dir().join(file);
+            let usual = format!("{setting} {seconds}");
             let text = std::fs::read_to_string(&path)?;
             ensure!(text.contains(&usual), "{file} has no `{usual}`");
             let slowed = format!("{setting} {}", most.min(seconds * self.slowdown()));

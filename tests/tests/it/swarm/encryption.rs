@@ -31,7 +31,8 @@ fn a_capture_finds_no_plain_text_before_or_after_a_rotation() -> Result<()> {
     let here = Workstation::new()?;
     here.rmachine(&["create", "-d", "qemu", "--qemu-memory=512", "--timeout=300", "m", "w"])?;
     let on = |machine, line: &str| here.docker(machine, &line.split(' ').collect::<Vec<_>>());
-    let (image, stack) = (busybox(here.store())?, here.store().join("stack.yml"));
+    let image = busybox(here.store())?;
+    let stack = here.store().join("stack.yml");
     std::fs::write(&stack, STACK)?;
     for (machine, address) in [("m", "203.0.113.1"), ("w", "203.0.113.2")] {
         here.docker(machine, &["import", &image.to_string_lossy(), "localhost:1/app"])?;
@@ -110,7 +111,8 @@ impl Capture {
     /// The IPv4 packets.
     fn packets(&self) -> Result<Vec<Vec<u8>>> {
         let file = std::fs::read(&self.file)?;
-        let (mut rest, mut packets) = (file.get(24..).unwrap_or_default(), Vec::new());
+        let mut rest = file.get(24..).unwrap_or_default();
+        let mut packets = Vec::new();
         while let Some((header, after)) = rest.split_at_checked(16) {
             let length = u32::from_ne_bytes(header[8..12].try_into()?) as usize;
             let Some((frame, after)) = after.split_at_checked(length) else { break };

@@ -33,7 +33,8 @@ fn lone_machines_form_a_swarm_that_survives_faults() -> Result<()> {
     let shows = |line: &str, expected: &str| {
         eventually(line, TIMEOUT, || on("m", line).is_ok_and(|it| it.trim() == expected))
     };
-    let (image, stack) = (busybox(here.store())?, here.store().join("stack.yml"));
+    let image = busybox(here.store())?;
+    let stack = here.store().join("stack.yml");
     std::fs::write(&stack, STACK)?;
     for machine in ["m", "w"] {
         here.docker(machine, &["import", &image.to_string_lossy(), "localhost:1/app"])?;
@@ -130,7 +131,8 @@ fn a_demoted_machine_stays_a_worker(
     until_healthy: impl Fn() -> Result<()>,
     forget_rotation: impl Fn() -> Result<()>,
 ) -> Result<()> {
-    let (here, dir) = (&cluster.here, tempfile::tempdir()?);
+    let here = &cluster.here;
+    let dir = tempfile::tempdir()?;
     let path = dir.path().to_string_lossy();
     here.rmachine(&["monitoring", "-o", &path])?;
     let targets = std::fs::read_to_string(dir.path().join("demo-targets.json"))?;

@@ -7,7 +7,8 @@ use super::{PANICS, Source, console, variant_of, wait_for_line};
 
 #[test]
 fn a_machine_refuses_an_amd64_release_updates_itself_and_rolls_back() -> Result<()> {
-    let (here, source) = (Workstation::unprivileged()?, Source::start()?);
+    let here = Workstation::unprivileged()?;
+    let source = Source::start()?;
     here.add_arm64()?;
     std::fs::copy(source.config(Config::default(), 1)?, here.home().join("config.ign"))?;
     here.sh("rmachine create --arch arm64 --qemu-boot uefi --timeout 400 --ignition config.ign m")?;

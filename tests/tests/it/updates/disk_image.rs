@@ -47,7 +47,8 @@ fn an_update_survives_power_cuts_while_it_is_written_and_on_trial() -> Result<()
 
 /// Waits for data at `offset`. Polls often, since a slot is complete a second or two after its first write.
 fn wait_for_data(disk: &File, offset: u64) -> Result<()> {
-    let (start, mut sector) = (Instant::now(), [0; 512]);
+    let start = Instant::now();
+    let mut sector = [0; 512];
     while sector == [0; 512] {
         ensure!(start.elapsed() < TIMEOUT, "the slot is not written");
         std::thread::sleep(Duration::from_millis(10));

@@ -129,7 +129,9 @@ fn without_a_failed_request(cluster: &Cluster, story: impl FnOnce() -> Result<()
         ports.iter().filter(|port| request(**port).is_ok()).count() == 2
     })?;
     thread::scope(|scope| {
-        let (story, mut requests, mut failed) = (scope.spawn(story), 0, 0);
+        let story = scope.spawn(story);
+        let mut requests = 0;
+        let mut failed = 0;
         while !story.is_finished() {
             let (sender, answers) = channel();
             for (port, sender) in ports.iter().copied().zip(std::iter::repeat(sender)) {

@@ -47,7 +47,8 @@ fn install(here: &Workstation, metadata: &Value, disk: &str, network: &str) -> R
 #[test]
 fn a_machine_installed_by_pxe_boots_from_its_disk_as_the_same_member() -> Result<()> {
     let cluster = Cluster::create("lab", &["head"], &[])?;
-    let (here, store) = (&cluster.here, cluster.here.store());
+    let here = &cluster.here;
+    let store = cluster.here.store();
     let disk = File::create(store.join(DISK))?;
     disk.set_len(2 << 30)?;
     install(here, &json!({ "install_disk": "/dev/sda" }), SCSI, "bootindex=2")?;

@@ -26,7 +26,8 @@ fn a_good_update_is_kept_and_bad_ones_are_rolled_back() -> Result<()> {
 
 impl Story {
     fn begin() -> Result<Self> {
-        let (here, source) = (Workstation::new()?, Source::start()?);
+        let here = Workstation::new()?;
+        let source = Source::start()?;
         let config =
             Config::default().file("/etc/systemd/system/hostos-update.service.d/story.conf", 0o644, UPDATER);
         let config = source.config(config, 1)?;

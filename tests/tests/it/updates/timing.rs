@@ -10,7 +10,8 @@ use super::{Source, TIMEOUT, console, read_log, wait_for_line};
 #[test]
 #[ignore = "needs a quiet machine"]
 fn a_boot_disk_is_nearly_as_fast_as_a_direct_boot() -> Result<()> {
-    let (here, mut seconds) = (Workstation::new()?, [("kernel", Vec::new()), ("bios", Vec::new())]);
+    let here = Workstation::new()?;
+    let mut seconds = [("kernel", Vec::new()), ("bios", Vec::new())];
     for (boot, _) in &seconds {
         here.rmachine(&["create", "--qemu-boot", boot, boot])?;
         here.rmachine(&["stop", boot])?;
@@ -32,7 +33,8 @@ fn a_boot_disk_is_nearly_as_fast_as_a_direct_boot() -> Result<()> {
 #[test]
 #[ignore = "needs a quiet machine"]
 fn an_update_costs_little_more_than_a_restart() -> Result<()> {
-    let (here, source) = (Workstation::new()?, Source::start()?);
+    let here = Workstation::new()?;
+    let source = Source::start()?;
     here.rmachine(&[
         "create",
         "--qemu-boot",
@@ -41,14 +43,16 @@ fn an_update_costs_little_more_than_a_restart() -> Result<()> {
         &source.config(Config::default(), 1)?,
         "m",
     ])?;
-    let (mut restarts, mut updates) = (Vec::new(), Vec::new());
+    let mut restarts = Vec::new();
+    let mut updates = Vec::new();
     for (version, slot) in [("90.0.0", "in slot B$"), ("91.0.0", "in slot A$"), ("92.0.0", "in slot B$")] {
         restarts
             .push(downtime(&here, || here.as_root("m", "systemd-run sh -c 'sleep 1; reboot'").map(drop))?);
         updates.push(downtime(&here, || source.publish(version, ""))?);
         wait_for_line(&[&format!("release {version}"), slot], || console(&here, "m"))?;
     }
-    let (restart, update) = (median(restarts), median(updates));
+    let restart = median(restarts);
+    let update = median(updates);
     println!("down for {restart:.2} s in a restart, {update:.2} s in an update");
     ensure!(update <= restart + 5.0);
     Ok(())
@@ -57,7 +61,8 @@ fn an_update_costs_little_more_than_a_restart() -> Result<()> {
 /// Seconds from the machine's report that it stops to its report that it is ready.
 fn downtime(here: &Workstation, cause: impl FnOnce() -> Result<()>) -> Result<f64> {
     let reports = || read_log(&here.machine_dir("m").join("report.log"));
-    let (old, start) = (reports().len(), Instant::now());
+    let old = reports().len();
+    let start = Instant::now();
     let time_of = |kind: &str| {
         while !reports()[old..].contains(&format!(r#""type":"{kind}""#)) {
             ensure!(start.elapsed() < TIMEOUT, "no report `{kind}`");

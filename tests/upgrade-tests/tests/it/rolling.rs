@@ -44,7 +44,8 @@ fn a_rolling_upgrade_loses_no_write_and_no_unit() {
     };
     for number in 1..=3 {
         wait_for_writes(number);
-        let (id, before) = (format!("m{number}"), placement(&machines[0].0));
+        let id = format!("m{number}");
+        let before = placement(&machines[0].0);
         drop(machines.remove(0));
         let mut after = BTreeMap::new();
         let down = eventually("its units run elsewhere", LONGEST_MOVE, || {

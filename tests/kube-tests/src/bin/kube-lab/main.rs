@@ -45,7 +45,8 @@ fn record(release: &str) -> Option<()> {
 
 fn keep(minutes: usize, managers: usize, workers: usize) -> Option<()> {
     let cluster = Cluster::start(managers, workers, kube_tests::quickly_compacting())?;
-    let (dir, steps) = (cluster.dir().display(), concat!(env!("CARGO_MANIFEST_DIR"), "/steps"));
+    let dir = cluster.dir().display();
+    let steps = concat!(env!("CARGO_MANIFEST_DIR"), "/steps");
     println!(
         "sh {dir}/workstation kubectl get nodes
 sh {dir}/workstation {steps}/run nodes          # then any other step, with a new namespace as second argument

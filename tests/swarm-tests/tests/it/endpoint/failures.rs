@@ -8,7 +8,8 @@ use super::{Client, IDLE};
 fn a_lost_machine_blocks_nothing() {
     let Some(lab) = Lab::new() else { return };
     let [first, second] = lab.swarm_with_managers(2);
-    let (client, other) = (Client::new(&first, &first), Client::new(&second, &second));
+    let client = Client::new(&first, &first);
+    let other = Client::new(&second, &second);
     [&client, &other].iter().for_each(|client| client.wait_until_healthy(2));
     let racers = [&client, &other, &client, &other].map(|client| {
         let line =

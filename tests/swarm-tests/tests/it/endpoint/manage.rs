@@ -23,7 +23,8 @@ fn manage_serves_the_engines_of_a_token_or_a_file() {
         std::process::Command::new("sh").args(["-c", &setup]).current_dir(&directory).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     let nodes = [(); 2].map(|()| lab.node_of(&directory.path().join("engine")));
-    let (host, swarm) = (&nodes[0], built("swarm").display().to_string());
+    let host = &nodes[0];
+    let swarm = built("swarm").display().to_string();
     let start = |line: &str| host.must(&format!("setsid -f {swarm} {line} >> log 2>&1"));
 
     let token = format!("token://{}", host.must(&format!("{swarm} create")));

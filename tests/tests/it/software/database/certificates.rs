@@ -18,7 +18,8 @@ fn a_certificate_opens_only_the_store_and_only_until_it_is_revoked() -> Result<(
     rmachine(&site, issue)?;
     ensure!(rmachine(&site, issue).is_err_and(|it| it.to_string().contains("already exists")));
 
-    let (curl, address) = ("curl -sSN --cacert db.pem --cert db.pem", site.address(NODES[1])?);
+    let curl = "curl -sSN --cacert db.pem --cert db.pem";
+    let address = site.address(NODES[1])?;
     let get = |port: u16| site.sh(NODES[0], &format!("{curl} https://{address}:{port}/version"));
     ensure!(get(2379)?.contains("etcdserver"));
     for port in [2377, 2380, 49153] {
@@ -80,7 +81,8 @@ fn rmachine(site: &Namespaces, line: &str) -> Result<String> {
     let mut cluster =
         json!({"version": 1, "name": "site", "created": "", "token": "", "network": "192.168.77.0"});
     for name in NODES {
-        let (address, id) = (site.address(name)?, site.as_root(name, "cat etc/machine-id")?);
+        let address = site.address(name)?;
+        let id = site.as_root(name, "cat etc/machine-id")?;
         run(&format!("create -d none --url tcp://{address} {name}"))?;
         let file = store.path().join(format!("machines/{name}/config.json"));
         let mut record: Value = serde_json::from_slice(&fs::read(&file)?)?;

@@ -143,7 +143,8 @@ impl Operator for InNamespaces<'_> {
     fn link(&self, node: &str, up: bool) -> Result<()> {
         let others = NODES.into_iter().filter(|other| *other != node);
         for (from, to) in others.flat_map(|other| [(node, other), (other, node)]) {
-            let (verb, to) = (if up { "del" } else { "replace" }, self.site.address(to)?);
+            let verb = if up { "del" } else { "replace" };
+            let to = self.site.address(to)?;
             self.site.as_root(from, &format!("ip neigh {verb} {to} lladdr 02:00:00:00:00:ff dev eth0"))?;
         }
         Ok(())

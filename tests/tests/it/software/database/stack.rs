@@ -93,7 +93,8 @@ pub(super) fn in_member(site: &dyn Site, node: &str, command: &str) -> Result<St
 
 /// Repeats a statement through the proxy until it succeeds.
 pub(super) fn query(site: &dyn Site, sql: &str) -> Result<String> {
-    let (mut command, mut output) = (client(site)?, String::new());
+    let mut command = client(site)?;
+    let mut output = String::new();
     command.args(["query", &site.endpoint(NODES[0], PROXY_PORT)?.to_string(), sql]);
     WAIT.try_until(sql, || ran(&mut command)?.stdout_if_ok("the query").map(|it| output = it))
         .with_context(|| logs(site))?;

@@ -87,7 +87,8 @@ pub(super) fn cut_power(site: &Machines, _: &dyn Workload) -> Result<()> {
 
 /// Loses the workstation and its local machines, and restores them from a copy of the storage path.
 pub(super) fn lose_workstation(site: &Machines, _: &dyn Workload) -> Result<()> {
-    let (store, backup) = (site.cluster.here.store(), site.dir().join("backup"));
+    let store = site.cluster.here.store();
+    let backup = site.dir().join("backup");
     rmachine(site, &["cluster", "stop", CLUSTER])?;
     copy(store, &backup)?;
     rmachine(site, &["cluster", "rm", "-f", CLUSTER])?;
@@ -118,7 +119,8 @@ fn until_certificates_last_90_days(site: &Machines) -> Result<()> {
 
 /// Runs a command, and prints what the operator reads meanwhile.
 fn rmachine(site: &Machines, words: &[&str]) -> Result<()> {
-    let (outcome, line) = (site.cluster.here.try_rmachine(words)?, format!("rmachine {}", words.join(" ")));
+    let outcome = site.cluster.here.try_rmachine(words)?;
+    let line = format!("rmachine {}", words.join(" "));
     eprint!("$ {line}\n{}", outcome.stderr);
     outcome.stdout_if_ok(&line).map(drop)
 }

@@ -35,8 +35,8 @@ pub(super) fn of_member(site: &Machines, node: &str) -> Result<()> {
 
 /// Expires an engine's certificate, which the engine reads at its next start.
 pub(super) fn of_engine(site: &Machines, node: &str) -> Result<()> {
-    let (ca, dir) =
-        (authority(&site.cluster.here.store().join("certs"))?, site.cluster.here.machine_dir(node));
+    let ca = authority(&site.cluster.here.store().join("certs"))?;
+    let dir = site.cluster.here.machine_dir(node);
     let names = names(&dir.join("server.pem"), &ca)?;
     let Pair { cert, key } = machine_pki::server(&ca, "test", &names, issued(CERTIFICATE_LIFE))?;
     fs::write(dir.join("server.pem"), &cert)?;
@@ -54,7 +54,8 @@ pub(super) fn of_workstation(site: &Machines) -> Result<()> {
         fs::write(dir.join("key.pem"), pair.key)?;
         anyhow::Ok(fs::write(dir.join("cert.pem"), pair.cert)?)
     };
-    let (cluster, certs) = (cluster_dir(site), site.cluster.here.store().join("certs"));
+    let cluster = cluster_dir(site);
+    let certs = site.cluster.here.store().join("certs");
     expire(&cluster, &cluster)?;
     expire(&certs, &certs)?;
     NODES.iter().try_for_each(|node| expire(&certs, &site.cluster.here.machine_dir(node)))
