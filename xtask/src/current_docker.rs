@@ -44,7 +44,8 @@ const COMPOSE: Program = Program {
 pub(crate) fn install_clients() -> Result<()> {
     let references = setup::references_dir();
     let name = format!("docker-{}-{}-{}", CLI.version, BUILDX.version, COMPOSE.version);
-    let (dir, link) = (references.join(&name), references.join("usr/bin/docker-current"));
+    let dir = references.join(&name);
+    let link = references.join("usr/bin/docker-current");
     let target = Path::new("../..").join(&name).join("docker");
     if link.read_link().is_ok_and(|linked| linked == target) && link.exists() {
         return Ok(());
@@ -119,7 +120,8 @@ pub(crate) fn podman() -> Result<PathBuf> {
 /// `program`.
 pub(crate) fn debian13(directory: &str, packages: &[&str], program: &str) -> Result<PathBuf> {
     let dir = setup::references_dir().join(directory);
-    let (program, apt) = (dir.join(program), dir.join("apt"));
+    let program = dir.join(program);
+    let apt = dir.join("apt");
     if program.exists() && !apt.exists() {
         return Ok(program);
     }

@@ -33,7 +33,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 
 /// Writes all pages with the generator in the directory `programs`. With `check`, the committed ones are only compared.
 pub(crate) fn write(programs: &Path, check: bool) -> Result<()> {
-    let (path, text) = (cargo::root().join(CRATES), crates_page(&Workspace::read()?));
+    let path = cargo::root().join(CRATES);
+    let text = crates_page(&Workspace::read()?);
     if std::fs::read_to_string(&path).unwrap_or_default() != text {
         ensure!(!check, "{CRATES} is out of step: run `cargo xtask docs`");
         std::fs::write(path, text).with_context(|| format!("could not write {CRATES}"))?;
@@ -43,7 +44,8 @@ pub(crate) fn write(programs: &Path, check: bool) -> Result<()> {
 
 /// Runs the generator that was built for `arch` into the directory `programs`.
 pub(crate) fn manual_pages(programs: &Path, arch: Arch, args: &Args) -> Result<()> {
-    let (program, emulator) = (programs.join(MANUAL_PAGES), images::programs::emulator(arch));
+    let program = programs.join(MANUAL_PAGES);
+    let emulator = images::programs::emulator(arch);
     let mut command = Command::new(emulator.as_ref().map_or(program.as_path(), Path::new));
     command.args(emulator.is_some().then_some(&program));
     command.arg(cargo::root()).arg(cargo::target_dir().join("docs"));

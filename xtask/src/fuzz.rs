@@ -23,7 +23,8 @@ pub(crate) struct Args {
 
 /// Runs every target even if one crashes. Corpora and crashing inputs stay in `target/fuzz`.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    let (source, output) = (cargo::root().join("tests/fuzz"), cargo::target_dir().join("fuzz"));
+    let source = cargo::root().join("tests/fuzz");
+    let output = cargo::target_dir().join("fuzz");
     if cargo::output(&mut cargo::cargo(["fuzz", "--version"])).is_err() {
         cargo::run(&mut cargo::cargo(["install", "--locked", "--quiet", "cargo-fuzz"]))?;
     }
@@ -42,7 +43,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     }
     let mut crashed = Vec::new();
     for target in targets {
-        let (corpus, seeds) = (output.join("corpus").join(&target), source.join("seeds").join(&target));
+        let corpus = output.join("corpus").join(&target);
+        let seeds = source.join("seeds").join(&target);
         fs::create_dir_all(&corpus).with_context(|| format!("could not create {}", corpus.display()))?;
         let mut fuzzer = Command::new("unshare");
         fuzzer.args(["--map-root-user", "--mount", "--net", "sh", "-c", SANDBOX, "sh"]).current_dir(&output);

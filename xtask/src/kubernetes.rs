@@ -25,10 +25,12 @@ const PROGRAMS: [&str; 7] = [
 
 /// Installs Kubernetes' programs and Helm, unless these versions are already installed.
 pub(crate) fn install() -> Result<()> {
-    let (references, version) = (setup::references_dir(), Version::DEFAULT.to_string());
+    let references = setup::references_dir();
+    let version = Version::DEFAULT.to_string();
     let name = format!("kubernetes-{version}-{HELM}");
-    let (dir, bin, target) =
-        (references.join(&name), references.join("usr/bin"), Path::new("../..").join(&name));
+    let dir = references.join(&name);
+    let bin = references.join("usr/bin");
+    let target = Path::new("../..").join(&name);
     if bin.join("helm").read_link().is_ok_and(|linked| linked == target.join("helm")) && dir.exists() {
         return Ok(());
     }
@@ -58,8 +60,8 @@ fn from_releases(dir: &Path, version: &str) -> Result<()> {
         fetch::download_with_its_checksum(&url, "sha256", &dir.join(name))?;
         fetch::make_executable(&dir.join(name))?;
     }
-    let (url, archive) =
-        (format!("https://get.helm.sh/helm-v{HELM}-linux-amd64.tar.gz"), dir.join("helm.tgz"));
+    let url = format!("https://get.helm.sh/helm-v{HELM}-linux-amd64.tar.gz");
+    let archive = dir.join("helm.tgz");
     fetch::download_with_its_checksum(&url, "sha256sum", &archive)?;
     let mut tar = Command::new("tar");
     cargo::run(tar.args(["-xzf", "helm.tgz", "--strip-components=1", "linux-amd64/helm"]).current_dir(dir))?;

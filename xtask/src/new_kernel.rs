@@ -47,8 +47,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     let report = |what: &str| eprintln!("    {what}");
     let rebuild = Rebuild::prepare(&from, args.kernel, &target.join("image/cache"), &report)?;
     let manifest = rebuild.manifest();
-    let (version, name) =
-        (&manifest.version, manifest.arch_name().parse::<Arch>()?.release_directory(manifest.flavor));
+    let version = &manifest.version;
+    let name = manifest.arch_name().parse::<Arch>()?.release_directory(manifest.flavor);
     // This comes first, so that it also adds what an earlier run could not fetch.
     if let Some(source) = &args.publish {
         let notices = std::slice::from_ref(rebuild.notices());

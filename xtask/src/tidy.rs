@@ -23,7 +23,8 @@ type Files = BTreeMap<String, String>;
 
 /// Runs every rule; an error lists all findings.
 pub(crate) fn run() -> Result<()> {
-    let (workspace, files) = (Workspace::read()?, files()?);
+    let workspace = Workspace::read()?;
+    let files = files()?;
     let findings = [
         crates::check(&workspace.ours, &files),
         dependencies::check(&workspace.theirs),

@@ -35,8 +35,11 @@ pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
         [word] if word == "--bare" => None,
         _ => bail!("the benchmark knows one word, `--bare`: leave out the Debian guest"),
     };
-    let (mut bare, mut create, mut debian_wall) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut create_cpu, mut debian_cpu) = (Vec::new(), Vec::new());
+    let mut bare = Vec::new();
+    let mut create = Vec::new();
+    let mut debian_wall = Vec::new();
+    let mut create_cpu = Vec::new();
+    let mut debian_cpu = Vec::new();
     for round in 0..ROUNDS {
         bare.push(bare_boot(&release, &manifest, &scratch)?);
         let took = timed_create(&scratch, round)?;
@@ -57,7 +60,8 @@ pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
     let ratio =
         (!debian_wall.is_empty()).then(|| median(&debian_wall) / median(&create[..debian_wall.len()]));
     let cpu_ratio = (!debian_wall.is_empty()).then(|| median(&debian_cpu) / median(&create_cpu));
-    let (bare, create) = (median(&bare), median(&create));
+    let bare = median(&bare);
+    let create = median(&create);
     let commands = commands::measure(&scratch)?;
     if json {
         let mut figures = serde_json::json!({
@@ -91,7 +95,9 @@ pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
 
 /// The figures that the table of targets needs.
 pub(super) fn for_targets(release: &images::Release) -> Result<serde_json::Value> {
-    let (scratch, mut bare, mut create) = (scratch()?, Vec::new(), Vec::new());
+    let scratch = scratch()?;
+    let mut bare = Vec::new();
+    let mut create = Vec::new();
     for round in 0..ROUNDS {
         bare.push(bare_boot(&release.dir, &release.manifest, &scratch)?);
         create.push(timed_create(&scratch, round)?.wall);

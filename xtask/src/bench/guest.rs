@@ -49,7 +49,8 @@ impl Guest {
     /// The guest's own time at each stage, and when it was ready.
     pub(super) fn stages(&self) -> Result<(Vec<(Stage, Duration)>, Duration)> {
         let text = self.rmachine(&["logs", "--log", "stages", NAME])?;
-        let (mut stages, mut ready) = (Vec::new(), None);
+        let mut stages = Vec::new();
+        let mut ready = None;
         for line in text.lines() {
             match Report::from_line(line) {
                 Some(Report::Stage { stage, uptime_ms, .. }) => {

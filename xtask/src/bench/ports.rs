@@ -112,7 +112,8 @@ fn hostfwd(port: u16) -> Result<SocketAddr> {
 
 /// Measures a transfer, in megabytes per second.
 fn transfer(address: SocketAddr, send: usize, expect: usize) -> Result<f64> {
-    let (data, began) = (vec![0; send], Instant::now());
+    let data = vec![0; send];
+    let began = Instant::now();
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(LIMIT))?;
     stream.set_write_timeout(Some(LIMIT))?;

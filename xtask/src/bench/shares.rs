@@ -73,7 +73,8 @@ fn measure(release: &Path) -> Result<Value> {
     let files = cargo::target_dir().join("bench/shares-files");
     create_files(&files).with_context(|| format!("could not fill {}", files.display()))?;
     let qemu = Guest::script("shares-qemu", &qemu_with_references(&files))?;
-    let (qemu, release) = (qemu.to_string_lossy(), release.to_string_lossy());
+    let qemu = qemu.to_string_lossy();
+    let release = release.to_string_lossy();
     let mount = format!("{}/ours:/mnt/ours", files.display());
     let guest = Guest::create(
         "shares",

@@ -55,9 +55,11 @@ impl Demo {
         self.eventually("the published port answers", || {
             self.published().is_ok_and(|it| (0..3).all(|_| request(it, FIRST_REQUEST_TIMEOUT)))
         })?;
-        let (address, (stop, stopped)) = (self.published()?, mpsc::channel());
+        let address = self.published()?;
+        let (stop, stopped) = mpsc::channel();
         let requests = std::thread::spawn(move || {
-            let (start, mut requests) = (Instant::now(), Vec::new());
+            let start = Instant::now();
+            let mut requests = Vec::new();
             while stopped.recv_timeout(REQUEST_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 requests.push((start.elapsed(), request(address, REQUEST_TIMEOUT)));
             }

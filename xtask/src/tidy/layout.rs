@@ -48,7 +48,8 @@ fn dependencies_of_libraries(ours: &[Package]) -> Vec<String> {
 }
 
 fn misplaced(package: &Package) -> Option<String> {
-    let (name, directory) = (&package.name, package.directory());
+    let name = &package.name;
+    let directory = package.directory();
     let expected = if name == "system-tests" { "tests" } else { name };
     let is_in_place = directory.iter().count() <= 3 && directory.ends_with(expected);
     (!is_in_place).then(|| format!("{}: move it to AREA/{name} or AREA/GROUP/{name}", directory.display()))

@@ -27,7 +27,8 @@ pub(super) fn list(scratch: &Path, machines: usize) -> Result<(f64, f64)> {
     let mut create = vec!["create", "-d", "none", "--url", "tcp://127.0.0.1:1"];
     create.extend(names.iter().map(String::as_str));
     cargo::run(&mut rmachine(&full, &create))?;
-    let (mut ls, mut ls_quiet) = (Vec::new(), Vec::new());
+    let mut ls = Vec::new();
+    let mut ls_quiet = Vec::new();
     for _ in 0..ROUNDS {
         ls.push(timed(&full, &["ls"])?);
         ls_quiet.push(timed(&full, &["ls", "-q"])?);
@@ -50,7 +51,8 @@ pub(super) fn measure(scratch: &Path) -> Result<Figures> {
 
 /// Compares creating three machines in one command with creating one machine, in alternating runs.
 fn several(store: &Path) -> Result<f64> {
-    let (mut one, mut three) = (Vec::new(), Vec::new());
+    let mut one = Vec::new();
+    let mut three = Vec::new();
     for _ in 0..3 {
         for (names, times) in [(&["a"][..], &mut one), (&["a", "b", "c"], &mut three)] {
             let words = |verb: &[&'static str]| [verb, names].concat();

@@ -32,7 +32,8 @@ impl Debian {
     /// Builds the guest unless it exists. This takes minutes, and needs root and a Debian mirror.
     pub(crate) fn build(release: &Path, manifest: &Manifest) -> Result<Self> {
         let dir = cargo::target_dir().join("bench-debian");
-        let (root, disk) = (dir.join("root"), dir.join("disk.img"));
+        let root = dir.join("root");
+        let disk = dir.join("disk.img");
         if !disk.exists() {
             ensure!(
                 cargo::output(Command::new("id").arg("-u"))?.trim() == "0",

@@ -66,7 +66,8 @@ impl Debian {
     }
 
     fn wait_for(&self, what: &str, mut has_happened: impl FnMut() -> Result<bool>) -> Result<()> {
-        let (began, console) = (Instant::now(), self.home.dir.join("console.log"));
+        let began = Instant::now();
+        let console = self.home.dir.join("console.log");
         while !has_happened()? {
             ensure!(began.elapsed() < TIMEOUT, "timed out waiting for {what}; see {}", console.display());
             sleep(Duration::from_millis(20));
