@@ -147,7 +147,8 @@ fn bucket_of(value: u64) -> usize {
 
 fn lowest_of(bucket: usize) -> u64 {
     let bucket = bucket as u64;
-    let (group, within) = (bucket >> SPLIT, bucket & ((1 << SPLIT) - 1));
+    let group = bucket >> SPLIT;
+    let within = bucket & ((1 << SPLIT) - 1);
     if group == 0 { within } else { ((1 << SPLIT) + within) << (group - 1) }
 }
 
