@@ -16,7 +16,7 @@ impl Zone {
     /// Parses a zone file such as `/etc/localtime`. As in libc, invalid data means UTC.
     #[must_use]
     pub fn from_tzif(bytes: &[u8]) -> Self {
-        TimeZone::tzif("Local", bytes).map_or(Self::UTC, Self)
+        TimeZone::tzif("Local", bytes).map_or(Self::UTC, |rules| Self { rules })
     }
 
     /// Looks up an exact name, such as `Europe/Berlin`, in the time zone database.
