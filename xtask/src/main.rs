@@ -34,7 +34,7 @@ mod workspace;
 
 use clap::{Parser, Subcommand};
 
-/// Chores of rmachine
+/// Development tasks of rmachine
 #[derive(Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask", version, arg_required_else_help = true)]
 struct Cli {

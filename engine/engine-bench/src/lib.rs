@@ -38,7 +38,7 @@ struct Args {
     /// Fewer rounds and less data: about two minutes
     #[arg(long)]
     quick: bool,
-    /// Only these kinds of work, comma separated
+    /// Run only these workloads, comma separated
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<work::Kind>,
     /// Our engine; default: engined beside this program
@@ -50,7 +50,7 @@ struct Args {
     /// Also Podman, for containers and images: usr/bin/podman of unpacked packages
     #[arg(long, value_name = "PROGRAM", conflicts_with = "alone")]
     podman: Option<PathBuf>,
-    /// Measure ours alone
+    /// Measure only engined
     #[arg(long)]
     alone: bool,
     /// Where the engines keep their data; on a disk, as fsync is part of the work

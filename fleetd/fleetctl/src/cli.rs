@@ -70,13 +70,13 @@ pub(crate) struct Global {
     /// Kept for old scripts: the API is no experiment
     #[arg(long, hide = true, global = true, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub(crate) experimental_api: Option<String>,
-    /// Kept for old scripts: of the driver that spoke to etcd itself
+    /// Ignored; kept for old scripts
     #[arg(long, env = "FLEETCTL_ETCD_KEYFILE", hide = true, global = true)]
     pub(crate) etcd_keyfile: Option<String>,
-    /// Kept for old scripts: see there
+    /// Ignored; kept for old scripts
     #[arg(long, env = "FLEETCTL_ETCD_CERTFILE", hide = true, global = true)]
     pub(crate) etcd_certfile: Option<String>,
-    /// Kept for old scripts: see there
+    /// Ignored; kept for old scripts
     #[arg(long, env = "FLEETCTL_ETCD_CAFILE", hide = true, global = true)]
     pub(crate) etcd_cafile: Option<String>,
     /// Log requests to fleetd
@@ -194,7 +194,7 @@ pub(crate) struct Blocking {
     /// Do not wait for the result
     #[arg(long)]
     pub(crate) no_block: bool,
-    /// Poll this often before giving up; 0 is unlimited
+    /// Give up after this many polls; 0 is unlimited
     #[arg(long, default_value = "0", value_name = "N")]
     pub(crate) block_attempts: u32,
     /// Give up waiting after this many seconds; 0 is unlimited
@@ -236,7 +236,7 @@ pub(crate) struct ListArgs {
     /// Columns, separated by commas
     #[arg(long, value_name = "NAMES")]
     pub(crate) fields: Option<String>,
-    /// Print no more rows than these; 0 is all
+    /// Maximum number of rows; 0 is unlimited
     #[arg(long, default_value = "0", value_name = "N")]
     pub(crate) max_print_units: usize,
 }
@@ -392,7 +392,7 @@ pub(crate) struct LeaveArgs {
 pub(crate) struct RemoveArgs {
     /// Name, address or id of the machine; the whole id if it is lost
     pub(crate) machine: String,
-    /// Even if it is alive
+    /// Remove the machine even if it is alive
     #[arg(long)]
     pub(crate) force: bool,
 }

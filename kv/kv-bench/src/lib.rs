@@ -122,7 +122,7 @@ enum Kind {
     },
     /// Fills a member of ours; then restart, backup, defragmentation and a new member, under writes
     Large {
-        /// The disk needs three times as much
+        /// Gigabytes of data; needs three times as much disk space
         #[arg(long, default_value_t = 8.0)]
         gigabytes: f64,
     },

@@ -33,7 +33,7 @@ pub struct Flags {
     /// Print the version and exit
     #[arg(long)]
     pub version: bool,
-    /// Read the configuration from this YAML file; other flags do not count then
+    /// Read the configuration from this YAML file, and ignore other flags
     #[arg(long, env = "ETCD_CONFIG_FILE")]
     pub(crate) config_file: Option<String>,
     /// Human-readable name of this member
@@ -78,7 +78,7 @@ pub struct Flags {
     /// Domain whose SRV records name the initial members
     #[arg(long, env = "ETCD_DISCOVERY_SRV", value_name = "DOMAIN")]
     pub(crate) discovery_srv: Option<String>,
-    /// What is added to the name of these records: `_etcd-server-NAME._tcp`
+    /// Suffix of the SRV name: `_etcd-server-NAME._tcp`
     #[arg(long, env = "ETCD_DISCOVERY_SRV_NAME", value_name = "NAME", default_value = "")]
     pub(crate) discovery_srv_name: String,
     /// Bootstrap the cluster with the data of a saved snapshot; all initial members must be given the same
@@ -155,7 +155,7 @@ pub struct Flags {
     /// Clients must present a certificate, and its common name is their user
     #[arg(long, env = "ETCD_CLIENT_CERT_AUTH", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) client_cert_auth: bool,
-    /// What users get for their password: `simple`, or `jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m`
+    /// Type of authentication token: `simple`, or `jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m`
     #[arg(long, env = "ETCD_AUTH_TOKEN", default_value = "simple")]
     pub(crate) auth_token: String,
     /// Lifetime of an authentication token in seconds
@@ -173,7 +173,7 @@ pub struct Flags {
     /// JSON file with the keys that are closed to clients by their certificate's organisational unit
     #[arg(long, env = "ETCD_CLIENT_CERT_RULES_FILE", value_name = "FILE")]
     pub(crate) client_cert_rules_file: Option<String>,
-    /// Host names of which a client's certificate must hold one, comma separated
+    /// Allowed host names in client certificates, comma separated
     #[arg(long, env = "ETCD_CLIENT_CERT_ALLOWED_HOSTNAME", default_value = "")]
     pub(crate) client_cert_allowed_hostname: String,
     /// Common names of which a client's certificate must have one; only a configuration file can set it
@@ -200,10 +200,10 @@ pub struct Flags {
     /// Revocation list for peer certificates
     #[arg(long, env = "ETCD_PEER_CRL_FILE")]
     pub(crate) peer_crl_file: Option<String>,
-    /// Common names of which a member's certificate must have one, comma separated
+    /// Allowed common names in peer certificates, comma separated
     #[arg(long, env = "ETCD_PEER_CERT_ALLOWED_CN", default_value = "")]
     pub(crate) peer_cert_allowed_cn: String,
-    /// Host names of which a member's certificate must hold one, comma separated
+    /// Allowed host names in peer certificates, comma separated
     #[arg(long, env = "ETCD_PEER_CERT_ALLOWED_HOSTNAME", default_value = "")]
     pub(crate) peer_cert_allowed_hostname: String,
     /// Certificate for calling other members; the certificate for members if absent

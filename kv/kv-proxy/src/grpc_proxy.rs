@@ -40,7 +40,7 @@ use registration::Registration;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// Make the calls of clients at members
+/// Forward clients' gRPC calls to members
 #[derive(Parser)]
 #[command(name = "kvd grpc-proxy", disable_version_flag = true)]
 struct Args {
@@ -50,10 +50,10 @@ struct Args {
     /// Domain whose SRV records name the members instead
     #[arg(long, global = true, value_name = "DOMAIN")]
     discovery_srv: Option<String>,
-    /// What is added to the name of these records: `_etcd-client-NAME._tcp`
+    /// Suffix of the SRV name: `_etcd-client-NAME._tcp`
     #[arg(long, global = true, value_name = "NAME", default_value = "")]
     discovery_srv_name: String,
-    /// Use members without TLS too, if the records name such
+    /// Also use SRV records of members without TLS
     #[arg(long, global = true)]
     insecure_discovery: bool,
     /// Address to listen on
@@ -83,16 +83,16 @@ struct Args {
     /// The CA that clients' certificates are checked against; all clients must then present one
     #[arg(long, global = true)]
     trusted_ca_file: Option<PathBuf>,
-    /// Clients' certificates that are good no more
+    /// Revocation list for client certificates
     #[arg(long, global = true)]
     client_crl_file: Option<PathBuf>,
     /// Serve clients with a self-signed certificate
     #[arg(long, global = true)]
     auto_tls: bool,
-    /// Years that it is valid
+    /// Years that the self-signed certificate is valid
     #[arg(long, global = true, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1000))]
     self_signed_cert_validity: u16,
-    /// Where that is kept
+    /// Directory of the self-signed certificate
     #[arg(long, global = true, default_value = "default.proxy")]
     data_dir: PathBuf,
     /// TLS 1.2 cipher suites to offer, comma separated, by Go's names

@@ -28,10 +28,10 @@ struct Args {
     /// Domain whose SRV records name the members instead
     #[arg(long, global = true, value_name = "DOMAIN")]
     discovery_srv: Option<String>,
-    /// What is added to the name of these records: `_etcd-client-NAME._tcp`
+    /// Suffix of the SRV name: `_etcd-client-NAME._tcp`
     #[arg(long, global = true, value_name = "NAME", default_value = "")]
     discovery_srv_name: String,
-    /// Pass on to members without TLS too, if the records name such
+    /// Also use SRV records of members without TLS
     #[arg(long, global = true)]
     insecure_discovery: bool,
     /// Of the members that these records name, use those whose certificate is of this CA
@@ -40,7 +40,7 @@ struct Args {
     /// Address to listen on
     #[arg(long, global = true, default_value = "127.0.0.1:23790")]
     listen_addr: String,
-    /// Leave a member that cannot be reached alone for this long
+    /// Delay before retrying an unreachable member
     #[arg(long, global = true, default_value = "1m0s", value_parser = go_duration::parse)]
     retry_delay: Duration,
     #[command(subcommand)]

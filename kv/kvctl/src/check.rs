@@ -28,7 +28,7 @@ pub(crate) enum Check {
     Perf {
         #[command(flatten)]
         options: Options,
-        /// Below which keys are written; there must be none
+        /// Prefix for the test keys; must be unused
         #[arg(long, default_value = "/etcdctl-check-perf/")]
         prefix: String,
     },
@@ -36,7 +36,7 @@ pub(crate) enum Check {
     Datascale {
         #[command(flatten)]
         options: Options,
-        /// Below which keys are written; there must be none
+        /// Prefix for the test keys; must be unused
         #[arg(long, default_value = "/etcdctl-check-datascale/")]
         prefix: String,
     },

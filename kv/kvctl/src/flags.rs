@@ -27,7 +27,7 @@ pub(crate) struct Args {
     #[arg(short = 'd', long, global = true, env = "ETCDCTL_DISCOVERY_SRV", hide_env = true)]
     #[arg(value_name = "DOMAIN")]
     discovery_srv: Option<String>,
-    /// What is added to the name of its records: `_etcd-client-NAME._tcp`
+    /// Suffix of the SRV name: `_etcd-client-NAME._tcp`
     #[arg(long, global = true, env = "ETCDCTL_DISCOVERY_SRV_NAME", hide = true, default_value = "")]
     discovery_srv_name: String,
     /// Use records of endpoints without TLS too; `=false` leaves them out
@@ -69,7 +69,7 @@ pub(crate) struct Args {
     /// Accept any certificate: unsafe
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_SKIP_TLS_VERIFY", hide_env = true)]
     insecure_skip_tls_verify: bool,
-    /// NAME or NAME:PASSWORD; or it is asked
+    /// NAME:PASSWORD, or NAME to be prompted
     #[arg(long, global = true, env = "ETCDCTL_USER", hide_env = true)]
     user: Option<String>,
     /// Password of a user given by name only
@@ -201,7 +201,7 @@ pub(crate) enum User {
     Add {
         /// NAME or NAME:PASSWORD
         name: String,
-        /// It is known by its certificate alone
+        /// Authenticate the user by certificate only
         #[arg(long)]
         no_password: bool,
         #[arg(long)]
@@ -214,7 +214,7 @@ pub(crate) enum User {
     /// Get a user's roles
     Get {
         name: String,
-        /// With what they permit
+        /// Include the permissions of the roles
         #[arg(long)]
         detail: bool,
     },
@@ -276,7 +276,7 @@ pub(crate) struct Keys {
     /// Keys with this prefix
     #[arg(long)]
     pub(crate) prefix: bool,
-    /// Keys from this on
+    /// All keys from this key onwards
     #[arg(long)]
     pub(crate) from_key: bool,
 }
@@ -325,7 +325,7 @@ pub(crate) struct Get {
     /// Without values
     #[arg(long)]
     pub(crate) keys_only: bool,
-    /// Only how many; with `-w fields`
+    /// Print only the count; needs `-w fields`
     #[arg(long)]
     pub(crate) count_only: bool,
     /// Without keys
@@ -412,7 +412,7 @@ pub(crate) enum Lease {
     KeepAlive {
         #[arg(value_name = "LEASE")]
         args: Vec<String>,
-        /// Only once
+        /// Renew the lease once, and exit
         #[arg(long)]
         once: bool,
     },
@@ -426,7 +426,7 @@ pub(crate) enum Member {
         args: Vec<String>,
         #[arg(long, default_value = "")]
         peer_urls: String,
-        /// It does not vote until promoted
+        /// Add a learner, which does not vote until promoted
         #[arg(long)]
         learner: bool,
     },

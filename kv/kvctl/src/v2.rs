@@ -48,7 +48,7 @@ enum Format {
     Json,
 }
 
-/// The command line of the key-value store, for the first API
+/// Read and write a key-value store through the v2 API
 #[derive(Parser)]
 #[command(name = "etcdctl", disable_version_flag = true)]
 pub(crate) struct Args {
@@ -67,13 +67,13 @@ pub(crate) struct Args {
     /// Client URLs of members, comma separated [default: http://127.0.0.1:2379,http://127.0.0.1:4001]
     #[arg(long, global = true, env = "ETCDCTL_ENDPOINTS")]
     endpoints: Option<String>,
-    /// The same, as it was once called
+    /// Former name of --endpoints
     #[arg(long, global = true, hide = true, env = "ETCDCTL_ENDPOINT")]
     endpoint: Option<String>,
-    /// The same, as it was first called
+    /// Former name of --endpoints
     #[arg(short = 'C', long, global = true, hide = true, env = "ETCDCTL_PEERS")]
     peers: Option<String>,
-    /// Our certificate
+    /// TLS client certificate
     #[arg(long, global = true, env = "ETCDCTL_CERT_FILE")]
     cert_file: Option<PathBuf>,
     /// Its key
@@ -85,10 +85,10 @@ pub(crate) struct Args {
     /// NAME or NAME:PASSWORD; a password that is missing is asked for
     #[arg(short, long, global = true, env = "ETCDCTL_USERNAME")]
     username: Option<String>,
-    /// For one request
+    /// Timeout for each request
     #[arg(long, global = true, default_value = "2s", value_parser = go_duration::parse)]
     timeout: Duration,
-    /// For a command that does not wait for something
+    /// Timeout for a whole command, except watches
     #[arg(long, global = true, default_value = "5s", value_parser = go_duration::parse)]
     total_timeout: Duration,
     #[command(subcommand)]
@@ -110,13 +110,13 @@ enum Command {
     /// Add, remove, update and list members
     #[command(subcommand)]
     Member(members::Command),
-    /// Users of the first API
+    /// Manage v2 users
     #[command(subcommand)]
     User(users::User),
-    /// Roles of the first API
+    /// Manage v2 roles
     #[command(subcommand)]
     Role(users::Role),
-    /// Whether users of the first API must say who they are
+    /// Enable or disable v2 authentication
     #[command(subcommand)]
     Auth(users::Auth),
 }

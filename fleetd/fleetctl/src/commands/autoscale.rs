@@ -40,10 +40,10 @@ struct Flags {
     /// A Prometheus metric that each instance exports
     #[arg(long, value_name = "NAME")]
     metric: Option<String>,
-    /// Its target value; of a counter, per second
+    /// Target value of the metric; per second for a counter
     #[arg(long, value_name = "N")]
     metric_target: Option<String>,
-    /// Where it is served, as :8080/metrics
+    /// URL of the metric, such as :8080/metrics
     #[arg(long, value_name = "URL")]
     metric_url: Option<String>,
     /// Time between measurements [default: 15s]

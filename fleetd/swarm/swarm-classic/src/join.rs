@@ -24,7 +24,7 @@ pub(crate) struct Join {
     /// When an entry that is not renewed expires
     #[arg(long, default_value = "180s", value_name = "DURATION", value_parser = go_duration::parse)]
     ttl: Duration,
-    /// Wait a random time up to this first
+    /// Maximum random delay before joining
     #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = go_duration::parse)]
     delay: Duration,
     #[command(flatten)]

@@ -18,10 +18,10 @@ pub(crate) struct TlsFlags {
     tlsverify: bool,
     #[arg(long, hide = true, requires = "tlsverify")]
     tls: bool,
-    /// Authority of clients and engines
+    /// CA certificate of clients and engines
     #[arg(long, value_name = "FILE", requires = "tlsverify")]
     tlscacert: Option<PathBuf>,
-    /// Certificate to present to both
+    /// Certificate to present to clients and engines
     #[arg(long, value_name = "FILE", requires = "tlsverify")]
     tlscert: Option<PathBuf>,
     /// Its key

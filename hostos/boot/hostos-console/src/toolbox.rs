@@ -31,7 +31,7 @@ pub(crate) struct Options {
     /// Mount a path of the machine
     #[arg(long, value_name = "PATH[:TARGET]")]
     bind: Vec<String>,
-    /// The same, read-only
+    /// Mount a path of the machine read-only
     #[arg(long, value_name = "PATH[:TARGET]")]
     bind_ro: Vec<String>,
     /// Set a variable

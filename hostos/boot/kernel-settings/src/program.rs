@@ -22,7 +22,7 @@ struct Call {
     /// Show values without a line break
     #[arg(short, long)]
     binary: bool,
-    /// Say nothing of parameters that do not exist
+    /// Ignore unknown parameters
     #[arg(short = 'e', long)]
     ignore: bool,
     /// Show names only
@@ -31,7 +31,7 @@ struct Call {
     /// Show values only
     #[arg(short = 'n', long)]
     values: bool,
-    /// Say nothing of what is set
+    /// Do not print the values that are set
     #[arg(short, long)]
     quiet: bool,
     /// Set parameters; every word is an assignment
@@ -49,10 +49,10 @@ struct Call {
     /// Only parameters whose name has this in it, or fits this pattern
     #[arg(short = 'r', long, value_name = "PATTERN")]
     pattern: Option<String>,
-    /// Taken for compatibility
+    /// Accepted for compatibility
     #[arg(short = 'o', short_alias = 'x', hide = true)]
     nothing: bool,
-    /// Taken for compatibility
+    /// Accepted for compatibility
     #[arg(long, hide = true)]
     deprecated: bool,
     /// Names, assignments, or with -p files

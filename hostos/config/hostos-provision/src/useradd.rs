@@ -66,7 +66,7 @@ struct AddUser {
     /// Create the home directory
     #[arg(short = 'm', long, conflicts_with = "no_create_home")]
     create_home: bool,
-    /// Do not create it, which is the default
+    /// Do not create the home directory (the default)
     #[arg(short = 'M', long)]
     no_create_home: bool,
     /// Create a group of the same name, which is the default
@@ -97,7 +97,7 @@ struct ChangeUser {
     /// The home directory
     #[arg(short = 'd', long, value_name = "DIRECTORY")]
     home: Option<String>,
-    /// Move the old one there
+    /// Move the home directory to its new path
     #[arg(short, long, requires = "home")]
     move_home: bool,
     /// Lock the password
@@ -114,7 +114,7 @@ struct ChangeUser {
 #[derive(Debug, Parser)]
 #[command(name = "userdel")]
 struct DeleteUser {
-    /// Even if the user has processes
+    /// Delete the user even if it has running processes
     #[arg(short, long)]
     force: bool,
     /// Delete the home directory too, if it is this user's alone

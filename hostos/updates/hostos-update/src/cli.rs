@@ -62,7 +62,7 @@ enum Command {
 enum Update {
     /// Show the release, a pending update and the last rollback
     Status {
-        /// How to print it
+        /// Output format
         #[arg(long, default_value = "text")]
         format: Format,
     },

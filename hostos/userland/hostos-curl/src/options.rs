@@ -30,19 +30,19 @@ pub(crate) struct Options {
     pub(crate) connection: ConnectionOptions,
     #[command(flatten)]
     pub(crate) output: OutputOptions,
-    /// Try this often again after a passing error
+    /// Number of retries after a transient error
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     pub(crate) retry: u32,
-    /// Wait so long in between, not ever longer
+    /// Fixed delay between retries, instead of a growing one
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     pub(crate) retry_delay: Option<Duration>,
-    /// Start no new try after so long
+    /// Stop retrying after this time
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     pub(crate) retry_max_time: Option<Duration>,
-    /// A refused connection is a passing error too
+    /// Also retry after a refused connection
     #[arg(long)]
     pub(crate) retry_connrefused: bool,
-    /// Every error is a passing one
+    /// Retry after any error
     #[arg(long)]
     pub(crate) retry_all_errors: bool,
     /// Show the version
@@ -95,7 +95,7 @@ pub(crate) struct RequestOptions {
     /// Send a multipart form: NAME=TEXT, NAME=@FILE or NAME=<FILE, then ;type= and ;filename=
     #[arg(short = 'F', long, value_name = "NAME=CONTENT", value_parser = Field::parse, conflicts_with_all = NOT_WITH_FORMS)]
     form: Vec<Field>,
-    /// The same with text as it is
+    /// Like --form, but take the value literally
     #[arg(long, value_name = "NAME=TEXT", value_parser = Field::literal, conflicts_with_all = NOT_WITH_FORMS)]
     form_string: Vec<Field>,
     /// PUT this file, one for each URL; - is the standard input
@@ -104,19 +104,19 @@ pub(crate) struct RequestOptions {
     /// Send this header; `Name:` leaves one out
     #[arg(short = 'H', long = "header", value_name = "LINE")]
     pub(crate) headers: Vec<String>,
-    /// Who asks
+    /// User-Agent header to send
     #[arg(short = 'A', long, value_name = "NAME")]
     pub(crate) user_agent: Option<String>,
-    /// Where the link was found; ;auto at its end follows redirects
+    /// Referer header to send; append ;auto to update it on redirects
     #[arg(short = 'e', long, value_name = "URL")]
     pub(crate) referer: Option<String>,
     /// Cookies to send; '' returns those that servers set
     #[arg(short = 'b', long, value_name = "NAME=VALUE", value_parser = cookies)]
     pub(crate) cookie: Vec<String>,
-    /// Who logs in, by basic authentication
+    /// User and password for basic authentication
     #[arg(short = 'u', long, value_name = "USER:PASSWORD")]
     pub(crate) user: Option<String>,
-    /// The token that lets us in
+    /// OAuth 2 bearer token
     #[arg(long, value_name = "TOKEN")]
     pub(crate) oauth2_bearer: Option<String>,
     /// Request only these bytes, such as 0-499
@@ -131,13 +131,13 @@ pub(crate) struct RequestOptions {
     /// Follow redirects
     #[arg(short = 'L', long)]
     pub(crate) location: bool,
-    /// At most so many
+    /// Maximum number of redirects
     #[arg(long, value_name = "NUMBER", default_value_t = 50, allow_negative_numbers = true)]
     pub(crate) max_redirs: i32,
     /// Allow only these protocols, such as =https or -all,+https
     #[arg(long, value_name = "PROTOCOLS", allow_hyphen_values = true)]
     pub(crate) proto: Option<String>,
-    /// The same for redirects
+    /// Allow only these protocols in redirects
     #[arg(long, value_name = "PROTOCOLS", allow_hyphen_values = true)]
     pub(crate) proto_redir: Option<String>,
     /// Request a compressed answer (none is requested here)
@@ -153,13 +153,13 @@ pub(crate) struct ConnectionOptions {
     /// Connect within this time
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     pub(crate) connect_timeout: Option<Duration>,
-    /// Be done within this time
+    /// Time limit for the transfer
     #[arg(short = 'm', long, value_name = "SECONDS", value_parser = seconds)]
     pub(crate) max_time: Option<Duration>,
-    /// Give up when the transfer is too slow for so long
+    /// Give up after this long below --speed-limit
     #[arg(short = 'y', long = "speed-time", value_name = "SECONDS", value_parser = seconds)]
     pub(crate) read_timeout: Option<Duration>,
-    /// Too slow is fewer bytes a second than this
+    /// Minimum speed in bytes per second
     #[arg(short = 'Y', long, value_name = "BYTES")]
     pub(crate) speed_limit: Option<u32>,
     #[command(flatten)]
@@ -176,19 +176,19 @@ pub(crate) struct ConnectionOptions {
     /// Use IPv6 only
     #[arg(short = '6', long)]
     pub(crate) ipv6: bool,
-    /// Believe any certificate
+    /// Accept any server certificate
     #[arg(short = 'k', long)]
     pub(crate) insecure: bool,
-    /// Believe only the authorities in this file
+    /// Trust only the CAs in this file
     #[arg(long, value_name = "FILE")]
     pub(crate) cacert: Option<PathBuf>,
-    /// Show this certificate, and with it maybe its key
+    /// Client certificate; the file may also hold its key
     #[arg(short = 'E', long, value_name = "FILE")]
     pub(crate) cert: Option<PathBuf>,
     /// The key of the certificate
     #[arg(long, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
-    /// TLS 1.2 or newer, which is so anyway
+    /// Use TLS 1.2 or newer (the default)
     #[arg(long = "tlsv1.2", short_alias = '1', aliases = ["tlsv1", "tlsv1.0", "tlsv1.1"])]
     tls12: bool,
     /// TLS 1.3 only
@@ -220,22 +220,22 @@ pub(crate) struct OutputOptions {
     /// Write files into this directory
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) output_dir: Option<PathBuf>,
-    /// Resume at this offset; - means behind what the file holds
+    /// Resume at this offset; - means the end of the file
     #[arg(short = 'C', long, value_name = "OFFSET", value_parser = resume, conflicts_with_all = ["range", "upload_file"])]
     pub(crate) continue_at: Option<Resume>,
     /// Make missing directories
     #[arg(long)]
     pub(crate) create_dirs: bool,
-    /// Say nothing
+    /// Print no messages
     #[arg(short = 's', long)]
     pub(crate) silent: bool,
-    /// Say errors even so
+    /// Print errors even with --silent
     #[arg(short = 'S', long)]
     pub(crate) show_error: bool,
     /// A status of 400 or more is an error
     #[arg(short = 'f', long)]
     pub(crate) fail: bool,
-    /// The same, but write the body
+    /// Like --fail, but write the body
     #[arg(long)]
     pub(crate) fail_with_body: bool,
     /// Write the headers before the body

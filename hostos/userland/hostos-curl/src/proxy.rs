@@ -21,7 +21,7 @@ pub(crate) struct ProxyOptions {
     /// The same as --proxy socks5://HOST:PORT
     #[arg(long, value_name = "HOST:PORT")]
     socks5: Option<String>,
-    /// The same with socks5h, where the proxy resolves names
+    /// Like --socks5, but the proxy resolves names
     #[arg(long, value_name = "HOST:PORT")]
     socks5_hostname: Option<String>,
     /// Use no proxy for these domains and networks, in place of no_proxy

@@ -30,7 +30,7 @@ pub(crate) struct Wget {
     /// Replace a file that exists, by downloading all of it again
     #[arg(short = 'N', long = "timestamping")]
     replace: bool,
-    /// Continue behind what the file holds
+    /// Resume a partial download
     #[arg(short = 'c', long = "continue")]
     resume: bool,
     /// Only check that the URL exists
@@ -48,7 +48,7 @@ pub(crate) struct Wget {
     /// Print the headers of the response
     #[arg(short = 'S', long)]
     server_response: bool,
-    /// Try so often; 0 means without end
+    /// Number of attempts; 0 is unlimited
     #[arg(short, long, value_name = "NUMBER", default_value_t = 20)]
     tries: u32,
     /// Wait at most so long between tries
@@ -57,7 +57,7 @@ pub(crate) struct Wget {
     /// Try again after a refused connection too
     #[arg(long)]
     retry_connrefused: bool,
-    /// Set both of the following
+    /// Set the connect and read timeouts
     #[arg(short = 'T', long, value_name = "SECONDS", value_parser = seconds, default_value = "900")]
     timeout: Duration,
     /// Connect within this time

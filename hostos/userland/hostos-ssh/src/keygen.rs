@@ -51,13 +51,13 @@ pub(crate) struct Call {
     /// Print fingerprints
     #[arg(short, group = "mode")]
     list: bool,
-    /// Their hash
+    /// Hash algorithm of fingerprints
     #[arg(short = 'E', default_value = "sha256")]
     hash: HashAlg,
     /// Print a host's lines of known_hosts
     #[arg(short = 'F', value_name = "HOST", group = "mode")]
     find: Option<String>,
-    /// Remove them
+    /// Remove a host from known_hosts
     #[arg(short = 'R', value_name = "HOST", group = "mode")]
     remove: Option<String>,
 }

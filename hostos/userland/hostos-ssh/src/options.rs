@@ -71,7 +71,7 @@ pub(crate) struct Call {
     /// Request a terminal; twice, even without a local one
     #[arg(short, action = ArgAction::Count)]
     pub(crate) terminal: u8,
-    /// Request none
+    /// Do not request a terminal
     #[arg(short = 'T')]
     pub(crate) no_terminal: bool,
     /// Compress

@@ -30,10 +30,10 @@ struct Call {
     /// Keep the file, as zstd does by default
     #[arg(short = 'k', long, overrides_with = "rm")]
     keep: bool,
-    /// Remove the file, as the others do by default
+    /// Remove the input file (the default, except for zstd)
     #[arg(long)]
     rm: bool,
-    /// Write over what is there
+    /// Overwrite existing files
     #[arg(short = 'f', long)]
     force: bool,
     /// Only check that the files are whole

@@ -19,10 +19,10 @@ struct List {
     /// Disks only
     #[arg(short = 'd', long)]
     nodeps: bool,
-    /// What is on them
+    /// Show filesystems
     #[arg(short = 'f', long)]
     fs: bool,
-    /// No line of headings
+    /// Do not print the header
     #[arg(short = 'n', long)]
     noheadings: bool,
     /// Whole paths
@@ -31,7 +31,7 @@ struct List {
     /// Names without a tree
     #[arg(short = 'l', long)]
     list: bool,
-    /// The same, with one blank between columns
+    /// Separate columns by a single space
     #[arg(short = 'r', long)]
     raw: bool,
     /// As NAME="value"
@@ -52,10 +52,10 @@ struct List {
     /// A list that is sorted by this column
     #[arg(short = 'x', long, value_name = "COLUMN")]
     sort: Option<String>,
-    /// These columns
+    /// Columns to print
     #[arg(short = 'o', long, value_name = "COLUMNS", value_delimiter = ',')]
     output: Vec<String>,
-    /// Only these
+    /// Devices to show [default: all]
     devices: Vec<PathBuf>,
 }
 
@@ -324,7 +324,7 @@ struct Identify {
     /// Accepted: nothing is ever cached
     #[arg(short = 'c', hide = true)]
     _cache: Option<String>,
-    /// Only these
+    /// Devices to show [default: all]
     devices: Vec<PathBuf>,
 }
 

@@ -41,19 +41,19 @@ struct Call {
     /// Also what is mounted below
     #[arg(short = 'R', long)]
     submounts: bool,
-    /// Only the first
+    /// Show only the first match
     #[arg(short, long)]
     first_only: bool,
-    /// These columns
+    /// Columns to print
     #[arg(short, long, value_delimiter = ',', value_parser = COLUMNS, ignore_case = true, default_value = "TARGET,SOURCE,FSTYPE,OPTIONS")]
     output: Vec<String>,
-    /// No line of headings
+    /// Do not print the header
     #[arg(short, long)]
     noheadings: bool,
     /// No [/directory] behind the source of a bind mount
     #[arg(short = 'v', long)]
     nofsroot: bool,
-    /// One blank between columns
+    /// Separate columns by a single space
     #[arg(short, long)]
     raw: bool,
     /// As JSON

@@ -16,22 +16,22 @@ use clap::Parser;
     override_usage = "flock [OPTIONS] FILE COMMAND [ARGUMENT]...\n       flock [OPTIONS] FILE -c LINE\n       flock [OPTIONS] DESCRIPTOR"
 )]
 struct Call {
-    /// Others may hold it too, if they say this
+    /// Take a shared lock
     #[arg(short = 's', long)]
     shared: bool,
     /// Take an exclusive lock (the default)
     #[arg(short = 'x', visible_short_alias = 'e', long, overrides_with = "shared")]
     exclusive: bool,
-    /// Give it back
+    /// Release the lock
     #[arg(short = 'u', long)]
     unlock: bool,
-    /// Do not wait for it
+    /// Fail instead of waiting for the lock
     #[arg(short = 'n', long, visible_alias = "nb")]
     nonblock: bool,
     /// Wait at most this long
     #[arg(short = 'w', long, visible_alias = "wait", value_name = "SECONDS")]
     timeout: Option<f64>,
-    /// Exit with this code if it cannot be had
+    /// Exit code if the lock cannot be acquired
     #[arg(short = 'E', long, value_name = "NUMBER", default_value_t = 1)]
     conflict_exit_code: u8,
     /// The command does not get the descriptor

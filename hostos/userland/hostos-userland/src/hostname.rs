@@ -12,13 +12,13 @@ use clap::Parser;
 #[derive(Debug, Parser)]
 #[command(name = "hostname", version, infer_long_args = true)]
 struct Call {
-    /// Up to the first dot
+    /// Print the name up to the first dot
     #[arg(short, long)]
     short: bool,
     /// The full name: the first on its line of /etc/hosts
     #[arg(short, long, visible_alias = "long")]
     fqdn: bool,
-    /// The full name behind its first dot
+    /// Print the domain name
     #[arg(short, long)]
     domain: bool,
     /// The addresses of the name

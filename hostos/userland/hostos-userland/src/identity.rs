@@ -24,7 +24,7 @@ struct Call {
     /// The name for people, which may be any text
     #[arg(long)]
     pretty: bool,
-    /// Nothing is ever asked
+    /// Ignored: there is no password prompt
     #[arg(long = "no-ask-password")]
     _no_ask_password: bool,
     #[arg(hide = true)]

@@ -17,7 +17,7 @@ use nix::kmod::{DeleteModuleFlags, ModuleInitFlags, delete_module, finit_module}
     override_usage = "modprobe [OPTIONS] MODULE [PARAMETER=VALUE]...\n       modprobe [OPTIONS] -a MODULE...\n       modprobe [OPTIONS] -r MODULE..."
 )]
 struct Call {
-    /// Every word is a module
+    /// Treat all arguments as module names
     #[arg(short, long)]
     all: bool,
     /// Take modules out of the kernel
@@ -35,7 +35,7 @@ struct Call {
     /// Fail if the module is in the kernel already
     #[arg(long)]
     first_time: bool,
-    /// Print the names that a word stands for
+    /// Print the modules that an alias names
     #[arg(short = 'R', long)]
     resolve_alias: bool,
     /// Print the files that would be loaded

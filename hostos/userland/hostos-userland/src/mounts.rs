@@ -12,16 +12,16 @@ use nix::mount::{MntFlags, umount2};
 #[derive(Debug, Parser)]
 #[command(name = "mount")]
 struct Mount {
-    /// Kind of filesystem; found out if not given
+    /// Filesystem type; detected by default
     #[arg(short = 't', long = "types")]
     kind: Option<String>,
     /// Options, separated by commas
     #[arg(short = 'o', long)]
     options: Vec<String>,
-    /// Show a directory at another place too
+    /// Bind-mount a directory
     #[arg(long, short = 'B')]
     bind: bool,
-    /// The same with all that is mounted below it
+    /// Bind-mount a directory with its submounts
     #[arg(long, short = 'R')]
     rbind: bool,
     /// Forbid writing
@@ -33,9 +33,9 @@ struct Mount {
     /// Pass the paths to the kernel as written, which is always done
     #[arg(short = 'c', long = "no-canonicalize")]
     _no_canonicalize: bool,
-    /// Device, directory or nothing in particular
+    /// Device, directory or other source to mount
     what: Option<String>,
-    /// Where
+    /// Mount point
     at: Option<PathBuf>,
 }
 
@@ -61,7 +61,7 @@ struct Unmount {
 #[derive(Debug, Parser)]
 #[command(name = "mountpoint")]
 struct Mountpoint {
-    /// Only by the exit code
+    /// Print nothing; only set the exit code
     #[arg(short, long)]
     quiet: bool,
     path: PathBuf,

@@ -14,19 +14,19 @@ const LOG: &str = "/dev/log";
 #[derive(Debug, Parser)]
 #[command(name = "systemd-notify")]
 struct Notify {
-    /// It is up
+    /// Report that the service is ready
     #[arg(long)]
     ready: bool,
-    /// It is reloading
+    /// Report that the service is reloading
     #[arg(long)]
     reloading: bool,
-    /// It is going down
+    /// Report that the service is stopping
     #[arg(long)]
     stopping: bool,
-    /// What it is doing
+    /// Status text of the service
     #[arg(long, value_name = "TEXT")]
     status: Option<String>,
-    /// Its main process, this one's parent if no number is given
+    /// Main PID of the service; without a value, the parent's
     #[arg(long, value_name = "PID", num_args = 0..=1, require_equals = true)]
     pid: Option<Option<u32>>,
     /// Say whether the machine was started by this supervisor
@@ -77,22 +77,22 @@ pub(crate) fn notify(args: Vec<OsString>) -> ExitCode {
 #[derive(Debug, Parser)]
 #[command(name = "logger")]
 struct Logger {
-    /// Who says it
+    /// Tag of the message
     #[arg(short = 't', long, value_name = "NAME")]
     tag: Option<String>,
     /// FACILITY.LEVEL or LEVEL
     #[arg(short = 'p', long, value_name = "PRIORITY", default_value = "user.notice")]
     priority: String,
-    /// Say it on the standard error as well
+    /// Also print the message to standard error
     #[arg(short = 's', long)]
     stderr: bool,
-    /// With the number of the process
+    /// Log the process id
     #[arg(short = 'i', long)]
     id: bool,
-    /// Read it from this file
+    /// Read messages from this file
     #[arg(short = 'f', long, value_name = "FILE")]
     file: Option<String>,
-    /// What to say; else every line of the standard input
+    /// Message [default: each line of standard input]
     text: Vec<String>,
 }
 

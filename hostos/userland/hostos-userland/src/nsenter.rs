@@ -19,22 +19,22 @@ struct Call {
     /// All namespaces of the process
     #[arg(short = 'a', long)]
     all: bool,
-    /// Mounts
+    /// Mount namespace
     #[arg(short = 'm', long, value_name = "FILE", num_args = 0..=1, require_equals = true)]
     mount: Option<Option<PathBuf>>,
-    /// Hostname
+    /// UTS (hostname) namespace
     #[arg(short = 'u', long, value_name = "FILE", num_args = 0..=1, require_equals = true)]
     uts: Option<Option<PathBuf>>,
-    /// Shared memory and queues
+    /// IPC namespace
     #[arg(short = 'i', long, value_name = "FILE", num_args = 0..=1, require_equals = true)]
     ipc: Option<Option<PathBuf>>,
-    /// Network
+    /// Network namespace
     #[arg(short = 'n', long, value_name = "FILE", num_args = 0..=1, require_equals = true)]
     net: Option<Option<PathBuf>>,
-    /// Processes
+    /// PID namespace
     #[arg(short = 'p', long, value_name = "FILE", num_args = 0..=1, require_equals = true)]
     pid: Option<Option<PathBuf>>,
-    /// Control groups
+    /// Cgroup namespace
     #[arg(short = 'C', long, value_name = "FILE", num_args = 0..=1, require_equals = true)]
     cgroup: Option<Option<PathBuf>>,
     /// Root directory of the process

@@ -39,7 +39,7 @@ struct Shasum {
     /// Name each malformed line
     #[arg(short, long, requires = "check")]
     warn: bool,
-    /// Fail if there is one
+    /// Fail on malformed lines
     #[arg(long, requires = "check")]
     strict: bool,
     /// Skip listed files that do not exist

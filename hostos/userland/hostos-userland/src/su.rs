@@ -16,7 +16,7 @@ struct Call {
     /// Begin as a login does: in the home directory, with a fresh environment
     #[arg(short = 'l', long)]
     login: bool,
-    /// A line for the shell
+    /// Command for the shell to run
     #[arg(short = 'c', long, value_name = "LINE")]
     command: Option<String>,
     /// This shell instead of the user's own

@@ -19,7 +19,7 @@ struct Call {
     /// Name of the unit
     #[arg(short = 'u', long, value_name = "UNIT")]
     unit: Option<String>,
-    /// What it is
+    /// Description of the unit
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
     /// A setting of the service, such as MemoryMax=100M
@@ -28,22 +28,22 @@ struct Call {
     /// A variable for the command
     #[arg(short = 'E', long, value_name = "NAME[=VALUE]")]
     setenv: Vec<String>,
-    /// Who runs it
+    /// Run as this user
     #[arg(long, value_name = "USER")]
     uid: Option<String>,
-    /// Group of who runs it
+    /// Run as this group
     #[arg(long, value_name = "GROUP")]
     gid: Option<String>,
     /// Slice that it belongs to
     #[arg(long, value_name = "SLICE")]
     slice: Option<String>,
-    /// Where it runs
+    /// Working directory of the command
     #[arg(long, value_name = "DIR")]
     working_directory: Option<String>,
-    /// It runs here
+    /// Run in the current directory
     #[arg(short = 'd', long)]
     same_dir: bool,
-    /// It stays active after its end
+    /// Keep the unit active after the command exits
     #[arg(short = 'r', long)]
     remain_after_exit: bool,
     /// Run it in the foreground, as this very process, in a cgroup of its own
@@ -52,7 +52,7 @@ struct Call {
     /// Wait for its end, and exit with its status
     #[arg(long, conflicts_with_all = ["no_block", "timer"])]
     wait: bool,
-    /// The same, with this program's input and output
+    /// Like --wait, and pass on standard input and output
     #[arg(short = 'P', long, conflicts_with_all = ["no_block", "timer"])]
     pipe: bool,
     /// Type of the service, such as oneshot
@@ -61,10 +61,10 @@ struct Call {
     /// Its nice level
     #[arg(long, allow_negative_numbers = true)]
     nice: Option<i32>,
-    /// There is only the system's supervisor
+    /// Use the system's supervisor (always on)
     #[arg(long = "system", hide = true)]
     _system: bool,
-    /// Nothing takes a password
+    /// Ignored: there is no password prompt
     #[arg(long = "no-ask-password", hide = true)]
     _no_ask_password: bool,
     /// Do not wait until it runs
@@ -79,7 +79,7 @@ struct Call {
     /// Start it after this time
     #[arg(long, value_name = "TIME", group = "timer")]
     on_active: Option<String>,
-    /// Start it so long after the machine
+    /// Start the command this long after boot
     #[arg(long, value_name = "TIME", group = "timer")]
     on_boot: Option<String>,
     /// Start it again so long after its last start

@@ -25,7 +25,7 @@ struct Call {
     /// With `show`: only the values
     #[arg(long)]
     value: bool,
-    /// There is no pager, and nothing is ever asked
+    /// Ignored: there is no pager or prompt
     #[arg(long = "no-pager", alias = "no-ask-password")]
     _no_pager: bool,
     /// With `show`: empty properties too, of which there are none

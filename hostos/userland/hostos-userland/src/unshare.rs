@@ -16,37 +16,37 @@ use nix::unistd::{getegid, geteuid};
 #[derive(Debug, Parser)]
 #[command(name = "unshare", args_override_self = true)]
 struct Call {
-    /// Mounts
+    /// Mount namespace
     #[arg(short, long)]
     mount: bool,
-    /// Hostname
+    /// UTS (hostname) namespace
     #[arg(short, long)]
     uts: bool,
-    /// Shared memory and queues
+    /// IPC namespace
     #[arg(short, long)]
     ipc: bool,
-    /// Network
+    /// Network namespace
     #[arg(short, long)]
     net: bool,
-    /// Processes
+    /// PID namespace
     #[arg(short, long)]
     pid: bool,
-    /// Users
+    /// User namespace
     #[arg(short = 'U', long)]
     user: bool,
-    /// Control groups
+    /// Cgroup namespace
     #[arg(short = 'C', long)]
     cgroup: bool,
     /// Be root in a new user namespace
     #[arg(short = 'r', long)]
     map_root_user: bool,
-    /// Be the same user there
+    /// Keep the current user in a new user namespace
     #[arg(short = 'c', long)]
     map_current_user: bool,
     /// Run the program as a child
     #[arg(short, long)]
     fork: bool,
-    /// The same, and kill it when unshare ends
+    /// Like --fork, and kill the child when unshare exits
     #[arg(long)]
     kill_child: bool,
     /// Mount a new /proc in a new mount namespace

@@ -9,7 +9,7 @@ use clap::Parser;
 #[derive(Debug, Parser)]
 #[command(name = "uuidgen")]
 struct Call {
-    /// A random one, which is the only kind
+    /// Generate a random UUID (always on)
     #[arg(short, long)]
     random: bool,
 }

@@ -13,10 +13,10 @@ pub struct DiscoveryFlags {
     /// Name of the new cluster in that store
     #[arg(long, env = "ETCD_DISCOVERY_TOKEN", default_value = "")]
     pub discovery_token: String,
-    /// Timeout for connecting to it
+    /// Connection timeout for the discovery service
     #[arg(long, env = "ETCD_DISCOVERY_DIAL_TIMEOUT", default_value = "2s", value_name = "TIME", value_parser = go_duration::parse)]
     pub discovery_dial_timeout: Duration,
-    /// Timeout for each request to it
+    /// Request timeout for the discovery service
     #[arg(long, env = "ETCD_DISCOVERY_REQUEST_TIMEOUT", default_value = "5s", value_name = "TIME", value_parser = go_duration::parse)]
     pub discovery_request_timeout: Duration,
     /// Use no TLS unless an endpoint or another flag calls for it
@@ -25,13 +25,13 @@ pub struct DiscoveryFlags {
     /// Accept any certificate of the discovery service
     #[arg(long, env = "ETCD_DISCOVERY_INSECURE_SKIP_TLS_VERIFY", default_value_t = false, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub discovery_insecure_skip_tls_verify: bool,
-    /// Certificate to present to it
+    /// Client certificate for the discovery service
     #[arg(long, env = "ETCD_DISCOVERY_CERT", value_name = "FILE")]
     pub discovery_cert: Option<String>,
     /// Key of that certificate
     #[arg(long, env = "ETCD_DISCOVERY_KEY", value_name = "FILE")]
     pub discovery_key: Option<String>,
-    /// The CA that its certificate is checked against
+    /// CA of the discovery service's certificate
     #[arg(long, env = "ETCD_DISCOVERY_CACERT", value_name = "FILE")]
     pub discovery_cacert: Option<String>,
     /// USER or USER:PASSWORD at the discovery service
@@ -92,7 +92,7 @@ pub struct TuningFlags {
     /// How often the leader compares the members' data; 0s: never
     #[arg(long, env = "ETCD_CORRUPT_CHECK_TIME", default_value = "0s", value_name = "TIME", value_parser = go_duration::parse)]
     pub corrupt_check_time: Duration,
-    /// Compare it after each compaction
+    /// Compare the members' data after each compaction
     #[arg(long, env = "ETCD_COMPACT_HASH_CHECK_ENABLED", default_value_t = false, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub compact_hash_check_enabled: bool,
     /// How often the leader looks for a new compaction
@@ -145,7 +145,7 @@ pub struct StorageFlags {
     /// Longest time before changes are written to the state file
     #[arg(long, env = "ETCD_BACKEND_BATCH_INTERVAL", value_name = "TIME", value_parser = go_duration::parse)]
     pub backend_batch_interval: Option<Duration>,
-    /// Number of changes at which they are written earlier
+    /// Number of changes that triggers a write to the state file
     #[arg(long, env = "ETCD_BACKEND_BATCH_LIMIT", value_name = "N", allow_negative_numbers = true)]
     pub backend_batch_limit: Option<i64>,
     /// Most revisions that one step of a compaction deletes

@@ -30,7 +30,7 @@ pub(super) enum Command {
         /// Accepted for etcdctl's sake: lists are always sorted
         #[arg(long, hide = true)]
         sort: bool,
-        /// With all below
+        /// List subdirectories recursively
         #[arg(short, long)]
         recursive: bool,
         /// Put a slash after directories
@@ -48,7 +48,7 @@ pub(super) enum Command {
         value: Option<String>,
         #[arg(hide = true)]
         rest: Vec<String>,
-        /// Seconds until it ends
+        /// Time to live in seconds
         #[arg(long, default_value_t = 0)]
         ttl: u64,
         /// Only if it has this value
@@ -61,38 +61,38 @@ pub(super) enum Command {
     /// Make a key that does not exist
     Mk {
         args: Vec<String>,
-        /// Below the key, under a name that sorts behind all before
+        /// Create an in-order key in this directory
         #[arg(long)]
         in_order: bool,
-        /// Seconds until it ends
+        /// Time to live in seconds
         #[arg(long, default_value_t = 0)]
         ttl: u64,
     },
     /// Set the value of a key that exists
     Update {
         args: Vec<String>,
-        /// Seconds until it ends
+        /// Time to live in seconds
         #[arg(long, default_value_t = 0)]
         ttl: u64,
     },
     /// Make a directory that does not exist
     Mkdir {
         key: Option<String>,
-        /// Seconds until it ends
+        /// Time to live in seconds
         #[arg(long, default_value_t = 0)]
         ttl: u64,
     },
-    /// Make a directory, or change when it ends
+    /// Create a directory, or change its time to live
     Setdir {
         key: Option<String>,
-        /// Seconds until it ends
+        /// Time to live in seconds
         #[arg(long, default_value_t = 0)]
         ttl: u64,
     },
-    /// Change when a directory ends that exists
+    /// Change the time to live of an existing directory
     Updatedir {
         key: Option<String>,
-        /// Seconds until it ends
+        /// Time to live in seconds
         #[arg(long, default_value_t = 0)]
         ttl: u64,
     },
@@ -102,7 +102,7 @@ pub(super) enum Command {
         /// Also an empty directory
         #[arg(long)]
         dir: bool,
-        /// With all below
+        /// Remove a directory with its contents
         #[arg(short, long)]
         recursive: bool,
         /// Only if it has this value
@@ -120,20 +120,20 @@ pub(super) enum Command {
         /// Follow events until interrupted
         #[arg(short, long)]
         forever: bool,
-        /// For changes after this index
+        /// Watch for changes after this index
         #[arg(long, default_value_t = 0)]
         after_index: u64,
-        /// And of all below
+        /// Also watch all keys below this one
         #[arg(short, long)]
         recursive: bool,
     },
     /// Run a command for each change of a key
     ExecWatch {
         key: Option<String>,
-        /// For changes after this index
+        /// Watch for changes after this index
         #[arg(long, default_value_t = 0)]
         after_index: u64,
-        /// And of all below
+        /// Also watch all keys below this one
         #[arg(short, long)]
         recursive: bool,
         /// The command, which finds the change in ETCD_WATCH_* variables

@@ -33,7 +33,7 @@ pub(super) enum User {
     Grant {
         #[arg(value_name = "USER")]
         args: Vec<String>,
-        /// Comma separated
+        /// Roles, comma separated
         #[arg(long, value_delimiter = ',')]
         roles: Vec<String>,
     },
@@ -41,7 +41,7 @@ pub(super) enum User {
     Revoke {
         #[arg(value_name = "USER")]
         args: Vec<String>,
-        /// Comma separated
+        /// Roles, comma separated
         #[arg(long, value_delimiter = ',')]
         roles: Vec<String>,
     },
@@ -81,7 +81,7 @@ pub(super) enum Role {
 pub(super) struct Permission {
     #[arg(value_name = "ROLE")]
     args: Vec<String>,
-    /// The key; with a star at the end all that begin so
+    /// Key, or a prefix followed by *
     #[arg(long, default_value = "")]
     path: String,
     #[arg(long)]

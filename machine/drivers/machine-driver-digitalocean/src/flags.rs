@@ -63,7 +63,7 @@ pub(crate) struct DigitalOcean {
     /// cluster has them]
     #[arg(long)]
     digitalocean_cluster_network: bool,
-    /// Create the droplet without those
+    /// Create the droplet without the cluster's firewall and VPC
     #[arg(long, conflicts_with = "digitalocean_cluster_network")]
     digitalocean_no_cluster_network: bool,
     /// Accepted for compatibility: every droplet has a private address

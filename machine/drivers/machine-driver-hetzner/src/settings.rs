@@ -69,7 +69,7 @@ pub struct Hetzner {
     #[arg(id = "hetzner-cluster-network", long)]
     #[serde(skip)]
     pub(crate) wants_cluster_network: bool,
-    /// Create the server without those
+    /// Create the server without the cluster's firewall, network and placement
     #[arg(id = "hetzner-no-cluster-network", long, conflicts_with = "hetzner-cluster-network")]
     #[serde(skip)]
     pub(crate) no_cluster_network: bool,

@@ -80,7 +80,7 @@ enum Action {
     Restore(restore::Restore),
     /// Replace all keys of a cluster, as after the theft of a workstation
     Rotate(Rotate),
-    /// Keep an older cluster's workers from managers and applications' keys
+    /// Deny an older cluster's workers access to managers and application keys
     Harden(Name),
     /// Collect versions, status and logs for a bug report, without secrets
     SupportBundle(bundle::Bundle),

@@ -26,7 +26,7 @@ const ENGINE_LIMIT: Duration = Duration::from_secs(60);
 /// Flags of `df`.
 #[derive(Debug, Args)]
 pub(crate) struct Df {
-    /// How to print it; sizes in JSON are bytes
+    /// Output format; sizes in JSON are bytes
     #[arg(long, default_value = "table")]
     format: Format,
 }

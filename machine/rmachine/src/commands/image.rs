@@ -77,7 +77,7 @@ enum Command {
         /// Ids or versions
         #[arg(value_name = "IMAGE", required = true)]
         images: Vec<String>,
-        /// Even if machines use it
+        /// Remove images even if machines use them
         #[arg(long, short)]
         force: bool,
     },

@@ -32,7 +32,7 @@ pub(crate) struct Import {
     /// Name for the machine [default: the one that it had]
     #[arg(long, short)]
     name: Option<MachineName>,
-    /// Start it
+    /// Start the imported machine
     #[arg(long)]
     start: bool,
 }

@@ -17,7 +17,7 @@ use machine_core::files;
 pub(crate) struct Logs {
     /// Name of the machine [default: default]
     name: Option<String>,
-    /// Which log
+    /// Log to print
     #[arg(long, short, value_enum, default_value = "serial")]
     log: LogKind,
     /// Follow the log, until Ctrl-C
@@ -27,7 +27,7 @@ pub(crate) struct Logs {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum LogKind {
-    /// The console; for a computer elsewhere, the journal of its boot
+    /// The console; for a remote machine, the journal of its boot
     Serial,
     /// The stages that the machine reported, one JSON object a line
     Stages,

@@ -24,7 +24,7 @@ pub(crate) struct Monitoring {
     /// Cluster to watch [default: the only one]
     #[arg(long, value_name = "NAME")]
     cluster: Option<MachineName>,
-    /// Where to write [default: NAME-monitoring]
+    /// Output directory [default: NAME-monitoring]
     #[arg(short, long, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
     output: Option<PathBuf>,
 }

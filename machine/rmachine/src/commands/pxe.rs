@@ -58,8 +58,7 @@ struct Cluster {
 struct Serve {
     #[command(flatten)]
     cluster: Cluster,
-    /// Serve a network of this workstation at this address of it, instead of
-    /// the cluster's switch; opens its ports through sudo
+    /// Serve the network at this local address instead of the cluster's switch; opens ports through sudo
     #[arg(long, value_name = "ADDRESS")]
     listen: Option<Ipv4Addr>,
     /// Port of HTTP with --listen
@@ -98,7 +97,7 @@ struct Approve {
     /// Name for the machine
     #[arg(long, value_name = "NAME")]
     name: Option<MachineName>,
-    /// For its next boot only
+    /// Approve only the next boot
     #[arg(long)]
     once: bool,
 }

@@ -19,13 +19,13 @@ use clap::Parser;
 #[derive(Debug, Parser)]
 #[command(name = "scp", disable_version_flag = true)]
 struct Options {
-    /// Take files: what the client runs to send some
+    /// Receive files from the client
     #[arg(short = 't', conflicts_with = "from")]
     to: bool,
-    /// Send files: what the client runs to get some
+    /// Send files to the client
     #[arg(short = 'f', required_unless_present = "to")]
     from: bool,
-    /// Take or send directories too
+    /// Copy directories recursively
     #[arg(short = 'r')]
     recursive: bool,
     /// Keep times and modes
@@ -34,10 +34,10 @@ struct Options {
     /// The target must be a directory
     #[arg(short = 'd')]
     directory: bool,
-    /// Accepted for the client's sake
+    /// Accepted for compatibility
     #[arg(short = 'v', action = clap::ArgAction::Count)]
     _verbose: u8,
-    /// Accepted for the client's sake
+    /// Accepted for compatibility
     #[arg(short = 'q')]
     _quiet: bool,
     /// Where to put files, or which to send

@@ -36,7 +36,7 @@ pub(super) struct Grep {
     /// Ignore case
     #[arg(short, long, short_alias = 'y', overrides_with = "no_ignore_case")]
     pub(super) ignore_case: bool,
-    /// Do not, which is the default
+    /// Match case (the default)
     #[arg(long)]
     no_ignore_case: bool,
     /// Match whole words only
@@ -67,7 +67,7 @@ pub(super) struct Grep {
     /// Print the names of files with such lines
     #[arg(short = 'l', long, overrides_with = "files_without_match")]
     pub(super) files_with_matches: bool,
-    /// Print the names of the other files
+    /// Print the names of files without selected lines
     #[arg(short = 'L', long)]
     pub(super) files_without_match: bool,
     /// Print only the parts that match
@@ -91,7 +91,7 @@ pub(super) struct Grep {
     /// Print NUL after a file name
     #[arg(short = 'Z', long)]
     pub(super) null: bool,
-    /// Print a tab between these and the line
+    /// Print a tab between the prefix and the line
     #[arg(short = 'T', long)]
     pub(super) initial_tab: bool,
     /// Write each line at once
@@ -107,23 +107,23 @@ pub(super) struct Grep {
     /// Print so many lines after a match
     #[arg(short = 'A', long, value_name = "NUMBER")]
     pub(super) after_context: Option<usize>,
-    /// Both; also -NUMBER
+    /// Lines to print before and after a match; also -NUMBER
     #[arg(short = 'C', long, value_name = "NUMBER")]
     context: Option<usize>,
     /// Print this between groups of lines
     #[arg(long, value_name = "TEXT", default_value = "--", allow_hyphen_values = true)]
     pub(super) group_separator: String,
-    /// Print nothing there
+    /// Print no separator between groups
     #[arg(long)]
     pub(super) no_group_separator: bool,
 
     /// How to treat binary files
     #[arg(long, value_name = "TYPE", value_parser = ["binary", "text", "without-match"])]
     binary_files: Option<String>,
-    /// Treat them as text
+    /// Treat binary files as text
     #[arg(short = 'a', long)]
     pub(super) text: bool,
-    /// Skip them
+    /// Skip binary files
     #[arg(short = 'I')]
     pub(super) skip_binary: bool,
     /// Keep carriage returns, which is always done
@@ -138,7 +138,7 @@ pub(super) struct Grep {
     /// Search directories
     #[arg(short, long)]
     recursive: bool,
-    /// The same, and follow all links
+    /// Like -r, but follow all symbolic links
     #[arg(short = 'R', long)]
     pub(super) dereference_recursive: bool,
     /// Search only the files that match

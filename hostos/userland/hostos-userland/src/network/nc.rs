@@ -25,7 +25,7 @@ struct Call {
     /// Report connections and failures
     #[arg(short)]
     verbose: bool,
-    /// Give up on a connection that takes or is idle for so long
+    /// Connection and idle timeout
     #[arg(short, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
     wait: Option<u32>,
     /// Quit so long after the end of the input; implies -N

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 
-/// Ask a host whether it is there
+/// Test whether a host is reachable
 #[derive(Debug, Parser)]
 #[command(name = "ping", disable_version_flag = true)]
 struct Call {
@@ -31,7 +31,7 @@ struct Call {
     /// Only the summary
     #[arg(short = 'q')]
     quiet: bool,
-    /// Addresses stay numbers, which they do anyway
+    /// Print numeric addresses (always on)
     #[arg(short = 'n', hide = true)]
     _numeric: bool,
     /// IPv4 only

@@ -12,25 +12,25 @@ use clap::Parser;
 #[derive(Debug, Parser)]
 #[command(name = "ss", disable_version_flag = true)]
 struct Call {
-    /// Those of TCP
+    /// Show TCP sockets
     #[arg(short = 't', long)]
     tcp: bool,
-    /// Those of UDP
+    /// Show UDP sockets
     #[arg(short = 'u', long)]
     udp: bool,
-    /// Those within the machine
+    /// Show unix sockets
     #[arg(short = 'x', long)]
     unix: bool,
-    /// Only those that listen
+    /// Show only listening sockets
     #[arg(short = 'l', long)]
     listening: bool,
-    /// Those that listen too
+    /// Include listening sockets
     #[arg(short = 'a', long)]
     all: bool,
-    /// The programs that have them open
+    /// Show the processes that use each socket
     #[arg(short = 'p', long)]
     processes: bool,
-    /// Ports stay numbers, which they do anyway
+    /// Print numeric ports (always on)
     #[arg(short = 'n', long, hide = true)]
     numeric: bool,
     /// IPv4 only
@@ -39,7 +39,7 @@ struct Call {
     /// IPv6 only
     #[arg(short = '6', long)]
     ipv6: bool,
-    /// No line of headings
+    /// Do not print the header
     #[arg(short = 'H', long)]
     no_header: bool,
 }

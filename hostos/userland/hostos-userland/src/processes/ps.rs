@@ -13,25 +13,25 @@ use super::table::{self, Process};
 #[derive(Debug, Parser)]
 #[command(name = "ps", args_override_self = true)]
 struct Call {
-    /// All of them
+    /// Show all processes
     #[arg(short = 'e', visible_short_alias = 'A')]
     every: bool,
-    /// All with a terminal
+    /// Show all processes with a terminal
     #[arg(short = 'a')]
     terminal: bool,
     /// With more columns
     #[arg(short = 'f')]
     full: bool,
-    /// In wide lines, which they are anyway
+    /// Print wide lines (always on)
     #[arg(short = 'w', action = clap::ArgAction::Count, hide = true)]
     wide: u8,
-    /// These columns, each with `=HEADING` or not
+    /// Columns to print, each with an optional `=HEADING`
     #[arg(short = 'o', long = "format", value_name = "COLUMNS")]
     format: Vec<String>,
-    /// These processes
+    /// Select by process id
     #[arg(short = 'p', long = "pid", value_name = "PIDS")]
     pids: Vec<String>,
-    /// Children of these
+    /// Select by parent process id
     #[arg(long, value_name = "PIDS")]
     ppid: Vec<String>,
     /// Processes of this name
@@ -43,7 +43,7 @@ struct Call {
     /// Order by this column; from the largest, with `-` in front
     #[arg(long, value_name = "COLUMN", allow_hyphen_values = true)]
     sort: Option<String>,
-    /// No line of headings
+    /// Do not print the header
     #[arg(long, visible_alias = "no-heading")]
     no_headers: bool,
     /// The same as -p

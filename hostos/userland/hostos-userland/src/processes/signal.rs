@@ -17,13 +17,13 @@ struct Call {
     /// Match all of the command line, not only the name
     #[arg(short = 'f', long)]
     full: bool,
-    /// Match the whole of it
+    /// Require an exact match
     #[arg(short = 'x', long)]
     exact: bool,
     /// Upper and lower case are the same
     #[arg(short = 'i', long)]
     ignore_case: bool,
-    /// Those that do not match
+    /// Select the processes that do not match
     #[arg(short = 'v', long)]
     inverse: bool,
     /// Only the newest
@@ -32,25 +32,25 @@ struct Call {
     /// Only the oldest
     #[arg(short = 'o', long, conflicts_with = "newest")]
     oldest: bool,
-    /// Of these users
+    /// Select the processes of these users
     #[arg(short = 'u', long = "euid", short_alias = 'U', value_name = "USERS", value_delimiter = ',')]
     users: Vec<String>,
-    /// Children of these
+    /// Select by parent process id
     #[arg(short = 'P', long, value_name = "PIDS", value_delimiter = ',')]
     parent: Vec<i32>,
-    /// Say the name too
+    /// Also print the process name
     #[arg(short = 'l', long)]
     list_name: bool,
-    /// Say the command line too
+    /// Also print the command line
     #[arg(short = 'a', long)]
     list_full: bool,
-    /// Say how many
+    /// Print the number of matches
     #[arg(short = 'c', long)]
     count: bool,
-    /// Between the numbers
+    /// Separator between process ids
     #[arg(short = 'd', long, default_value = "\n")]
     delimiter: String,
-    /// Say what is signalled
+    /// Print each process that is signalled
     #[arg(short = 'e', long)]
     echo: bool,
     /// Send this signal
@@ -159,17 +159,17 @@ pub(crate) fn killall(args: Vec<OsString>) -> ExitCode {
     code
 }
 
-/// Print the numbers of the processes that have these names, newest first
+/// Print the ids of processes with these names, newest first
 #[derive(Debug, Parser)]
 #[command(name = "pidof")]
 struct Pidof {
-    /// Only one
+    /// Print only one process id
     #[arg(short = 's')]
     single: bool,
-    /// Only the exit code
+    /// Print nothing; only set the exit code
     #[arg(short = 'q')]
     quiet: bool,
-    /// Scripts too, which is always so
+    /// Include scripts (always on)
     #[arg(short = 'x')]
     scripts: bool,
     names: Vec<String>,

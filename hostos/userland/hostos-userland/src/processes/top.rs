@@ -15,7 +15,7 @@ use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
 
 use super::table::{self, Process};
 
-/// Show what needs the processor
+/// Show processes by CPU usage
 #[derive(Debug, Parser)]
 #[command(name = "top", disable_version_flag = true)]
 struct Call {

@@ -27,7 +27,7 @@ pub(super) struct Tar {
     /// Create an archive
     #[arg(short, long)]
     pub(super) create: bool,
-    /// Unpack one
+    /// Unpack an archive
     #[arg(short = 'x', long, visible_alias = "get")]
     pub(super) extract: bool,
     /// List its members
@@ -95,13 +95,13 @@ pub(super) struct Tar {
     /// The names of members are patterns
     #[arg(long)]
     wildcards: bool,
-    /// They also match behind any slash
+    /// Let patterns match after any slash
     #[arg(long)]
     no_anchored: bool,
-    /// A directory does not stand for its contents
+    /// Do not descend into directories
     #[arg(long, num_args = 0, default_missing_value = "true")]
     no_recursion: Vec<bool>,
-    /// It does, which is the default
+    /// Descend into directories (the default)
     #[arg(long, num_args = 0, default_missing_value = "true")]
     recursion: Vec<bool>,
     /// Remove so many leading components of each name
@@ -224,7 +224,7 @@ pub(super) struct Unpacking {
     /// Keep links to directories below the target, and unpack through them
     #[arg(long)]
     pub(super) keep_directory_symlink: bool,
-    /// Continue behind the end of an archive
+    /// Read past end-of-archive markers
     #[arg(short, long)]
     pub(super) ignore_zeros: bool,
 }

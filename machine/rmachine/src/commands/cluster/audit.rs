@@ -20,7 +20,7 @@ pub(super) struct Audit {
     /// Only the entries of this user
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// Only the entries of this last period, such as 2h or 7d
+    /// Show only entries newer than this, such as 2h or 7d
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     since: Option<Duration>,
     /// Print as json

@@ -25,7 +25,7 @@ pub(super) struct Cert {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Print a new certificate that opens one prefix of the store
+    /// Issue a certificate for access to one key prefix
     Issue(issue::Issue),
     /// List the certificates of applications
     Ls {
