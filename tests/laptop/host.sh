@@ -13,7 +13,7 @@ steps() {
     echo config time_zone taken_port host_network registry own_certificate binds nested_bind \
         foreign_data root_chown cured_data sockets_and_devices socket_group modules low_ports \
         lan_closed root_neighbour_is_refused lan_open root_neighbour_is_served lan_closed_again \
-        root_neighbour_is_refused migrate snapshot root_travel taken_at_boot
+        root_neighbour_is_refused migrate snapshot root_travel taken_at_boot two_machines
 }
 
 # has TEXT PART...
@@ -307,7 +307,6 @@ snapshot() {
         says "$HOME/db" rmachine $command
         prints 1 grep -c 'shared, not copied' <<< "$said"
     done
-    rmachine rm -y two
 }
 
 root_travel() { set_zone Asia/Tokyo; }
@@ -323,6 +322,14 @@ taken_at_boot() {
     eventually docker start db
     eventually prints container get localhost:15432
     has_zone Asia/Tokyo +0900
+}
+
+# The clone has the same containers, with the same ports.
+two_machines() {
+    says 'port 15480/tcp of `web` on `two` is open at' rmachine start two
+    prints true docker $(rmachine config two) inspect -f '{{.State.Running}}' web
+    docker $(rmachine config two) restart web
+    rmachine rm -y two
 }
 
 "$1"

@@ -24,9 +24,11 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::engine::{Answer, Change, Engine, follow};
+use super::claims::{self, Claim};
+use super::engine::{Change, Engine, follow};
 use super::services::{self, ApiServer};
 use super::table::Table;
 use super::tunnel::Login;
@@ -69,6 +71,8 @@ pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
         starting: BTreeMap::new(),
         listening: Bindings::new(),
         claims: BTreeMap::new(),
+        answers: JoinSet::new(),
+        name: name.clone(),
         is_member: false,
     };
     // Connections are relayed on the worker, also while this thread waits for QEMU.
@@ -93,6 +97,9 @@ struct State {
     listening: Bindings,
     /// The containers whose start waits for an answer.
     claims: BTreeMap<u64, Value>,
+    /// The task that is answering claims, if any.
+    answers: JoinSet<()>,
+    name: MachineName,
     /// Whether the machine is in a cluster. Members run the same units, so a taken port is moved to another number.
     is_member: bool,
     table: Table,
@@ -149,8 +156,9 @@ impl State {
                         self.take(change).await;
                     }
                     self.update().await;
-                    self.answer_claims().await;
+                    self.answer_claims();
                 }
+                Some(_) = self.answers.join_next() => self.answer_claims(),
                 Ok((stream, _)) = listener.accept(), if is_settled => {
                     // If one is pending, it will see the change too.
                     let _ = check_agent.try_send(());
@@ -184,6 +192,7 @@ impl State {
                 self.engine = Some(engine);
                 self.starting.clear();
                 self.claims.clear();
+                self.answers.abort_all();
                 self.refresh().await;
             }
             Change::Starting(id) => {
@@ -205,7 +214,11 @@ impl State {
         }
     }
 
-    async fn answer_claims(&mut self) {
+    fn answer_claims(&mut self) {
+        // One batch at a time. The main loop calls again when the batch is answered.
+        if !self.answers.is_empty() {
+            return;
+        }
         let claims = std::mem::take(&mut self.claims);
         let Some(engine) = &self.engine else { return };
         if claims.is_empty() {
@@ -213,16 +226,20 @@ impl State {
         }
         let is_own = |port| self.table.holds(port, &self.recorded);
         let taken = taken::list(is_own);
-        let answer = |(claim, container)| {
+        let check = |(number, container)| {
             let bindings = bindings_of_list(&Value::Array(vec![container]));
-            let conflict =
-                if self.is_member { None } else { taken::conflict(&bindings, self.table.is_on_lan, is_own) };
-            Answer { claim, conflict, taken: taken.clone() }
+            let conflicts = if self.is_member {
+                Vec::new()
+            } else {
+                taken::conflicts(&bindings, self.table.is_on_lan, is_own)
+            };
+            Claim { number, container: bindings.into_values().next().unwrap_or_default(), conflicts }
         };
-        let answers: Vec<_> = claims.into_iter().map(answer).collect();
-        if let Err(error) = engine.answer(&answers).await {
-            eprintln!("the engine did not learn which ports are free: {}", chain(&error));
-        }
+        let claims: Vec<_> = claims.into_iter().map(check).collect();
+        let names = self.store.names().unwrap_or_default();
+        let others =
+            names.iter().filter(|name| **name != self.name).map(|name| self.store.machine(name)).collect();
+        self.answers.spawn(claims::answer(engine.clone(), claims, taken, others));
     }
 
     /// Queries the engine for the published ports. An engine that does not answer is assumed to keep its containers

@@ -100,6 +100,11 @@ impl Engine {
         Ok(if runs { Bindings::new() } else { bindings_of_request(&container) })
     }
 
+    /// Returns the ports of a container whose numbers the user chose.
+    pub(super) async fn fixed(&self, name: &str) -> Result<Bindings, Error> {
+        Ok(bindings_of_request(&self.json(Request::inspect(name)).await?))
+    }
+
     pub(super) async fn answer(&self, answers: &[Answer]) -> Result<(), Error> {
         let mut request = Request::post("/_node/workstation/answers");
         request.set_json(serde_json::to_vec(answers)?);

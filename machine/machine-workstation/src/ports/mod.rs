@@ -4,6 +4,7 @@
 //! This module is the interface for commands. The companion itself is in `companion`.
 
 pub mod agent;
+mod claims;
 mod companion;
 mod engine;
 mod front;
@@ -136,7 +137,7 @@ pub fn launch(context: &Context, machine: &Machine) -> Result<(), Failure> {
 }
 
 /// After [`launch`]: waits until no container that started with the machine claims a port of another program. Returns a
-/// warning for each one that the engine stopped.
+/// warning for each one that the engine stopped, and for each port that is known to have moved because it is taken.
 pub fn await_review(machine: &Machine) -> Vec<String> {
     let may_conflict = machine.forwards_published_ports() && machine.record.host_options.cluster.is_none();
     if !may_conflict || !machine.record.is_complete() {
@@ -148,7 +149,10 @@ pub fn await_review(machine: &Machine) -> Vec<String> {
     // An engine of an earlier release has no review. Its ports move, and `status` says so.
     let stopped: BTreeMap<String, String> =
         serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
-    stopped.iter().map(|(name, reason)| format!("container `{name}` does not run: {reason}")).collect()
+    let stopped = stopped.iter().map(|(name, reason)| format!("container `{name}` does not run: {reason}"));
+    let mut moved = known(machine);
+    moved.retain(|port| !port.note.is_empty() && !port.note.starts_with(NEEDS_ROOT));
+    stopped.chain(moved.iter().map(|port| warning(&machine.record.name, port))).collect()
 }
 
 /// Starts the companion of a running machine if it has none, as after a crash.

@@ -16,20 +16,35 @@ const MAX_LISTED: usize = 4096;
 /// The timeout for probing a port. On the loopback, only a server with a full backlog takes any time.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 
+/// A published port, and the address of this workstation at which it is in use.
+pub(super) type Conflict = (MachinePort, SocketAddr);
+
 /// Returns the error for the first port that something other than the machine has.
 pub(crate) fn conflict(
     bindings: &Bindings,
     is_on_lan: bool,
     is_own: impl Fn(MachinePort) -> bool,
 ) -> Option<String> {
-    let mut foreign = bindings.keys().filter(|(port, _)| !is_own(*port));
-    let (port, address) =
-        foreign.find_map(|binding| Some((binding.0, taken_address(*binding, is_on_lan)?)))?;
-    Some(format!(
+    conflicts(bindings, is_on_lan, is_own).first().map(message)
+}
+
+/// Returns all ports that something other than the machine has.
+pub(super) fn conflicts(
+    bindings: &Bindings,
+    is_on_lan: bool,
+    is_own: impl Fn(MachinePort) -> bool,
+) -> Vec<Conflict> {
+    let foreign = bindings.keys().filter(|(port, _)| !is_own(*port));
+    foreign.filter_map(|binding| Some((binding.0, taken_address(*binding, is_on_lan)?))).collect()
+}
+
+/// Returns the error for a container that must not start.
+pub(super) fn message((port, address): &Conflict) -> String {
+    format!(
         "failed to bind host port {address}/{}: address already in use on the workstation; \
          stop the program or machine that has it (`ss -lntup` names it), or publish another port",
         port.protocol
-    ))
+    )
 }
 
 /// Returns the TCP ports that the engine should not choose. A second machine or a local Docker begins with the same

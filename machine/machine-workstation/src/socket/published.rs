@@ -1,7 +1,8 @@
 //! Checks the ports that a container publishes against this workstation. The companion would move one that is taken,
 //! and `localhost` would lead to the other program; so the start fails, as it does with dockerd.
 //!
-//! The engine makes the same check for every start, except in a cluster and with an image of 0.4.0 or earlier.
+//! The engine makes the same check for every start, except in a cluster and with an image of 0.4.0 or earlier. That
+//! check admits a port that another machine publishes.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
