@@ -13,7 +13,7 @@ steps() {
     echo config time_zone taken_port host_network registry own_certificate binds nested_bind \
         foreign_data root_chown cured_data sockets_and_devices socket_group modules low_ports \
         lan_closed root_neighbour_is_refused lan_open root_neighbour_is_served lan_closed_again \
-        root_neighbour_is_refused migrate snapshot root_travel taken_at_boot two_machines
+        root_neighbour_is_refused migrate snapshot root_travel taken_at_boot two_machines taken_by_service
 }
 
 # has TEXT PART...
@@ -330,6 +330,13 @@ two_machines() {
     prints true docker $(rmachine config two) inspect -f '{{.State.Running}}' web
     docker $(rmachine config two) restart web
     rmachine rm -y two
+}
+
+taken_by_service() {
+    native 15435
+    docker swarm init --advertise-addr 10.0.2.15
+    eventually docker service ls
+    says 'address already in use' docker service create -d --no-resolve-image -p 15435:80 app sleep 99
 }
 
 "$1"

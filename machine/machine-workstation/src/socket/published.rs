@@ -15,8 +15,8 @@ use machine_control::failure::Failure;
 use machine_control::machine::Machine;
 use machine_control::ssh::run_as_root;
 use machine_core::driver::Forward;
-use machine_core::published::{Binding, Bindings, MachinePort, bindings_of_request};
-use serde_json::Value;
+use machine_core::published::{Binding, Bindings, MachinePort, bindings_of_list, bindings_of_request};
+use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::advice::Advice;
@@ -56,6 +56,23 @@ pub(super) async fn check(
         call(engine, &format!("DELETE /containers/{container}?v=1")).await?;
     }
     Ok(Err(conflict))
+}
+
+/// Returns a warning if a port of a new service is taken. It is no error, since other machines may serve the port.
+pub(super) async fn check_service(server: &Arc<Server>, body: &[u8]) -> io::Result<Advice> {
+    let request: Value = serde_json::from_slice(body).unwrap_or_default();
+    let ports = request["EndpointSpec"]["Ports"].as_array().into_iter().flatten();
+    let ports: Vec<Value> = ports
+        .map(|port| {
+            let protocol = port["Protocol"].as_str().unwrap_or("tcp");
+            json!({ "Type": protocol, "PublicPort": port["PublishedPort"] })
+        })
+        .collect();
+    let bindings = bindings_of_list(&json!([{ "Ports": ports }]));
+    let moved = format!("The service gets the number that `rmachine port ls {}` shows", server.name);
+    let server = server.clone();
+    let conflict = tokio::task::spawn_blocking(move || conflict(&server, &bindings)).await?;
+    Ok(Advice { warnings: Vec::from_iter(conflict.map(|it| format!("{it}. {moved}"))), hint: None })
 }
 
 /// Returns whether the engine chooses the number of a port.

@@ -114,6 +114,9 @@ async fn handle(server: &Arc<Server>, client: &mut Client, mut request: Request)
                 let checked = published::check(server, &mut engine, &container).await.map_err(unanswered)?;
                 checked.map_err(|conflict| (StatusCode::INTERNAL_SERVER_ERROR, conflict))?
             }
+            Call::CreateService => {
+                published::check_service(server, &prepared.body).await.map_err(unanswered)?
+            }
             _ => Advice::default(),
         };
         if !advice.is_empty() {
