@@ -24,14 +24,14 @@ use engine_types::network::Protocol;
 use hostos_api::workstation::TAKEN_PORTS_PATH;
 use replace_file::Durability;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Mutex, oneshot, watch};
+use tokio::sync::{Mutex, Notify, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::effects::detached;
 use crate::{BoxFuture, Container, Daemon};
 
-/// How long to wait for a companion to attach or answer. After that, containers run without it.
+/// How long to wait for a companion to attach or answer. After that, containers run until it answers a review.
 const COMPANION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// All that a companion needs to know. It is sent as JSON after each change.
@@ -87,6 +87,8 @@ pub(crate) struct Link {
     status: watch::Sender<Status>,
     was_attached: watch::Sender<bool>,
     next_claim: AtomicU64,
+    /// Signals that a claim got no answer, so that its container needs a review.
+    unanswered: Notify,
     /// The unreported reasons why reviews stopped containers, by container name. The lock is held during a review.
     stopped: Mutex<BTreeMap<String, String>>,
 }
@@ -104,6 +106,9 @@ impl Link {
             () = self.status.closed() => None,
         };
         self.status.send_if_modified(|status| status.claims.remove(&number).is_some());
+        if answer.is_none() {
+            self.unanswered.notify_one();
+        }
         Some(answer?.map_or(Ok(()), |conflict| Err(Error::internal(conflict))))
     }
 }
@@ -114,7 +119,7 @@ impl Daemon {
         let status = self.workstation.status.subscribe();
         self.workstation.was_attached.send_replace(true);
         let work = async move {
-            tokio::join!(self.review_all(), listeners::follow(self));
+            tokio::join!(self.keep_reviewing(), listeners::follow(self));
         };
         (status, Box::pin(work))
     }
@@ -167,6 +172,14 @@ impl Daemon {
         let mut all = self.containers();
         all.retain(|container| container.has_unchecked_ports.load(Ordering::SeqCst));
         all
+    }
+
+    /// Reviews the containers now, and after each claim that got no answer. Never returns.
+    async fn keep_reviewing(self: &Arc<Self>) {
+        loop {
+            self.review_all().await;
+            self.workstation.unanswered.notified().await;
+        }
     }
 
     /// Reviews all containers with unchecked ports. The review continues if the future is dropped.

@@ -64,6 +64,16 @@ fn no_container_keeps_a_port_that_the_workstation_refuses() {
 }
 
 #[test]
+fn a_start_whose_claim_got_no_answer_is_reviewed() {
+    let Some(engine) = local_machine() else { return };
+    let skips_first = COMPANION.replace("subprocess.run(", "if int(number) > 0: subprocess.run(");
+    let _companion = spawn(&engine, &["python3", "-c", &skips_first]);
+    eventually(&engine, "test -s ~/status");
+    engine.must(&format!("{RUN} --name late -p 7001:80 busybox sleep 99"));
+    eventually(&engine, "docker inspect -f '{{.State.Error}}' late | grep 'it is taken'");
+}
+
+#[test]
 fn the_companion_learns_what_a_container_in_the_hosts_network_listens_on() {
     let Some(engine) = local_machine() else { return };
     let _companion = spawn(&engine, &["python3", "-c", COMPANION]);
