@@ -114,6 +114,8 @@ root_servers() {
     $TIED docker-registry serve /run/plain.yml &
     $TIED docker-registry serve /run/tls.yml &
     native 81
+    $TIED python3 -c 'import signal, socket
+server = socket.socket(type=socket.SOCK_DGRAM); server.bind(("127.0.0.1", 83)); signal.pause()' &
     $TIED busybox httpd -f -p 127.0.0.53:82 -h /run/site &
     $TIED unshare -n dockerd -H $OTHER -G "$(stat -c %g .)" --data-root /run/other/root -s vfs --bridge none \
         --iptables=false --cgroup-parent "rmtest-$$" &
@@ -243,6 +245,7 @@ low_ports() {
     says 'sudo sysctl net.ipv4.ip_unprivileged_port_start=80' run -p 80:80 -p 8080:8080 app true
     fails 'address already in use' run -p 81:80 app true
     fails 'address already in use' run -p 127.0.0.1:81:80 app true
+    fails 'address already in use' run -p 83:80/udp app true
     says 'opens at 127.0.0.1:8082' run -p 82:80 app true
 }
 

@@ -46,6 +46,14 @@ mod tests {
     }
 
     #[test]
+    fn a_udp_listener_is_found_with_its_address() {
+        for address in ["127.0.0.1:0", "[::1]:0"] {
+            let socket = std::net::UdpSocket::bind(address).unwrap();
+            assert!(udp_listeners().contains(&socket.local_addr().unwrap()), "{address}");
+        }
+    }
+
+    #[test]
     fn a_watch_is_readable_after_a_write_until_it_is_cleared() {
         let dir = tempfile::tempdir().unwrap();
         let watch = WriteWatch::new(dir.path()).unwrap();

@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
@@ -263,6 +263,29 @@ pub fn listening_ports() -> Vec<u16> {
     };
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap_or_default());
     tables.iter().flat_map(|table| table.lines()).filter_map(port).collect()
+}
+
+/// The local addresses of all programs' unconnected UDP sockets.
+pub fn udp_listeners() -> Vec<SocketAddr> {
+    const UNCONNECTED: &str = "07";
+    let listener = |line: &str| {
+        let mut fields = line.split_whitespace();
+        let (words, port) = fields.nth(1)?.split_once(':')?;
+        if fields.nth(1)? != UNCONNECTED {
+            return None;
+        }
+        let mut bytes: Vec<u8> = Vec::new();
+        for at in (0..words.len()).step_by(8) {
+            bytes.extend(u32::from_str_radix(words.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+        }
+        let address = match <[u8; 16]>::try_from(&bytes[..]) {
+            Ok(six) => IpAddr::from(six).to_canonical(),
+            Err(_) => IpAddr::from(<[u8; 4]>::try_from(bytes).ok()?),
+        };
+        Some(SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?))
+    };
+    let tables = ["/proc/net/udp", "/proc/net/udp6"].map(|path| fs::read_to_string(path).unwrap_or_default());
+    tables.iter().flat_map(|table| table.lines()).filter_map(listener).collect()
 }
 
 /// The interface, destination and prefix length of each IPv4 route of the main table.

@@ -70,6 +70,7 @@ fn taken_address(binding @ (port, _): Binding, is_on_lan: bool) -> Option<Socket
             Err(ErrorKind::AddrInUse) => true,
             // For a low port, that error hides the other.
             Err(ErrorKind::PermissionDenied) if port.protocol == Protocol::Tcp => is_served(*address),
+            Err(ErrorKind::PermissionDenied) => receives_datagrams(*address),
             _ => false,
         }
     })
@@ -85,4 +86,11 @@ fn is_served(address: SocketAddr) -> bool {
         Ok(_) => true,
         Err(error) => error.kind() == ErrorKind::TimedOut,
     }
+}
+
+/// Like [`is_served`], for UDP.
+fn receives_datagrams(address: SocketAddr) -> bool {
+    let target = if address.ip().is_unspecified() { LOCALHOST } else { address.ip() };
+    let receives = |own: IpAddr| own == target || (own.is_unspecified() && own.is_ipv4() == target.is_ipv4());
+    workstation_os::udp_listeners().iter().any(|it| it.port() == address.port() && receives(it.ip()))
 }
