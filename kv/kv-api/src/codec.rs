@@ -1,4 +1,4 @@
-//! Protobuf for gRPC, with buffers that begin small.
+//! A protobuf codec for gRPC that starts with small buffers.
 //!
 //! tonic's default is 8 KiB in each direction of each call. Most messages here have a few hundred bytes, and a decoded
 //! key keeps its whole buffer alive.

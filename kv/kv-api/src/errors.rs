@@ -1,4 +1,4 @@
-//! The errors of etcd's API, each with the gRPC code and the text that clients match. One table, no logic.
+//! A table of etcd's API errors, each with the gRPC code and the message that clients match on.
 
 use tonic::{Code, Status};
 

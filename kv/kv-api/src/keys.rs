@@ -1,4 +1,4 @@
-//! What a pair (key, range_end) means in etcd's requests. Does not touch any store.
+//! Interprets the pair (key, range_end) in etcd requests, without accessing any store.
 
 use std::ops::Bound;
 
@@ -16,7 +16,8 @@ pub enum KeyRange {
 }
 
 impl KeyRange {
-    /// Reads etcd's convention: an empty end is one key, an end of `\0` is everything from the key on.
+    /// Interprets a range as etcd does. An empty end selects one key, and an end of `\0` selects all keys starting at
+    /// `key`.
     #[must_use]
     pub fn new(key: &Bytes, range_end: &Bytes) -> Self {
         if range_end.is_empty() {

@@ -1,7 +1,7 @@
 //! The etcd v3 protocol: messages, services, the error table and helpers for keys.
 //!
-//! The `.proto` files under `proto/` are written to etcd's field numbers and names; `internal` is our own
-//! (what the replicated log and the peers exchange). Nothing here decides anything: see `kv-core` for that.
+//! The `.proto` files in `proto/` use etcd's field numbers and names. `internal` defines our own messages for the
+//! replicated log and for peers. The store's logic is in `kv-core`.
 
 mod codec;
 mod errors;
@@ -13,7 +13,7 @@ pub use errors::{ErrorKind, UnknownError};
 pub use keys::{KeyRange, prefix_end};
 pub use urls::check_url;
 
-/// The version we report wherever etcd reports its own. Clients turn features on by it.
+/// The etcd version that the server reports. Clients use it to decide which features to enable.
 pub const ETCD_VERSION: &str = "3.5.29";
 /// The cluster version that goes with [`ETCD_VERSION`].
 pub const ETCD_CLUSTER_VERSION: &str = "3.5.0";
@@ -46,7 +46,7 @@ pub mod v3lockpb {
 pub mod v3electionpb {
     tonic::include_proto!("v3electionpb");
 }
-/// `grpc.health.v1`: whether a server serves.
+/// `grpc.health.v1`: the health checking service.
 #[allow(clippy::all, clippy::allow_attributes_without_reason, unreachable_pub, reason = "generated")]
 pub mod health {
     tonic::include_proto!("grpc.health.v1");

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-/// The cluster that begins with a snapshot's data.
+/// The settings of a new cluster that is restored from a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
     /// All initial members, as `NAME=URL,…`.
@@ -14,7 +14,8 @@ pub struct Restored {
     pub peer_urls: String,
 }
 
-/// How far to raise the revision when a store goes back in time: more than a week of 1500 writes a second.
+/// How far to raise the revision when a store is restored to an older state. It covers more than a week at 1500 writes
+/// per second.
 pub const REVISION_BUMP: i64 = 1_000_000_000;
 /// The largest bump that is accepted.
 pub const MAX_REVISION_BUMP: i64 = 1 << 56;

@@ -30,7 +30,7 @@ pub struct Plan {
     pub dir: PathBuf,
 }
 
-/// Why the comparison ended.
+/// An error that aborted the comparison.
 #[derive(Debug, thiserror::Error)]
 pub enum CompareError {
     #[error(transparent)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-/// Counts and times of one load.
+/// The operation counts and timings of one workload.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Figures {
     pub done: usize,

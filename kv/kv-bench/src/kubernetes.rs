@@ -1,5 +1,5 @@
-//! A Kubernetes API server on one member of each store in turn: it creates ConfigMaps, and lists them in pages as
-//! kubectl does. It runs alone, without controllers or nodes.
+//! Benchmarks a Kubernetes API server against a single member of each store in turn, by creating ConfigMaps and listing
+//! them in pages as kubectl does. The API server runs without controllers or nodes.
 
 use std::{
     fs::{self, File},

@@ -1,5 +1,5 @@
-//! A store of gigabytes: one member is filled, killed, backed up and defragmented, and a second one catches up with it.
-//! The disk needs room for three times the data.
+//! Benchmarks a store that holds gigabytes. One member is filled, killed, backed up and defragmented, and then a second
+//! member catches up with it. The disk needs room for three times the data.
 
 use std::{
     path::Path,
@@ -67,7 +67,7 @@ async fn back_up(client: &Client, least_bytes: usize) -> Result<(), AnyError> {
     if bytes < least_bytes { Err(format!("the snapshot has only {bytes} bytes").into()) } else { Ok(()) }
 }
 
-/// Returns when the follower has what the leader had a moment ago.
+/// Waits until the follower has caught up with the leader's state at the time of the call.
 async fn catch_up(leader: &Client, follower: &Client) -> Result<(), AnyError> {
     let revision = |status: pb::StatusResponse| status.header.unwrap_or_default().revision;
     loop {

@@ -1,9 +1,9 @@
-//! A load generator for any server that speaks etcd's v3 API: ours, or the one it is compared with.
+//! A load generator for any server that implements etcd's v3 API, such as kvd or etcd.
 //!
-//! Each load runs for a while with so many clients at once and ends in [`Figures`]; the program prints them as one
-//! line of JSON. The client shares the machine with the server, so compare only runs that alternate: without the name
-//! of a load, [`compare`] starts both servers in turn, on one node and on three, and prints a table. `soak`, `large`
-//! and `watchers` start members of one program, to find what breaks.
+//! Each workload runs for a set time with a set number of concurrent clients, and its [`Figures`] are printed as one
+//! line of JSON. The client shares the machine with the server, so only alternating runs are comparable. If no workload
+//! is named, [`compare`] runs both servers in turn, with one member and with three, and prints a table. `soak`, `large`
+//! and `watchers` stress a single server program to find failures.
 
 mod compare;
 mod figures;

@@ -109,7 +109,7 @@ async fn repeat(
     Ok(Figures::new(times, errors, secs))
 }
 
-/// One put for each of these keys, by 256 clients.
+/// Writes each of these keys once, using 256 concurrent clients.
 pub(crate) async fn put_each(client: &Client, keys: std::ops::Range<usize>) -> Result<(), LoadError> {
     const CLIENTS: usize = 256;
     let writers = (0..CLIENTS).map(|first| {

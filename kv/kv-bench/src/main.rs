@@ -1,4 +1,4 @@
-//! The program `kv-bench`; everything is in the library.
+//! The entry point of `kv-bench`. All logic is in the library.
 
 fn main() -> std::process::ExitCode {
     kv_bench::run(std::env::args_os().collect())

@@ -52,7 +52,7 @@ impl Member {
     }
 }
 
-/// A cluster of one program.
+/// A cluster whose members all run the same server program.
 pub(crate) struct Servers {
     program: String,
     dir: PathBuf,
@@ -194,7 +194,7 @@ impl Servers {
         TICK * self.members.iter().filter_map(ticks).sum::<u32>()
     }
 
-    /// Syncs of the log so far, summed over the members, from their metrics.
+    /// Returns the total number of log syncs that the members' metrics report.
     pub(crate) async fn syncs(&self) -> u64 {
         let mut total = 0;
         for member in &self.members {

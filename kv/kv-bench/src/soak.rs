@@ -29,7 +29,7 @@ pub struct Soak {
     pub dir: PathBuf,
 }
 
-/// How a soak test went.
+/// The result of a soak test.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Outcome {
     pub done: u64,
@@ -62,7 +62,7 @@ pub enum SoakError {
     Differ { revision: i64, hashes: Vec<u32> },
 }
 
-/// What the clients did so far.
+/// Running totals of the clients' operations.
 #[derive(Default)]
 struct Tally {
     done: AtomicU64,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::Row;
 
-/// Figures by name, one list of rounds for each program.
+/// The measurements by name, each with one list of per-round results for each program.
 #[derive(Default)]
 pub(crate) struct Table {
     names: Vec<(String, &'static str)>,

@@ -9,7 +9,7 @@ use crate::{BRANCH, IS_BUCKET, LEAF, MAGIC, PAGE, PAGE_HEAD, VERSION, checksum};
 /// A tree depth that no valid file reaches.
 const HIGHEST: usize = 32;
 
-/// A file's buckets.
+/// Reads the buckets of a bbolt file.
 pub struct Reader {
     file: File,
     page_size: u64,
@@ -54,7 +54,7 @@ impl Reader {
         Ok(names)
     }
 
-    /// Visits the pairs of a bucket in the order of their keys; none if there is no such bucket.
+    /// Visits the pairs of a bucket in key order. A missing bucket is treated as empty.
     ///
     /// # Errors
     /// Fails if the file cannot be read or is damaged, or if `visit` fails.

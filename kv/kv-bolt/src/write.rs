@@ -33,7 +33,7 @@ impl Leaf {
     }
 }
 
-/// Where a bucket's pages go.
+/// The planned layout of a bucket's pages in the file.
 struct Plan {
     first: u64,
     leaves: Vec<Leaf>,

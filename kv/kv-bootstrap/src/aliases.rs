@@ -1,4 +1,4 @@
-//! Peer URLs that are spelt differently but lead to the same address, such as a name and its IP address.
+//! Detects peer URLs that differ in spelling but resolve to the same address, such as a host name and its IP address.
 
 use kv_config::{Config, ConfigError, is_same_address};
 

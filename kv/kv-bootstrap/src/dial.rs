@@ -1,5 +1,5 @@
-//! How a member or a proxy opens connections to members: with which certificate, from which address, and how long a
-//! write may stall.
+//! Configures the connections that a member or proxy opens to members: the certificate, the source address and the
+//! write timeout.
 
 use std::{
     io,

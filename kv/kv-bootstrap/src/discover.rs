@@ -16,7 +16,7 @@ use super::BootstrapError;
 
 const TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The reason given to a member that comes too late.
+/// The error message for a member that registers after the cluster has reached its size.
 pub(super) const FULL: &str = "cluster is full";
 
 /// The operations that both discovery protocols offer. Errors are messages for the user.
@@ -34,7 +34,7 @@ struct Registration {
     created: i64,
 }
 
-/// Why the service is called.
+/// The role in which this process contacts the discovery service.
 #[derive(Clone, Copy)]
 pub(crate) enum Role {
     /// The caller registers as a member. `is_new` means that its log is empty.

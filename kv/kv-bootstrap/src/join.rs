@@ -1,4 +1,5 @@
-//! Joining a cluster that exists: the others know this member by its peer URLs, since it was added there.
+//! Joins an existing cluster. This member must already have been added to the cluster, which identifies it by its peer
+//! URLs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,4 @@
-//! Which cluster a member belongs to, and under which id.
+//! Determines which cluster a member belongs to and which member ID it has.
 //!
 //! Initial members derive all IDs from the peer URLs and the token, as etcd does, so they agree without communicating.
 //! A member that joins an existing cluster queries the other members, which know it from `member add`. The resulting

@@ -1,8 +1,9 @@
 //! Queries the other members about this member. Only they can show whether an empty disk belongs to a new member or was
 //! replaced.
 //!
-//! A member that comes back without its log would vote as if it had never acknowledged anything, and with it a quorum
-//! could go on without writes that clients rely on. So it takes no part before the others confirm that it is new.
+//! A member that restarts without its log would vote as if it had never acknowledged a write, so a quorum that includes
+//! it could lose acknowledged writes. A member without a log therefore does not participate until the other members
+//! confirm that it is new.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -108,7 +109,8 @@ pub fn others(config: &Config, identity: &Identity, view: &View) -> Vec<Vec<Stri
     all.into_iter().filter(is_other).map(by_http).filter(|urls: &Vec<String>| !urls.is_empty()).collect()
 }
 
-/// Whether a member of this identity is new to the others. `Ok(false)`: too few of them have answered yet.
+/// Asks the other members whether a member with this identity is new. Returns `Ok(false)` if too few of them have
+/// answered yet.
 pub async fn is_new(
     config: &Config,
     identity: &Identity,

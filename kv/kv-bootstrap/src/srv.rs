@@ -1,5 +1,5 @@
-//! Bootstrapping a cluster whose members DNS knows (`--discovery-srv`): by the records `_etcd-server-ssl._tcp` of the domain for
-//! members with TLS, and `_etcd-server._tcp` for those without.
+//! Discovers a cluster's initial members through DNS (`--discovery-srv`). The domain's `_etcd-server-ssl._tcp` records
+//! list members with TLS, and its `_etcd-server._tcp` records list those without.
 
 use std::{collections::BTreeMap, net::IpAddr};
 

@@ -338,7 +338,7 @@ impl Client {
         .await
     }
 
-    /// Forgets history before `revision`.
+    /// Compacts the history before `revision`.
     pub async fn compact(&self, revision: i64, physical: bool) -> Result<()> {
         let request = pb::CompactionRequest { revision, physical };
         self.call(Kind::Write, |channel| async move { Self::kv(channel).compact(request).await }).await?;

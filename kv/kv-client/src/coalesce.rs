@@ -12,7 +12,7 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A connection that goes to the end of the queue each time it is woken.
+/// A connection future that yields to the other ready tasks each time it is woken.
 ///
 /// Every response wakes the connection, and tokio runs the most recently woken task first. Without yielding, each event
 /// for each watcher would take its own system call.

@@ -1,4 +1,4 @@
-//! Where the cluster is and how calls are made. Connects to nothing.
+//! The client's endpoints and call settings. This module opens no connections.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! Locks and elections over plain keys, compatible with etcd's own recipes: `PREFIX/LEASE-IN-HEX`, the oldest
-//! key owns. As with every lock by lease, the owner may lose it without noticing in time: use
-//! [`Ownership::fence`] as a fencing token, or [`Ownership::still_ours`] in the transaction that must not happen
-//! without ownership.
+//! Implements locks and elections that are compatible with etcd's recipes. Each contender writes the key
+//! `PREFIX/LEASE-IN-HEX`, and the oldest key wins. As with any lease-based lock, the owner may lose it without noticing
+//! in time. Use [`Ownership::fence`] as a fencing token, or add [`Ownership::still_ours`] to any transaction that
+//! requires ownership.
 
 use bytes::Bytes;
 use kv_api::{
@@ -64,7 +64,7 @@ impl Client {
         self.campaign(name, lease, Bytes::new()).await
     }
 
-    /// Takes the lock if it is free; `None` when another has it (we do not queue).
+    /// Takes the lock if it is free. Returns `None` without waiting if another client holds it.
     pub async fn try_lock(&self, name: &str, lease: &LeaseKeeper) -> Result<Option<Ownership>> {
         let ours = self.stand(name, lease.id(), Bytes::new()).await?;
         match self.leader(name).await? {
@@ -76,7 +76,7 @@ impl Client {
         }
     }
 
-    /// Gives up the lock or the lead.
+    /// Releases the lock or resigns the leadership.
     pub async fn resign(&self, ours: &Ownership) -> Result<()> {
         self.txn(Txn::new().when([ours.still_ours()]).then([op::delete(ours.key.clone())])).await?;
         Ok(())

@@ -1,4 +1,4 @@
-//! One plain HTTP/1 request over our own connections (no getaddrinfo). For discovery services and members' health.
+//! Sends single HTTP/1 requests to discovery services and members' health endpoints, without using getaddrinfo.
 
 use std::{io, time::Duration};
 
@@ -73,8 +73,8 @@ pub async fn send(
     tokio::time::timeout(limit, response).await.map_err(|_| FetchError::Timeout { url: url.to_owned() })?
 }
 
-/// Sends a request and returns when the response begins. The caller sets the deadline; the connection closes when
-/// the body is dropped. Of `config`, TLS and the connect timeout count. `proxy` is the URL of an HTTP proxy.
+/// Sends a request and returns when the response begins. The caller sets the deadline, and dropping the body closes the
+/// connection. Only the TLS settings and connect timeout of `config` are used. `proxy` is the URL of an HTTP proxy.
 ///
 /// # Errors
 /// [`FetchError::Connect`] means that nothing was sent.
@@ -100,7 +100,7 @@ pub async fn open(
     exchange(stream, request).await.map_err(|error| broken(url, &error))
 }
 
-/// Reads a response whole, as text: status, headers, body. `url` is for the error.
+/// Reads a complete response and returns its status, headers and body text. `url` is used only in error messages.
 ///
 /// # Errors
 /// Fails if the body is truncated or too large.

@@ -1,4 +1,4 @@
-//! Whether a client's watches follow the store right now, for health reports.
+//! Tracks whether a client's watches are currently following the store, for health reports.
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
@@ -27,7 +27,7 @@ impl fmt::Display for Lag {
     }
 }
 
-/// A client's interruptions.
+/// The interruptions of a client's watches.
 #[derive(Default)]
 pub(crate) struct Interruptions {
     /// The start time and reason of each current interruption, oldest first.

@@ -1,4 +1,4 @@
-//! Leases: granting, revoking, and a task that keeps one alive until its [`LeaseKeeper`] is dropped.
+//! Grants and revokes leases. A [`LeaseKeeper`] renews a lease in the background until the keeper is dropped.
 
 use std::{pin::pin, time::Duration};
 
@@ -38,7 +38,8 @@ impl Client {
         Ok(())
     }
 
-    /// Remaining life of a lease, with its keys if asked. A TTL of -1 means that it is gone.
+    /// Returns a lease's remaining TTL, and its keys if `keys` is set. A TTL of -1 means that the lease no longer
+    /// exists.
     pub async fn lease_time_to_live(&self, id: i64, keys: bool) -> Result<LeaseTimeToLiveResponse> {
         let request = LeaseTimeToLiveRequest { id, keys };
         self.call(
@@ -53,7 +54,8 @@ impl Client {
         Ok(self.renew(id, None).await?.0)
     }
 
-    /// Renews a lease on the stream of its last renewal if that still works, which costs a member far less than a call.
+    /// Renews a lease, reusing the stream of the previous renewal if possible. That is much cheaper for the member than
+    /// a new call.
     async fn renew(&self, id: i64, last: Option<Renewals>) -> Result<(i64, Renewals)> {
         let request = LeaseKeepAliveRequest { id };
         if let Some(mut stream) = last.filter(|stream| stream.turn == self.current().0)
@@ -145,7 +147,7 @@ impl Renewals {
     }
 }
 
-/// A lease that lives as long as this value (and then until its TTL runs out).
+/// Keeps a lease alive. After the keeper is dropped, the lease expires when its TTL runs out.
 pub struct LeaseKeeper {
     id: i64,
     client: Client,

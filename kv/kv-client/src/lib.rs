@@ -1,10 +1,10 @@
 //! A client of etcd's v3 API: `kvd`, or a real etcd.
 //!
-//! [`Client`] holds one lazy connection per endpoint and moves to the next when one does not answer. Reads are
-//! tried again on another endpoint; a write only when it certainly never left (so it is never done twice).
-//! [`Watcher`] resumes by itself where it broke off, [`LeaseKeeper`] keeps a lease alive until it is dropped,
-//! [`Client::campaign`] and [`Client::lock`] are etcd's recipes. It resolves names through /etc/hosts and DNS
-//! itself (no getaddrinfo), so it works in a static binary. It does not cache.
+//! [`Client`] holds one lazy connection per endpoint and fails over when an endpoint does not answer. Reads are retried
+//! on another endpoint. A write is retried only if it was certainly never sent, so it is never applied twice.
+//! [`Watcher`] resumes automatically after an interruption, and [`LeaseKeeper`] keeps a lease alive until it is
+//! dropped. [`Client::campaign`] and [`Client::lock`] follow etcd's recipes. The client resolves names through
+//! /etc/hosts and DNS without getaddrinfo, so it works in a static binary. It has no cache.
 
 mod client;
 pub mod coalesce;
@@ -48,7 +48,7 @@ pub enum Error {
     /// The call did not finish within the request timeout. A write may still have been applied.
     #[error("no answer within {0:?}")]
     Timeout(std::time::Duration),
-    /// Another failure of the call.
+    /// The call failed with any other gRPC status.
     #[error("{} ({:?})", client::with_causes(.0), .0.code())]
     Status(Box<tonic::Status>),
     /// A lease was lost while something depended on it.

@@ -1,4 +1,4 @@
-//! A password, kept to replace the token when it expires.
+//! Keeps a user's password so that the client can log in again when its token expires.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -1,4 +1,4 @@
-//! Finding members by DNS. The resolver is `hostos-names`; here are etcd's SRV names.
+//! Discovers members through etcd's DNS SRV records, using the resolver in `hostos-names`.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! Building transactions: `Txn::new().when([...]).then([...]).or_else([...])`. Sends nothing.
+//! Builds transactions without sending them: `Txn::new().when([...]).then([...]).or_else([...])`.
 
 use kv_api::etcdserverpb::{Compare, RequestOp, TxnRequest, request_op};
 

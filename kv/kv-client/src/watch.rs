@@ -29,7 +29,7 @@ pub struct WatchOptions {
     pub key: Bytes,
     /// The end of the range as in a range request, or empty to watch one key.
     pub range_end: Bytes,
-    /// First revision wanted; 0 for "from now".
+    /// The first revision to watch, or 0 to watch only future changes.
     pub start_revision: i64,
     /// Whether events include the previous key-value pair.
     pub prev_kv: bool,
@@ -63,7 +63,7 @@ impl WatchOptions {
         self
     }
 
-    /// Reads the range as it was before the first revision wanted.
+    /// Builds a request that reads the watched range as it was just before the start revision.
     fn range(&self) -> RangeRequest {
         // A watch accepts the empty key, and a read does not.
         let key = if self.key.is_empty() { Bytes::from_static(&[0]) } else { self.key.clone() };
@@ -72,7 +72,7 @@ impl WatchOptions {
     }
 }
 
-/// One delivery: all events of one or more whole revisions.
+/// A batch that holds all events of one or more revisions.
 #[derive(Debug, Clone)]
 pub struct Watched {
     /// The store's revision when the response was sent.
@@ -82,7 +82,7 @@ pub struct Watched {
     pub events: Vec<Event>,
 }
 
-/// Why a watch ended for good.
+/// An error that ends a watch permanently.
 #[derive(Debug, thiserror::Error)]
 pub enum WatchError {
     #[error("history before revision {0} was compacted; read again, then watch from there")]
@@ -126,8 +126,8 @@ struct Stream {
 impl Client {
     /// Starts a watch and waits until the server has it, so that later writes are certain to be seen.
     ///
-    /// It notices a restored store by its cluster id or its lower revision. Callers that keep a copy of the range
-    /// use [`Client::read_and_watch`].
+    /// The watch detects a restored store by a changed cluster ID or a lower revision. Callers that keep a copy of the
+    /// range should use [`Client::read_and_watch`].
     ///
     /// # Errors
     /// Fails if no endpoint answers within the request timeout, or the start revision is compacted.
@@ -137,8 +137,8 @@ impl Client {
 
     /// Reads the range as it was before the start revision (now, if that is 0), and watches it from there.
     ///
-    /// The pairs and the events always add up to what the store has. Each reconnect reads the range again to check
-    /// that, and ends the watch if the store was restored, even one whose revision has caught up since.
+    /// Applying the events to the initial pairs always yields the store's contents. Each reconnect verifies this by
+    /// reading the range again. The watch ends if the store was restored, even if its revision has since caught up.
     ///
     /// # Errors
     /// Fails in the same cases as [`Client::watch`] and [`Client::range`].
@@ -168,7 +168,7 @@ impl Watcher {
     /// Waits for the next events, reconnecting as often as necessary. This method is cancel-safe.
     ///
     /// # Errors
-    /// Only when the watch cannot go on: see [`WatchError`].
+    /// Fails only if the watch cannot continue. See [`WatchError`].
     pub async fn next(&mut self) -> Result<Watched, WatchError> {
         loop {
             let Some(stream) = &mut self.stream else {

@@ -1,4 +1,4 @@
-//! The client against a real etcd (Debian's), when one is installed. Starts its own on free loopback ports.
+//! Tests the client against Debian's etcd, if it is installed. The tests start their own etcd on free loopback ports.
 
 use std::time::Duration;
 

@@ -1,8 +1,10 @@
-//! What the holder of an application's certificate (`net_tls::Application`) may do: use the keys below its prefix and its
-//! own leases, and find the members. Calls and paths are listed, so a new one is closed until it is added here.
+//! Restricts clients that have an application certificate (`net_tls::Application`). They may use the keys below their
+//! prefix and their own leases, and may list the members. Calls and paths are on an allow-list, so a new one is denied
+//! until it is added here.
 //!
-//! The store records no owner of a lease. The ids of an application's leases begin with a hash of its prefix instead, which
-//! needs no new format and outlasts a renewal or a restore. Where two hashes collide, a lease's keys still protect it.
+//! The store does not record who owns a lease. Instead, an application's lease IDs begin with a hash of its prefix,
+//! which needs no new storage format and survives a renewal or restore. If two hashes collide, the access checks on a
+//! lease's keys still protect the lease.
 
 use bytes::Bytes;
 use kv_api::{
@@ -33,7 +35,7 @@ const PATHS: &[&str] = &["/version", "/health", "/livez", "/readyz"];
 /// The bits of a lease's id that do not name its owner.
 const FREE_BITS: i64 = (1 << 40) - 1;
 
-/// The limits of one application.
+/// The access restrictions of one application.
 #[derive(Debug)]
 pub struct Scope {
     prefix: String,

@@ -25,7 +25,7 @@ use serde::Deserialize;
 
 use crate::{applications::Scope, tls::common_name};
 
-/// Stands for the certificate's common name in an exception.
+/// The placeholder for the certificate's common name in a rule's exception.
 const COMMON_NAME: &str = "{common_name}";
 
 /// Why rules cannot be used.

@@ -1,4 +1,4 @@
-//! A member's configuration, checked as a whole, with etcd's messages where it is not valid.
+//! Validates a member's complete configuration, and reports errors with etcd's messages.
 
 mod error;
 mod restored;
@@ -21,7 +21,7 @@ pub use error::ConfigError;
 /// The sampling rate of traces counts spans per million.
 pub const MAX_SAMPLING_RATE: i64 = 1_000_000;
 
-/// Which history is kept.
+/// The policy for how much history automatic compaction retains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retention {
     All,

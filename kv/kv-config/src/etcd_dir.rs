@@ -1,4 +1,4 @@
-//! Data directories that `etcdctl snapshot restore` or `etcdutl` made, before any etcd ran on them.
+//! Recognises data directories that `etcdctl snapshot restore` or `etcdutl` created and that etcd has not yet used.
 //!
 //! Their database is the snapshot without its checksum, and their log only adds the initial members. Once an etcd has
 //! run, its log may hold acknowledged writes that the database lacks: such a directory is not recognised here.

@@ -1,4 +1,4 @@
-//! etcd's flags and `ETCD_*` variables. Only parsing; see `config` for what they mean together.
+//! Parses etcd's flags and `ETCD_*` variables. The `config` module interprets and validates them.
 //!
 //! `ignored` lists etcd's other flags, which have no effect here or another name; `environment` and `file` are the
 //! other places to set a flag; `go_syntax` is how flags and values may be spelled; `usage` reports mistakes as etcd does.

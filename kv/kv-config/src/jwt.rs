@@ -4,7 +4,7 @@
 //! ```text
 //! BASE64({"alg":"RS256","typ":"JWT"}).BASE64({"username":"ann","revision":7,"exp":1700000000}).BASE64(signature)
 //! ```
-//! RFC 7515 has the form, RFC 7518 the algorithms.
+//! RFC 7515 defines the token format, and RFC 7518 defines the algorithms.
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 

@@ -1,4 +1,5 @@
-//! Whether a process is a member or a v2 proxy. As with etcd, what the data directory holds overrides the flags.
+//! Decides whether the process runs as a member or as a v2 proxy. As in etcd, the contents of the data directory
+//! override the flags.
 
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,7 @@
 //! TLS for listeners. Files are read again when they change, so that a renewed certificate needs no restart.
 //!
-//! `options` is what flags say about it; `self_signed` makes a certificate where none is given; `validity` finds those
-//! that have expired. Clients' certificates are checked by `net-tls`.
+//! `options` holds the TLS flags, `self_signed` creates a certificate if none is configured, and `validity` detects
+//! expired certificates. `net-tls` verifies client certificates.
 
 mod options;
 mod peer_address;
@@ -30,7 +30,7 @@ pub use peer_address::PeerAddressCheck;
 pub use self_signed::SelfSigned;
 pub use validity::certificate_problem;
 
-/// Why TLS cannot be offered.
+/// An error in setting up TLS for a listener.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     #[error("could not read `{}`", .path.display())]
@@ -53,7 +53,7 @@ pub enum TlsError {
     NoCa,
 }
 
-/// A listener's TLS.
+/// Accepts TLS connections for one listener.
 pub struct Acceptor {
     files: TlsFiles,
     loaded: Mutex<Loaded>,
@@ -133,7 +133,7 @@ impl Acceptor {
     }
 }
 
-/// Returns when an application's certificate has expired; never for other clients.
+/// Waits until an application's certificate expires. For other clients, the future never completes.
 async fn expiry(application: Option<&Application>) {
     /// The longest single sleep, which is limited because the wall clock may be changed.
     const LONGEST_SLEEP_SECS: u64 = 3600;

@@ -27,8 +27,8 @@ impl State {
         Ok(CompactionResponse { header: self.header() })
     }
 
-    /// Raises the revision by `amount` and compacts all history, so that every watcher must list again: for a store
-    /// that went back in time. Does nothing unless `amount` is positive.
+    /// Raises the revision by `amount` and compacts all history, which forces every watcher to list again. This is used
+    /// after restoring an older state. Does nothing unless `amount` is positive.
     pub fn bump_revision(&mut self, amount: i64) {
         if amount > 0 {
             let raised = self.view.revision.saturating_add(amount).min(i64::MAX / 2);

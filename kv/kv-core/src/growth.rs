@@ -1,4 +1,5 @@
-//! Which operations add data. They are refused when space is short; all others pass, so that users can make room.
+//! Identifies the operations that add data. Only those are rejected when space is short, so that users can still free
+//! space.
 
 use kv_api::{
     etcdserverpb::{TxnRequest, request_op::Request},

@@ -59,7 +59,7 @@ impl Space {
     }
 }
 
-/// When a write happened: its transaction's revision, and its place in the transaction.
+/// The position of a write in history, given by its transaction's revision and its index within the transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub(crate) struct At {
     pub(crate) main: i64,
@@ -167,7 +167,7 @@ impl Record {
     }
 }
 
-/// What became obsolete with a write.
+/// A record of the data that a write made obsolete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Obsolete {
     pub(crate) space: Space,

@@ -1,8 +1,9 @@
-//! The replicated state of a cluster, as a pure value: operations in, replies and changes out.
+//! The cluster's replicated state machine. It applies operations and returns their replies and changes, without doing
+//! any I/O itself.
 //!
-//! [`State::apply`] performs one operation of the replicated log; every member performs the same ones in the same
-//! order and arrives at the same state. So nothing here reads a clock, a random number, a file or a socket: time
-//! and ids come with the operation, and the shell below ([`Backend`]) is an ordered map that the caller stores.
+//! [`State::apply`] applies one operation from the replicated log. Every member applies the same operations in the same
+//! order and must reach the same state. This crate therefore never uses a clock, random numbers, files or sockets.
+//! Times and IDs are part of each operation, and the caller provides storage as an ordered map ([`Backend`]).
 //!
 //! Reads go through a [`View`]: a consistent, cheap copy of the state at one revision, which outlives later writes.
 //!

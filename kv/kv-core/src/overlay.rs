@@ -1,11 +1,12 @@
-//! The ordered map under the state: a stored base and, above it, the changes not yet stored. Knows nothing of
-//! revisions. A deleted key is kept in the overlay as `None`, so that it hides the base's.
+//! The ordered map that holds the state. It consists of a stored base and an overlay of changes that are not stored
+//! yet, and knows nothing about revisions. A deleted key stays in the overlay as `None` to hide its value in the base.
 
 use std::{collections::BTreeMap, io, iter::Peekable, ops::Bound, sync::Arc};
 
 use bytes::Bytes;
 
-/// Changes above a base: the new value, or `None` for a deletion. Cloning is cheap and shares.
+/// The changes on top of a base. Each key maps to its new value, or to `None` if it was deleted. Clones share their
+/// data, so cloning is cheap.
 pub type Overlay = imbl::OrdMap<Bytes, Option<Bytes>>;
 
 /// Pairs in key order.
@@ -14,7 +15,7 @@ pub type Pairs<'a> = Box<dyn Iterator<Item = io::Result<(Bytes, Bytes)>> + 'a>;
 /// A callback that receives a key and its value.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> io::Result<()> + 'a;
 
-/// A stored ordered map at one moment. It does not change; a flush makes a new one.
+/// An immutable snapshot of the stored ordered map. Each flush creates a new snapshot.
 pub trait Backend: Send + Sync {
     /// Returns the value of one key.
     ///

@@ -1,4 +1,4 @@
-//! Answering range requests: at the newest revision or an old one, filtered, sorted, limited, as etcd does.
+//! Answers range requests at the current or an earlier revision, with the same filtering, sorting and limits as etcd.
 
 use std::{collections::BTreeMap, io};
 

@@ -15,7 +15,7 @@ static CLOSED_PREFIXES: Bytes = Bytes::from_static(b"/_rmachine/closed/");
 /// A range, and the text by which messages name it.
 pub type NamedRange = (String, KeyRange);
 
-/// Ranges that are closed, and the parts of them that are open nevertheless.
+/// The key ranges to which access is denied, and the exceptions within them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClosedKeys {
     pub closed: Vec<NamedRange>,
@@ -38,7 +38,7 @@ impl ClosedKeys {
     }
 }
 
-/// What callers of one kind may not do.
+/// The access restrictions for one kind of caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restriction {
     /// Who is restricted, for messages: "a certificate of the unit x".

@@ -1,4 +1,5 @@
-//! What a user may do. Checked on the same state as the operation itself, so that no change of rights comes in between.
+//! Checks a user's permissions. The check uses the same state as the operation, so permissions cannot change between
+//! the two.
 
 use std::sync::OnceLock;
 
@@ -19,7 +20,7 @@ pub struct Caller {
     pub revision: u64,
 }
 
-/// What a caller may do.
+/// The permissions of a caller.
 pub struct Rights<'v> {
     view: &'v View,
     /// The granted permissions. `None` grants everything.

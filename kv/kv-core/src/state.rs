@@ -1,4 +1,4 @@
-//! Applying operations. One call per operation of the log; refused operations change nothing.
+//! Applies the operations of the log, one per call. A rejected operation leaves the state unchanged.
 
 use std::{
     io,
@@ -167,7 +167,7 @@ impl State {
         std::mem::take(&mut self.changes)
     }
 
-    /// Keeps a value for the state's owner, in the same snapshot as the state.
+    /// Stores a metadata value for the caller. The value is included in snapshots of the state.
     pub fn set_meta(&mut self, name: &str, value: Bytes) {
         self.set(layout::meta(name), value);
     }

@@ -26,7 +26,7 @@ const MAX_READ_BYTES: usize = 256 << 20;
 const VISIT_BYTES: usize = 16;
 const PAIR_BYTES: usize = 96;
 
-/// What a transaction has read so far.
+/// Tracks how much a transaction has read so far.
 #[derive(Default)]
 struct Budget {
     used_bytes: usize,

@@ -1,9 +1,9 @@
 //! etcd's v2 API: a tree of directories and values in the state. Responses are v2's JSON.
 //!
-//! A node is a key of [`Space::V2`] whose name is its path (see `node` for what is stored with it). So v2 shares v3's
-//! revisions (they are its indices), log, snapshots and history. Expiry is proposed by the leader; the clock here is
-//! the proposal's. `error` is what may go wrong, `listing` the answer to a read,
-//! `events` what a watcher receives, `prefixed` the same tree in v3 keys.
+//! Each node is stored as a key in [`Space::V2`], named by its path (`node` describes the value). v2 therefore shares
+//! v3's log, snapshots and history, and uses v3's revisions as its indices. The leader proposes expirations, and the
+//! time comes from the proposal. `error` defines the errors, `listing` formats reads, `events` builds watch events, and
+//! `prefixed` stores the same tree in v3 keys.
 
 mod error;
 mod events;
@@ -396,8 +396,8 @@ fn below(view: &View, path: &str) -> io::Result<impl Iterator<Item = (Bytes, Gen
     Ok(found.into_iter())
 }
 
-/// Reads a node; a directory with its children (`recursive`: with all below). Hidden ones (`_name`) are left out
-/// unless asked for by name. Children come sorted.
+/// Reads a node. A directory includes its sorted children, or all descendants if `recursive` is set. Hidden nodes
+/// (`_name`) are omitted unless they are requested by name.
 ///
 /// # Errors
 /// Fails if there is no such node, or the storage fails.

@@ -1,6 +1,7 @@
-//! A consistent copy of the state at one revision. It reads; it never writes.
+//! A consistent, read-only view of the state at one revision.
 //!
-//! A view is created only when it is read, because whatever it shares must be copied before it can change.
+//! A view is created only when a reader needs it, because data shared with a view must be copied before it can be
+//! modified.
 
 use std::{io, ops::Bound, sync::Arc};
 
@@ -63,7 +64,7 @@ impl View {
         }
     }
 
-    /// Everything in this view as flat pairs: a snapshot.
+    /// Returns all data in this view as flat key-value pairs, which form a snapshot.
     ///
     /// # Errors
     /// Fails if the storage fails.

@@ -153,7 +153,7 @@ impl Registry {
         self.index
     }
 
-    /// Lists an entry for `life` seconds, or for as long as the token lives when that is 0.
+    /// Registers an entry for `life` seconds. If `life` is 0, the entry lasts as long as the token.
     ///
     /// # Errors
     /// Fails if the token is unknown, the entry is invalid, or there are too many entries.

@@ -1,5 +1,5 @@
-//! A token service over HTTP: CoreOS's discovery protocol (version 2 keys below a token) and Docker's
-//! swarm tokens, for members of any etcd and for `swarm join`.
+//! An HTTP discovery service. It serves CoreOS's discovery protocol (v2 keys below a token) to etcd members, and
+//! Docker's swarm tokens to `swarm join`.
 //!
 //! - `GET` or `PUT /new?size=N` answers the URL of a new token
 //! - `/TOKEN/_config/size`, `/TOKEN`, `/TOKEN/MEMBER` are keys, as also below `/v2/keys`; `wait=true`

@@ -42,7 +42,7 @@ pub(super) fn frame(text: &[u8], kind: &MessageDescriptor) -> Result<Bytes, Stat
     Ok(frame.freeze())
 }
 
-/// Rewrites base64 that has line breaks, as `base64` makes them.
+/// Normalises base64 values that contain line breaks, such as the `base64` command produces.
 fn normalize_base64(value: &mut Value, kind: &Kind) {
     match (value, kind) {
         (Value::Array(items), _) => items.iter_mut().for_each(|item| normalize_base64(item, kind)),
@@ -95,7 +95,7 @@ pub(super) fn messages(
     objects.map(move |object: Result<BytesMut, Status>| frame(&object?, &kind)).boxed()
 }
 
-/// Finds where objects end, looking at each byte once.
+/// Finds the boundaries between JSON objects in a stream, reading each byte only once.
 #[derive(Default)]
 struct Splitter {
     held: BytesMut,

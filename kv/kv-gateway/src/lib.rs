@@ -1,7 +1,7 @@
-//! The JSON gateway: a POST of JSON to `/v3/...` becomes the gRPC call it stands for, through the same services.
-//! Keys and values are base64, 64-bit numbers are strings, names are those of the .proto files; a stream answers one
-//! JSON object a line, as `{"result":…}`. `json` reads requests, `metadata` their headers; `websocket` carries the same
-//! both ways.
+//! The JSON gateway, which translates a JSON POST to `/v3/...` into a call to the corresponding gRPC service. Keys and
+//! values are base64, 64-bit numbers are strings, and field names follow the .proto files. A stream returns one
+//! `{"result":…}` object per line. `json` parses requests, `metadata` handles their headers, and `websocket` carries
+//! calls over a WebSocket.
 
 mod json;
 mod metadata;

@@ -95,7 +95,7 @@ async fn send(writer: &Mutex<impl AsyncWrite + Unpin>, opcode: u8, payload: &[u8
     writer.flush().await
 }
 
-/// Passes data on and answers pings; returns the code to close with.
+/// Forwards incoming data and answers pings. Returns the WebSocket close code.
 async fn receive(
     mut reader: Reader,
     writer: &Mutex<impl AsyncWrite + Unpin>,

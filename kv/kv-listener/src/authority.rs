@@ -1,7 +1,9 @@
-//! Replaces an invalid `:authority`, which etcd ignores but our HTTP/2 would refuse. etcd's own clients send them: 3.4 a
-//! whole URL, 3.5.0 `#initially=[URL;URL]`. Others send the path of a unix socket.
+//! Replaces an invalid `:authority` header, which etcd ignores but our HTTP/2 server would reject. etcd's 3.4 client
+//! sends a whole URL there, its 3.5.0 client sends `#initially=[URL;URL]`, and other clients send the path of a unix
+//! socket.
 //!
-//! This file finds the HEADERS frames of a connection, and holds one back until it is whole. `hpack` changes it.
+//! This module finds a connection's HEADERS frames and buffers each until it is complete. `hpack` then rewrites the
+//! frame.
 
 mod hpack;
 

@@ -118,12 +118,12 @@ pub trait Handler: Clone + Send + Sync + 'static {
     }
 }
 
-/// The first bytes on a line: a connection between members that has their own framing instead of HTTP.
+/// The first bytes sent on a "line", which is a connection between members that uses their own framing instead of HTTP.
 pub const GREETING: &[u8; 8] = b"RKVLINE1";
 
 /// A server for lines: connections between members that use their own framing instead of HTTP.
 pub trait Lines: Sync {
-    /// Answers calls until the line ends. The [`GREETING`] has been read.
+    /// Serves calls until the peer connection closes. The caller must already have read the [`GREETING`].
     fn serve(&self, stream: Box<dyn Wire>) -> BoxFuture<'_, io::Result<()>>;
 }
 

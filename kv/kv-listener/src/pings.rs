@@ -117,7 +117,7 @@ struct Frame {
     stream: u32,
 }
 
-/// Finds the frame headers in one direction of a connection, however the bytes are cut.
+/// Finds the frame headers in one direction of a connection, regardless of how the bytes are split into chunks.
 #[derive(Default)]
 struct Frames {
     header: [u8; 9],

@@ -1,4 +1,4 @@
-//! Replies in plain HTTP that several ports give.
+//! Plain HTTP responses that several listeners share.
 
 use http::{Response, StatusCode};
 

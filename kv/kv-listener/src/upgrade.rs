@@ -1,5 +1,5 @@
-//! What a connection does after it has switched from HTTP to another protocol. That runs in the connection's own task,
-//! so it counts against the limit of connections, and ends when its certificate is revoked.
+//! Runs a session after a connection has been upgraded from HTTP to another protocol. The session runs in the
+//! connection's own task, so it counts against the connection limit and ends if the certificate is revoked.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -1,6 +1,7 @@
-//! Authentication and authorization. A client presents a token that it got for its password, or its certificate names a
-//! user. Permissions are checked on the state that the answer comes from (`kv_core::Rights`), for writes when they are
-//! applied. What a certificate forbids its holder (`kv_config::CertRules`) is checked before that, for any user.
+//! Authenticates and authorizes clients. A client identifies its user by a token obtained with a password, or by its
+//! certificate. Permissions (`kv_core::Rights`) are checked against the state that answers the request, which for
+//! writes happens when they are applied. Certificate restrictions (`kv_config::CertRules`) are checked first and apply
+//! to every user.
 
 use std::{
     sync::Arc,

@@ -1,4 +1,4 @@
-//! The leader compacts history by itself, and clears the space alarm when there is space again.
+//! Runs automatic compaction on the leader, and clears the space alarm once space is available again.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 

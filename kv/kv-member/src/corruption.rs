@@ -1,4 +1,4 @@
-//! Comparing the members' data by the hash of their history: at the start, and from time to time on the leader.
+//! Detects corruption by comparing the hashes of the members' histories, at startup and periodically on the leader.
 //!
 //! Hashes are comparable only at the same revision and compaction, so a member that is behind is left out. While the
 //! alarm `CORRUPT` is raised, keys are neither read nor written.

@@ -1,4 +1,4 @@
-//! Faults of the storage that no read shows, for the health checks and the log.
+//! Detects storage faults that reads do not reveal, and reports them in health checks and the log.
 
 use std::{
     io,

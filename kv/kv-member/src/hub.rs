@@ -1,9 +1,9 @@
 //! Delivers events to watches. One task reads each change once and sends it to the matching watches.
 //!
-//! A watch is *synced* when it has everything up to where the hub is; it then gets changes as they come. It is
-//! *behind* when it starts in the past, or its stream did not take a response in time; it is then fed from history,
-//! a piece at a time, until it is synced again. So a slow client costs no memory and delays no other, and nothing is
-//! lost or sent twice: each watch has its own next revision.
+//! A watch is *synced* when it has received every revision that the hub has dispatched, and it then gets new changes as
+//! they arrive. A watch is *behind* if it starts in the past or its stream did not accept a response in time. It then
+//! catches up from history in batches. A slow client therefore uses no extra memory and delays no other client. Each
+//! watch tracks its own next revision, so no event is lost or sent twice.
 //!
 //! The hub may share one worker with the heartbeats, so each of its turns is short: watches also fall behind when too
 //! many events are due at once, and are then fed over several turns.
@@ -56,7 +56,7 @@ pub(crate) type Out = mpsc::Sender<Result<WatchResponse, Status>>;
 /// A reserved slot for one response, so that even a stream with a full queue gets a response to its request.
 pub(crate) type ResponsePermit = mpsc::OwnedPermit<Result<WatchResponse, Status>>;
 
-/// What streams ask of the hub.
+/// A request from a watch stream to the hub.
 pub(crate) enum HubRequest {
     Create { stream: u64, request: WatchCreateRequest, room: ResponsePermit },
     Cancel { stream: u64, watch_id: i64, room: ResponsePermit },
@@ -134,7 +134,7 @@ struct Hub {
     /// Synced watches.
     listed: Listed,
     behind: BTreeSet<u64>,
-    /// First revision the hub has not handed out.
+    /// The first revision that the hub has not dispatched yet.
     next: i64,
     cluster_id: u64,
     member_id: u64,

@@ -4,7 +4,7 @@
 //! never expires early, and members need no common clock. An expired lease cannot be renewed, even while its revocation
 //! is uncommitted; a client's query waits for the revocation and then reports the lease as gone.
 //!
-//! Time does not count while the leader has no quorum, because it refuses renewals then.
+//! Lease timers are paused while the leader has no quorum, because the leader rejects renewals during that time.
 
 mod batch;
 

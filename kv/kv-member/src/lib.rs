@@ -1,11 +1,12 @@
-//! What a running member does with requests. It opens no port and no file: `kv-server` does, and starts a [`Core`].
+//! Handles the requests to a running member. `kv-server` opens the ports and files and starts a [`Core`]; this crate
+//! opens neither.
 //!
 //! - [`grpc`]: etcd's services, one file each; [`callers`]: authentication and permissions
 //! - `hub`: feeding watches; [`lessor`]: when leases expire; [`peer`]: the protocol between members
 //! - `compactor`: removing history; [`space`]: the quota and full disks; [`corruption`]: comparing the members' data
 //! - [`metrics`], [`traces`], [`v2_stats`]: what is counted; [`audit`]: what a cluster's users did
 //!
-//! The consensus is in `kv-raft`, the rules of the API in `kv-core`.
+//! `kv-raft` implements consensus, and `kv-core` implements the semantics of the API.
 
 pub mod audit;
 pub mod callers;

@@ -1,4 +1,4 @@
-//! [`Core`], through which every request reads and writes, and the tasks that run beside it.
+//! Defines [`Core`], through which all requests read and write, and the member's background tasks.
 
 use std::{
     sync::{Arc, atomic::AtomicBool},

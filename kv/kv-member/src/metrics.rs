@@ -1,4 +1,4 @@
-//! What /metrics exposes, under etcd's names where etcd has one.
+//! The metrics served at /metrics. They use etcd's names wherever etcd has the same metric.
 //!
 //! The submodules cover gRPC calls (`calls`), the key count (`keys`), traffic between members (`peers`), the process
 //! (`process`), and the state and disk (`store`).
@@ -26,7 +26,7 @@ pub(crate) use peers::Traffic;
 
 use crate::Core;
 
-/// Upper bounds of the proposals' buckets, seconds.
+/// The upper bounds of the histogram buckets for proposal latency, in seconds.
 const BOUNDS: [f64; 12] =
     [0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.024];
 

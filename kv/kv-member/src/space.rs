@@ -1,5 +1,6 @@
-//! The two causes of the alarm `NOSPACE`: the quota, whose alarm is stored for the whole cluster, and a member's disk,
-//! whose alarm lasts as long as it is nearly full. What a member does with a full disk is in `kv-raft`.
+//! Handles the two causes of the `NOSPACE` alarm. Exceeding the quota raises a stored, cluster-wide alarm. A nearly
+//! full disk raises an alarm that lasts until that member has space again. `kv-raft` defines how a member behaves when
+//! its disk is full.
 
 use std::{io, sync::Arc, time::Duration};
 

@@ -1,7 +1,8 @@
 //! `--enable-distributed-tracing`: a span for each sampled gRPC call, sent to an OpenTelemetry collector.
 //!
-//! A call that carries a W3C `traceparent` follows its caller's decision; others are sampled at the configured rate.
-//! Spans that the collector does not take are dropped: it never slows a call down. `otlp` is the wire.
+//! A call with a W3C `traceparent` follows the caller's sampling decision, and other calls are sampled at the
+//! configured rate. Spans that the collector does not accept are dropped, so the collector never slows down a call.
+//! `otlp` implements the wire protocol.
 
 mod otlp;
 

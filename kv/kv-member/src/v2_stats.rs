@@ -35,7 +35,7 @@ const NAMES: [(Operation, &str); 7] = [
     (Operation::CompareAndDelete, "compareAndDelete"),
 ];
 
-/// Counts of one member since it started.
+/// The counters of one member since it started.
 pub struct Stats {
     began: SystemTime,
     /// The success and failure counts of each operation.

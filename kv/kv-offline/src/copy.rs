@@ -1,7 +1,8 @@
-//! A member's state, read from copies of its files. The member may be running.
+//! Reads a member's state from copies of its files, which works even while the member is running.
 //!
-//! redb overwrites no page of its last commit before the next one, and each commit changes the file's first page. So a
-//! copy during which that page stayed the same is consistent. The log is copied after it and supplies the rest.
+//! redb never overwrites a page of its last commit before the next commit, and every commit changes the file's first
+//! page. A copy is therefore consistent if the first page did not change during copying. The log is copied afterwards
+//! and supplies the later changes.
 
 use std::{
     fs, io,
@@ -33,7 +34,7 @@ pub enum CopyError {
     Copy(PathBuf, #[source] io::Error),
 }
 
-/// A member's state after all entries of its log. The copied files are deleted with it.
+/// A member's state with all log entries applied. Dropping it deletes the copied files.
 pub struct StateCopy {
     view: View,
     _files: TempDir,

@@ -1,4 +1,4 @@
-//! A member's data directory without a server: what `kvctl backup` and `kvctl migrate` share with `kvd`.
+//! Accesses a member's data directory without a server. `kvctl backup`, `kvctl migrate` and `kvd` share this code.
 //!
 //! Nothing here changes a member's log or state. [`StateCopy`] reads copies of them, and what the commands produce
 //! are files that `kvd` takes in at its next start. The tests are those of the commands, in `kvd/tests`.
@@ -24,7 +24,7 @@ pub const FORMAT: u32 = 1;
 /// Returns the format of a data directory, if this release does not know it.
 ///
 /// # Errors
-/// `NotFound` if the directory holds no member.
+/// Fails with `NotFound` if the directory holds no member's data.
 pub fn unknown_format(data_dir: &Path) -> io::Result<Option<String>> {
     let text = fs::read_to_string(data_dir.join("member/format"))?;
     let is_known = text.trim().parse::<u32>().is_ok_and(|found| found <= FORMAT);

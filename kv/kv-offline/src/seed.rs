@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Where kvctl puts a seed.
+/// The path at which kvctl writes a seed, which is the restored data that a member imports.
 const CURRENT: &str = "member/restored";
 /// The seed directory that kvctl and kvd 0.3.0 use.
 const EARLIER: &str = "restored";

@@ -1,4 +1,4 @@
-//! A state as a snapshot file of etcd: bbolt's pages, and their SHA-256 after them.
+//! Encodes the state as an etcd snapshot file, which consists of bbolt pages followed by their SHA-256.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use kv_bolt::Bucket;
 use kv_core::{TABLES, View};
 use sha2::{Digest as _, Sha256};
 
-/// Bytes of the checksum after a snapshot.
+/// The length in bytes of the checksum at the end of a snapshot.
 const CHECKSUM: u64 = 32;
 /// About how much of a snapshot is sent at a time.
 const BLOB: usize = 256 << 10;

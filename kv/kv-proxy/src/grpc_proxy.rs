@@ -1,9 +1,9 @@
 //! `kvd grpc-proxy start` forwards clients' gRPC calls to a responsive member. Clients need only one address. They
 //! present their certificates to the proxy, which uses its own certificate towards the members.
 //!
-//! Calls pass through, changed only by `namespace` and `registration`:
-//! tokens, streams and errors are the members'. etcd's proxy also merges watches of the
-//! same keys; members here serve thousands of them by themselves.
+//! The proxy forwards calls unchanged, except in `namespace` and `registration`, so tokens, streams and errors come
+//! from the members. Unlike etcd's proxy, it does not merge watches of the same keys, because the members can serve
+//! thousands of watches themselves.
 
 mod members;
 mod messages;

@@ -1,4 +1,5 @@
-//! `--proxy=on|readonly`: instead of being a member, forward HTTP requests to one. `members` keeps their list.
+//! Implements `--proxy=on|readonly`, in which the process forwards HTTP requests to members instead of being a member.
+//! The `members` module maintains the member list.
 //!
 //! A request goes to a second member only if nothing of it was sent to the first, so no write is applied twice.
 //! gRPC is not forwarded: that is `grpc_proxy`.
@@ -22,7 +23,7 @@ use tokio::task::JoinSet;
 
 use members::Members;
 
-/// Headers that concern one connection.
+/// The hop-by-hop headers, which apply only to a single connection.
 const HOP_BY_HOP: [&str; 8] = [
     "connection",
     "expect",

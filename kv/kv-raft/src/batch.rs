@@ -1,4 +1,4 @@
-//! Many clients' operations in one log entry.
+//! Batches the operations of many clients into one log entry.
 //!
 //! Operations queue up while entries are in flight, and the next entry takes them all, so a busier cluster writes
 //! larger entries. A lone client's operation never waits: the client's own task submits it, and the task that applies
@@ -60,7 +60,8 @@ struct InFlight {
 struct Queue {
     waiting: VecDeque<Waiting>,
     in_flight: Vec<InFlight>,
-    /// Entries that this member may not write, because it does not lead any more: they go to the new leader.
+    /// The entries that this member could not append because it is no longer the leader. They are forwarded to the new
+    /// leader.
     refused: Vec<(u64, Batch)>,
     next: u64,
     /// Whether the last entry had several operations.
@@ -271,8 +272,8 @@ pub(crate) async fn propose_via_peer(node: &Node, op: Op) -> Result<Reply, Error
 }
 
 impl Node {
-    /// Commits what this member decided as the leader of `term`. Unlike [`Node::propose`], it never passes the
-    /// operations on: a later leader may know better, for example that a lease was renewed.
+    /// Commits operations that this member decided on as the leader of `term`. Unlike [`Node::propose`], this never
+    /// forwards them, because a later leader may have newer information, such as a lease renewal.
     ///
     /// # Errors
     /// Fails with `NotLeader` if `term` has ended, and with any error of [`Node::propose`].

@@ -1,8 +1,8 @@
 //! Tracks whether the cluster has a working leader now. openraft remembers the last known leader indefinitely, and a
 //! partitioned leader continues until it learns of a successor.
 //!
-//! openraft's leaders never step down. So a leader renews leases only while a quorum answers, and refuses calls
-//! that require a leader, as those of our clients do; they then try another member.
+//! An openraft leader never steps down by itself. A leader that cannot reach a quorum therefore stops renewing leases
+//! and rejects calls that require a leader. Our clients' calls require one, so those clients then try another member.
 
 use std::{
     collections::BTreeSet,

@@ -1,4 +1,5 @@
-//! Housekeeping: storing the state, purging the log behind it, sweeping compacted history in small steps.
+//! Runs the background maintenance that flushes the state, purges the flushed log entries, and incrementally deletes
+//! compacted history.
 //!
 //! The log is cut by size as well as by count, so that large values cannot fill a disk. `Schedule` makes
 //! the decisions; this module observes the member and performs the I/O.
@@ -110,7 +111,7 @@ pub(crate) async fn store(node: &Node) -> io::Result<u64> {
     Ok(stored.await??.map_or(0, |id| id.index))
 }
 
-/// Stops the member after any error of the storage but a full disk.
+/// Stops the member after any storage error other than a full disk.
 pub(crate) async fn stop_if_fatal<T>(node: &Node, result: io::Result<T>) -> io::Result<T> {
     if let Err(error) = &result
         && error.kind() != io::ErrorKind::StorageFull

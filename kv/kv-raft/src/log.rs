@@ -1,10 +1,9 @@
-//! openraft's log storage on `kv-wal`.
+//! Implements openraft's log storage on top of `kv-wal`.
 //!
-//! All writes go through one ordered queue to one writer, which puts everything waiting into one frame: one write,
-//! one sync, then the callbacks in order. An entry can be read as soon as it is queued, from the cache: followers may
-//! have it on their disks before this member has. Simulations keep to that, with a writer that takes simulated time
-//! ([`LogStore::open_simulated`]). Entry `n`
-//! of the log is number `n + 1` of the WAL, so that "nothing" is 0.
+//! All writes go through an ordered queue to a single writer. The writer puts all pending writes into one frame, writes
+//! and syncs it, and then runs the callbacks in order. An entry is readable from the cache as soon as it is queued, so
+//! followers may persist it before this member does. Simulations behave the same way, with a writer that uses simulated
+//! time ([`LogStore::open_simulated`]). Log entry `n` has number `n + 1` in the WAL, so that 0 can mean "no entry".
 
 use std::{
     collections::BTreeMap,
@@ -117,7 +116,7 @@ impl Cache {
     }
 }
 
-/// What the writer did and has yet to do.
+/// Tracks the writer's completed and pending writes.
 #[derive(Default)]
 pub(crate) struct Writes {
     /// The time taken to write and sync each frame.

@@ -1,8 +1,8 @@
-//! openraft's state machine on `kv-core`.
+//! Implements openraft's state machine on top of `kv-core`.
 //!
-//! The state lives in one lock, taken for a batch of entries at a time. A [`View`] of it is published after a batch if
-//! the last one was read: keeping one is not free, since what a view shares must be copied to be changed. A reader that
-//! finds none takes the lock to create one. `flush` decides what is stored, and when.
+//! One lock protects the state, and it is taken once per batch of entries. A new [`View`] is published after a batch
+//! only if the previous view was read, because data shared with a view must be copied before it is modified. A reader
+//! that finds no view takes the lock and creates one. `flush` decides what to store and when.
 
 use std::{
     io,
@@ -43,7 +43,7 @@ pub(crate) struct Live {
     membership: Membership,
 }
 
-/// What was applied since the member started.
+/// Counters of the operations applied since the member started.
 #[derive(Debug, Default)]
 pub struct Applied {
     pub puts: AtomicU64,

@@ -1,4 +1,4 @@
-//! openraft's calls over a [`Transport`]. Encodes and decodes; opens no connection itself.
+//! Encodes and decodes openraft's RPCs and sends them over a [`Transport`], which manages the connections.
 
 use std::{
     future::Future,

@@ -105,7 +105,7 @@ pub enum StartError {
     Stored(String),
 }
 
-/// What a member knows of the cluster now.
+/// A member's current view of the cluster's status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Status {
     pub id: u64,
@@ -581,7 +581,7 @@ impl Node {
         installing.await.map_err(|error| error.to_string())?
     }
 
-    /// Returns when the member stopped by itself: its disk failed, or it met a bug. The process must end then.
+    /// Waits until the member stops because of a disk failure or a bug. The process must then exit.
     pub async fn stopped(&self) -> String {
         // Ends with the core. What else it reports changes with every write, and would wake who waits here each time.
         let mut core = self.inner.raft.server_metrics();

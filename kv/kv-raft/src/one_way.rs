@@ -1,9 +1,9 @@
 //! Replaces a leader that cannot be called. Its heartbeats use outgoing connections, so behind a firewall it keeps its
 //! followers while all their forwarded requests fail.
 //!
-//! A follower whose call is slow or fails probes the leader. If it hears the leader but cannot call it, and can call a
-//! quorum without it, it asks for the lead in its answers to heartbeats. The leader hands over as for `move-leader`, so
-//! leases hold. An idle cluster sends nothing for this.
+//! A follower probes the leader when a call to it is slow or fails. If the follower receives heartbeats but cannot call
+//! the leader, and can reach a quorum without the leader, it requests leadership in its heartbeat responses. The leader
+//! transfers leadership as for `move-leader`, so leases stay valid. An idle cluster sends no probes.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

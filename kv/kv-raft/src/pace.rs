@@ -1,4 +1,4 @@
-//! The pace of background tasks. An idle member must sleep: a wake-up costs an emulated machine milliseconds.
+//! Paces background tasks so that an idle member stays asleep. Each wake-up costs milliseconds on an emulated machine.
 
 use std::time::Duration;
 
@@ -21,7 +21,8 @@ impl Pace {
         Self { applied: node.applied() }
     }
 
-    /// Sleeps for `pause`. A task that `is_idle` first waits for an entry that was applied since its last turn began.
+    /// Sleeps for `pause`. If `is_idle` is set, first waits until an entry has been applied since the task's last turn
+    /// began.
     pub async fn next_turn(&mut self, pause: Duration, is_idle: bool) {
         self.next_turn_within(pause, if is_idle { Duration::MAX } else { pause }).await;
     }

@@ -1,4 +1,4 @@
-//! Giving disk space back: cutting the log right behind the stored state, and defragmenting the state's file.
+//! Reclaims disk space by purging the log up to the stored state and defragmenting the state file.
 
 use std::{
     io,

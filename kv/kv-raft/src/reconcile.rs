@@ -1,7 +1,7 @@
-//! Makes the voters follow the members table, one step at a time, on the leader.
+//! Runs on the leader and changes Raft's voters, one step at a time, to match the members table.
 //!
-//! A new member first learns the log, and votes when it has caught up, so that adding one never endangers the
-//! quorum there is. [`step`] decides and is pure; [`run`] does what it says.
+//! A new member starts as a learner and becomes a voter once it has caught up, so adding a member never endangers the
+//! existing quorum. The pure function [`step`] chooses the next change, and [`run`] performs it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -6,7 +6,8 @@
 //! - As the leader it hands over, if a quorum has room. If none has, all members refuse to add data, so that what is
 //!   left serves deletions.
 //!
-//! Members learn of each other's disks from a list of ids after each append and its answer, which earlier releases skip.
+//! Members report their disk state to each other through a list of IDs that follows each append request and response.
+//! Earlier releases ignore the list.
 
 use std::{
     collections::BTreeMap,
@@ -51,7 +52,7 @@ const IDLE_SPARE: u64 = 256 << 20;
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a member knows of its own disk and of the others'.
+/// A member's knowledge of the space on its own disk and on the other members' disks.
 pub(crate) struct Space {
     id: u64,
     full: AtomicBool,

@@ -1,4 +1,4 @@
-//! What a member did since it started, for its metrics.
+//! Counts a member's operations since startup, for its metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,4 +1,4 @@
-//! When a member sends heartbeats, and when it stands for election.
+//! The timers that decide when a member sends heartbeats and when it starts an election.
 //!
 //! openraft's own timer is off. It ties the timeout of a call to the interval between calls, so that an answer which
 //! takes longer than one heartbeat counts as lost, and it wakes every member five times for each heartbeat. Here a

@@ -13,7 +13,7 @@ use crate::{Machine, Node};
 pub struct Tuning {
     /// The number of changed records that triggers a store before the flush interval ends.
     pub max_unstored: usize,
-    /// A few small changes wait this long to be stored, if the flush interval is shorter.
+    /// How long a few small changes may wait to be flushed. This overrides a shorter flush interval.
     pub quiet_interval: Duration,
     /// The number of compacted versions that one sweep step removes.
     pub sweep_step: usize,

@@ -1,4 +1,4 @@
-//! The types openraft is used with.
+//! The type configuration for openraft.
 
 use std::fmt;
 
@@ -8,7 +8,8 @@ use kv_core::View;
 use kv_store::Collected;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The types openraft is used with: members are numbered; an entry is an encoded batch, its answer the replies.
+/// The type configuration for openraft. Member IDs are numbers, an entry is an encoded batch, and its response holds
+/// the batch's replies.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TypeConfig {}
 

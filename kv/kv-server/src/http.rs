@@ -47,7 +47,7 @@ pub(crate) struct ClientPort {
     serves: Serves,
 }
 
-/// Which protocols a port of clients takes.
+/// The protocols that a client port accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Serves {
     Everything,

@@ -1,4 +1,4 @@
-//! One member, put together: log, state, consensus, ports, and background tasks.
+//! Assembles a member from its log, state, consensus layer, listeners and background tasks.
 
 use std::{
     io,
@@ -42,7 +42,7 @@ mod unsynced;
 
 /// The message that [`Server::stopped`] returns for a removed member, which is not a failure.
 pub const REMOVED: &str = "the member has been permanently removed from the cluster";
-/// How often a member looks whether it was removed.
+/// How often a member checks whether it has been removed from the cluster.
 const REMOVED_EACH: Duration = Duration::from_millis(500);
 
 /// Why a member could not start.
@@ -340,7 +340,7 @@ impl Server {
         }
     }
 
-    /// Hands leadership over if another member can take it, then ends everything.
+    /// Transfers leadership if another member can take it, and then shuts the member down.
     pub async fn shut_down(self) {
         let node = &self.core.node;
         if node.is_leader() {

@@ -1,8 +1,8 @@
 //! The file backend of redb, which hides a full disk from it. After a failed write, redb would reject all operations,
 //! including reads.
 //!
-//! From the first write that finds no room, all writes and syncs wait in memory, in order, and reads see them. The file
-//! is then as after a crash in the middle of a commit, which redb recovers from.
+//! Once a write fails for lack of space, all further writes and syncs are queued in memory in order, and reads see the
+//! queued data. The file then looks as if a crash had interrupted a commit, which redb can recover from.
 
 use std::{
     collections::VecDeque,

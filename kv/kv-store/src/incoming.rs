@@ -18,7 +18,7 @@ pub trait Incoming: Send {
     fn finish(self: Box<Self>) -> io::Result<Collected>;
 }
 
-/// A whole state, ready to be put in place.
+/// A complete received state that is ready to replace the current one.
 pub enum Collected {
     Memory(Vec<Pair>),
     /// A closed, synced file in the store's directory.

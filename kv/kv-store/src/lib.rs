@@ -1,4 +1,4 @@
-//! Where a member's state is stored: one redb file holding the flat pairs of `kv-core`.
+//! Stores a member's state in one redb file, which holds the flat key-value pairs of `kv-core`.
 //!
 //! The Raft log serves as this file's write-ahead log. The state is flushed periodically with its log position, and the
 //! log is purged only up to that position, so flushes can be rare. Opening verifies the whole file's checksums. A
@@ -31,7 +31,7 @@ pub trait Store: Send + Sync + 'static {
     /// # Errors
     /// Fails if the storage fails.
     fn current(&self) -> io::Result<Arc<dyn Backend>>;
-    /// Stores changes durably, as a whole or not at all.
+    /// Stores changes durably and atomically.
     ///
     /// # Errors
     /// After `StorageFull`, reads still work, and the same changes must be included in a later store. After any other

@@ -30,7 +30,7 @@ pub(crate) fn merge<B: AsRef<[u8]>>(
     Ok(())
 }
 
-/// Takes changes for as long as they are new keys that follow each other in the table.
+/// Inserts changes as long as they are new keys that are adjacent in the table.
 fn insert_run<B: AsRef<[u8]>>(
     table: &mut Table<'_, Bytes, Bytes>,
     changes: &mut Peekable<impl Iterator<Item = (B, Option<B>)>>,

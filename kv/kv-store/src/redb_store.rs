@@ -1,4 +1,4 @@
-//! The redb file. One table of bytes to bytes; every flush is one durable transaction.
+//! Stores the state in a redb file with one table of byte keys and values. Every flush is one durable transaction.
 
 use std::{
     fs::{self, File},

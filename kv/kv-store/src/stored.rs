@@ -1,4 +1,4 @@
-//! The state at one flush, for reading.
+//! A read-only view of the state as of one flush.
 
 use std::{
     io,

@@ -1,5 +1,5 @@
-//! etcd's v2 API over HTTP: keys here, and routes to `members`, `auth`, `stats` and the discovery services (`tokens`).
-//! The tree itself is in `kv-core`.
+//! Serves etcd's v2 HTTP API. This module handles keys, and routes other requests to `members`, `auth`, `stats` and the
+//! discovery services (`tokens`). `kv-core` implements the key tree.
 
 mod access;
 mod auth;

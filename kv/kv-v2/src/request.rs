@@ -1,4 +1,4 @@
-//! A request with its whole body, and what its connection says about the caller.
+//! A fully buffered request, with the caller's identity from its connection.
 
 use http::{HeaderMap, Method, Request, Response};
 use http_body_util::{BodyExt as _, Limited};

@@ -15,7 +15,7 @@ pub(crate) enum Access {
     Write,
 }
 
-/// Refuses an access that touches a closed key.
+/// Rejects an access that involves a restricted key.
 pub(crate) fn check(
     view: &View,
     restriction: &Restriction,

@@ -1,4 +1,5 @@
-//! Which tree a request is about: v2's own, or with `--experimental-enable-v2v3` the one in v3 keys.
+//! Selects the tree that serves a request. This is the native v2 tree or, with `--experimental-enable-v2v3`, the tree
+//! stored in v3 keys.
 
 use std::{io, time::Duration};
 

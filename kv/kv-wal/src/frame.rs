@@ -1,10 +1,12 @@
-//! How records are laid out: frames of records, each frame with a length, a checksum and its number.
+//! The on-disk format of the log. Records are grouped into frames, and each frame has a length, a checksum and a
+//! sequence number.
 //!
 //! ```text
 //! frame   length u32 | checksum u32 | number u64 | records, zero padded to 8 bytes
 //! record  kind u8 | length u32 | payload            (an entry's payload starts with its index, u64)
 //! ```
-//! Little endian. The length counts the records without padding; the checksum covers number and records.
+//! Integers are little endian. The length covers the records without padding, and the checksum covers the sequence
+//! number and the records.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 

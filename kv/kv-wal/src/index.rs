@@ -20,7 +20,7 @@ pub(crate) struct Location {
 
 #[derive(Default)]
 pub(crate) struct Index {
-    /// Number of the first entry kept; the entries follow each other.
+    /// The number of the first retained entry. Entries are numbered consecutively.
     pub(crate) first: u64,
     pub(crate) entries: VecDeque<Location>,
     pub(crate) room: u64,

@@ -39,7 +39,8 @@ pub enum WalError {
         #[source]
         source: std::io::Error,
     },
-    /// Damage before data that is intact: not a torn write. Entries others rely on may be lost.
+    /// The log is damaged and intact data follows, so the cause is not a torn write. Entries that other members rely on
+    /// may be lost.
     #[error(
         "`{file}` is damaged at byte {offset}, with intact data after it; replace this member or restore the file"
     )]
@@ -47,7 +48,7 @@ pub enum WalError {
     /// The entry does not follow the last one.
     #[error("entry {got} does not follow entry {last}")]
     Gap { last: u64, got: u64 },
-    /// An earlier write failed, so nothing is certain any more.
+    /// An earlier write failed, so the state of the log is unknown.
     #[error("an earlier write failed; the process must restart")]
     Poisoned,
     /// The entry was purged or never written.

@@ -1,4 +1,4 @@
-//! Reading a log back: every segment in order, until the torn tail, if there is one.
+//! Recovers a log by reading its segments in order, stopping at a torn final write if there is one.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub(crate) struct Found {
     pub(crate) next_frame: u64,
     /// Where the next frame goes in the last segment.
     pub(crate) end: u64,
-    /// Bytes of the last segment.
+    /// The size of the last segment in bytes.
     pub(crate) room: u64,
 }
 

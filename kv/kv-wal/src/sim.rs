@@ -1,5 +1,5 @@
-//! A disk in memory that misbehaves on demand: it loses what was not synced, tears the last write, fails, fills up.
-//! For tests and simulations; everything it does is decided by its caller.
+//! An in-memory disk for tests and simulations. The caller can make it lose unsynced data, tear the last write, fail or
+//! fill up.
 
 use std::{
     collections::BTreeMap,

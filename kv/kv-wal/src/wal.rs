@@ -1,4 +1,4 @@
-//! Writing: frames at the end of the newest segment, a new segment when it is full.
+//! Appends frames to the newest segment, and starts a new segment when that one is full.
 
 use std::{io::ErrorKind, sync::Arc};
 
@@ -15,7 +15,7 @@ pub(crate) const MAGIC: &[u8; 8] = b"RKVWAL1\n";
 
 /// How far zeros are written ahead of the frames. A larger frame initialises its own blocks.
 const ZEROS: u64 = 64 << 10;
-/// The smallest segment that is begun when the disk has no room for a usual one.
+/// The minimum size of a new segment when the disk has no room for a full-size segment.
 const MIN_SEGMENT: u64 = 256 << 10;
 
 /// The log keeps 1/`RESERVE_SHARE` of a segment allocated ahead of the frames.
@@ -74,7 +74,7 @@ pub struct Wal {
 }
 
 impl Wal {
-    /// Opens the log in a directory, a new one if it is empty.
+    /// Opens the log in a directory, or creates a new log if the directory is empty.
     ///
     /// # Errors
     /// Fails if the disk fails or the log is damaged in the middle.

@@ -1,5 +1,5 @@
-//! check: whether a cluster carries a load, and how much memory some data takes. Both write keys of their own and delete
-//! them again.
+//! Implements `check`, which tests whether a cluster sustains a load or measures how much memory data takes. Both
+//! checks write their own keys and delete them afterwards.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,4 @@
-//! Why a command failed, in etcdctl's words, and the code that the program ends with.
+//! Command errors and their exit codes. The messages match etcdctl's.
 
 use std::error::Error;
 

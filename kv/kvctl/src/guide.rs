@@ -49,7 +49,7 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     ),
 ];
 
-/// Our commands, and what etcd's first API and other programs call them.
+/// Maps each command to its names in etcd's first API and in other programs.
 pub(crate) const SYNONYMS: &[(&str, &[&str])] = &[
     ("get --prefix", &["ls", "list", "keys", "scan", "tree"]),
     ("list", &["ls"]),

@@ -1,4 +1,5 @@
-//! `kvctl`: etcdctl v3's commands and outputs, for `kvd` and for a real etcd. Started as `etcdctl` it is the same.
+//! `kvctl` implements the commands and output of etcdctl v3, and works with both `kvd` and etcd. It behaves the same
+//! when it is invoked as `etcdctl`.
 //!
 //! `ETCDCTL_API=2` selects the commands for the v2 API.
 //!

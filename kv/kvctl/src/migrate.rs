@@ -1,7 +1,7 @@
 //! `migrate`: turns the v2 keys of a stopped member into v3 keys, which it stores at its next start.
 //!
-//! A transformer reads the nodes as JSON and writes `KeyValue` messages, each after its length as eight bytes, little
-//! endian: etcdctl's protocol.
+//! As in etcdctl, a transformer reads the nodes as JSON and writes `KeyValue` messages, each prefixed by its length as
+//! eight little-endian bytes.
 
 use std::{
     fs::File,

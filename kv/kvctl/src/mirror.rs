@@ -1,4 +1,5 @@
-//! make-mirror: copies keys to another cluster, and then every change, until it is interrupted.
+//! Implements `make-mirror`, which copies keys to another cluster and then replicates every change until it is
+//! interrupted.
 
 use std::{
     convert::Infallible,
@@ -19,7 +20,7 @@ use tonic::{Code, Status};
 
 use crate::{CliError, flags::Session, password};
 
-/// Keys read at a time.
+/// The number of keys that are read per request.
 const PAGE: i64 = 1000;
 /// The interval between progress reports.
 const REPORT: Duration = Duration::from_secs(30);

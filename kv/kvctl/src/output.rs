@@ -1,4 +1,4 @@
-//! Printing, as etcdctl prints: simple text, JSON, one field a line, a table, or the bytes of the message.
+//! Prints responses in etcdctl's formats: simple text, JSON, one field per line, a table, or raw protobuf.
 
 use kv_api::{etcdserverpb::ResponseHeader, mvccpb::KeyValue};
 use prost::Message;

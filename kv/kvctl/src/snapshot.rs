@@ -26,7 +26,7 @@ use crate::{
     output::{Format, Output, table},
 };
 
-/// Bytes of the checksum at the end.
+/// The length in bytes of the checksum at the end of a snapshot.
 const CHECKSUM: u64 = 32;
 /// The sector size. A snapshot without its checksum is a whole number of sectors.
 const SECTOR: u64 = 512;

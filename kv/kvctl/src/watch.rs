@@ -1,4 +1,4 @@
-//! watch: prints events until it is interrupted, and runs a command for each if there is one.
+//! Implements `watch`, which prints events until it is interrupted and can run a command for each event.
 
 use std::{ffi::OsString, io::BufRead as _, process::ExitCode};
 
@@ -181,7 +181,7 @@ fn json_of(watched: &Watched) -> String {
     ])
 }
 
-/// Runs the command of `-- COMMAND…` and waits for it: events come one after the other.
+/// Runs the command given after `--` and waits for it, so that events are handled one at a time.
 async fn run(exec: &[String], event: &Event, revision: i64) -> Result<(), CliError> {
     let Some((program, args)) = exec.split_first() else { return Ok(()) };
     let pair = event.kv.clone().unwrap_or_default();

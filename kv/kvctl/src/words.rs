@@ -1,4 +1,4 @@
-//! Lines of `txn` and `watch -i`, as etcdctl splits them.
+//! Splits the input lines of `txn` and `watch -i` into words, as etcdctl does.
 
 use std::{ffi::OsString, os::unix::ffi::OsStringExt as _};
 

@@ -1,4 +1,4 @@
-//! Where logs go: stderr, stdout, files that grow for ever or are rotated.
+//! Sends logs to stderr, stdout or files, with optional rotation.
 
 mod json;
 mod rotation;
@@ -20,7 +20,7 @@ use tracing_subscriber::{
 
 use rotation::Rotation;
 
-/// etcd's Go packages, and the modules that do their work here.
+/// Maps etcd's Go packages to the corresponding Rust modules.
 const PACKAGES: [(&str, &[&str]); 10] = [
     ("auth", &["kvd::callers", "kvd::grpc::auth"]),
     ("discovery", &["kvd::bootstrap::discover"]),
@@ -97,7 +97,7 @@ pub(crate) fn start(flags: &Flags) -> Result<(), LoggingError> {
     Ok(())
 }
 
-/// Adds `etcdserver=DEBUG,raft=ERROR` to a filter; also returns the items that mean nothing here.
+/// Adds levels such as `etcdserver=DEBUG,raft=ERROR` to a filter. Also returns the items that were not recognised.
 fn by_package(mut filter: Targets, levels: &str) -> (Targets, Vec<String>) {
     let mut unknown = Vec::new();
     for item in items(levels) {

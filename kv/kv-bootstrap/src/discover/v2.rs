@@ -1,4 +1,4 @@
-//! Discovery on v2 keys: the URL is a directory with `_config/size` and one key for each member.
+//! Implements v2 discovery. The discovery URL names a directory that holds `_config/size` and one key per member.
 
 use http::{HeaderValue, Method, Request, header::CONTENT_TYPE};
 use kv_client::fetch;

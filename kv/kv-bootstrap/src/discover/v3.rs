@@ -1,4 +1,5 @@
-//! Discovery on v3 keys of another cluster: `_config/size` and `members/ID` below `/_etcd/registry/TOKEN`.
+//! Implements v3 discovery, which uses the keys `_config/size` and `members/ID` below `/_etcd/registry/TOKEN` in
+//! another cluster.
 
 use kv_api::mvccpb::KeyValue;
 use kv_client::Client;

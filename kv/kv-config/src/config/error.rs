@@ -1,4 +1,4 @@
-//! What can be wrong with a configuration, in etcd's words where it has the same check.
+//! Configuration errors. The messages match etcd's wherever etcd has the same check.
 
 use std::path::PathBuf;
 

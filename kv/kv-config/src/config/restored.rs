@@ -1,4 +1,4 @@
-//! Data directories made by a restore or a backup, which override the flags about the initial cluster.
+//! Handles data directories that a restore or backup created. Their settings override the initial cluster flags.
 
 use std::{collections::BTreeMap, path::PathBuf};
 

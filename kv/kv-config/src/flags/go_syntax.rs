@@ -1,4 +1,4 @@
-//! Command lines as Go's `flag` package reads them, rewritten into the one form that clap reads the same way.
+//! Rewrites a command line from the syntax of Go's `flag` package into an equivalent form that clap accepts.
 //!
 //! Go takes one dash or two, takes the next word as a value even if it begins with a dash, and reads numbers in any
 //! base. A value that Go would refuse is left as it is, so that the error shows what the user wrote.

@@ -1,4 +1,4 @@
-//! Flags from the command line, the environment and a file.
+//! Tests reading flags from the command line, the environment and a file.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What flags say about TLS: files, names, versions, cipher suites. Opens no file.
+//! The TLS settings from the flags: file paths, names, versions and cipher suites. This module opens no files.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! What a revocation list does to its certificates: at the next handshake, and on connections that are open.
+//! Tests how a revocation list affects new handshakes and open connections.
 
 use std::{path::Path, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! v2's errors: numbers, texts, and the HTTP status that goes with each.
+//! The errors of the v2 API, each with its code, message and HTTP status.
 
 use serde::Serialize;
 

@@ -1,4 +1,4 @@
-//! What watchers of the tree receive: one event for each change that was asked for.
+//! Builds the events for v2 watchers, one for each change that was requested.
 
 use std::io;
 

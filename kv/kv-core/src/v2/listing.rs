@@ -1,4 +1,5 @@
-//! The JSON of a directory with what is below it. Written without recursion: earlier releases stored keys of any depth.
+//! Formats a directory and its descendants as JSON. This avoids recursion, because earlier releases stored keys of
+//! unlimited depth.
 
 use std::collections::HashMap;
 

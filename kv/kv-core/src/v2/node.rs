@@ -1,4 +1,4 @@
-//! A node of the tree: how it is stored, and how it is reported.
+//! The storage format and JSON representation of a node in the v2 tree.
 //!
 //! ```text
 //! flags u8 | expiry i64 (milliseconds since 1970, 0: none) | modified i64, if flagged | value

@@ -1,4 +1,4 @@
-//! The tree kept in v3 keys below a prefix, in the layout of etcd's `--experimental-enable-v2v3`.
+//! Stores the v2 tree in v3 keys below a prefix, using the layout of etcd's `--experimental-enable-v2v3`.
 //!
 //! ```text
 //! PREFIX/002/k//1/dir/        a directory; the number is its depth plus one, so that a listing is one range
@@ -219,7 +219,7 @@ fn decide(request: &V2Request, path: &str, node: Option<&Node>) -> Result<&'stat
     Err(KeyError::new(code, path))
 }
 
-/// Reads a view, and notes what must still hold when the change is made.
+/// Reads from a view and records the preconditions that must still hold when the change is applied.
 struct Reading<'a> {
     tree: &'a Prefixed,
     view: &'a View,

@@ -1,7 +1,7 @@
-//! As much of HPACK (RFC 7541) as it takes to overwrite an invalid `:authority` in place.
+//! Implements just enough of HPACK (RFC 7541) to overwrite an invalid `:authority` in place.
 //!
-//! The replacement fills the same bytes, and is no longer when decoded. The server's dynamic table thus keeps every
-//! entry that the client's has, under the same index.
+//! The replacement has the same encoded length, and its decoded length does not exceed the original's. The server's
+//! dynamic table therefore keeps every entry of the client's table at the same index.
 
 use std::ops::Range;
 

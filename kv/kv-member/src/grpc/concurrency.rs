@@ -1,5 +1,5 @@
-//! The Lock and Election services, on plain keys as etcd does it: `NAME/LEASE-IN-HEX`, the oldest owns. The lease is
-//! looked at again after waiting, so that no client is granted a lock that is already lost.
+//! The Lock and Election services. As in etcd, each contender writes the key `NAME/LEASE-IN-HEX`, and the oldest key
+//! wins. The lease is checked again after waiting, so that a client is never granted a lock that it has already lost.
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
@@ -84,8 +84,8 @@ impl Concurrency {
         Ok(id)
     }
 
-    /// Puts the client's key, and waits until no older one is left. A client that gives up meanwhile gives up
-    /// its place in the queue too: this future is dropped then, and the task that it started withdraws.
+    /// Writes the client's key and waits until no older key remains. If the client cancels the call, this future is
+    /// dropped and the task that it started removes the client from the queue.
     async fn acquire(
         &self,
         credentials: Credentials,

@@ -25,10 +25,10 @@ const FOR_LEARNERS: [&str; 3] =
     ["/etcdserverpb.Maintenance/Status", "/etcdserverpb.Maintenance/Snapshot", "/etcdserverpb.KV/Range"];
 /// The number of election timeouts without a leader after which streams end. Streams are expensive to reopen.
 const MAX_ELECTIONS: u32 = 3;
-/// Election timeouts after a start in which a login waits for a leader.
+/// The number of election timeouts after startup during which a login waits for a leader.
 const FIRST_ELECTIONS: u32 = 10;
 
-/// Reports when there was no leader for long.
+/// Signals when the member has been without a leader for too long.
 pub(crate) struct Leaderless {
     times: watch::Sender<u64>,
     /// The number of times that a full disk has stalled this member for long.
@@ -55,8 +55,8 @@ impl Leaderless {
     }
 }
 
-/// Holds a login back until a member that has just started has a leader. etcd serves nothing before that, so its
-/// client takes a refusal as final, and ends the watch that it wanted to resume.
+/// Delays a login until a newly started member has a leader. etcd serves nothing before it has a leader, so etcd's
+/// client treats a rejected login as final and ends the watch that it was resuming.
 pub(super) async fn delay_early_login(core: &Core, path: &str) {
     if path != "/etcdserverpb.Auth/Authenticate" {
         return;
@@ -136,7 +136,7 @@ pub(crate) async fn watch_leader(core: Arc<Core>) {
     }
 }
 
-/// A response that ends with an error when the member has followed no leader for long.
+/// A response body that ends with an error when the member has been without a leader for too long.
 pub(super) struct LeaderBound<B> {
     body: B,
     lost: Pin<Box<dyn Future<Output = ()> + Send>>,

@@ -1,4 +1,4 @@
-//! The KV service: reads from a view, writes through the log.
+//! The KV service. It serves reads from a view of the state and sends writes through the replicated log.
 //!
 //! A read of a few keys runs on the worker that received it. Only a larger one hands the worker's tasks to another
 //! thread.

@@ -1,4 +1,4 @@
-//! The methods of etcd's services: the metrics count each, and the JSON gateway has a path for each.
+//! Lists the methods of etcd's gRPC services. Each method has its own metrics and its own path in the JSON gateway.
 
 /// Each route's path after the version prefix, its service and its method.
 pub const ROUTES: &[(&str, &str, &str)] = &[

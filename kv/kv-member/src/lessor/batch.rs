@@ -1,5 +1,5 @@
-//! Renewals on their way from a follower to the leader. Those that arrive during one call share the next, because a call
-//! costs both members several times as much as the renewal in it.
+//! Batches the lease renewals that a follower forwards to the leader. Renewals that arrive during one call are sent
+//! together in the next, because a call costs both members several times as much as a renewal.
 //!
 //! ```text
 //! request  0 u8 | id i64 ...     the first byte tells it from a single renewal, which is one id

@@ -14,10 +14,10 @@ use kv_raft::timing::Timing;
 
 use super::Page;
 
-/// Upper bounds of the buckets of long work, seconds.
+/// The upper bounds of the histogram buckets for long-running operations, in seconds.
 const BOUNDS: [f64; 13] = [0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4, 12.8, 25.6, 51.2, 102.4, 204.8, 409.6];
 
-/// Work of one kind: how much is running, and how long it took.
+/// Tracks how many operations of one kind are running and how long they take.
 pub(crate) struct Activity {
     running: AtomicU64,
     pub(super) took: Timing,

@@ -50,7 +50,7 @@ const CANCELED: usize = 1;
 const MAX_VERSIONS: usize = 16;
 const UNKNOWN: &str = "unknown";
 
-/// One method's calls.
+/// The call metrics of one gRPC method.
 #[derive(Default)]
 struct Method {
     labels: String,
@@ -63,7 +63,7 @@ struct Method {
     sent: AtomicU64,
 }
 
-/// All calls of a member's services.
+/// The call metrics of all of a member's gRPC services.
 pub(crate) struct Calls {
     pub(super) is_timed: bool,
     methods: BTreeMap<String, Arc<Method>>,
@@ -71,7 +71,7 @@ pub(crate) struct Calls {
     versions: RwLock<Vec<Version>>,
 }
 
-/// Calls of clients that say they speak this version of the API.
+/// Counts the calls from clients that report this API version.
 struct Version {
     version: String,
     streams: bool,

@@ -52,7 +52,7 @@ struct Appends {
     latency: Mutex<Latency>,
 }
 
-/// How long appends took, milliseconds: enough for v2's statistics.
+/// A summary of append latencies in milliseconds, as needed by the v2 statistics.
 #[derive(Default, Clone, Copy)]
 struct Latency {
     count: u64,
@@ -159,7 +159,7 @@ impl Traffic {
     }
 }
 
-/// All other members that this one has spoken with.
+/// The metrics for each peer that this member has communicated with.
 #[derive(Default)]
 pub struct Peers {
     members: RwLock<BTreeMap<u64, Arc<Traffic>>>,

@@ -1,4 +1,4 @@
-//! What the kernel knows of this process, under the names that every Prometheus client uses.
+//! Reads process metrics from the kernel and exports them under the standard Prometheus names.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! Further URLs of members, from a file that another program writes: a JSON object of member ids and peer URLs.
+//! Reads additional peer URLs from a file that another program writes. The file is a JSON object that maps member IDs
+//! to peer URLs.
 //!
 //! The members' table changes only with a quorum, which is gone once most members have new addresses. A hint is tried
 //! beside the table's URLs, and passes the same checks of the certificate and the ids.

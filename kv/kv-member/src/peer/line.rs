@@ -74,7 +74,7 @@ struct Pool {
     opening: usize,
 }
 
-/// The lines of one member to others, by URL.
+/// This member's connections to other members, keyed by URL.
 #[derive(Clone)]
 pub(super) struct Lines {
     pools: Arc<Mutex<HashMap<(String, u64), Pool>>>,

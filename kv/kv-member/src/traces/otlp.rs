@@ -1,7 +1,7 @@
 //! The part of OpenTelemetry's protocol (OTLP over gRPC) that sends spans.
 //!
-//! The few messages are written out here, as are those of profiles: the crates for OpenTelemetry and pprof would be
-//! in every machine's image, for flags that few set.
+//! These few messages are defined by hand, as are those for profiles. The OpenTelemetry and pprof crates would enlarge
+//! every machine's image for the sake of rarely used flags.
 
 use http::uri::PathAndQuery;
 use kv_client::connect::Channel;

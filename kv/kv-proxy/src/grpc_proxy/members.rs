@@ -1,4 +1,4 @@
-//! The members behind a proxy: finding them, following their list, and choosing the one that calls go to.
+//! Discovers the members behind a proxy, keeps their list up to date, and chooses the member that receives calls.
 
 use std::{
     sync::{

@@ -1,4 +1,5 @@
-//! Editing the messages of a gRPC body as they pass. Each is a compression flag, four bytes of length, and protobuf.
+//! Rewrites the messages of a gRPC body as they pass through. Each message consists of a compression flag, a four-byte
+//! length and the protobuf data.
 
 use std::sync::{Arc, OnceLock};
 

@@ -1,7 +1,7 @@
-//! Clusters in fault injection: real members on turmoil's network, under its clock, on simulated disks. All that goes wrong is
-//! drawn from one seed: partitions, one way or both, lost messages, power cuts with what was not synced, members that
-//! come and go, snapshots for those that were away too long, leadership that moves. Then all is repaired, and the
-//! members must agree, and the history must be linearizable.
+//! Fault injection tests that run real members with turmoil's network and clock and with simulated disks. One seed
+//! determines all faults: one-way and two-way partitions, lost messages, power cuts that lose unsynced data, membership
+//! changes, snapshots for lagging members, and leadership transfers. After all faults are repaired, the members must
+//! agree and the history must be linearizable.
 //!
 //! `KV_SEED=n` runs one seed, `KV_SEEDS=n` that many (60 is a full run). A failure prints its seed.
 

@@ -1,5 +1,5 @@
-//! A cluster in one thread: real members on simulated disks and a simulated network, under a clock that jumps. All
-//! that goes wrong is drawn from one seed.
+//! Runs a cluster of real members on one thread, with simulated disks, network and time. One seed determines all
+//! faults.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,8 +1,9 @@
-//! What clients saw, and whether a single, sequential store could have shown it.
+//! Records what clients observed and checks that the history is linearizable.
 //!
-//! Every reply carries a revision, so checking is exact and cheap: the writes of the final history, in order, are
-//! the store; each acknowledged write must be in it, each read must see it as it was at its revision, and whatever
-//! began after something ended must not have an earlier revision. Simulations and real processes are checked alike.
+//! Every reply carries a revision, which makes the check exact and cheap. The final history defines the order of
+//! writes. Every acknowledged write must appear in it, and every read must match it at the read's revision. An
+//! operation that began after another ended must not have an earlier revision. The same check serves simulations and
+//! real processes.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -1,4 +1,5 @@
-//! Tests of the replicated log: openraft's own suite, simulated clusters by seed, and planted bugs that they notice.
+//! Tests the replicated log with openraft's own suite and with seeded cluster simulations. Deliberately injected bugs
+//! verify that the simulations detect failures.
 
 mod chaos;
 mod cluster;

@@ -1,4 +1,4 @@
-//! Firewalls that drop a member's incoming or outgoing calls, and let answers pass.
+//! Tests firewalls that drop a member's incoming or outgoing calls but let responses through.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Serializable reads from a member that has just restarted after a crash.
+//! Tests serializable reads from a member that has just restarted after a crash.
 
 use std::time::Duration;
 

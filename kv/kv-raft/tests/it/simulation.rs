@@ -1,5 +1,5 @@
-//! Clusters that lose messages, members and power, by seed; and planted bugs, to prove that we would notice. Without
-//! a network; see `chaos` for the same on one.
+//! Seeded simulations of clusters that lose messages, members and power. Deliberately injected bugs prove that the
+//! checks detect failures. These tests use no network stack; `chaos` runs similar tests with one.
 //!
 //! `KV_SEED=n` runs one seed, `KV_SEEDS=n` that many. A failure prints its seed.
 
@@ -23,7 +23,7 @@ use crate::{
     history::{Observation, Record, check},
 };
 
-/// What clients saw, on one clock.
+/// The operations that clients observed, timed by a single clock.
 #[derive(Clone)]
 struct History {
     epoch: Instant,
@@ -423,8 +423,8 @@ fn a_leader_that_restarts_remembers_what_it_committed() {
     }
 }
 
-/// A write is acknowledged once a quorum has synced it, and the leader need not be one of them. Then the power of all goes,
-/// and the old leader, which lacks the write, is back first.
+/// A write is acknowledged after a quorum that excludes the leader has synced it. All members then lose power, and the
+/// old leader, which lacks the write, restarts first.
 async fn a_slow_leader_loses_power(restore_leader: bool, seed: u64) -> Result<(), String> {
     let mut cluster = Cluster::start(3, seed, Options { restore_leader, ..options() }).await;
     let history = History::default();

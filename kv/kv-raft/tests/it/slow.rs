@@ -1,4 +1,4 @@
-//! Members that all live, on slow disks and a slow network, with the default timing: a heartbeat each 100 ms, and an
+//! Tests healthy members on slow disks and a slow network. They use the default heartbeat interval of 100 ms and
 //! election timeout of one second.
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! openraft's own suite for storages, on our log and state machine.
+//! Runs openraft's storage test suite against our log and state machine.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! `--max-wals`: a disk for the log that moves the segments it no longer needs into `purged/`, for inspection.
-//! They are never read again.
+//! Implements `--max-wals` by moving obsolete log segments into `purged/` for inspection. The member never reads them
+//! again.
 
 use std::{fs, io, path::PathBuf, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! What the storage flags mean for the log and the state.
+//! Applies the storage flags to the log and the state.
 
 use std::{io, path::Path, sync::Arc, time::Duration};
 
@@ -35,7 +35,7 @@ pub(super) fn disk(flags: &StorageFlags, dir: &Path) -> io::Result<Arc<dyn Disk>
     Ok(disk)
 }
 
-/// Opens the state, unless it is damaged or does not go with the log.
+/// Opens the state. Fails if it is damaged or does not match the log.
 pub(super) fn open_state(dir: &Path, log: &LogStore) -> Result<(Arc<RedbStore>, Machine), ServerError> {
     let unusable = |problem: &str| {
         ServerError::StateContent(io::Error::other(format!(

@@ -1,4 +1,4 @@
-//! `--unsafe-no-fsync`: a disk for the log whose files are never synced.
+//! Implements `--unsafe-no-fsync` with a disk wrapper that never syncs the log's files.
 
 use std::{io, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Requests to whichever member answers.
+//! An HTTP client that sends v2 requests to any member that responds.
 
 use std::time::Duration;
 

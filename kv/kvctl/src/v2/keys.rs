@@ -1,4 +1,4 @@
-//! Keys and directories: get, set, mk, rm, ls, watch and their like.
+//! The v2 commands for keys and directories, such as get, set, mk, rm, ls and watch.
 
 use std::io::Read as _;
 

@@ -1,4 +1,4 @@
-//! `--log-rotation-config-json`: setting a full log file aside, and compressing and deleting the old ones.
+//! Implements `--log-rotation-config-json`, which rotates full log files and compresses and deletes old ones.
 
 use std::{
     fs::{self, File},

@@ -1,4 +1,4 @@
-//! Clients that cancel calls: for a lock, for an election, or many at once.
+//! Tests clients that cancel a lock call, an election call, or many calls at once.
 
 use std::{
     io::{Read as _, Write as _},

@@ -1,4 +1,4 @@
-//! gRPC calls as any client may make them, beyond what etcdctl asks: corner cases of every service.
+//! Tests corner cases of every gRPC service with calls that etcdctl does not make.
 //!
 //! A line is `SERVICE/METHOD JSON`; see `calls.txt` for streams. Bytes are written as text, one letter a byte.
 

@@ -1,4 +1,4 @@
-//! Certificates as users make them with openssl, and those that members make for themselves.
+//! Tests certificates that users create with openssl and certificates that members generate themselves.
 
 use std::{process::Command, sync::Arc};
 

@@ -1,5 +1,5 @@
-//! Real processes in real networks, in trouble: kill -9, SIGSTOP, partitions both ways and one way, a member replaced, a
-//! rolling restart. Clients record what they see; afterwards the whole history is checked.
+//! Injects faults into real processes on real networks: kill -9, SIGSTOP, one-way and two-way partitions, a member
+//! replacement and a rolling restart. Clients record what they see, and the whole history is checked afterwards.
 //!
 //! `KV_CHAOS_SECS=n` injects random faults for that many seconds after the fixed scenario.
 

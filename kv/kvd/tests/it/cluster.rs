@@ -1,4 +1,4 @@
-//! Real clusters of three: a killed leader, a learner, forming through discovery, with etcd as the reference.
+//! Tests a killed leader, a learner and discovery in real three-member clusters, with etcd as the reference.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a member reports about itself on request: traces and profiles.
+//! Tests a member's traces and profiles.
 
 use std::sync::mpsc;
 

@@ -1,8 +1,8 @@
-//! Golden transcripts: scripts, and what etcd answered to each line. Ours must answer the same.
+//! Compares kvd's responses to scripts with golden transcripts that were recorded from etcd.
 //!
-//! `KV_RECORD=1` writes the answers anew from the installed etcd. A script's line that begins with `~ ` is run but
-//! not compared; the comment above it says why the answers differ. What names one particular cluster (ids, times,
-//! sizes, addresses) is compared by shape.
+//! `KV_RECORD=1` records the responses again from the installed etcd. A script line that begins with `~ ` is run but
+//! not compared, and the comment above it explains why the responses differ. For cluster-specific values (IDs, times,
+//! sizes and addresses), only the format is compared.
 
 use std::path::{Path, PathBuf};
 
@@ -37,7 +37,7 @@ pub(crate) fn answer_lengths(name: &str) -> impl Iterator<Item = usize> {
     blocks(&text.unwrap_or_default()).into_iter().map(length).chain(std::iter::repeat(0))
 }
 
-/// Runs a script on ours and compares, or records etcd's answers.
+/// Runs a script against kvd and compares the responses, or records etcd's responses.
 pub(crate) fn check_script(name: &str, reference: &str, least: usize, run: impl Fn(&str) -> Vec<Block>) {
     let path = recorded(name);
     if std::env::var_os("KV_RECORD").is_some() {

@@ -1,4 +1,4 @@
-//! kvctl's commands that need servers, beyond what is compared with etcdctl's in `transcript`.
+//! Tests the kvctl commands that need a server and that `transcript` does not compare with etcdctl.
 
 use std::{
     ffi::OsStr,

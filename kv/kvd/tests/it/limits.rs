@@ -1,4 +1,4 @@
-//! Requests that are too deep, and too many connections: each is refused, and the member goes on.
+//! Tests that a member rejects too deeply nested requests and excess connections, and keeps serving.
 
 use std::{net::TcpStream, path::Path};
 

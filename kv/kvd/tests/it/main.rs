@@ -1,4 +1,4 @@
-//! The real program, as its users meet it: etcdctl, curl's requests, kill -9.
+//! End-to-end tests that run the kvd executable and exercise it with etcdctl, HTTP requests and kill -9.
 
 mod abandoned;
 mod calls;

@@ -8,7 +8,7 @@ use crate::{
     proxies::{TIMEOUT, curl, set_v2},
 };
 
-/// Prefixes of what only Go, bbolt or etcd's own structure has. docs/reference/store.md lists them.
+/// The prefixes of metrics that are specific to Go, bbolt or etcd's internals. docs/reference/store.md lists them.
 const ABSENT: [&str; 13] = [
     "go_",
     "promhttp_",

@@ -1,5 +1,5 @@
-//! A network of our own: a hub with a bridge, and a namespace for each member, joined to it. Nothing of it touches the
-//! machine's own network. Gone when dropped.
+//! A private test network, in which each member's namespace is connected to a bridge in a hub namespace. It does not
+//! touch the machine's network, and is removed when dropped.
 
 use std::{
     fs::File,

@@ -1,4 +1,4 @@
-//! Commands that work on a data directory: `backup` and `migrate`; and data of a newer release.
+//! Tests the offline commands `backup` and `migrate`, and the handling of data from a newer release.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, path::Path, process::Command};
 

@@ -1,5 +1,5 @@
-//! Members that may not, or cannot, do everything: learners, members without a leader, clusters that are about to lose
-//! their quorum. Ours must behave as etcd does, so each scenario runs against both.
+//! Tests learners, members without a leader, and clusters that are about to lose their quorum. kvd must behave like
+//! etcd, so each scenario runs against both.
 
 use std::time::Duration;
 

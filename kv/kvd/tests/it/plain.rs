@@ -1,4 +1,5 @@
-//! Plain HTTP: v2's keys and members, the JSON gateway, health. See `plain-v2.txt` for how lines are written.
+//! Tests the plain HTTP endpoints: v2 keys and members, the JSON gateway and health. `plain-v2.txt` explains the script
+//! syntax.
 
 use std::{
     collections::HashMap,

@@ -1,6 +1,6 @@
-//! Power cuts. Three members store on file systems of their own, in image files. At a cut all processes are killed and the
-//! images copied: what was not synced is in no image. The members go on from the copies, in any order, while clients
-//! write. No write that was acknowledged may be missing, and no two members may differ.
+//! Tests power cuts. Each of three members stores its data on a file system in an image file. To simulate a cut, all
+//! processes are killed and the images are copied, which loses unsynced data. The members restart from the copies in
+//! any order while clients write. No acknowledged write may be missing, and all members must agree.
 //!
 //! Cuts go on for about 20 seconds; `KV_POWER_CUTS=n` makes that many instead.
 

@@ -1,4 +1,4 @@
-//! Processes that stand between clients and members: `--proxy` and `grpc-proxy`. Where both run, etcd is the reference.
+//! Tests the `--proxy` and `grpc-proxy` modes, with etcd as the reference where a test runs against both.
 
 use std::{
     process::{Command, Stdio},

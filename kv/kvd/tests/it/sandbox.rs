@@ -1,4 +1,4 @@
-//! Namespaces of a test's own: private mounts, and a loopback on which every port is free.
+//! Runs a test in its own namespaces, with private mounts and a loopback interface on which every port is free.
 
 use std::process::Command;
 

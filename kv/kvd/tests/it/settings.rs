@@ -1,4 +1,4 @@
-//! What etcd's less common flags do: v3 discovery, JSON logs, limits, corruption checks.
+//! Tests etcd's less common flags: v3 discovery, JSON logs, limits and corruption checks.
 
 use std::{
     io::{Read as _, Write as _},

@@ -1,5 +1,4 @@
-//! Members that find each other by DNS, and clients that find them: against a name server of the test's own, in a network
-//! and with an /etc/resolv.conf that only the test sees.
+//! Tests DNS discovery by members and clients. Each test has its own name server, network and /etc/resolv.conf.
 
 use std::{net::UdpSocket, process::Command, thread::spawn, time::Duration};
 

@@ -1,4 +1,4 @@
-//! Flags for storage, metrics and the start, on a running member.
+//! Tests the storage, metrics and startup flags on a running member.
 
 use crate::{
     cluster::text,

@@ -168,7 +168,7 @@ async fn progress_is_not_reported_before_a_watch_begins() {
     }
 }
 
-/// Go's client takes a stream that ends without an error for the end of the watch, and does not look for another member.
+/// If a stream ends without an error, Go's client treats the watch as finished and does not try another member.
 #[tokio::test]
 async fn watches_end_with_an_error_when_the_member_stops() {
     let dir = tempfile::tempdir().expect("temporary directory");

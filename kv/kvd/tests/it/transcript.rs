@@ -1,4 +1,4 @@
-//! etcdctl's commands, as its users type them, of its 3.4 and of its 3.5.
+//! Tests the command lines of etcdctl 3.4 and 3.5 as users type them.
 //!
 //! A line is etcdctl's arguments. `<<<` gives it standard input (`\n` separates lines). `|||` lets it run while the
 //! commands after it (separated by `;`) are run, and then interrupts it: watches, locks, elections.

@@ -1,4 +1,5 @@
-//! `--experimental-enable-v2v3` with several clients and with users. Its answers are compared with etcd's in `plain`.
+//! Tests `--experimental-enable-v2v3` with multiple clients and with authentication. `plain` compares its responses
+//! with etcd's.
 
 use crate::{
     cluster::text,
