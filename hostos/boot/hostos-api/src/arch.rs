@@ -26,7 +26,7 @@ impl Arch {
     /// The architecture that this program was compiled for.
     pub const NATIVE: Self = if cfg!(target_arch = "aarch64") { Self::Arm64 } else { Self::Amd64 };
 
-    /// The architecture that has this [`name`](Self::name).
+    /// Returns the architecture that has this [`name`](Self::name).
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|arch| arch.name() == name)
@@ -141,12 +141,12 @@ impl fmt::Display for Arch {
     }
 }
 
-/// A name that belongs to no [`Arch`].
+/// The error for a name that does not match any [`Arch`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a supported architecture: use amd64 or arm64")]
 pub struct UnknownArchError(String);
 
-/// Reads what people and `uname -m` write: `arm64`, `aarch64` or `linux/arm64`, in any letter case.
+/// Parses the usual spellings of an architecture, such as `arm64`, `aarch64` or `linux/arm64`, in any letter case.
 impl FromStr for Arch {
     type Err = UnknownArchError;
 

@@ -63,7 +63,7 @@ pub struct Change {
     pub action: Action,
     /// The file that changed.
     pub path: PathBuf,
-    /// The new name of a rename; otherwise empty.
+    /// The new path if the change is a rename. It is empty for other changes.
     pub to: PathBuf,
 }
 

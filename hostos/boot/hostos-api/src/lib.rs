@@ -63,13 +63,13 @@ pub enum Stage {
     Engine,
     /// The ssh server listens.
     Ssh,
-    /// The key-value store serves.
+    /// The key-value store is serving requests.
     Kv,
-    /// The fleet agent serves.
+    /// The fleet agent is serving requests.
     Fleet,
 }
 
-/// One line on the port.
+/// A report from the machine, sent as one line on the virtio-serial port.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub enum Report {
@@ -114,7 +114,7 @@ pub enum Report {
     },
 }
 
-/// Why a machine will not get ready, in the words that the console shows too.
+/// The reason why a machine will not become ready. The console shows the same text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {

@@ -42,7 +42,7 @@ pub const SHIM_FILE: &str = "shim-efi.zst";
 /// Debian's signed GRUB, which the shim starts; compressed with zstd.
 pub const EFI_LOADER_FILE: &str = "grub-efi.zst";
 
-/// Which computers a release boots.
+/// The kind of computer that a release is built for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Flavor {
@@ -72,7 +72,7 @@ pub struct ReleaseFile {
     pub size: u64,
 }
 
-/// What a release directory holds.
+/// A description of the contents of a release directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     /// The release's layout version. Readers refuse any value but [`FORMAT`].
@@ -110,7 +110,7 @@ impl Manifest {
         self.features.push(format!("{ARCH_PREFIX}{arch}"));
     }
 
-    /// Fails unless the release runs on `needed`.
+    /// Returns an error unless the release is built for the architecture `needed`.
     pub fn check_arch(&self, needed: Arch) -> Result<(), WrongArchError> {
         if self.arch_name() == needed.name() {
             return Ok(());

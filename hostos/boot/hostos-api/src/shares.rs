@@ -1,7 +1,8 @@
 //! Shared directories over virtiofs. One device carries all of a machine's shares: each is an entry of its root, named
 //! by a number. The machine mounts that root once, on first use, and binds each entry where the workstation says.
 //!
-//! Those orders travel on a virtio-serial port, one JSON value a line; a reader skips what it does not understand.
+//! The workstation sends its requests on a virtio-serial port, one JSON value per line. A reader skips lines that it
+//! does not understand.
 //!
 //! ```text
 //! workstation -> machine       Greet                      a file server has connected
@@ -10,7 +11,8 @@
 //! machine     -> workstation   Mounted                    those that failed
 //! ```
 //!
-//! Either side may restart at any time. No message of the machine names a path: it cannot ask for one.
+//! Either side may restart at any time. The machine's messages never contain a path, so the machine cannot request
+//! access to one.
 
 use std::collections::BTreeMap;
 
@@ -94,7 +96,7 @@ pub fn line(message: &impl Serialize) -> Vec<u8> {
     [b"\n", serde_json::to_vec(message).unwrap_or_default().as_slice(), b"\n"].concat()
 }
 
-/// The messages of a stream, until it ends or fails.
+/// Returns the messages read from a stream, until the stream ends or fails.
 pub fn messages<T: serde::de::DeserializeOwned>(
     mut stream: impl std::io::BufRead,
 ) -> impl Iterator<Item = T> {

@@ -1,4 +1,4 @@
-//! Where a local machine offers its user's ssh agent to containers.
+//! The paths through which a local machine offers its user's ssh agent to containers.
 
 /// The agent socket that containers mount, at the same path as in Docker Desktop.
 pub const SOCKET: &str = "/run/host-services/ssh-auth.sock";

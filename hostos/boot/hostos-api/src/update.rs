@@ -1,4 +1,4 @@
-//! What machines, fleetd and `rmachine` exchange about updates of the host.
+//! The messages that machines, fleetd and `rmachine` exchange about updates of the host OS.
 //!
 //! | route below [`BASE_PATH`] | body | answer |
 //! | --- | --- | --- |
@@ -16,7 +16,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Where fleetd serves these routes.
+/// The URL path under which fleetd serves the update API.
 pub const BASE_PATH: &str = "/fleet/v1/updates";
 /// The route that takes the restart lock.
 pub const PRE_REBOOT: &str = "/v1/pre-reboot";
@@ -24,7 +24,7 @@ pub const PRE_REBOOT: &str = "/v1/pre-reboot";
 pub const STEADY_STATE: &str = "/v1/steady-state";
 /// FleetLock requests carry this header with the value `true`.
 pub const PROTOCOL_HEADER: &str = "fleet-lock-protocol";
-/// The lock group of machines that name none.
+/// The lock group of machines that do not configure a group.
 pub const DEFAULT_GROUP: &str = "default";
 
 /// The identifier of one build of the host image.
@@ -105,7 +105,7 @@ pub struct Overview {
     pub machines: BTreeMap<String, Status>,
     /// The holders of restart locks.
     pub holders: Vec<Holder>,
-    /// Releases that no machine of the cluster takes.
+    /// The rejected releases, which no machine of the cluster will install.
     pub rejected: Vec<Rejection>,
 }
 

@@ -29,7 +29,7 @@ pub const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 2);
 #[serde(default, rename_all = "kebab-case")]
 #[non_exhaustive]
 pub struct Settings {
-    /// How the engine reaches registries.
+    /// The proxy settings that the engine uses to reach registries.
     pub proxy: Proxy,
     /// CAs to trust beside the public ones, in PEM format.
     pub ca_certificates: String,

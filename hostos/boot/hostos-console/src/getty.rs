@@ -1,4 +1,5 @@
-//! The login on a console. It has util-linux's name and its common options, so that drop-ins for `getty@.service` work.
+//! The login prompt on a console. It is named `agetty` and accepts the common options of util-linux's program, so that
+//! drop-ins for `getty@.service` work.
 //!
 //! Its standard error is the journal, where logins and failed attempts are recorded.
 
@@ -114,7 +115,7 @@ fn authenticate(terminal: &mut Terminal, line: &str) -> io::Result<Option<String
     Ok(None)
 }
 
-/// The user's login shell, with the environment of an ssh session.
+/// Builds the command for the user's login shell, with the same environment as in an ssh session.
 fn shell(terminal: Terminal, user: &User, term: &str) -> Result<Command> {
     let group = fs::read_to_string("/etc/group").unwrap_or_default();
     let groups = passwd_file::group_list(&group, &user.name, user.gid);

@@ -61,7 +61,7 @@ impl Terminal {
         Ok(line[..length].strip_suffix(b"\n").map(<[u8]>::to_vec))
     }
 
-    /// Drops what was typed ahead.
+    /// Discards input that has been typed but not read yet.
     pub(crate) fn discard_input(&self) -> io::Result<()> {
         Ok(tcflush(&self.file, FlushArg::TCIFLUSH)?)
     }

@@ -22,7 +22,7 @@ const NONE: Option<&str> = None;
 /// The read-ahead in KiB. It is large because each request costs a round trip and carries up to 1 MiB.
 const READ_AHEAD_KB: &str = "4096";
 
-/// What this program has mounted.
+/// The mounts that this program has created.
 #[derive(Default)]
 pub(crate) struct Binds {
     /// The current binds. Each comes before the binds nested in it.
@@ -54,7 +54,7 @@ impl Binds {
         }
     }
 
-    /// Mounts the device, unless it is mounted. The kernel loads the driver.
+    /// Mounts the virtiofs device if it is not mounted yet. The kernel loads the driver on demand.
     pub(crate) fn mount_root(&mut self) -> Result<(), String> {
         let failed = |error: io::Error| format!("the virtiofs device cannot be mounted: {error}");
         if !self.has_root {

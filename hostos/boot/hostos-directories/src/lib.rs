@@ -88,7 +88,7 @@ fn watch(command_line: &str) -> io::Result<()> {
     }
 }
 
-/// How many directories the machine is started with.
+/// Returns the number of shared directories that the kernel command line announces.
 fn expected(command_line: &str) -> usize {
     announced(command_line).and_then(|count| count.parse().ok()).unwrap_or(0)
 }

@@ -1,4 +1,4 @@
-//! Mounting a directory where the workstation has it.
+//! Mounts a shared directory at the same path that it has on the workstation.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -30,7 +30,7 @@ pub(crate) fn attach(wanted: &Mount) -> Result<File, String> {
     Ok(fuse)
 }
 
-/// Why a mount point could not be created, for the user.
+/// Builds the message that explains to the user why a mount point could not be created.
 pub(crate) fn not_created(target: &Path, error: &io::Error) -> String {
     match error.kind() {
         ErrorKind::ReadOnlyFilesystem => {

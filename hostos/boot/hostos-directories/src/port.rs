@@ -31,7 +31,7 @@ impl Port {
         self.file.as_fd()
     }
 
-    /// Begins a session, and learns what to mount.
+    /// Begins a session with the workstation, and returns the directory to mount.
     pub(crate) fn greet(&mut self) -> io::Result<Mount> {
         let mut name = [0; 16];
         File::open("/dev/urandom")?.read_exact(&mut name)?;

@@ -1,4 +1,4 @@
-//! Follows the workstation's orders for shares over virtiofs, as `hostos_api::shares` describes them.
+//! Handles the workstation's requests to mount shares over virtiofs. `hostos_api::shares` describes the protocol.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufReader, Write as _};
@@ -52,7 +52,7 @@ pub(crate) fn follow() -> io::Result<()> {
     }
 }
 
-/// Lets the engine start.
+/// Reports readiness, which allows the engine to start.
 fn ready() {
     // Outside of a unit nothing waits for it.
     READY.call_once(|| drop(sd_notify::notify(&[NotifyState::Ready])));

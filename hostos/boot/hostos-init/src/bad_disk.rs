@@ -78,7 +78,7 @@ pub(crate) fn warnings() -> Vec<String> {
     }
 }
 
-/// Keeps the spare copy current.
+/// Keeps the in-memory copy of the files needed for logins up to date.
 #[derive(Default)]
 struct Copier {
     spare: Arc<Spare>,
@@ -154,7 +154,8 @@ fn record(message: &str) {
     }
 }
 
-/// Why the machine must not restart. `since_check` is the uptime, if this boot began with errors on the disk.
+/// Returns the reason why the machine must not restart, if there is one. `since_check` is the uptime, if this boot
+/// began with errors on the disk.
 fn objection(repairs: bool, is_marked: bool, since_check: Option<Duration>) -> Option<&'static str> {
     if !repairs {
         Some("its kernel arguments forbid a repair")

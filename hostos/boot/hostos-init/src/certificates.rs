@@ -1,5 +1,6 @@
-//! `/etc/ssl/certs/ca-certificates.crt`, for containers and for programs that are not ours: the image's public roots and
-//! the machine's own CAs. It is written at every boot, after the config, and by `update-ca-certificates`.
+//! Writes `/etc/ssl/certs/ca-certificates.crt` for containers and third-party programs. The file holds the image's
+//! public root CAs and the machine's own CAs. It is written at every boot, after the config is applied, and by
+//! `update-ca-certificates`.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -23,7 +24,7 @@ const USAGE: &str = "Usage: update-ca-certificates [--fresh]\n\n\
                      Writes /etc/ssl/certs/ca-certificates.crt from the public roots and the certificates in\n\
                      /etc/ssl/certs, /usr/local/share/ca-certificates and /etc/pki/ca-trust/source/anchors.";
 
-/// Runs `update-ca-certificates` with these arguments, of which the first is its name.
+/// Runs `update-ca-certificates`. The first argument is the program name.
 #[must_use]
 pub fn update_ca_certificates(args: Vec<OsString>) -> ExitCode {
     match args.iter().skip(1).find(|word| *word != "-f" && *word != "--fresh") {

@@ -20,7 +20,7 @@ const CERTIFICATE: &str = "/etc/docker/server.pem";
 /// The file that exists while the clock is synchronised, as with systemd-timesyncd.
 const SYNCHRONIZED: &str = "/run/systemd/timesync/synchronized";
 
-/// Sets a clock forward to when the machine last ran. Time servers may still set it back.
+/// Advances the clock if it shows a time before the machine last ran. Time servers may still set it back.
 pub(crate) fn not_before_the_floor() {
     not_before(floor(), "this image was built or last ran");
 }

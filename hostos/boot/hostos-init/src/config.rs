@@ -28,7 +28,7 @@ pub(crate) const FIRMWARE: &str = "/sys/firmware/qemu_fw_cfg/by_name";
 /// The file with the last identity that was applied. It holds keys.
 const TAKEN: &str = "/var/lib/hostos/identity.ign";
 
-/// Why the config is not applied.
+/// The reason why the config could not be applied.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConfigError {
     #[error(transparent)]
@@ -123,7 +123,7 @@ fn store_cloud_network(service: &Service) -> io::Result<()> {
     file.map_or(Ok(()), |text| keep::replace(Path::new(CLOUD_NETWORK), &text))
 }
 
-/// What is known of the config before there is a network.
+/// The result of looking for the config before the network is up.
 pub(crate) enum Early {
     /// The outcome is final.
     Settled(Outcome),

@@ -1,4 +1,4 @@
-//! Maintains the links below `/dev/disk`, as udev does elsewhere.
+//! Maintains the links below `/dev/disk`, as udev does on other distributions.
 //!
 //! A device is examined when the kernel announces it, and when a program that wrote to it closes it. That happens on a
 //! thread of its own, so a slow disk delays nothing else.
@@ -34,7 +34,7 @@ pub(crate) fn start() -> io::Result<()> {
     builder.spawn(move || follow(&events, &writes)).map(drop)
 }
 
-/// `udevadm settle` and `trigger`: when they return, the links of all present devices exist.
+/// Runs `udevadm settle` or `udevadm trigger`. When either returns, the links of all present devices exist.
 #[must_use]
 pub fn udevadm(args: Vec<OsString>) -> ExitCode {
     if !args.get(1).is_some_and(|command| command == "settle" || command == "trigger") {

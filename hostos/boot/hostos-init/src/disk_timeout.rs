@@ -1,4 +1,4 @@
-//! Lets requests to a cloud's network disks wait for as long as it takes, as their providers recommend.
+//! Raises the I/O timeout of a cloud's network disks so that requests wait indefinitely, as the providers recommend.
 //!
 //! Such a disk can stall for minutes and then recover, but a request that times out makes `/var` read-only. Local disks
 //! keep their timeout, so that a dead one is noticed.

@@ -1,5 +1,5 @@
-//! Names the lines of `sshd_config`, `sudoers` and `tmpfiles.d` that have no effect, and moves `sshd.socket` to the
-//! addresses that `sshd_config` names.
+//! Reports the lines of `sshd_config`, `sudoers` and `tmpfiles.d` that have no effect, and makes `sshd.socket` listen
+//! on the addresses given in `sshd_config`.
 
 use std::fs;
 use std::net::SocketAddr;

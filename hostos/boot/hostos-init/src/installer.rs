@@ -22,7 +22,7 @@ pub(crate) fn is_running() -> bool {
     install_api::is_installer(&COMMAND_LINE)
 }
 
-/// Whether another Linux has started this installer, and boots again after a restart.
+/// Whether this installer was started from another Linux system, which will boot again after a restart.
 pub(crate) fn replaces_a_system() -> bool {
     is_running() && hostos_stage1::watchdog::trial_seconds().is_some()
 }

@@ -1,4 +1,4 @@
-//! Small files that a machine keeps: each is replaced as a whole, and is on disk when the call returns.
+//! Writes small persistent files. Each file is replaced as a whole, and is on disk when the call returns.
 
 use std::path::Path;
 use std::{fs, io};

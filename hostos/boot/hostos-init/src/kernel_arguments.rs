@@ -1,9 +1,9 @@
 //! Handles kernel arguments that the config requests but the running kernel lacks.
 //!
-//! The machine restarts once for them. On its own disk it stores them for the boot loader. Otherwise it requests them
-//! on the report port, and rmachine starts it again with them. The restart is noted on the state disk, so that it never
-//! repeats: where the request has no effect (PXE), the second boot says what to do, and a machine without a state disk
-//! says so at once.
+//! The machine restarts once to apply the kernel arguments. If it boots from its own disk, it stores them for the boot
+//! loader. Otherwise it requests them on the report port, and rmachine starts it again with them. The restart is
+//! recorded on the state disk, so that it never repeats. If the request has no effect (PXE), the second boot explains
+//! what to do. A machine without a state disk explains that at once.
 //!
 //! Starting the new kernel from the old one (kexec) would work without anyone's help, but a machine has
 //! no copy of its kernel: QEMU and PXE hand it over outside of any filesystem.

@@ -1,4 +1,5 @@
-//! PID 1 of a machine: mounts, modules, state disk, network, config, then the units.
+//! PID 1 of a machine. It mounts filesystems, loads modules, sets up the state disk and the network, applies the
+//! config, and then starts the units.
 //!
 //! [`run`] never returns while it is PID 1. A machine either reaches the state that its config declares, or reports why
 //! not, on the console and to its creator.

@@ -26,7 +26,7 @@ const INVITATION: &str = "Press Enter to log in.";
 
 /// The time that a login's unit gets to start. A failing unit is retried at most once in this time.
 const START_LIMIT: Duration = Duration::from_secs(3);
-/// Keeps a noisy line from starting logins back to back.
+/// The pause between logins, which stops a noisy serial line from starting them back to back.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// The prefixes of interfaces whose addresses are not shown: the engine's interfaces, which lead only to containers,
@@ -34,7 +34,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 const INTERNAL: [&str; 5] = ["docker", "br-", "veth", "kube", "lo:"];
 const MAX_ADDRESSES: usize = 12;
 
-/// For each console, whether its login runs.
+/// Tracks whether a login is running on each console.
 #[derive(Clone)]
 pub(crate) struct Logins {
     consoles: Vec<(&'static Console, watch::Sender<bool>)>,
@@ -59,7 +59,7 @@ impl Logins {
         }
     }
 
-    /// Takes note of a change of any unit.
+    /// Updates the state of the logins when a unit changes state.
     pub(crate) fn observe(&self, state: &UnitState) {
         if !state.name.contains("getty@") {
             return;

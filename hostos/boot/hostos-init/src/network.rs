@@ -92,7 +92,7 @@ fn read(reporter: &Reporter) -> Configuration {
     configuration
 }
 
-/// Writes the two addresses that units of clusters read from /etc/environment, keeping other lines.
+/// Writes the machine's two addresses to /etc/environment, where cluster units read them. Other lines are preserved.
 pub(crate) fn write_environment(private: IpAddr) -> io::Result<()> {
     let text = fs::read_to_string(ENVIRONMENT).unwrap_or_default();
     let kept = fs::read_to_string(WRITTEN).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! What PID 1 does on a machine that booted from its own disk: finds and grows the disk, and informs the updater.
+//! Extra boot steps for a machine that booted from its own disk. PID 1 finds and grows the disk, and reports the result
+//! of the boot to the updater.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ pub(crate) fn boot() -> Option<Boot> {
     Boot::parse(&COMMAND_LINE)
 }
 
-/// Whether this boot installs a disk by itself.
+/// Whether this boot performs an unattended installation to a disk.
 pub(crate) fn is_installing() -> bool {
     kernel_argument(&COMMAND_LINE, "rmachine.install").is_some()
 }
@@ -79,7 +80,7 @@ pub(crate) fn set_kernel_arguments(arguments: &KernelArguments) -> Result<(), Di
     })
 }
 
-/// Leaves the result of the boot for the updater's health check.
+/// Records the result of the boot for the updater's health check.
 pub(crate) fn record(report: &Report) {
     if boot().is_some()
         && let Err(error) = keep::replace(Path::new(paths::BOOT_REPORT), &report.to_line())
@@ -88,7 +89,7 @@ pub(crate) fn record(report: &Report) {
     }
 }
 
-/// Whether this release is an update that has not been kept yet.
+/// Whether the running release is an update that has not been confirmed yet.
 pub(crate) fn is_on_trial() -> bool {
     boot().filter(|boot| boot.on_trial).is_some_and(|boot| {
         let state = open(paths::BOOT_DISK).and_then(|disk| disk.state());

@@ -1,4 +1,4 @@
-//! Waits for the power button, and lets the network turn the computer on.
+//! Waits for the power button, and enables Wake-on-LAN.
 
 use std::fs::{self, File};
 use std::io::Read;

@@ -10,7 +10,7 @@ use std::fs;
 /// The number of checks that a sweep lasts. The kernel needs about half a minute to report all free pages.
 const SWEEP_CHECKS: u32 = 4;
 
-/// The state between two checks.
+/// The state that is carried from one check to the next.
 #[derive(Debug, Default)]
 pub(crate) struct Reclaimer {
     memory: memory::Watcher,

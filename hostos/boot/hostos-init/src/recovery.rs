@@ -1,4 +1,4 @@
-//! Root shells without a password, on the consoles of a machine that does not start its units.
+//! Opens root shells without a password on the consoles of a machine that does not start its units.
 //!
 //! The kernel argument `rmachine.rescue`, which the boot menu passes, starts a shell instead of the boot.
 //! `rmachine.recovery` starts a shell after a failed boot. A file could not request that, because a failing config

@@ -61,7 +61,7 @@ fn reserve_room() -> io::Result<()> {
     Ok(rustix::fs::fallocate(File::create(path)?, rustix::fs::FallocateFlags::empty(), 0, RESERVE)?)
 }
 
-/// Stops a copy that is under way: the disk cannot be unmounted while it is written.
+/// Cancels a running copy of the root, because the disk cannot be unmounted while it is being written.
 pub(crate) fn let_go() {
     ENDING.store(true, Ordering::Relaxed);
     drop(copying());

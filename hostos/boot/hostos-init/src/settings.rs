@@ -1,4 +1,4 @@
-//! Kernel settings of the machine's owner: `sysctl.d`, `modules-load.d` and `modprobe.d`.
+//! Applies the kernel settings that the machine's owner put in `sysctl.d`, `modules-load.d` and `modprobe.d`.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Puts an unused local machine to sleep, and wakes it. `sleep-core` decides, and has the reasons for the design.
+//! Puts an unused local machine to sleep, and wakes it. The crate `sleep-core` decides when to do so, and explains the
+//! design.
 
 mod activity;
 
@@ -14,7 +15,7 @@ use crate::config::FIRMWARE;
 use crate::reclaim;
 use crate::report::Reporter;
 
-/// Whether the machine sleeps, for the tasks that depend on it.
+/// Lets other tasks find out whether the machine is asleep.
 #[derive(Default)]
 pub(crate) struct Sleep {
     is_asleep: watch::Sender<bool>,

@@ -39,7 +39,7 @@ fn room() -> Option<(u64, u64)> {
     Some((now.blocks_available() * now.fragment_size(), now.blocks() * now.fragment_size()))
 }
 
-/// Warns each time that /var fills up, and returns what is unused to the hypervisor. Never returns.
+/// Warns each time /var fills up, and releases unused resources to the hypervisor. This function never returns.
 pub(crate) async fn watch(reporter: &Reporter, on_disk: bool, sleep: &Sleep) {
     let mut warned = false;
     let mut reclaimer = Reclaimer::default();

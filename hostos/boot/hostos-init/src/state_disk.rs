@@ -1,9 +1,9 @@
 //! Finds the disk that keeps a machine's state, makes its filesystem the first time, and grows it to
 //! the size of the disk.
 //!
-//! A disk is ours if its ext4 label says so, or if it is blank and its serial number says so. Nothing
-//! else is ever written to. A machine that booted from its own disk uses that disk's last partition;
-//! any other boot leaves boot disks alone, so that they can be installed again. The installer uses no disk.
+//! A disk is used as the state disk if it has the expected ext4 label, or if it is blank and has the expected serial
+//! number. No other disk is ever written to. A machine that booted from its own disk uses that disk's last partition.
+//! Any other kind of boot ignores boot disks, so that they can be reinstalled. The installer uses no disk.
 #![allow(unsafe_code, reason = "a mounted filesystem is grown by ioctl, which nix has no wrapper for")]
 
 use std::fs::{self, File, OpenOptions};
@@ -85,7 +85,8 @@ pub(crate) fn mount(at: &Path, reporter: &Reporter) -> Result<Option<StateDisk>,
     Ok(Some(StateDisk { device, size, fresh, had_errors }))
 }
 
-/// Refuses a disk of a newer release before anything is written to it, and stamps one that has no version yet.
+/// Rejects a disk in the format of a newer release before anything is written to it. Writes the format version to a
+/// disk that has none yet.
 fn check_format(device: &Path) -> Result<(), DiskError> {
     let read = |source| DiskError::Read { device: device.to_owned(), source };
     let disk = OpenOptions::new().read(true).write(true).open(device).map_err(read)?;

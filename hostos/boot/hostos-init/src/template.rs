@@ -1,4 +1,4 @@
-//! Fulfils the request of `hostos template` once the units have stopped, so that the disk holds no identity.
+//! Removes the machine's identity from its disk after the units have stopped, if `hostos template` requested that.
 //!
 //! The request is in memory until then, so an earlier power cut or snapshot of the disk leaves the machine as it was.
 //! After a later power cut, the next boot finishes the work.
@@ -69,7 +69,8 @@ fn remove(path: &str) -> io::Result<()> {
     }
 }
 
-/// Explains once why a plain copy ignores its config.
+/// Warns once if the disk last ran on another computer, because a copy made without `hostos template` keeps its
+/// identity and ignores its config.
 fn notice_move(reporter: &Reporter) {
     let Ok(now) = fs::read_to_string(identity::PRODUCT) else { return };
     let before = fs::read_to_string(COMPUTER).ok();

@@ -1,6 +1,7 @@
 //! Runs the unit supervisor and receives its events.
 //!
-//! The daemons report when they serve (`sd_notify`). ssh starts with its first client, from `sshd.socket`.
+//! The daemons report their readiness with `sd_notify`. The ssh server is started by `sshd.socket` when the first
+//! client connects.
 
 use std::collections::BTreeSet;
 use std::path::Path;

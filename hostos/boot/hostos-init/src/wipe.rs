@@ -1,4 +1,5 @@
-//! Fulfils the requests of `hostos reset` and `hostos erase`, at the two moments when the state is not mounted.
+//! Performs the wipes that `hostos reset` and `hostos erase` request. They run early in the boot or at shutdown, when
+//! the state disk is not mounted.
 #![allow(unsafe_code, reason = "the program is locked in memory before its own disk is erased")]
 
 use std::fs::File;

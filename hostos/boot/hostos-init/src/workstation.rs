@@ -1,4 +1,5 @@
-//! Applies the settings that the workstation passes to a local machine at every boot. All but the time zone go below /run.
+//! Applies the settings that the workstation passes to a local machine at every boot. All settings except the time zone
+//! are stored below /run.
 
 mod zone;
 

@@ -73,7 +73,7 @@ pub fn open(path: &Path) -> io::Result<File> {
     File::options().read(true).write(true).custom_flags(libc::O_NOCTTY | libc::O_NONBLOCK).open(path)
 }
 
-/// Makes a terminal read and echo whole lines, whatever its last user left.
+/// Makes a terminal read and echo whole lines, regardless of the mode that the previous program left it in.
 pub fn reset(terminal: &File, speed: Option<BaudRate>) -> io::Result<()> {
     let mut modes = termios::tcgetattr(terminal)?;
     modes.input_flags = InputFlags::ICRNL | InputFlags::IUTF8;

@@ -1,4 +1,4 @@
-//! Loads the drivers of the devices that a machine has, as udev does elsewhere.
+//! Loads the drivers for a machine's devices, as udev does on other distributions.
 //!
 //! `images` writes the table `load.devices`: for each driver the files to load, a tab, and the patterns of its devices.
 
@@ -68,8 +68,8 @@ impl Drivers {
         }
     }
 
-    /// For PID 1: loads what is missing now, then serves later devices on a thread that ends with the process. Also
-    /// creates the nodes whose opening loads a module, such as `/dev/mapper/control`.
+    /// Loads the missing drivers now, and then handles new devices on a thread that runs until the process ends. Also
+    /// creates the device nodes that load a module when opened, such as `/dev/mapper/control`. PID 1 calls this.
     pub fn start(mut self) -> io::Result<()> {
         let events = subscribe();
         self.load_missing();

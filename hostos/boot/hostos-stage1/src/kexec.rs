@@ -1,5 +1,5 @@
-//! Starts a release from another Linux, which need not have kexec-tools. This program does it because it is small and
-//! static, and because it also receives what is handed over: see [`install_api::takeover`].
+//! Boots a release from another Linux system, which need not have kexec-tools. Stage 1 does this job because it is
+//! small and static, and because it also receives the files that are handed over. See [`install_api::takeover`].
 #![allow(unsafe_code, reason = "nix has no wrapper for kexec_file_load")]
 
 use std::ffi::CString;
@@ -19,7 +19,7 @@ const APPENDED: &str = "takeover";
 /// How long to wait for a remount, which the kernel performs in the background.
 const REMOUNT_TIME: Duration = Duration::from_secs(3);
 
-/// Runs the command line of a process that is not PID 1.
+/// Handles the command line when this program is not running as PID 1.
 pub(crate) fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let result = match words.as_slice() {

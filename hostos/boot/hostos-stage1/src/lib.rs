@@ -1,8 +1,8 @@
-//! What the first program of a machine and PID 1 proper share: loading modules in a prepared order,
-//! mounting, writing to the consoles, and moving to another root.
+//! Code shared by the initramfs's `/init` and the real PID 1. It loads modules in a prepared order, mounts filesystems,
+//! writes to the consoles, and switches to another root.
 //!
-//! It knows no config and no network, and links next to nothing, because its binary lives in memory
-//! until the root is found.
+//! This crate handles neither configs nor the network. It has almost no dependencies, because its binary stays in
+//! memory until the root is found.
 
 pub mod console;
 pub mod drivers;

@@ -1,5 +1,5 @@
-//! `/init` of the initramfs: loads the modules that the root needs, mounts the root read-only and
-//! becomes its PID 1. It prints only when it must give up.
+//! The `/init` program of the initramfs. It loads the modules needed for the root filesystem, mounts it read-only, and
+//! executes the real PID 1. It prints only fatal errors.
 
 mod kexec;
 

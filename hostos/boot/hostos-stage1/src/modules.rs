@@ -42,7 +42,7 @@ pub fn load_list(tree: &Path, list: &Path) -> Result<usize, LoadModulesError> {
     Ok(loaded)
 }
 
-/// Loads one module file; false if the kernel has it already.
+/// Loads one module file. Returns false if the module was already loaded.
 pub fn load(path: &Path) -> Result<bool, LoadModulesError> {
     let fail = |source| LoadModulesError::Load { path: path.to_owned(), source };
     // The kernel would notice too, but only after the file was unpacked and read.

@@ -10,8 +10,8 @@ use nix::unistd::{chdir, chroot};
 
 /// Makes `new` the root of this process and of everything it starts.
 ///
-/// The mounts of /dev, /proc and /sys move along; every file of the old root is deleted. An open
-/// file (the image behind a loop device) lives on without its name.
+/// The mounts of /dev, /proc and /sys move to the new root, and every file of the old root is deleted. A file that is
+/// still open, such as the image behind a loop device, remains usable.
 pub fn switch_root(new: &Path) -> io::Result<()> {
     for moved in ["dev", "proc", "sys"] {
         let from = Path::new("/").join(moved);

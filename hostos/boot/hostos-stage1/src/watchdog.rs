@@ -1,7 +1,7 @@
-//! The deadline of an update on trial.
+//! Enforces the deadline by which an update on trial must be confirmed.
 //!
-//! The first program arms the kernel's software watchdog, and nothing ever feeds it. Whatever hangs from then on, the
-//! machine is reset and the loader counts the try. The updater disarms it when it keeps the update.
+//! Stage 1 arms the kernel's software watchdog, and nothing ever feeds it. If anything hangs after that, the machine is
+//! reset and the boot loader counts the attempt. The updater disarms the watchdog when it confirms the update.
 
 use std::error::Error;
 use std::ffi::CString;
@@ -16,7 +16,7 @@ use crate::modules;
 /// The software watchdog's device. No other watchdog driver is loaded earlier.
 const DEVICE: &str = "watchdog0";
 
-/// The seconds that the loader grants this boot, if it is a trial.
+/// Returns the time limit in seconds that the boot loader set for this boot, if an update is on trial.
 #[must_use]
 pub fn trial_seconds() -> Option<u16> {
     let line = fs::read_to_string("/proc/cmdline").ok()?;

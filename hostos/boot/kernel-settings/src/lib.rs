@@ -1,7 +1,7 @@
-//! Settings of the kernel in files: parameters (`sysctl.d`), modules to load (`modules-load.d`), and options of
-//! modules (`modprobe.d`); and the program `sysctl`.
+//! Reads the files that configure the kernel: parameters (`sysctl.d`), modules to load (`modules-load.d`), and module
+//! options (`modprobe.d`). This crate also provides the program `sysctl`.
 //!
-//! Files are found and read as systemd 252 and kmod do it. This crate loads no module: that is for its callers.
+//! Files are found and read the same way as in systemd 252 and kmod. Loading the modules is left to the caller.
 
 mod alias;
 mod directories;

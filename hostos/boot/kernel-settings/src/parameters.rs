@@ -1,4 +1,4 @@
-//! Parameters of the kernel, as sysctl.d(5) writes them.
+//! Kernel parameters in the format of sysctl.d(5).
 
 use std::fs;
 use std::io;

@@ -1,4 +1,4 @@
-//! The setting: how long a machine must be unused before it sleeps.
+//! The setting for how long a machine must be unused before it sleeps.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,9 +1,9 @@
-//! When an unused local machine falls asleep and wakes. PID 1 observes and acts; rmachine passes on the [`Delay`] and
-//! reads the reports.
+//! Decides when an unused local machine falls asleep and when it wakes. PID 1 observes the machine and acts on the
+//! decisions. rmachine passes the [`Delay`] to the machine and reads its reports.
 //!
 //! A sleeping machine has returned its caches and free pages, and has stopped its periodic checks. It is deliberately
-//! neither paused nor saved: its CPUs wait for an interrupt. So no process has to be alive to wake it, its timers and
-//! its clock run, and a wrong decision costs a cold cache, never a request.
+//! neither paused nor saved, and its CPUs simply wait for an interrupt. No other process is therefore needed to wake
+//! it, and its timers and clock keep running. A wrong decision results in a cold cache, but never in a lost request.
 
 mod delay;
 mod sleeper;

@@ -1,4 +1,4 @@
-//! The decision: asleep after a whole delay without use, awake at the first use.
+//! Decides that the machine falls asleep once it has been unused for the whole delay, and wakes as soon as it is used.
 
 use std::time::Duration;
 
@@ -37,7 +37,8 @@ impl Sleeper {
         Self { delay, state: State::Used }
     }
 
-    /// The time until the next observation. `None` while asleep: the next use prompts it.
+    /// Returns the time until the next observation. Returns `None` while the machine is asleep, because then only a use
+    /// triggers an observation.
     #[must_use]
     pub fn pause(&self) -> Option<Duration> {
         (self.state != State::Asleep).then(|| self.delay / CHECKS_PER_DELAY)

@@ -1,4 +1,4 @@
-//! What counts as a use of the machine.
+//! Decides which activity counts as use of the machine.
 
 const SSH_PORT: [u8; 2] = 22_u16.to_be_bytes();
 /// The size limit of an ssh keepalive, which the session that forwards the ssh agent sends every few seconds.

@@ -1,4 +1,4 @@
-//! Where the parsers get their text: from a disk, or from a map of paths.
+//! File access for the parsers, backed either by the disk or by an in-memory map.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -9,12 +9,12 @@ use unit_file::glob;
 /// The maximum size of a configuration file, in bytes.
 const LARGEST: u64 = 1 << 20;
 
-/// Text files by absolute path.
+/// A source of text files, which are identified by absolute path.
 pub trait Files {
     /// The text of a file.
     fn read(&self, path: &str) -> io::Result<String>;
 
-    /// The names in a directory, in any order; none if it is missing.
+    /// Returns the names in a directory, in any order. The list is empty if the directory is missing.
     fn names(&self, directory: &str) -> io::Result<Vec<String>>;
 
     /// Whether only root can change the file.

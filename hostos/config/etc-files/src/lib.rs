@@ -1,4 +1,5 @@
-//! Configuration files of other programs that a machine obeys: `sshd_config`, `sudoers`, `system.conf` and `tmpfiles.d`.
+//! Parsers for the standard configuration files that a machine supports: `sshd_config`, `sudoers`, `system.conf` and
+//! `tmpfiles.d`.
 //!
 //! The parsers read through [`Files`], so the same code checks the files in an Ignition config on a workstation and
 //! those on a machine. Each reports every line that has no effect. Nothing here changes the system.
@@ -13,7 +14,7 @@ use std::fmt;
 
 pub use files::{Disk, Files};
 
-/// A line that is not obeyed as it is written.
+/// A line that does not take effect as written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Problem {
@@ -21,7 +22,7 @@ pub struct Problem {
     pub path: String,
     /// The line number, counted from 1, or 0 for the whole file.
     pub line: usize,
-    /// What is wrong, and what follows from it.
+    /// A description of the problem and its consequence.
     pub message: String,
 }
 

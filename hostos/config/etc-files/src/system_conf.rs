@@ -1,4 +1,4 @@
-//! systemd's `system.conf`, of which a machine obeys the settings of the hardware watchdog.
+//! Parses systemd's `system.conf`. Only the settings of the hardware watchdog take effect on a machine.
 
 use std::io;
 use std::time::Duration;

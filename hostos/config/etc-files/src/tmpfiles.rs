@@ -33,7 +33,7 @@ pub struct Line {
     pub group: Option<String>,
     /// Whether the mode, the user and the group each start with `:`, which applies them only to new files.
     pub only_new: [bool; 3],
-    /// How long unused entries stay.
+    /// The age after which unused entries are removed.
     pub age: Option<Duration>,
     /// Whether the age starts with `~`, which keeps the directory's immediate entries.
     pub keep_first_level: bool,

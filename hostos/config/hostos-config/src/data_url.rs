@@ -1,4 +1,4 @@
-//! `data:` URLs, RFC 2397, as strict as Ignition's reader.
+//! Parses `data:` URLs (RFC 2397) as strictly as Ignition does.
 
 use base64::Engine as _;
 use base64::alphabet::STANDARD;

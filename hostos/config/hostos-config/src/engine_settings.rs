@@ -1,7 +1,7 @@
-//! `/etc/docker/daemon.json`, which a machine's own config and its user's may both have.
+//! Merges `/etc/docker/daemon.json` when both the machine's generated config and the user's config contain it.
 //!
-//! Ignition would replace one by the other, and the engine would lose its TLS settings. So the two are joined: on the
-//! workstation if the config holds the file, and on the machine if it has to be fetched.
+//! Ignition would replace one file with the other, and the engine would lose its TLS settings. So the two files are
+//! merged. This happens on the workstation if the user's file is inline, and on the machine if it has to be fetched.
 
 use serde_json::{Map, Value};
 
@@ -18,7 +18,8 @@ pub const DELIVERED: &str = "/etc/docker/daemon.ignition.json";
 /// The settings that a user cannot override, because they authenticate the engine and its clients.
 pub const FIXED: [&str; 5] = ["tls", "tlsverify", "tlscacert", "tlscert", "tlskey"];
 
-/// Adds the user's settings to the machine's. Lists and maps are joined, [`FIXED`] stays, and the rest is replaced.
+/// Merges the user's settings into the machine's. Lists and maps are combined, the keys in [`FIXED`] keep their values,
+/// and other values are replaced.
 pub fn join(own: &mut Map<String, Value>, user: &Map<String, Value>) {
     for (key, value) in user.iter().filter(|(key, _)| !FIXED.contains(&key.as_str())) {
         match (own.get_mut(key), value) {

@@ -1,8 +1,7 @@
-//! Ignition configs, spec 3.0 to 3.6: parse, validate with line and column, merge and plan.
+//! Parses, validates, merges and plans Ignition configs of spec 3.0 to 3.6. Diagnostics include the line and column.
 //!
-//! Everything here is a function from values to values: no file, no network, no clock. What a config
-//! requests is done by `hostos-provision`; programs that write configs build [`Config`] and call
-//! [`Config::to_json`].
+//! This crate is pure and uses no files, network or clock. `hostos-provision` applies configs. To write a config, build
+//! a [`Config`] and call [`Config::to_json`].
 
 pub mod data_url;
 mod decode;

@@ -169,7 +169,7 @@ impl Merge for Storage {
     }
 }
 
-/// The lists that share one space of paths.
+/// The lists of files, directories and links, which share one namespace of paths.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum NodeList {
     Directories,

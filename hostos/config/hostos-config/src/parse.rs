@@ -8,7 +8,7 @@ use crate::schema::{SPECIAL_BITS, SPECIAL_BITS_SINCE};
 use crate::types::{Config, VERSION};
 use crate::{decode, validate, version};
 
-/// Reads a config of spec 3.0 to 3.6. `name` is what diagnostics call it.
+/// Parses a config of spec 3.0 to 3.6. `name` identifies the config in diagnostics.
 ///
 /// # Errors
 /// Returns all problems of an invalid config, with line, column and JSON path.

@@ -1,4 +1,4 @@
-//! What applying a config would do, step by step, in the order in which it is done.
+//! Lists, in order, the steps that applying a config would perform.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use crate::types::{Config, Disk, Filesystem, Owner, Resource, Unit};
 /// One step in applying a config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// What is done, one word: `fetch`, `partition`, `format`, `group`, `user`, `directory`, …
+    /// The action as one word, such as `fetch`, `partition`, `format`, `group`, `user` or `directory`.
     pub verb: &'static str,
     /// The object that the step acts on.
     pub object: String,

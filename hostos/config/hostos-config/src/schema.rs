@@ -4,7 +4,7 @@
 /// The newest supported minor version of spec 3.
 pub(crate) const NEWEST_MINOR: u32 = 6;
 
-/// The setuid, setgid and sticky bits of a mode, and the first minor that applies them.
+/// The setuid, setgid and sticky bits of a mode, and the first minor version of the spec that applies them.
 pub(crate) const SPECIAL_BITS: i64 = 0o7000;
 pub(crate) const SPECIAL_BITS_SINCE: u32 = 6;
 
@@ -24,7 +24,7 @@ const SINCE: &[(&str, &str, u32)] = &[
     ("Luks", "cex", 5),
 ];
 
-/// Whether the schema of `3.minor` has that key of that type, at that path.
+/// Whether spec `3.minor` defines `key` for the type `type_name` at `path`.
 pub(crate) fn knows(minor: u32, type_name: &str, key: &str, path: &str) -> bool {
     since(type_name, key, path) <= minor
 }

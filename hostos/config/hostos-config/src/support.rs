@@ -4,7 +4,7 @@
 use crate::diagnostic::Diagnostic;
 use crate::types::{Config, Filesystem, Resource};
 
-/// One error for each unsupported setting; positions are not known.
+/// Returns one error for each unsupported setting. The errors have no line or column.
 #[must_use]
 pub fn unsupported(config: &Config) -> Vec<Diagnostic> {
     let mut found = Vec::new();

@@ -1,5 +1,5 @@
-//! What a machine learns about itself from a cloud over its link-local metadata service: the user data, which
-//! is the machine's Ignition config, and names, addresses and ssh keys.
+//! A client for the link-local metadata services of clouds. It fetches the user data, which is the machine's Ignition
+//! config, as well as the machine's names, addresses and ssh keys.
 //!
 //! - **DigitalOcean**: `/metadata/v1/user-data`, and everything else as `/metadata/v1.json`
 //! - **EC2**: a session token first (IMDSv2), then `/latest/user-data` and `/latest/meta-data/…`

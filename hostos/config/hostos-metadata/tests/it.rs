@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use hostos_metadata::{MetadataError, Platform, Service};
 
-/// Answers by method and path; the first `troubles` requests get 503.
+/// Starts a mock service that responds by method and path. The first `troubles` requests get status 503.
 fn fake(
     answers: &[(&str, &str)],
     troubles: usize,

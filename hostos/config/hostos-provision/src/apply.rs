@@ -39,7 +39,7 @@ pub struct Report {
 /// Why a config could not be applied.
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
-    /// Something that machines of this release cannot do; nothing was written.
+    /// The config uses a feature that this release does not support. Nothing was written.
     #[error(transparent)]
     Unsupported(Rejected),
     /// The kernel was started with other arguments; nothing was written.

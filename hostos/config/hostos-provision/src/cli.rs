@@ -87,7 +87,7 @@ impl Input {
         Ok((parsed, name))
     }
 
-    /// As [`Input::parse`], with the configs that it merges.
+    /// Parses the config like [`Input::parse`], and also loads the configs that it merges.
     fn load(&self) -> Result<(Loaded, String), Failed> {
         let (bytes, name) = read(&self.file)?;
         let files = config_file::files_of(&self.file, self.files_dir.as_deref());

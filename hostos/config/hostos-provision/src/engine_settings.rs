@@ -1,4 +1,4 @@
-//! Joins a `daemon.json` that the machine had to fetch to its own settings; see [`hostos_config::engine_settings`].
+//! Merges a fetched `daemon.json` into the machine's own engine settings. See [`hostos_config::engine_settings`].
 
 use std::io::{self, Write as _};
 

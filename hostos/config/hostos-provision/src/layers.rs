@@ -1,4 +1,5 @@
-//! A machine's config when it has several parts, as on a cloud-init drive: metadata, network, vendor data, user data.
+//! Combines a machine's config from several parts. A cloud-init drive, for example, has metadata, network settings,
+//! vendor data and user data.
 //!
 //! A customer cannot correct what the provider writes. So only the user's parts can fail a boot, and any other part that
 //! cannot be used is skipped with a warning.
@@ -154,7 +155,7 @@ impl From<Source> for Layers {
 }
 
 impl Layers {
-    /// The config of the kernel command line, else of fw_cfg. Blocks while it fetches.
+    /// Reads the config named on the kernel command line, or else the config in fw_cfg. Blocks while fetching.
     ///
     /// # Errors
     /// Fails if a config exists but cannot be read.

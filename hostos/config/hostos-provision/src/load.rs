@@ -45,7 +45,7 @@ pub enum LoadError {
     },
 }
 
-/// Reads a config in any format, and all that it merges or is replaced by. Blocks while it fetches.
+/// Reads a config in any format, along with the configs that are merged into it or replace it. Blocks while fetching.
 ///
 /// # Errors
 /// Fails at the first config that cannot be fetched or is invalid.
@@ -53,7 +53,7 @@ pub fn load(source: &[u8], name: &str) -> Result<Loaded, LoadError> {
     load_with(source, name, &NoFiles)
 }
 
-/// As [`load`], for a config that may include local files.
+/// Loads a config like [`load`], and allows it to include local files.
 pub(crate) fn load_with(source: &[u8], name: &str, files: &dyn Files) -> Result<Loaded, LoadError> {
     let mut warnings = Vec::new();
     let parsed = parse(source, name, files)?;

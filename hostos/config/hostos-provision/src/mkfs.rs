@@ -31,13 +31,13 @@ struct Call {
     device: PathBuf,
 }
 
-/// Runs `mkfs.ext4` with these arguments, of which the first is its name.
+/// Runs `mkfs.ext4`. The first argument is the program name.
 #[must_use]
 pub fn mkfs_ext4(args: Vec<OsString>) -> ExitCode {
     run("mkfs.ext4", args, |call| format(&call, Format::Ext4).map_err(|problem| (1, problem)))
 }
 
-/// Runs `mkswap` with these arguments, of which the first is its name.
+/// Runs `mkswap`. The first argument is the program name.
 #[must_use]
 pub fn mkswap(args: Vec<OsString>) -> ExitCode {
     run("mkswap", args, |call| format(&call, Format::Swap).map_err(|problem| (1, problem)))

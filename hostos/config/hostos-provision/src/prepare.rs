@@ -1,4 +1,5 @@
-//! Everything that can fail before the first write: content is fetched, unpacked and verified here.
+//! Fetches, decompresses and verifies all file contents, so that any failure in these steps happens before the first
+//! write.
 
 use std::io;
 

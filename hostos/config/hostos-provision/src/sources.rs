@@ -1,4 +1,4 @@
-//! Where a machine finds its config: the kernel command line, QEMU's fw_cfg, a config drive.
+//! Looks for a machine's config on the kernel command line, in QEMU's fw_cfg and on a config drive.
 
 use std::fs;
 use std::io;
@@ -14,7 +14,7 @@ use crate::root::Root;
 
 /// The directory in which the kernel exposes QEMU's fw_cfg entries.
 const FW_CFG: &str = "/sys/firmware/qemu_fw_cfg/by_name";
-/// Fedora CoreOS's name for the config, and Flatcar's.
+/// The fw_cfg names under which Fedora CoreOS and Flatcar expect the config.
 const FW_CFG_NAMES: [&str; 2] = ["opt/com.coreos/config", "opt/org.flatcar-linux/config"];
 pub(crate) const URL: &str = "ignition.config.url";
 const DEVICE: &str = "ignition.config.device";

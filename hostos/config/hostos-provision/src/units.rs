@@ -1,4 +1,4 @@
-//! Units of a config: unit files, drop-ins, masks, and one preset file that says which are enabled.
+//! Writes the units of a config: unit files, drop-ins, masks, and one preset file that lists the enabled units.
 //!
 //! The supervisor interprets and applies the presets on the first boot.
 

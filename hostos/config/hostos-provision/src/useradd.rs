@@ -160,7 +160,7 @@ struct AddGroup {
     target: Target,
 }
 
-/// Runs `useradd` with these arguments, of which the first is its name.
+/// Runs `useradd`. The first argument is the program name.
 #[must_use]
 pub fn useradd(args: Vec<OsString>) -> ExitCode {
     run("useradd", args, |call: AddUser| {
@@ -181,7 +181,7 @@ pub fn useradd(args: Vec<OsString>) -> ExitCode {
     })
 }
 
-/// Runs `usermod` with these arguments, of which the first is its name.
+/// Runs `usermod`. The first argument is the program name.
 #[must_use]
 pub fn usermod(args: Vec<OsString>) -> ExitCode {
     run("usermod", args, |call: ChangeUser| {
@@ -209,7 +209,7 @@ pub fn usermod(args: Vec<OsString>) -> ExitCode {
     })
 }
 
-/// Runs `userdel` with these arguments, of which the first is its name.
+/// Runs `userdel`. The first argument is the program name.
 #[must_use]
 pub fn userdel(args: Vec<OsString>) -> ExitCode {
     run("userdel", args, |call: DeleteUser| {
@@ -236,7 +236,7 @@ fn process_of(uid: u32) -> Option<u32> {
     own.find_map(|process| process.file_name().to_str()?.parse().ok())
 }
 
-/// Runs `groupmod` with these arguments, of which the first is its name.
+/// Runs `groupmod`. The first argument is the program name.
 #[must_use]
 pub fn groupmod(args: Vec<OsString>) -> ExitCode {
     run("groupmod", args, |call: ChangeGroup| {
@@ -250,7 +250,7 @@ pub fn groupmod(args: Vec<OsString>) -> ExitCode {
     })
 }
 
-/// Runs `groupdel` with these arguments, of which the first is its name.
+/// Runs `groupdel`. The first argument is the program name.
 #[must_use]
 pub fn groupdel(args: Vec<OsString>) -> ExitCode {
     run("groupdel", args, |call: DeleteGroup| {
@@ -268,7 +268,7 @@ fn existing_group(accounts: &Accounts, name: &str) -> Result<u32, Problem> {
     accounts.group_id(name).ok_or((NO_SUCH_NAME, format!("group '{name}' does not exist")))
 }
 
-/// Runs `groupadd` with these arguments, of which the first is its name.
+/// Runs `groupadd`. The first argument is the program name.
 #[must_use]
 pub fn groupadd(args: Vec<OsString>) -> ExitCode {
     run("groupadd", args, |call: AddGroup| {
@@ -303,7 +303,7 @@ impl Fields {
 }
 
 impl Target {
-    /// Reads the account files, changes them and writes them, while other such programs wait.
+    /// Reads, changes and writes the account files under a lock, so that concurrent account tools wait.
     fn change(
         &self,
         change: impl FnOnce(&Root, &mut Accounts) -> Result<(), Problem>,

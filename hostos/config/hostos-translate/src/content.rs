@@ -47,7 +47,8 @@ pub(crate) fn gzip_if_worthwhile(bytes: &[u8]) -> Option<Vec<u8>> {
     encoder.finish().ok().filter(|packed| packed.len() < bytes.len())
 }
 
-/// Whether people would choose this mode: the owner reads, and no class has more rights than the one before it.
+/// Whether the mode looks intentional, meaning that the owner can read and that permissions never increase from owner
+/// to group to others.
 pub(crate) fn is_usual_mode(mode: i64) -> bool {
     let [user, group, other] = [6, 3, 0].map(|shift| (mode >> shift) & 7);
     let is_usual = |class: i64| !matches!(class, 2 | 3);

@@ -1,4 +1,5 @@
-//! cloud-init's `network-config`, versions 1 (which Proxmox writes) and 2, as `.network` files for Ethernet links.
+//! Translates cloud-init's `network-config` into `.network` files for Ethernet links. It supports version 1, which
+//! Proxmox writes, and version 2.
 
 pub(crate) mod openstack;
 

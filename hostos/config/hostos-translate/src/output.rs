@@ -70,7 +70,7 @@ impl Output {
         Some(format!("{list}.{index}"))
     }
 
-    /// As [`Output::find`], adding the item if there is none.
+    /// Finds a list item like [`Output::find`], and adds the item if it is missing.
     pub(crate) fn entry(&mut self, list: &str, key: &str, value: &str, origin: &Place) -> String {
         self.find(list, key, value).unwrap_or_else(|| self.push(list, json!({ key: value }), origin))
     }
@@ -82,7 +82,8 @@ impl Output {
         file
     }
 
-    /// Makes a resource hold these bytes. If it names a compression, they are taken to be compressed already.
+    /// Embeds these bytes in a resource. If the resource specifies a compression, the bytes are assumed to be
+    /// compressed already.
     pub(crate) fn embed(&mut self, resource: &str, bytes: &[u8], origin: &Place) {
         let compression = format!("{resource}.compression");
         let packed = (self.get(&compression).is_none() && self.may_compress(resource))
@@ -127,7 +128,7 @@ pub(crate) struct Origins {
 }
 
 impl Origins {
-    /// Moves a diagnostic to the origin of its path, or of the nearest value above it.
+    /// Points a diagnostic at the source position of its value, or else of the nearest enclosing value.
     pub(crate) fn locate(&self, diagnostic: Diagnostic) -> Diagnostic {
         let mut path = diagnostic.path.as_str();
         let Place { line, column, path } = loop {

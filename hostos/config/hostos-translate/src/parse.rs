@@ -35,7 +35,7 @@ pub struct Parsed {
     origins: Option<Origins>,
 }
 
-/// Reads a config in any [`Format`], which may be compressed with gzip. `name` is what diagnostics call it.
+/// Parses a config in any [`Format`], optionally compressed with gzip. `name` identifies the config in diagnostics.
 ///
 /// # Errors
 /// Returns the problems of an invalid config, with line and column.

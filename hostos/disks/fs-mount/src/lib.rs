@@ -23,7 +23,7 @@ pub enum MountError {
     /// The source or the options are invalid.
     #[error("{0}")]
     Invalid(String),
-    /// The server's name did not resolve, or it accepted no connection. A later attempt may succeed.
+    /// The server's name did not resolve, or the server did not accept a connection. A later attempt may succeed.
     #[error("cannot reach the server {server}: {reason}")]
     Unreachable {
         /// The server's name as the caller gave it.
@@ -66,7 +66,7 @@ impl Mount {
         Self { source: source.to_owned(), kind: kind.to_owned(), options }
     }
 
-    /// Whether the options are about a mount that exists, so that no source is needed.
+    /// Whether the options modify an existing mount, in which case no source is needed.
     #[must_use]
     pub fn changes_existing(&self) -> bool {
         self.options.flags.contains(MsFlags::MS_REMOUNT) || !self.options.propagation.is_empty()

@@ -10,7 +10,8 @@ use crate::options::Options;
 /// The timeout for resolving the name. All connection attempts together get the same time again.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The first address of `host` that accepts a connection on one of the ports; without ports, its first address.
+/// Returns the first address of `host` that accepts a connection on one of `ports`. If `ports` is empty, returns the
+/// host's first address.
 pub(crate) fn reach(host: &str, ports: &[u16]) -> Result<IpAddr, MountError> {
     let unreachable = |reason| MountError::Unreachable { server: host.to_owned(), reason };
     let addresses = hostos_names::lookup(host, Instant::now() + TIMEOUT)

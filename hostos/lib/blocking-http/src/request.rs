@@ -33,7 +33,7 @@ impl Request {
     /// Sends the request and reads the head of the response, whatever its status.
     ///
     /// # Errors
-    /// The stream fails, or the response is not HTTP.
+    /// Fails if the stream fails or the response is not HTTP.
     pub fn send<S: Read + Write>(mut self, mut stream: S, body: &[u8]) -> io::Result<Response<S>> {
         if !body.is_empty() || !matches!(self.method.as_str(), "GET" | "HEAD" | "CONNECT") {
             self = self.header("Content-Length", &body.len().to_string());

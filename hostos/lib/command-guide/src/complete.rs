@@ -18,7 +18,7 @@ pub type Candidate = (String, String);
 /// The context of the value being completed, from which a program can suggest values.
 #[derive(Debug)]
 pub struct Position<'a> {
-    /// The commands so far: `["cluster", "join"]`.
+    /// The subcommands typed so far, such as `["cluster", "join"]`.
     pub commands: &'a [&'a str],
     /// Id of the flag or argument.
     pub argument: &'a str,

@@ -1,4 +1,4 @@
-//! Help pages: commands in groups, examples below the flags.
+//! Lays out help pages, with the commands in groups and examples below the flags.
 
 use std::fmt::Write as _;
 

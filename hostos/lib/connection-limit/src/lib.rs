@@ -60,7 +60,7 @@ pub struct Permit {
     _slot: OwnedSemaphorePermit,
 }
 
-/// The limit of one listener, or of several: clones share their count.
+/// The connection limit of a listener. Clones share one count, so a limit can cover several listeners.
 #[derive(Debug, Clone)]
 pub struct Limit {
     listener: &'static str,

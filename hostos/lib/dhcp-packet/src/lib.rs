@@ -1,4 +1,5 @@
-//! Reads and writes DHCPv4 packets for Ethernet (RFC 2131). What to send when is up to the client and the servers.
+//! Reads and writes DHCPv4 packets for Ethernet (RFC 2131). The client and the servers decide which packets to send,
+//! and when.
 //!
 //! A packet is 236 fixed bytes, a cookie, and options of code, length and value. Options keep their order and their
 //! bytes, because boot firmware depends on both.

@@ -54,7 +54,7 @@ pub fn parse(text: &str) -> Result<Duration, ParseError> {
 /// Parses a duration into signed nanoseconds, as Go represents it.
 ///
 /// # Errors
-/// When the text is not a duration.
+/// Fails if the text is not a valid duration.
 pub fn parse_nanos(text: &str) -> Result<i64, ParseError> {
     let (sign, magnitude) = match text.strip_prefix('-') {
         Some(rest) if rest.starts_with(['+', '-']) => return Err(ParseError::Syntax),

@@ -1,6 +1,7 @@
 //! Matches the patterns of Go's `path.Match`, which Docker and fleet use: `*`, `?`, `[a-z]`, `[^a-z]` and `\x`.
 //!
-//! Only a slash matches a slash. systemd's patterns, which differ in that and have `[!a]`, are in `unit-file`.
+//! Wildcards never match a slash. systemd's patterns differ in this respect and also support `[!a]`. They are
+//! implemented in `unit-file`.
 
 /// Whether the whole of `name` matches. `None` if the comparison reaches a malformed part of the pattern.
 #[must_use]
@@ -8,7 +9,8 @@ pub fn matches(pattern: &str, name: &str) -> Option<bool> {
     compare(pattern, name, "-]")
 }
 
-/// As [`matches()`], but a `-` or `]` that opens the brackets stands for itself, as in a shell.
+/// Matches like [`matches()`], but treats a `-` or `]` at the start of a bracket expression as a literal, as a shell
+/// does.
 #[must_use]
 pub fn matches_leniently(pattern: &str, name: &str) -> Option<bool> {
     compare(pattern, name, "")

@@ -1,10 +1,10 @@
 //! The subset of Go's text/template that `--format` and unit scripts use, evaluated over JSON values.
 //!
-//! Known: text; `{{.Field.Path}}`, `{{.}}`, `{{$}}`, `{{(pipe).Field}}`; pipes; variables (`:=`, `=`);
-//! `if`, `range` (also `$k, $v :=`) and `with`, each with `else` and `else if`; `break`, `continue`; comments
-//! and the `{{- -}}` trims; Go's functions `and or not eq ne lt le gt ge index slice len print println
-//! printf`, and the docker client's `json prettyjson join split lower upper title pad truncate println`.
-//! Everything else is refused by name, never printed wrongly.
+//! The supported syntax is: text; `{{.Field.Path}}`, `{{.}}`, `{{$}}`, `{{(pipe).Field}}`; pipes; variables (`:=`,
+//! `=`); `if`, `range` (also `$k, $v :=`) and `with`, each with `else` and `else if`; `break`, `continue`; comments and
+//! the `{{- -}}` trims. The supported functions are Go's `and or not eq ne lt le gt ge index slice len print println
+//! printf`, and the docker client's `json prettyjson join split lower upper title pad truncate println`. Anything else
+//! causes an error that names it, rather than wrong output.
 
 mod functions;
 mod lex;

@@ -1,6 +1,6 @@
-//! The name resolver of every program here, since getaddrinfo does not work in a static executable: literals,
-//! `/etc/hosts`, the host's [`own`] name, the [`workstation`]'s names, then DNS as `/etc/resolv.conf` configures it.
-//! Nothing is cached.
+//! The name resolver that all our programs use, since getaddrinfo does not work in a static executable. It tries
+//! address literals, `/etc/hosts`, the host's [`own`] name, the [`workstation`]'s names, and then DNS as configured in
+//! `/etc/resolv.conf`. Nothing is cached.
 //!
 //! Errors read like Go's (`lookup NAME on SERVER: no such host`), because the engine passes them to Docker clients.
 
@@ -25,15 +25,15 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Every address of a host, IPv4 first. Blocks until `deadline` at most.
 ///
 /// # Errors
-/// `NotFound` if the name has no address; another kind if no server responded.
+/// Fails with `NotFound` if the name has no address, and with another error kind if no server responded.
 pub fn lookup(host: &str, deadline: Instant) -> io::Result<Vec<IpAddr>> {
     without_dns(host).map_or_else(|| search::addresses(&ResolvConf::load(), host, deadline), Ok)
 }
 
-/// [`lookup`] for asynchronous callers.
+/// Resolves a host name like [`lookup`], but asynchronously.
 ///
 /// # Errors
-/// As for [`lookup`].
+/// Fails in the same cases as [`lookup`].
 pub async fn lookup_async(host: &str) -> io::Result<Vec<IpAddr>> {
     match without_dns(host) {
         Some(addresses) => Ok(addresses),
@@ -44,7 +44,7 @@ pub async fn lookup_async(host: &str) -> io::Result<Vec<IpAddr>> {
 /// The SRV records of a name such as `_etcd-client._tcp.example.com`, by priority.
 ///
 /// # Errors
-/// As for [`lookup`].
+/// Fails in the same cases as [`lookup`].
 pub async fn services(name: &str) -> io::Result<Vec<Service>> {
     on_thread(search::services, name).await
 }

@@ -1,4 +1,4 @@
-//! One query to one server: over UDP, and again over TCP if the response is truncated.
+//! Sends one DNS query to one server over UDP, and repeats it over TCP if the response is truncated.
 //!
 //! Each query has its own port and a random id, and a response counts only if it repeats the id and the question.
 

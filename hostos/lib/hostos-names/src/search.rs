@@ -1,4 +1,4 @@
-//! The order of queries in one lookup: each candidate name, each attempt, each server.
+//! Runs the queries of one lookup, iterating over candidate names, then attempts, then servers.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

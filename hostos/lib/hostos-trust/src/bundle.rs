@@ -1,6 +1,7 @@
 //! The layout of the bundle that `update-ca-certificates` writes: a generated part, and what was appended to it.
 //!
-//! Our own programs skip the generated part. They read its sources, so a CA that is removed stops counting at once.
+//! Our own programs skip the generated part and read its sources instead, so a removed CA stops being trusted
+//! immediately.
 
 const HEAD: &[u8] = b"# Written by update-ca-certificates.\n";
 const TAIL: &[u8] = b"# What follows this line is kept.\n";

@@ -1,5 +1,5 @@
-//! The CAs that a machine trusts: the public ones, and those that its administrator, its workstation or its creator
-//! added. It reads files; it decides nothing about a connection.
+//! Loads the CAs that a machine trusts: the public CAs, and those added by its administrator, its workstation or its
+//! creator. This crate only reads files and does not verify connections.
 
 pub mod bundle;
 mod pem;

@@ -1,4 +1,5 @@
-//! Certificate files as administrators hand them out: PEM in any text encoding, or one certificate in DER.
+//! Reads certificate files in the forms that administrators distribute: PEM in any text encoding, or a single
+//! certificate in DER.
 
 use std::path::Path;
 use std::{fs, io};

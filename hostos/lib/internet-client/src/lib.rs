@@ -1,4 +1,5 @@
-//! The base of every reqwest client: registries, cloud providers and release servers need redirects and proxies.
+//! The common setup of all our reqwest clients. They are used for registries, cloud providers and release servers,
+//! which need support for redirects and proxies.
 //!
 //! Between our own programs, use `net-transport`. This crate is separate so that users of `net-transport` need not
 //! build reqwest.

@@ -1,4 +1,4 @@
-//! The lines of a file: tables, chains, policies and the commands that add rules.
+//! Parses the lines of a rules file: tables, chains, policies and the commands that add rules.
 
 use crate::rule::{self, Context};
 use crate::{Chain, ParseError, Rule, Ruleset, Step, Table, USER_CHAIN};
@@ -19,7 +19,7 @@ const DOCKER_CHAINS: &str = "DOCKER DOCKER-BRIDGE DOCKER-CT DOCKER-FORWARD DOCKE
 /// kernel's name.
 ///
 /// # Errors
-/// A line is not valid or not supported, or the file has no table.
+/// Fails if a line is invalid or unsupported, or if the file has no table.
 pub fn parse(text: &str, ipv6: bool, interface: &dyn Fn(&str) -> String) -> Result<Ruleset, ParseError> {
     let mut parser =
         Parser { ruleset: Ruleset { ipv6, tables: Vec::new() }, open: None, rules: 0, interface };

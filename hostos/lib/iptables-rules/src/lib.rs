@@ -109,7 +109,7 @@ pub enum Field {
     Transport(u32),
     /// A key of the tracked connection.
     Connection(u32),
-    /// A key of the connection as its first packet had it, before NAT.
+    /// A key of the tracked connection in its original direction, before NAT.
     Original(u32),
     /// The routing type of the source address if `source` is set, and otherwise of the destination address.
     AddressType { source: bool },

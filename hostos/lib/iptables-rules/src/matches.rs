@@ -1,4 +1,4 @@
-//! The matches of `-m`, and their options.
+//! Parses the matches that `-m` selects, and their options.
 
 use crate::rule::Draft;
 use crate::values::{self, ICMP, ICMP6, SCTP, TCP, UDP, named};

@@ -1,4 +1,4 @@
-//! The targets of `-j`, and their options.
+//! Parses the targets that `-j` selects, and their options.
 
 use crate::Step;
 use crate::rule::Draft;

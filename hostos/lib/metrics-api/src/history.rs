@@ -1,10 +1,10 @@
-//! `GET metrics/history`: its query and its response.
+//! The query and the response of `GET metrics/history`.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ParseError;
 
-/// What is measured.
+/// The kind of object that is measured.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
@@ -80,7 +80,8 @@ pub struct History {
     pub series: Vec<Series>,
 }
 
-/// The points of a machine, unit or container. `None` is a gap; a list with nothing but gaps is empty.
+/// The data points of a machine, unit or container. `None` marks a gap. A list that would contain only gaps is left
+/// empty.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Series {

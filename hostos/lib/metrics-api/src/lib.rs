@@ -1,5 +1,5 @@
-//! What a machine reports of its resource usage: a [`History`] for people, and [`Reading`]s for the autoscaler.
-//! It reads no clock, disk or network; `metrics-recorder` measures.
+//! The types in which a machine reports its resource usage: a [`History`] for users, and [`Reading`]s for the
+//! autoscaler. This crate uses no clock, disk or network. `metrics-recorder` takes the measurements.
 
 mod client;
 mod exported;

@@ -1,5 +1,6 @@
-//! Says why a program that exists is "not found". `execve` gives `ENOENT` also for a missing dynamic loader, and for a
-//! missing interpreter of a script; the image has no loader, so users meet this with most downloaded programs.
+//! Explains why a program that exists is reported as "not found". `execve` also returns `ENOENT` if the dynamic loader
+//! or a script's interpreter is missing. The image has no dynamic loader, so this happens with most downloaded
+//! programs.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -9,7 +10,7 @@ use std::path::Path;
 const HEAD: u64 = 64 * 1024;
 const PT_INTERP: usize = 3;
 
-/// The message for a program whose loader or interpreter does not exist; none for any other file.
+/// Returns an explanation if the program's loader or interpreter does not exist, and `None` otherwise.
 #[must_use]
 pub fn explain(program: &Path) -> Option<String> {
     let head = head(program)?;

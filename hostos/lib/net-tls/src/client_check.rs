@@ -1,4 +1,4 @@
-//! Checks clients' certificates as etcd does: by the CA, then by the names that are allowed.
+//! Verifies client certificates as etcd does, first against the CA and then against the allowed names.
 
 use std::sync::Arc;
 

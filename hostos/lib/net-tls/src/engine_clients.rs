@@ -23,7 +23,7 @@ const MACHINE_VALIDITY_SECONDS: i64 = (1080 * 24 + 1) * 3600;
 /// machines.
 ///
 /// # Errors
-/// When there is no CA.
+/// Fails if no CA is given.
 pub fn engine_clients_of(
     roots: Arc<RootCertStore>,
 ) -> Result<Arc<dyn ClientCertVerifier>, VerifierBuilderError> {

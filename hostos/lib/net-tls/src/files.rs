@@ -1,4 +1,5 @@
-//! A client's configuration from PEM files: whom it trusts, and the certificate that it presents.
+//! Builds a client's TLS configuration from PEM files, which hold the CAs that it trusts and the certificate that it
+//! presents.
 
 use std::{
     path::{Path, PathBuf},
@@ -37,7 +38,7 @@ pub enum Trust<'p> {
     Ca(&'p Path),
     /// The CAs that this system trusts.
     System,
-    /// Nothing: the connection is encrypted, but the server is not authenticated.
+    /// Any certificate is accepted. The connection is encrypted, but the server is not authenticated.
     Anything,
 }
 

@@ -1,4 +1,4 @@
-//! Every rustls configuration starts here, and every rule by which a certificate is accepted is here.
+//! Builds all our rustls configurations, and holds all rules for accepting a certificate.
 //!
 //! [`client`] takes a [`ServerCheck`]. [`server`] takes the verifier of clients: rustls's own from [`clients_of`], or
 //! kvd's [`ClientCheck`] or the engine's [`engine_clients_of`] around it.
@@ -47,7 +47,7 @@ pub fn client(check: ServerCheck) -> ClientBuilder {
     client_restricted(check, rustls::DEFAULT_VERSIONS)
 }
 
-/// As [`client`], with only these versions.
+/// Builds a client configuration like [`client`], restricted to the given TLS versions.
 ///
 /// # Panics
 /// Fails if no version is given.
@@ -72,10 +72,10 @@ pub fn server(clients: Option<Arc<dyn ClientCertVerifier>>) -> ServerBuilder {
         .expect("ring supports every version")
 }
 
-/// As [`server`], with only these versions and cipher suites.
+/// Builds a server configuration like [`server`], restricted to the given TLS versions and cipher suites.
 ///
 /// # Errors
-/// When no suite belongs to one of the versions.
+/// Fails if none of the cipher suites can be used with the given versions.
 pub fn server_restricted(
     clients: Option<Arc<dyn ClientCertVerifier>>,
     versions: &[&'static SupportedProtocolVersion],

@@ -19,10 +19,11 @@ use crate::version1::Version1;
 pub enum ServerCheck {
     /// A certificate that one of these CAs issued for the server's name.
     Roots(Arc<RootCertStore>),
-    /// As `Roots`, or a listed CA's own certificate for the server's name. `openssl req -x509` creates one certificate
-    /// for CA and server, which Go accepts.
+    /// Accepts the same certificates as `Roots`, and also a listed CA's own certificate if it has the server's name.
+    /// `openssl req -x509` creates a single certificate for both CA and server, which Go accepts.
     RootsOrOwnCa(Arc<Authorities>),
-    /// As `Roots`, or any listed certificate that is valid now and for the server's name, whoever issued it.
+    /// Accepts the same certificates as `Roots`, and also any listed certificate that is currently valid for the
+    /// server's name, regardless of its issuer.
     RootsOrListed(Arc<Authorities>),
     /// A certificate that one of these CAs issued for any name.
     Issuer(Arc<RootCertStore>),

@@ -54,7 +54,7 @@ impl Lines {
     /// safe.
     ///
     /// # Errors
-    /// When the body breaks off, or a line exceeds the limit.
+    /// Fails if the body is cut short or a line exceeds the limit.
     pub async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         let mut searched = 0;
         loop {

@@ -20,7 +20,7 @@ use crate::body::{Body, full};
 /// Sends one request. The connection closes when the response has been read or dropped.
 ///
 /// # Errors
-/// When the connection breaks, or the server does not speak HTTP.
+/// Fails if the connection breaks or the server does not speak HTTP.
 pub async fn exchange(stream: Stream, request: Request<Bytes>) -> hyper::Result<Response<Incoming>> {
     let mut connection = Connection::open(stream).await?;
     match connection.send(request.map(full)).await {
@@ -40,7 +40,7 @@ pub async fn upgrade(response: Response<Incoming>) -> io::Result<Stream> {
     Ok(Box::new(TokioIo::new(hyper::upgrade::on(response).await.map_err(io::Error::other)?)))
 }
 
-/// A connection for one request after another. It closes when it and its last response are dropped.
+/// A connection that carries requests one at a time. It closes once both this value and the last response are dropped.
 #[derive(Debug)]
 pub struct Connection {
     sender: SendRequest<Body>,
@@ -56,7 +56,8 @@ impl Connection {
         Self::handshake(&http1::Builder::new(), stream).await
     }
 
-    /// As [`Connection::open`], but header names are written as curl writes them: `Content-Type`.
+    /// Opens a connection like [`Connection::open`], but writes header names in title case (`Content-Type`), as curl
+    /// does.
     ///
     /// # Errors
     /// Returns the errors of hyper's handshake, which sends nothing.
@@ -72,7 +73,7 @@ impl Connection {
     /// Sends a request.
     ///
     /// # Errors
-    /// When the connection breaks, or the previous response is still being read.
+    /// Fails if the connection breaks or the previous response is still being read.
     pub async fn send(&mut self, request: Request<Body>) -> hyper::Result<Response<Incoming>> {
         self.sender.send_request(request).await
     }

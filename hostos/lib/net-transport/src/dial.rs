@@ -152,10 +152,10 @@ pub async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
     Err(last)
 }
 
-/// The client's side of a TLS handshake. Has no deadline.
+/// Performs the client side of a TLS handshake, without a deadline.
 ///
 /// # Errors
-/// When the connection breaks, or either side rejects the other.
+/// Fails if the connection breaks or either side rejects the other.
 pub async fn tls(
     stream: impl Wire + 'static,
     config: Arc<ClientConfig>,

@@ -12,14 +12,14 @@ use crate::body::full;
 use crate::client::{Connection, Pool};
 use crate::dial::{Dialer, Dialing, HTTP1, Target};
 
-/// An HTTP server. It is not contacted before the first request.
+/// A client for one HTTP server. It does not connect before the first request.
 pub struct Remote {
     dial: Box<dyn Fn() -> Dialing + Send + Sync>,
     pool: Pool,
 }
 
 impl Remote {
-    /// A server that `dial` connects to. At most `kept` connections stay open.
+    /// Creates a client that connects with `dial`, and keeps at most `kept` connections open.
     pub fn new(kept: usize, dial: impl Fn() -> Dialing + Send + Sync + 'static) -> Self {
         Self { dial: Box::new(dial), pool: Pool::new(kept) }
     }
@@ -45,7 +45,7 @@ impl Remote {
     /// connection.
     ///
     /// # Errors
-    /// When no connection can be opened, or it breaks.
+    /// Fails if a connection cannot be opened, or if it breaks.
     pub async fn send(&self, request: Request<Bytes>) -> io::Result<Response<Incoming>> {
         if request.method() == Method::GET
             && let Some(connection) = self.pool.take()

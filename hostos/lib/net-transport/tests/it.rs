@@ -1,4 +1,4 @@
-//! The client and the accept loop, against servers that write their responses by hand.
+//! Tests of the client and the accept loop, against servers with hand-written responses.
 
 use std::time::Duration;
 

@@ -66,13 +66,13 @@ pub fn user_by_id(passwd: &str, uid: u32) -> Option<User> {
     users(passwd).find(|user| user.uid == uid)
 }
 
-/// The id for a user's name or number. A number needs no entry.
+/// Resolves a user's name or number to a uid. A number does not need an entry in the file.
 #[must_use]
 pub fn uid(passwd: &str, key: &str) -> Option<u32> {
     user(passwd, key).map(|user| user.uid).or_else(|| key.parse().ok())
 }
 
-/// The id for a group's name or number. A number needs no entry.
+/// Resolves a group's name or number to a gid. A number does not need an entry in the file.
 #[must_use]
 pub fn gid(group: &str, key: &str) -> Option<u32> {
     groups(group).find(|group| group.name == key).map(|group| group.gid).or_else(|| key.parse().ok())

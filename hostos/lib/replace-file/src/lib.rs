@@ -29,7 +29,8 @@ pub fn replace(path: &Path, bytes: impl AsRef<[u8]>, mode: u32, durability: Dura
     replace_via(&path.with_extension("new"), path, mode, durability, |file| file.write_all(bytes.as_ref()))
 }
 
-/// As [`replace`], with a `temporary` file on the same file system, which `fill` writes. A failure removes it.
+/// Replaces a file like [`replace`], but lets `fill` write the contents to `temporary`, which must be on the same file
+/// system. The temporary file is removed on failure.
 pub fn replace_via(
     temporary: &Path,
     path: &Path,
@@ -71,7 +72,7 @@ pub fn unique_temporary(path: &Path) -> PathBuf {
     path.with_file_name(format!(".{name}.{}.{number}.tmp", std::process::id()))
 }
 
-/// The parent of `path`, but `.` for a bare name, whose empty parent cannot be opened.
+/// Returns the parent of `path`. For a bare file name it returns `.`, because an empty path cannot be opened.
 #[must_use]
 pub fn directory_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))

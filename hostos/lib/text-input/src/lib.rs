@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 pub use spelling::nearest;
 
-/// Why bytes are not text.
+/// The reason why bytes could not be decoded as text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The text is not UTF-8. It most likely uses a legacy code page, such as Windows-1252.
@@ -125,7 +125,7 @@ fn line_at(before: &[u8]) -> usize {
 mod tests {
     use super::*;
 
-    /// One file in every form in which editors and shells save it.
+    /// Decodes the same file in every encoding that editors and shells produce.
     #[test]
     fn every_form_of_a_file_gives_the_same_text() {
         let clean = "10.0.0.1:2379\n# Büro\n10.0.0.2:2379\n";

@@ -1,4 +1,5 @@
-//! The server's side of WebSocket (RFC 6455): the answer to a handshake, and frames. No extension is offered.
+//! Implements the server side of WebSocket (RFC 6455), namely the handshake response and framing. It offers no
+//! extensions.
 
 use std::io;
 

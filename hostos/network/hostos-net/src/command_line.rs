@@ -1,4 +1,4 @@
-//! `ip=` and `nameserver=` on the kernel command line, in the forms of the kernel and of dracut. Pure.
+//! Parses `ip=` and `nameserver=` on the kernel command line, in both the kernel's and dracut's syntax. It does no I/O.
 //!
 //! ```text
 //! ip=METHOD

@@ -126,7 +126,7 @@ impl Configuration {
         self.files.iter().filter(|(file, _)| file.matching.fits_identity(&facts, &identity)).collect()
     }
 
-    /// Warnings for files that match none of the links, and for references that lead nowhere.
+    /// Returns warnings for files that match none of the links, and for references that cannot be resolved.
     pub(crate) fn unused(&self, devices: &[Device]) -> Vec<String> {
         let matched: Vec<_> =
             devices.iter().flat_map(|it| self.matching(it)).map(|(file, _)| &file.name).collect();

@@ -1,4 +1,4 @@
-//! `networkctl reload` and `reconfigure`, and the socket on which PID 1 takes them.
+//! Implements `networkctl reload` and `reconfigure`, and the socket on which PID 1 receives these requests.
 //!
 //! A request is one line with the links to set up again. The reply is one line for each warning, and then `done`.
 
@@ -19,7 +19,7 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 const USAGE: &str = "Usage: networkctl [list | status] [LINK...] | reload | reconfigure LINK...\n\n\
                      Shows the links, or applies the .network and .netdev files.";
 
-/// Runs `networkctl` with these arguments, of which the first is its name.
+/// Runs `networkctl`. The first argument is the program name.
 #[must_use]
 pub fn networkctl(args: Vec<OsString>) -> ExitCode {
     let words: Vec<String> = args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();

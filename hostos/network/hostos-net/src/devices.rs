@@ -13,7 +13,7 @@ use crate::file::NetDev;
 use crate::links::{Link, Links, NetworkError};
 use crate::names;
 
-/// A link, with all that `[Match]` and stacking need to know of it.
+/// A link, with the properties needed to evaluate `[Match]` and to stack virtual links on it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Device {
     pub(crate) link: Link,

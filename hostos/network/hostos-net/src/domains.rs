@@ -1,4 +1,4 @@
-//! Lists of domains in the encoding of DNS, as DHCP servers and routers send them. Pure.
+//! Decodes lists of domains in DNS wire format, as sent by DHCP servers and routers. It does no I/O.
 
 use crate::is_name;
 

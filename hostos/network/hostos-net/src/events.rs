@@ -1,7 +1,7 @@
 //! The kernel's notifications about links and IPv6 addresses.
 //!
-//! An event only says where to look; the receiver then queries the link. Filters keep the events of containers' links
-//! in the kernel.
+//! An event only identifies the link that changed, and the receiver then queries that link. Filters make the kernel
+//! drop the events of containers' links.
 
 use std::io;
 use std::os::fd::AsRawFd as _;

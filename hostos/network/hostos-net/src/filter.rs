@@ -1,4 +1,4 @@
-//! Socket filters in classic BPF. The kernel drops what they refuse, so PID 1 is not woken for it.
+//! Socket filters in classic BPF. The kernel drops packets that a filter rejects, so they do not wake PID 1.
 #![allow(unsafe_code, reason = "SO_ATTACH_FILTER, for which nix has no wrapper")]
 
 use std::io;

@@ -39,9 +39,9 @@ pub struct Lease {
     pub granted: u64,
     /// How long the lease lasts from the moment it was granted.
     pub duration: Duration,
-    /// Renew after this long.
+    /// The time after which the lease is renewed.
     pub renew_after: Duration,
-    /// Rebind with any server after this long.
+    /// The time after which the client tries to extend the lease with any server.
     pub rebind_after: Duration,
 }
 

@@ -1,5 +1,5 @@
-//! The network of a machine: links, addresses, routes, DHCP, router advertisements and the resolver
-//! file, as `.network` and `.netdev` files declare them.
+//! Configures a machine's network from `.network` and `.netdev` files. This covers links, addresses, routes, DHCP,
+//! router advertisements and the resolver file.
 //!
 //! Everything goes through rtnetlink and plain sockets; no helper program is started. IPv6 addresses come from router
 //! advertisements, which the kernel handles, or from DHCPv6 if the advertisements say so. This crate reads the name

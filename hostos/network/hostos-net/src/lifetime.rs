@@ -1,4 +1,4 @@
-//! When a lease of either protocol is renewed, and when it ends. Pure.
+//! Computes when a DHCPv4 or DHCPv6 lease must be renewed, and when it expires. It does no I/O.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Links, addresses and routes through rtnetlink.
+//! Manages links, addresses and routes through rtnetlink.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use crate::devices::Device;
 use crate::file::{Prefix, StaticAddress};
 
-/// Why the network is not as configured.
+/// An error while configuring the network.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
     /// The netlink socket could not be opened.

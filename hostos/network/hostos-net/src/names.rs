@@ -24,7 +24,8 @@ fn split_address(address: &str) -> Option<[u32; 4]> {
     parts.collect::<Option<Vec<_>>>()?.try_into().ok()
 }
 
-/// The names of an interface by the firmware's index, its slot, its path and its permanent address. `sys` is `/sys`.
+/// Returns an interface's names derived from its firmware index, its slot, its path and its permanent address. `sys` is
+/// the path of `/sys`.
 pub(crate) fn predictable(sys: &Path, interface: &str, permanent: &[u8]) -> Vec<String> {
     let interface = sys.join("class/net").join(interface);
     let mut names = by_location(sys, &interface).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Router advertisements: the name servers and search domains in them (RFC 8106). The kernel adds their
-//! addresses and routes; those are read only so that they can be removed on another network.
+//! Reads the name servers and search domains in router advertisements (RFC 8106). The kernel itself adds the advertised
+//! addresses and routes. We read those only to remove them when the link moves to another network.
 
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, Ipv6Addr, SocketAddrV6};

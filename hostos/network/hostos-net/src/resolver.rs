@@ -25,7 +25,7 @@ pub(crate) fn render(servers: &[impl Display], search: &[String]) -> String {
     text
 }
 
-/// Puts `text` at `path` in one step, so that no reader sees half of it.
+/// Writes `text` to `path` atomically, so that readers never see a partial file.
 pub fn write(path: &Path, text: &str) -> io::Result<()> {
     replace_file::replace(path, text, 0o666, Durability::Unsynced)
 }

@@ -1,5 +1,5 @@
-//! The client's ssh agent for programs on this machine: a socket that only the account can open, whose
-//! connections go back to the client.
+//! Forwards the client's ssh agent to programs on this machine. It opens a socket that only the account can use, and
+//! relays its connections to the client.
 
 use std::fs;
 use std::io;

@@ -1,6 +1,7 @@
 //! `ssh-agent-relay`: relays connections from the containers' agent socket to the socket that the workstation forwards.
 //!
-//! A container holds the socket that it mounted, not its path, and a forwarded socket is new with every ssh session.
+//! The relay is needed because every ssh session creates a new forwarded socket, while a container stays attached to
+//! the socket that it originally mounted.
 #![allow(unsafe_code, reason = "a descriptor that arrives by number is taken over")]
 
 use std::ffi::OsString;

@@ -24,7 +24,7 @@ use crate::terminal::{self, Size, Terminal};
 /// `SSH_EXTENDED_DATA_STDERR` of RFC 4254.
 const STDERR: u32 = 1;
 
-/// What to run.
+/// The kind of program to run for a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Task {
     /// The account's shell, as a login shell.
@@ -49,7 +49,7 @@ pub(crate) enum Control {
     Signal(Sig),
 }
 
-/// Everything that a program's start depends on.
+/// The parameters for starting a program.
 pub(crate) struct Request {
     pub(crate) account: Arc<Account>,
     pub(crate) task: Task,
@@ -174,7 +174,7 @@ fn take_on(command: &mut Command, account: &Account, terminal: bool) {
 }
 
 impl Child {
-    /// Carries everything between the program and the channel until both are done.
+    /// Relays data between the program and the ssh channel until both have finished.
     pub(crate) async fn serve(
         mut self,
         channel: Channel<Msg>,

@@ -1,4 +1,4 @@
-//! `sshd_config` in a running server: each connection gets what the files say when it arrives.
+//! Loads `sshd_config` in the running server. Each connection uses the settings that the files contain when it arrives.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ impl Watched {
     }
 }
 
-/// The settings of the protocol.
+/// Builds the configuration of the ssh transport protocol.
 pub(crate) fn transport(key: PrivateKey, settings: &Settings) -> russh::server::Config {
     let defaults = russh::server::Config::default();
     // These are not algorithms: they announce extensions of the protocol.

@@ -12,7 +12,7 @@ use russh::keys::ssh_key::{HashAlg, LineEnding, PrivateKey};
 
 pub(crate) const PATH: &str = "/etc/ssh/ssh_host_ed25519_key";
 
-/// Why there is no host key.
+/// The reason why the host key could not be loaded or created.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HostKeyError {
     #[error("cannot read the host key {}", path.display())]

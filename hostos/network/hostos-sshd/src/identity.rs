@@ -7,7 +7,7 @@ use std::thread;
 
 use crate::accounts::Account;
 
-/// Runs `work` with the account's rights on files. New files belong to the account.
+/// Runs `work` with the account's file permissions. New files belong to the account.
 ///
 /// Linux keeps these permissions per thread, so `work` runs on its own thread. A server that is not root keeps its own
 /// permissions.

@@ -1,7 +1,9 @@
-//! The ssh server of a machine: keys only, one account per line of /etc/passwd, under the rules of `sshd_config`.
+//! The ssh server of a machine. It authenticates only with keys, takes its accounts from /etc/passwd, and follows
+//! `sshd_config`.
 //!
-//! [`run`] serves commands, shells on a terminal, sftp, the client's agent and forwarded connections both ways.
-//! There are no passwords, no host certificates and no X11. [`run_scp`] is the machine's side of older clients' scp.
+//! [`run`] serves commands, interactive shells, sftp, agent forwarding, and port forwarding in both directions. It does
+//! not support passwords, host certificates or X11. [`run_scp`] is the server side of the scp protocol that older
+//! clients use.
 
 mod accounts;
 mod admission;

@@ -1,4 +1,5 @@
-//! Ports and sockets of this machine whose connections go to the client (`ssh -R`).
+//! Implements remote forwarding (`ssh -R`). It listens on this machine's ports and sockets, and relays their
+//! connections to the client.
 //!
 //! Ports are open on loopback only, whatever address the client names, unless `GatewayPorts` says otherwise.
 
@@ -37,7 +38,8 @@ pub(crate) struct Listeners {
 }
 
 impl Listeners {
-    /// Opens a port, any free one for 0, and returns its number. `gateway` is the value of `GatewayPorts`.
+    /// Listens on a port and returns its number. Port 0 selects any free port. `gateway` is the value of
+    /// `GatewayPorts`.
     pub(crate) async fn open_port(
         &mut self,
         account: &Account,

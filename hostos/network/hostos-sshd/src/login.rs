@@ -23,9 +23,9 @@ pub(crate) struct Login {
 /// Which way a forwarded connection is opened.
 #[derive(Clone, Copy)]
 pub(crate) enum Direction {
-    /// From this machine, as by `ssh -L`.
+    /// The connection is opened from this machine, as with `ssh -L`.
     Local,
-    /// To this machine, as by `ssh -R`.
+    /// The connection arrives at this machine, as with `ssh -R`.
     Remote,
 }
 
@@ -38,7 +38,7 @@ pub(crate) struct Credential<'a> {
     pub(crate) certificate: Option<&'a Certificate>,
 }
 
-/// An account and the settings that apply to a client that names it.
+/// A login attempt, with the requested account and the settings that apply to the client.
 pub(crate) struct Attempt {
     account: Account,
     pub(crate) settings: Settings,

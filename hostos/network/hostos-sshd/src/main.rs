@@ -1,5 +1,5 @@
-//! The server as a program of its own, for tests and for trying it outside an image; `--scp` as the first
-//! argument stands for the program `scp`.
+//! The ssh server as a standalone program, for tests and for trying it outside an image. With `--scp` as the first
+//! argument, it acts as `scp`.
 
 use std::ffi::OsString;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! Carries what a program writes to its client, to the last byte and however slowly the client reads.
+//! Relays all of a program's output to the client, no matter how slowly the client reads.
 
 use std::time::Duration;
 

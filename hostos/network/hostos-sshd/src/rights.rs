@@ -1,4 +1,4 @@
-//! What a key allows its owner: the options in front of it in `authorized_keys`, as sshd(8) has them.
+//! Parses the options that precede a key in `authorized_keys` and restrict its use, as described in sshd(8).
 
 use std::net::IpAddr;
 
@@ -152,7 +152,7 @@ impl HostPortPattern {
     }
 }
 
-/// The options in front of a key, and the rest of the line: options end at a blank outside of quotes.
+/// Splits a line into the key's options and the rest. The options end at the first blank outside quotes.
 pub(crate) fn split(line: &str) -> (&str, &str) {
     let end = unquoted_position(line, |c| c == ' ' || c == '\t').unwrap_or(line.len());
     (&line[..end], line[end..].trim_start())

@@ -1,4 +1,4 @@
-//! Listens, and runs one connection per client.
+//! Accepts ssh clients and serves each connection.
 
 use std::io::{self, Write as _};
 use std::net::{Shutdown, SocketAddr};
@@ -41,7 +41,7 @@ pub(crate) enum ServeError {
     Listen { address: SocketAddr, source: io::Error },
 }
 
-/// What all listeners share.
+/// The state that all listeners share.
 struct Server {
     options: Arc<Options>,
     key: PrivateKey,

@@ -1,4 +1,4 @@
-//! One client's connection: who it is, and what it requests on each channel.
+//! Handles one client's connection, from authentication to the requests on each channel.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -38,7 +38,8 @@ pub(crate) struct Connection {
     config: Arc<Config>,
     ends: Ends,
     refused_keys: usize,
-    /// The algorithm of the last offer. russh does not repeat it with a certificate.
+    /// The algorithm of the key that the client offered last. It is saved because russh does not pass it again for a
+    /// certificate.
     offered: Option<Algorithm>,
     login: Option<Login>,
     logged_in: mpsc::Sender<Option<UserLine>>,

@@ -1,5 +1,5 @@
-//! The sftp server: version 3 of the protocol on stdin and stdout, with the rights of the account it
-//! runs as. OpenSSH's extensions for renaming over a file and for syncing are served.
+//! The sftp server. It speaks version 3 of the protocol on stdin and stdout, with the permissions of the account that
+//! it runs as. It supports OpenSSH's extensions for renaming over a file and for syncing.
 
 use std::collections::HashMap;
 use std::ffi::OsString;

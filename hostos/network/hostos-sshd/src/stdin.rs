@@ -1,4 +1,4 @@
-//! Carries what a client sends to a program, however slowly the program reads.
+//! Relays the client's input to a program, no matter how slowly the program reads.
 //!
 //! The ssh library hands data over faster than it is consumed and stops the whole connection when a
 //! channel's small queue is full, which would also stop the program's own output. So data waits here,

@@ -120,8 +120,8 @@ mod tests {
     use super::*;
     use crate::{Follower, Sample};
 
-    /// The largest error in seconds on the second and third day, by the formulas of the kernel's phase-locked loop. The
-    /// crystal is 20 ppm off, and answers are wrong by 2 ms.
+    /// Simulates the kernel's phase-locked loop, and returns the largest clock error in seconds on the second and third
+    /// day. The crystal is 20 ppm off, and responses are wrong by 2 ms.
     fn largest_error(constant_for: fn(Duration) -> u32) -> f64 {
         let mut follower = Follower::default();
         let mut error = 0f64;

@@ -1,4 +1,4 @@
-//! `timesyncd.conf` and its drop-ins: which servers to query.
+//! Reads the time servers to query from `timesyncd.conf` and its drop-ins.
 
 use std::fs;
 use std::path::{Path, PathBuf};

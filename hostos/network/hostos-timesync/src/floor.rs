@@ -1,4 +1,4 @@
-//! The earliest time at which a clock starts: the build of the image, or the last time that seemed right.
+//! Provides a lower bound for the clock at boot, which is the image's build time or the last time that seemed correct.
 
 use std::fs;
 use std::path::Path;
@@ -16,7 +16,8 @@ pub fn build_date() -> SystemTime {
     read_date(Path::new(BUILD_DATE))
 }
 
-/// The earliest time at which to start the clock. The last run may have been ahead, so a server's answer outranks it.
+/// Returns the lower bound for the clock at boot. A time server may override it, because the clock may have been fast
+/// during the last run.
 #[must_use]
 pub fn floor() -> SystemTime {
     floor_of(Path::new(BUILD_DATE), Path::new(KEPT))

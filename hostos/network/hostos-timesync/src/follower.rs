@@ -1,4 +1,4 @@
-//! What an answer does to the clock, and when to query again. Pure.
+//! Decides how to adjust the clock after a server's response, and when to query again. It does no I/O.
 
 use std::time::Duration;
 

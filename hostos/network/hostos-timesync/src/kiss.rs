@@ -23,7 +23,7 @@ enum RateLimit {
 }
 
 impl Kisses {
-    /// Whether the server may be queried now; if so, it counts as queried.
+    /// Returns whether the server may be queried now, and if so records the query.
     pub(crate) fn may_query(&mut self, server: SocketAddr, now: Instant) -> bool {
         match self.limits.get_mut(&server) {
             None => true,

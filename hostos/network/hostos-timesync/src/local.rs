@@ -1,4 +1,4 @@
-//! The machine's time zone for programs that look for its files, and for containers that mount them.
+//! Provides the machine's time zone files, for programs that read them and for containers that mount them.
 
 use std::fs;
 use std::io;

@@ -1,4 +1,4 @@
-//! SNTP packets as values. Pure: no socket, no clock.
+//! Encodes and decodes SNTP packets. It uses no socket or clock.
 //!
 //! NTP timestamps count seconds since 1900 in 32 bits, and wrap in 2036. They are decoded to the matching time that is
 //! nearest to `floor`.

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 /// almost a second.
 const LEAST: Duration = Duration::from_secs(2);
 
-/// Three clocks at one moment.
+/// Simultaneous readings of three clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reading {
     /// What the hardware's clock shows.
@@ -25,7 +25,7 @@ pub struct Standstill {
 }
 
 impl Standstill {
-    /// How far the machine's clock is behind because the machine stood still since the last reading.
+    /// Returns how far the clock has fallen behind because the machine was paused since the last reading.
     pub fn read(&mut self, now: Reading) -> Option<Duration> {
         let before = self.last.replace(now)?;
         let passed = now.hardware.duration_since(before.hardware).ok()?;

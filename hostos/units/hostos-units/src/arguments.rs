@@ -14,7 +14,7 @@ pub(crate) enum Argument {
 /// Splits arguments; `takes_value` names the options that have a value.
 ///
 /// # Errors
-/// An option lacks its value.
+/// Fails if an option lacks its value.
 pub(crate) fn split(args: &[OsString], takes_value: &[&str]) -> Result<Vec<Argument>, String> {
     let mut found = Vec::new();
     let mut rest = args.iter().map(|arg| arg.to_string_lossy().into_owned());

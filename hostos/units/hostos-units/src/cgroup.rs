@@ -1,5 +1,5 @@
-//! One cgroup v2 per unit. Where the hierarchy cannot be written, there are none, and processes are
-//! tracked by their group only.
+//! Manages one cgroup v2 per unit. If the hierarchy is not writable, no cgroups are created, and processes are tracked
+//! only by process group.
 
 use std::collections::{HashMap, HashSet};
 use std::fs;

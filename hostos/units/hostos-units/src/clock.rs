@@ -1,4 +1,4 @@
-//! The two clocks: time since the kernel started, and time of day. Both in microseconds.
+//! Reads the monotonic clock and the wall clock, both in microseconds.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
 //! Copies the output of units with `journal+console` to each of the kernel's consoles. `/dev/console` would reach the
 //! screen or the serial port, not both.
 //!
-//! A thread writes, because a terminal can be slow or stopped, and the supervisor must not wait for it.
+//! A separate thread does the writing, because a terminal can be slow or stopped, and the supervisor must not wait for
+//! it.
 
 use std::fs::File;
 use std::io::{self, Write as _};

@@ -1,4 +1,4 @@
-//! Facts of this host, read from files only: ids, os-release, memory, users.
+//! Reads information about this host, such as its ids, os-release, memory and users. It uses only files.
 
 use std::fs;
 use std::path::Path;

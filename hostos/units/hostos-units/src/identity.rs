@@ -1,4 +1,4 @@
-//! The user and groups of a service, from the texts of `/etc/passwd` and `/etc/group`.
+//! Looks up the user and groups of a service in the contents of `/etc/passwd` and `/etc/group`.
 
 use passwd_file::User;
 use unit_file::UnitName;

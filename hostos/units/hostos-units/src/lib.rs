@@ -1,5 +1,5 @@
-//! The unit supervisor: runs and watches the processes that `units-core` decides on,
-//! keeps the journal, answers `systemctl` and other clients on a socket.
+//! The unit supervisor. It runs and monitors processes as directed by `units-core`, writes the journal, and serves
+//! `systemctl` and other clients on a socket.
 //!
 //! The supervisor has one thread and one event loop (epoll, signalfd), and no async runtime. As PID 1 it is driven by
 //! `hostos-init`. With [`Options::below`] it is an ordinary process that uses only one directory.

@@ -1,4 +1,4 @@
-//! Where the text of a unit comes from: fragment, drop-ins, links, masks, aliases, templates.
+//! Finds the files that define a unit, taking drop-ins, links, masks, aliases and templates into account.
 
 use std::collections::BTreeMap;
 use std::fs;

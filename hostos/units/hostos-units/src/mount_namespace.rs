@@ -1,4 +1,5 @@
-//! Performs a [`MountPlan`] in a child: builds the tree at a staging directory, restricts it, and makes it the root.
+//! Applies a [`MountPlan`] in a child process. It builds the tree in a staging directory, restricts it, and makes it
+//! the root.
 //!
 //! Paths are opened without following symlinks. The plan contains resolved paths, so any symlink must have appeared
 //! after planning.

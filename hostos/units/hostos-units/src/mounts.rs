@@ -1,4 +1,4 @@
-//! What is mounted where, as the kernel reports it.
+//! Reads the kernel's table of mounts.
 
 /// Returns whether `path` is a mount point.
 pub(crate) fn is_mount_point(path: &str) -> bool {

@@ -1,4 +1,4 @@
-//! The socket of `sd_notify`: datagrams with the sender's process id, which the kernel vouches for.
+//! The `sd_notify` socket. Each datagram carries the sender's process id, which the kernel verifies.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd};

@@ -19,7 +19,7 @@ use units_core::config::syscalls::{Named, resolve};
 /// Compiles the filters for a unit's processes, in the order in which to install them.
 ///
 /// # Errors
-/// The compiler refused a rule.
+/// Fails if seccompiler rejects a rule.
 pub(crate) fn compile(confinement: &Confinement) -> Result<Vec<BpfProgram>, BackendError> {
     let mut filters = refuse_x32().into_iter().collect::<Vec<_>>();
     let refused = [
@@ -39,7 +39,7 @@ pub(crate) fn compile(confinement: &Confinement) -> Result<Vec<BpfProgram>, Back
     Ok(filters)
 }
 
-/// Installs the filters: only `execve` may follow.
+/// Installs the filters. This must be the last step before `execve`.
 pub(crate) fn install(filters: &[BpfProgram]) -> io::Result<()> {
     for filter in filters {
         let program = libc::sock_fprog {

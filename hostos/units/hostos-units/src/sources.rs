@@ -1,4 +1,4 @@
-//! Reads each descriptor that is ready, and passes what it holds to the core or the journal.
+//! Reads from each descriptor that is ready, and passes the data to `units-core` or to the journal.
 
 use std::os::fd::{AsFd as _, RawFd};
 

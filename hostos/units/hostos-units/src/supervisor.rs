@@ -46,8 +46,8 @@ impl std::fmt::Debug for Supervisor {
 }
 
 impl Supervisor {
-    /// Opens sockets and journal; starts nothing yet. From now on this process gets its signals
-    /// through the loop only, and inherits orphans of its children.
+    /// Opens the sockets and the journal, without starting any unit. From now on, this process receives signals only
+    /// through the event loop, and adopts its orphaned descendants.
     ///
     /// # Errors
     /// A socket or directory could not be created.
@@ -144,7 +144,7 @@ impl Supervisor {
     /// Queues the start of a unit and its dependencies.
     ///
     /// # Errors
-    /// The unit, or one it requires, cannot be started.
+    /// Fails if the unit, or a unit that it requires, cannot be started.
     pub fn start(&mut self, unit: &str) -> Result<(), WireError> {
         self.queue(unit, JobKind::Start)
     }
@@ -152,7 +152,7 @@ impl Supervisor {
     /// Queues the stop of a unit and of the units that require it.
     ///
     /// # Errors
-    /// The name is not valid.
+    /// Fails if the unit name is not valid.
     pub fn stop(&mut self, unit: &str) -> Result<(), WireError> {
         self.queue(unit, JobKind::Stop)
     }
@@ -171,7 +171,7 @@ impl Supervisor {
         Some(self.units.describe(id))
     }
 
-    /// Sets a variable that every process started from now on gets.
+    /// Sets an environment variable for all processes that are started from now on.
     pub fn set_environment(&mut self, name: &str, value: &str) {
         self.units.host.environment.insert(name.to_owned(), value.to_owned());
     }
@@ -194,7 +194,7 @@ impl Supervisor {
     /// Runs until a shutdown is complete, and returns the final action, such as a reboot.
     ///
     /// # Errors
-    /// Waiting for events failed.
+    /// Returns an error if waiting for events fails.
     pub fn run(&mut self) -> Result<ShutdownAction, SupervisorError> {
         loop {
             if let Some(action) = self.finished {
@@ -208,7 +208,7 @@ impl Supervisor {
     /// Runs one iteration of the loop: waits for at most `longest`, then handles the events.
     ///
     /// # Errors
-    /// Waiting for events failed.
+    /// Returns an error if waiting for events fails.
     pub fn turn(&mut self, longest: Duration) -> Result<(), SupervisorError> {
         self.dispatch();
         let now = crate::clock::now();
@@ -241,7 +241,7 @@ impl Supervisor {
         self.units.host.log.sync_if_due();
     }
 
-    /// Begins to stop everything; a second call changes nothing but the action.
+    /// Begins to stop all units. A second call only changes the shutdown action.
     pub fn begin_shutdown(&mut self, action: ShutdownAction, reason: &str) {
         self.units.begin_shutdown(action, reason);
     }

@@ -23,13 +23,13 @@ struct Area {
     may_be_missing: bool,
 }
 
-/// Runs `swapon` with these arguments, of which the first is its name.
+/// Runs `swapon`. The first argument is the program name.
 #[must_use]
 pub fn swapon(args: &[OsString]) -> ExitCode {
     finish("swapon", run(args, true))
 }
 
-/// Runs `swapoff` with these arguments, of which the first is its name.
+/// Runs `swapoff`. The first argument is the program name.
 #[must_use]
 pub fn swapoff(args: &[OsString]) -> ExitCode {
     finish("swapoff", run(args, false))

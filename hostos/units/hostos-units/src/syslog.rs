@@ -1,4 +1,4 @@
-//! Messages of syslog(3): `<13>Nov 21 23:18:30 logger[7]: text`.
+//! Parses syslog(3) messages, such as `<13>Nov 21 23:18:30 logger[7]: text`.
 
 /// Splits a message into level, program name and text. Anything that cannot be parsed stays in the text.
 pub(crate) fn parse(message: &str) -> (u8, String, String) {

@@ -1,4 +1,5 @@
-//! Linux as the host of `units-core`: the descriptors and files behind units. Nothing here decides a state.
+//! Implements the `Host` trait of `units-core` for Linux. It manages the descriptors and files that units need, and
+//! leaves all state transitions to `units-core`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;

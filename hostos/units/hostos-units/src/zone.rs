@@ -1,4 +1,4 @@
-//! The machine's time zone: reading it, and noticing that it has changed.
+//! Reads the machine's time zone, and detects when it changes.
 
 use std::os::fd::OwnedFd;
 use std::path::Path;

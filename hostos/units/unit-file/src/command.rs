@@ -1,4 +1,4 @@
-//! Command lines of `Exec*=`: prefixes, words, `;` between commands, and `$` expansion.
+//! Parses the command lines of `Exec*=`, including prefixes, `;` between commands, and `$` expansion.
 //!
 //! There is no shell here: no pipes, no redirections, and the program itself is never a variable.
 
@@ -9,15 +9,15 @@ use crate::words::{WordsError, is_blank, next_word};
 pub struct ExecCommand {
     /// Program: an absolute path, or a bare name to look up.
     pub path: String,
-    /// Arguments, `argv[0]` first; `$` not yet expanded.
+    /// The arguments, starting with `argv[0]`. Variables are not expanded yet.
     pub argv: Vec<String>,
-    /// `-`: a failure counts as success.
+    /// Whether a failure counts as success (prefix `-`).
     pub ignore_failure: bool,
-    /// `:`: no `$` expansion.
+    /// Whether `$` expansion is turned off (prefix `:`).
     pub no_expansion: bool,
-    /// `+`: run as root, without sandboxing.
+    /// Whether the command runs as root, without sandboxing (prefix `+`).
     pub full_privileges: bool,
-    /// `!` or `!!`: run without changing the user.
+    /// Whether the command runs without changing the user (prefix `!` or `!!`).
     pub keep_user: bool,
 }
 
@@ -51,7 +51,7 @@ enum Reason {
 /// Parses the commands of one `Exec*=` value. `expand` replaces specifiers in each word.
 ///
 /// # Errors
-/// The line is not valid.
+/// Fails if the command line is not valid.
 pub fn parse_exec(value: &str, expand: &dyn Fn(&str) -> String) -> Result<Vec<ExecCommand>, CommandError> {
     let mut commands = Vec::new();
     let mut rest = value.trim_start_matches(is_blank);

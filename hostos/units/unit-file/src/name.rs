@@ -12,7 +12,7 @@ pub enum UnitKind {
     Socket,
     /// A synchronisation point.
     Target,
-    /// A clock that starts a unit.
+    /// A timer that starts a unit.
     Timer,
     /// A watched path that starts a unit.
     Path,
@@ -26,7 +26,7 @@ pub enum UnitKind {
     Device,
     /// A node of the cgroup tree.
     Slice,
-    /// Processes started by others.
+    /// A group of processes that were not started by the supervisor.
     Scope,
 }
 
@@ -175,7 +175,7 @@ impl UnitName {
     /// and the suffix defaults to `.service`.
     ///
     /// # Errors
-    /// The name is empty or too long.
+    /// Fails if the name is empty or too long.
     pub fn from_operator(text: &str) -> Result<Self, NameError> {
         if let Ok(name) = text.parse() {
             return Ok(name);

@@ -9,7 +9,7 @@ use std::fmt;
 /// One `Key=Value` line, with whitespace trimmed from the key and the value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
-    /// Section without its brackets.
+    /// The name of the section, without its brackets.
     pub section: String,
     /// The name of the setting.
     pub key: String,
@@ -61,7 +61,7 @@ impl UnitFile {
     /// Reads a text leniently.
     ///
     /// # Errors
-    /// A section header without its `]`, a line over 1 MiB, or a NUL byte.
+    /// Fails on a section header without its `]`, a line over 1 MiB, or a NUL byte.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         let mut file = Self::default();
         let mut section: Option<String> = None;

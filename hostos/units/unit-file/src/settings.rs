@@ -1,4 +1,4 @@
-//! Which settings systemd 252 knows, and which one a misspelt name probably means.
+//! Lists the settings that systemd 252 knows, and suggests corrections for misspelt names.
 //!
 //! The supervisor (`hostos-units`) decides whether a setting has an effect. Its tables are tested against the same
 //! list.

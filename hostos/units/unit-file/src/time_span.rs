@@ -1,4 +1,4 @@
-//! Time spans: `90`, `1min 30s`, `500ms`, `infinity`.
+//! Time spans in systemd's syntax, such as `90`, `1min 30s`, `500ms` and `infinity`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Small values: booleans, sizes, percentages.
+//! Parses simple values: booleans, sizes and percentages.
 
 /// Parses `yes`, `true`, `1`, `on`, `y`, `t` and their opposites, ignoring case.
 #[must_use]

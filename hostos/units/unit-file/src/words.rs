@@ -4,7 +4,7 @@
 /// Why a value cannot be split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WordsError {
-    /// A quote is open at the end.
+    /// A quote is not closed.
     #[error("unbalanced quotes")]
     Unbalanced,
 }
@@ -12,7 +12,7 @@ pub enum WordsError {
 /// Splits a value into words.
 ///
 /// # Errors
-/// A quote is open at the end.
+/// Fails if a quote is not closed.
 pub fn split_words(value: &str) -> Result<Vec<String>, WordsError> {
     let mut words = Vec::new();
     let mut rest = value;
@@ -27,7 +27,7 @@ pub fn split_words(value: &str) -> Result<Vec<String>, WordsError> {
 /// (`dev-disk-by\\x2dlabel-data.device`).
 ///
 /// # Errors
-/// A quote is open at the end.
+/// Fails if a quote is not closed.
 pub fn split_names(value: &str) -> Result<Vec<String>, WordsError> {
     let mut names = Vec::new();
     let mut name: Option<String> = None;

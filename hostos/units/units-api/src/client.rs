@@ -58,7 +58,7 @@ impl Client {
     /// Sends a request and waits for its answer.
     ///
     /// # Errors
-    /// The connection broke, or the supervisor refused.
+    /// Fails if the connection breaks or the supervisor rejects the request.
     pub fn call(&mut self, method: Method) -> Result<Answer, ClientError> {
         self.last_id += 1;
         let request = Request { id: self.last_id, method };
@@ -157,7 +157,7 @@ impl Client {
     /// Waits for the next state change of a unit, for at most the connection's deadline.
     ///
     /// # Errors
-    /// The connection broke or the deadline passed.
+    /// Fails if the connection breaks or the deadline passes.
     pub fn next_event(&mut self) -> Result<UnitState, ClientError> {
         loop {
             if let Some(event) = self.events.pop_front() {

@@ -16,7 +16,7 @@
 //! < {"event":{"name":"web.service","load":"loaded","active":"failed","sub":"failed",…}}
 //! ```
 //!
-//! The blocking [`Client`] is std only; an async client reads and writes the same types.
+//! The blocking [`Client`] needs no async runtime. An async client can read and write the same types.
 
 mod client;
 
@@ -29,8 +29,8 @@ use serde::{Deserialize, Serialize};
 /// Where the supervisor of a machine listens.
 pub const SOCKET: &str = "/run/units.sock";
 
-/// A key of `[Unit]` in a submitted file: the states, `inactive` or `inactive failed`, in which the supervisor removes
-/// the file after the unit has run.
+/// A `[Unit]` key that makes the supervisor remove a submitted file after the unit has run. Its value lists the states
+/// that trigger the removal, either `inactive` or `inactive failed`.
 pub const TRANSIENT_KEY: &str = "X-RemoveWhen";
 
 /// Longest line either side accepts, in bytes.
@@ -40,7 +40,7 @@ pub const LONGEST_LINE: usize = 4 * 1024 * 1024;
 /// plain text, so clients recognise such a warning by this prefix. The prefix must not change.
 pub const INVALID_SETTING_PREFIX: &str = "could not read";
 
-/// One line from a client.
+/// A request from a client, sent as one line.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
     /// An ID that the client chooses and the answer repeats.
@@ -57,7 +57,7 @@ pub enum JobMode {
     /// New jobs replace contradicting queued ones.
     #[default]
     Replace,
-    /// Fail when a queued job contradicts.
+    /// The request fails if it conflicts with a queued job.
     Fail,
     /// Like `Replace`, but also stops every unit that the requested unit does not need.
     Isolate,
@@ -117,14 +117,14 @@ pub enum Method {
         /// Unit names; globs match loaded units.
         units: Vec<String>,
     },
-    /// State of all loaded units; answers `units`.
+    /// List the states of all loaded units; answers `units`.
     List,
     /// Queries the properties of one unit under systemd's names; answers `properties`.
     Show {
         /// The unit name, or an empty string for the supervisor's own properties.
         unit: String,
     },
-    /// Path and text of a unit's file and drop-ins; answers `files`.
+    /// Get the path and text of a unit's file and drop-ins; answers `files`.
     Cat {
         /// Unit name.
         unit: String,
@@ -153,7 +153,7 @@ pub enum Method {
         #[serde(default)]
         unset: Vec<String>,
     },
-    /// The environment units get; answers `properties`.
+    /// Get the environment that is passed to units; answers `properties`.
     ShowEnvironment,
     /// From now on send an event for each change; answers `ok`.
     Subscribe,
@@ -202,7 +202,7 @@ pub enum ShutdownAction {
     Poweroff,
     /// Boot again.
     Reboot,
-    /// Stop the processor.
+    /// Halt the CPU.
     Halt,
     /// Start the loaded kernel.
     Kexec,
@@ -210,7 +210,7 @@ pub enum ShutdownAction {
     Exit,
 }
 
-/// One line from the supervisor.
+/// A response or event from the supervisor, sent as one line.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
     /// The ID of the request, or 0 for an event.
@@ -274,7 +274,7 @@ pub enum ErrorKind {
     Masked,
     /// The unit's file cannot be used.
     BadUnit,
-    /// The jobs contradict each other or queued ones.
+    /// The jobs conflict with each other or with queued jobs.
     Conflict,
     /// A name is not a unit name, or a template where an instance is needed.
     BadName,

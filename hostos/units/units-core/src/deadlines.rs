@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::ids::{JobId, UnitId};
 use crate::moment::Moment;
 
-/// What a deadline is for.
+/// The purpose of a deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timeout {
     /// A service's current step has timed out, or its restart is due.

@@ -10,10 +10,10 @@ use crate::config::triggers::PathConfig;
 use crate::event::Event;
 use crate::ids::{JobId, UnitId};
 
-/// What [`Host::perform`](crate::host::Host::perform) is to do.
+/// An action for [`Host::perform`](crate::host::Host::perform) to execute.
 #[derive(Clone, Copy)]
 pub enum Effect<'a> {
-    /// Write to the journal; `unit` is empty for a message about no unit.
+    /// Write to the journal. `unit` is empty if the message is not about a unit.
     Log { priority: u8, unit: &'a str, message: &'a str },
     /// Report to the supervisor's owner and its subscribers.
     Emit(&'a Event),

@@ -1,4 +1,4 @@
-//! What a supervisor reports to the program that runs it.
+//! The events that a supervisor reports to the program that runs it.
 
 use units_api::{ShutdownAction, UnitState};
 

@@ -1,4 +1,4 @@
-//! How processes end, and the exit codes that say a process could not even be started.
+//! Exit statuses of processes, including the exit codes that mean a program could not be started.
 
 use crate::config::service::ExitStatusSet;
 

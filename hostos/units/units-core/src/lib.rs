@@ -1,5 +1,5 @@
-//! The decisions of the unit supervisor, by systemd's rules: which jobs a request needs, when each may run, and how
-//! a unit goes from state to state.
+//! The decision logic of the unit supervisor. Following systemd's rules, it decides which jobs a request needs, when
+//! each job may run, and how units change state.
 //!
 //! [`Units`] holds all state. It reads no clock or file and starts no process: it calls a [`host::Host`], which is
 //! Linux in `hostos-units` and a simulation in this crate's tests. `libc` supplies constants only.

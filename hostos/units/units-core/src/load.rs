@@ -256,7 +256,7 @@ impl<H: Host> Units<H> {
             && !self.pids.values().any(|owner| *owner == id)
     }
 
-    /// Frees the id of a unit that has ended, and that no other unit names.
+    /// Frees the id of a unit that has ended and that no other unit refers to.
     pub(crate) fn forget(&mut self, id: UnitId) {
         for timeout in [
             Timeout::Service(id),

@@ -1,4 +1,4 @@
-//! Points in time as values. Only the host reads a clock.
+//! A type for points in time. This crate never reads a clock, and gets the time from the host.
 
 use std::time::Duration;
 

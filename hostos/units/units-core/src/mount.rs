@@ -1,4 +1,4 @@
-//! The states of a mount unit.
+//! The state machine of a mount unit.
 
 use crate::config::conditions::ConditionKind;
 use crate::config::mounts::MountConfig;

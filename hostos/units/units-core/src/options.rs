@@ -48,7 +48,7 @@ pub struct Options {
     pub console: Option<PathBuf>,
     /// The process is PID 1: it reaps everything and must not return before shutdown.
     pub pid1: bool,
-    /// Environment every process gets.
+    /// The environment variables that are passed to every process.
     pub environment: Vec<(String, String)>,
     /// The default for `TimeoutStartSec=`.
     pub timeout_start: Duration,

@@ -1,4 +1,4 @@
-//! The states of a path unit.
+//! The state machine of a path unit.
 
 use units_api::JobMode;
 

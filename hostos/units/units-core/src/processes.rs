@@ -1,4 +1,4 @@
-//! What the kernel reports about processes and cgroups, routed to the unit concerned.
+//! Routes the kernel's events about processes and cgroups to the units that they belong to.
 
 use std::path::Path;
 

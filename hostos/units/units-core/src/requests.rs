@@ -12,7 +12,7 @@ use crate::unit::Detail;
 use crate::units::Units;
 
 impl<H: Host> Units<H> {
-    /// Queues a job for each unit that needs one, and returns them.
+    /// Queues a job for each unit that needs one, and returns the jobs.
     pub fn request(
         &mut self,
         request: &JobRequest,

@@ -1,4 +1,4 @@
-//! The properties of a unit, by systemd's names.
+//! Reports the properties of a unit under the names that systemd uses.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -41,7 +41,7 @@ pub(crate) struct Shutdown {
 }
 
 impl<H: Host> Units<H> {
-    /// Begins to stop everything; a second call changes nothing but the action.
+    /// Begins to stop all units. A second call only changes the shutdown action.
     pub fn begin_shutdown(&mut self, action: ShutdownAction, reason: &str) {
         if let Some(shutdown) = &mut self.shutdown {
             shutdown.action = action;

@@ -1,4 +1,5 @@
-//! The states of a socket unit: it listens, and starts its service for the first client or for each.
+//! The state machine of a socket unit. The unit listens, and starts its service either once for the first client or
+//! once per client.
 
 use std::path::PathBuf;
 

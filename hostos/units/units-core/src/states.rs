@@ -1,4 +1,4 @@
-//! The names of states, as systemd has them.
+//! The states of units and jobs, named as in systemd.
 
 /// Whether a unit's file could be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ impl LoadState {
     }
 }
 
-/// The state that is the same for all kinds of units.
+/// The high-level state of a unit. All kinds of units share these values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ActiveState {
     Active,

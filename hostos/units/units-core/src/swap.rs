@@ -1,4 +1,4 @@
-//! The states of a swap unit.
+//! The state machine of a swap unit.
 
 use crate::config::mounts::SwapConfig;
 use crate::host::{Host, Task};

@@ -1,4 +1,4 @@
-//! Timers at run time.
+//! The runtime behaviour of timer units.
 
 use std::time::Duration;
 

@@ -52,7 +52,7 @@ impl<'a> Transaction<'a> {
     /// Plans the jobs.
     ///
     /// # Errors
-    /// A required unit cannot be started, or required jobs contradict each other.
+    /// Fails if a required unit cannot be started, or if required jobs conflict with each other.
     pub(crate) fn plan(
         units: &'a [Unit],
         anchor: UnitId,

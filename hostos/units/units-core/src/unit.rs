@@ -1,4 +1,4 @@
-//! A unit at run time: its file, its relations, its state.
+//! The runtime representation of a unit, with its file, its dependencies and its state.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;

@@ -16,7 +16,7 @@ use crate::shutdown::Shutdown;
 use crate::states::LoadState;
 use crate::unit::Unit;
 
-/// Every unit and job of one supervisor. After any other call that changes it, call [`Units::dispatch`].
+/// All units and jobs of one supervisor. Call [`Units::dispatch`] after any method that changes them.
 pub struct Units<H> {
     /// The machine that the units run on.
     pub host: H,

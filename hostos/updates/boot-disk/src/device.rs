@@ -1,4 +1,4 @@
-//! Block devices and raw files as a [`Medium`], and the kernel's view of their partitions.
+//! Implements [`Medium`] for block devices and raw files, and updates the kernel's view of their partitions.
 #![allow(unsafe_code, reason = "block devices are controlled by ioctl")]
 
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! An installed disk: its slots and the loader's state.
+//! Provides access to the slots and the boot loader state of an installed disk.
 
 use std::path::Path;
 

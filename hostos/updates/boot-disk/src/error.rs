@@ -1,4 +1,4 @@
-//! Why a boot disk cannot be read or written.
+//! The errors that can occur when reading or writing a boot disk.
 
 use std::io;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use update_core::{EnvironmentError, Slot};
 /// Why a boot disk cannot be read or written. The caller names the disk.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
-    /// The medium failed.
+    /// Reading or writing the medium failed.
     #[error(transparent)]
     Io(#[from] io::Error),
     /// A file of the release is missing or unreadable.

@@ -1,7 +1,7 @@
 //! FAT16 volumes that are written once, with contiguous files and 8.3 names.
 //!
-//! A general FAT library decides the order of its writes itself. Here the boot sector is written apart from the rest, so
-//! that a volume does not exist until it is complete, and a file's place on the disk is known.
+//! A general FAT library would choose the order of its writes itself. This module writes the boot sector separately, so
+//! that a volume does not exist until it is complete. It also knows each file's position on the disk.
 
 use std::io;
 
@@ -138,8 +138,9 @@ impl Volume {
         self.replace(medium, &[name], bytes).map(drop)
     }
 
-    /// Replaces a file unless it has this content already, and returns whether it did. The content goes to unused
-    /// clusters, and takes effect with the sector that holds the file's entry. The old content is overwritten then.
+    /// Replaces a file if its content differs, and returns whether it did. The new content is written to unused
+    /// clusters, and takes effect when the sector with the file's directory entry is written. The old content is
+    /// overwritten afterwards.
     pub(crate) fn replace(
         self,
         medium: &mut impl Medium,
@@ -242,7 +243,7 @@ impl Plan {
         Ok(entries)
     }
 
-    /// Chains clusters for `size` bytes and returns the first; an empty file has none.
+    /// Allocates a chain of clusters for `size` bytes, and returns the first cluster. An empty file has no clusters.
     fn allocate(&mut self, size: u64) -> Result<u16, DiskError> {
         let first = self.table.len() as u64;
         let end = first + size.div_ceil(self.volume.cluster_size());

@@ -69,7 +69,7 @@ pub(crate) fn grow(medium: &mut impl Medium) -> io::Result<bool> {
     write(medium, guid).map(|()| true)
 }
 
-/// Sector 0: `boot_code`, and one partition over the whole disk that announces the GUID table.
+/// Builds sector 0 from `boot_code` and one partition that covers the whole disk and marks it as a GPT disk.
 pub(crate) fn protective_mbr(medium: &impl Medium, boot_code: &[u8]) -> [u8; 512] {
     let mut mbr = [0; 512];
     put(&mut mbr, 0, boot_code);

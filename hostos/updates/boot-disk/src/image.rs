@@ -1,4 +1,4 @@
-//! A boot disk as a file that hypervisors and clouds import.
+//! Writes a boot disk as an image file that hypervisors and clouds can import.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -38,7 +38,7 @@ pub struct ImageOptions {
     pub config: Option<Vec<u8>>,
 }
 
-/// Writes a disk that boots `release` to the file `path`, whole or not at all.
+/// Atomically writes a disk image that boots `release` to the file `path`.
 pub fn write_image(release: &Release, path: &Path, options: &ImageOptions) -> Result<(), DiskError> {
     let ImageOptions { kernel_arguments, config, .. } = options.clone();
     let mode = if config.is_some() { 0o600 } else { 0o666 };

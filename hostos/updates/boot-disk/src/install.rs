@@ -21,7 +21,7 @@ const UNFINISHED: &[u8] = b"rmachine: installation in progress\n";
 /// What a medium holds before an installation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Content {
-    /// Nothing, or an interrupted installation.
+    /// The medium is blank or holds an interrupted installation.
     Blank,
     /// A boot disk.
     Installed,
@@ -58,7 +58,8 @@ pub struct InstallOptions {
     pub format_state: bool,
 }
 
-/// A disk that lacks only its first sector. The caller may fill the state partition before it finishes.
+/// An installation that is complete except for the disk's first sector. The caller may fill the state partition before
+/// finishing it.
 #[must_use = "the disk does not boot until the installation is finished"]
 pub struct Installation<M> {
     disk: BootDisk<M>,
@@ -71,7 +72,8 @@ impl<M: Medium> Installation<M> {
         Self::begin_request(medium, release, options, None)
     }
 
-    /// As [`Self::begin`], and records the id of the request that it fulfils; see [`BootDisk::request`].
+    /// Begins an installation like [`Self::begin`], and records the id of the request for it. See
+    /// [`BootDisk::request`].
     pub fn begin_request(
         medium: M,
         release: &Release,

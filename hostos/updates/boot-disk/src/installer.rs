@@ -1,5 +1,5 @@
-//! What an installation medium holds: a release, and loaders that boot it into memory. The caller writes the ISO 9660
-//! filesystem around them.
+//! Builds the contents of an installation medium, which are a release and the boot loaders that load it into memory.
+//! The caller packs them into an ISO 9660 filesystem.
 //!
 //! GRUB reads its script from that filesystem, except when UEFI starts it from a stick: then it reads the copy in the
 //! EFI partition.
@@ -45,7 +45,7 @@ pub fn booted_label(command_line: &str) -> Option<&str> {
     kernel_argument(command_line, LABEL_ARGUMENT)
 }
 
-/// A medium that boots `release` with these further kernel arguments.
+/// Builds the contents of a medium that boots `release` with these additional kernel arguments.
 pub fn parts(release: &Release, kernel_arguments: &[String]) -> Result<Parts, DiskError> {
     let arch = arch_of(release)?;
     let label = format!("RMACHINE_{}", release.id().digest[..8].to_ascii_uppercase());

@@ -8,8 +8,8 @@
 //! | 3, 4 | 256 each | FAT: slots A and B with kernel, initramfs, root and manifest | whole, by an update |
 //! | 5 | the rest | ext4: the machine's state | by the machine |
 //!
-//! Every change takes effect with one last sector, written after all others are synced: sector 0 for an installation,
-//! the FAT boot sector for a slot, the environment block for the choice of slot.
+//! Every change takes effect when one final sector is written, after all other writes are synced. That sector is sector
+//! 0 for an installation, the FAT boot sector for a slot, and the environment block for the choice of slot.
 
 pub mod device;
 mod disk;

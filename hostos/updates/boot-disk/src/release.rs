@@ -1,4 +1,4 @@
-//! A release as the source of a disk's content. Whether its manifest is trusted is the caller's decision.
+//! Reads the release that is to be written to a disk. The caller decides whether to trust its manifest.
 
 mod on_disk;
 

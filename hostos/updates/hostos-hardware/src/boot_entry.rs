@@ -1,5 +1,5 @@
-//! The entry `rmachine` in UEFI's boot menu. Some firmware finds no system without one, and some stops booting when
-//! entries pile up, so a computer has exactly one.
+//! Manages the entry `rmachine` in UEFI's boot menu. Some firmware cannot boot without an entry, and some stops booting
+//! when entries pile up, so we keep exactly one.
 //!
 //! An entry is a variable `BootXXXX`, and `BootOrder` lists their numbers. In efivarfs, a variable is a file with four
 //! bytes of attributes before its value, and one write replaces it.

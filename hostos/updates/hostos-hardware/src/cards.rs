@@ -1,4 +1,4 @@
-//! The computer's network cards. Bridges, tunnels and other virtual interfaces are not among them.
+//! Lists the computer's network cards, leaving out bridges, tunnels and other virtual interfaces.
 
 use std::fs;
 use std::net::Ipv4Addr;

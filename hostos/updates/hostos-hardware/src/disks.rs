@@ -82,7 +82,8 @@ fn content(path: &Path) -> Result<(Content, String), DiskError> {
     })
 }
 
-/// Samples a disk whose first sector is blank: where partitions usually begin, and across its whole length.
+/// Checks whether a disk with a blank first sector holds data. It samples the offsets where partitions usually begin,
+/// and others across the whole disk.
 fn has_unlabelled_data(disk: &impl Medium) -> io::Result<bool> {
     let has_data = |offset| disk.read_at(SAMPLE, offset).map(|bytes| bytes != vec![0; SAMPLE]);
     // That is the mark of an interrupted installation.

@@ -1,4 +1,4 @@
-//! What a machine shares with others: restart locks, rejected releases, its status.
+//! Coordinates updates with other machines by sharing restart locks, rejected releases and this machine's status.
 
 use anyhow::{Context as _, Result};
 use hostos_api::update::{
@@ -24,7 +24,7 @@ pub(crate) fn fleet(host: &Host) -> Result<Option<Service<'_>>> {
     is_member.then(|| Service::at_socket(host, FLEET_SOCKET, BASE_PATH)).transpose()
 }
 
-/// Fails unless the machine is registered, and its kv member serves if it has one.
+/// Checks that the machine is registered in the cluster and that its kv member, if it has one, is serving requests.
 pub(crate) fn check_membership(host: &Host, fleet: &Service<'_>) -> Result<()> {
     fleet.get::<IgnoredAny>(&format!("/health/{}", host.machine_id())).map(drop)
 }
@@ -38,7 +38,7 @@ pub(crate) fn rejections(updater: &Updater<'_>) -> Result<Vec<Rejection>> {
     Ok(rejected)
 }
 
-/// Hands this machine's rejections to its cluster.
+/// Reports the releases that this machine rejected to its cluster.
 pub(crate) fn share_rejections(updater: &mut Updater<'_>) -> Result<()> {
     if !updater.record().rejected.is_empty()
         && let Some(fleet) = fleet(updater.host)?
@@ -58,7 +58,7 @@ pub(crate) fn share_status(host: &Host, status: &Status) -> Result<bool> {
     fleet.send(Method::PUT, &format!("/status/{}", host.machine_id()), status).map(|()| true)
 }
 
-/// Requests all restart locks once. The error says what is still in the way.
+/// Makes one attempt to acquire all restart locks. The error explains what blocks the restart.
 pub(crate) fn lock(updater: &mut Updater<'_>, settings: &Settings) -> Result<()> {
     // The server would take a machine that is not registered for a foreign client, and not check the quorum.
     if let Some(fleet) = fleet(updater.host)? {

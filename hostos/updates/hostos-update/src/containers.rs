@@ -1,4 +1,4 @@
-//! The engine's containers as parts of the machine's health.
+//! Observes the engine's containers for the machine's health check.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! The service that follows the channel, restarts the machine, and keeps or rolls back an update.
 //!
-//! Each round starts from the disk and the record, so the daemon may be killed at any moment.
+//! Each round reads its state from the boot disk and the updater's record, so the daemon may be killed at any moment.
 
 use std::os::fd::AsFd as _;
 use std::time::{Duration, Instant};
@@ -92,7 +92,7 @@ impl<'a> Daemon<'a> {
         }
     }
 
-    /// Does what can be done now, and returns the time until the next round.
+    /// Performs the steps that are currently possible, and returns the time until the next round.
     pub(crate) fn round(&mut self) -> Result<Duration> {
         let mut updater = Updater::open(self.host)?;
         let result = self.advance(&mut updater);
@@ -277,7 +277,8 @@ fn follow(updater: &mut Updater<'_>, found: Lookup) -> Result<Option<String>> {
     updater.change(|record| record.pending = None).map(|()| note)
 }
 
-/// Why the machine does not restart by itself now. A restart that was announced in the window may happen after it.
+/// Returns the reason for postponing an automatic restart, if there is one. A restart that was announced during the
+/// maintenance window may happen after the window has closed.
 fn postponement(host: &Host, settings: &Settings, is_announced: bool) -> Option<String> {
     if !settings.restarts {
         return Some("waiting for `hostos update apply`".into());

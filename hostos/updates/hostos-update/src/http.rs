@@ -1,4 +1,4 @@
-//! JSON over HTTP to the engine, fleetd and FleetLock servers.
+//! Sends JSON requests over HTTP to the engine, fleetd and FleetLock servers.
 
 use std::time::Duration;
 

@@ -22,7 +22,7 @@ use crate::{config, source, updater};
 
 const APPEAR_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The kernel argument that requests a new installation over an old one, once for each value.
+/// The kernel argument that requests a reinstallation. Each distinct value triggers only one reinstallation.
 const AGAIN: &str = "rmachine.install.again";
 
 /// Kernel arguments that concern only the present boot.

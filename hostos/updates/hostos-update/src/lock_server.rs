@@ -1,5 +1,5 @@
-//! The cluster's restart lock for FleetLock clients without a certificate, such as Zincati. It passes the protocol's two
-//! routes on to fleetd, and nothing else.
+//! Offers the cluster's restart lock to FleetLock clients that have no certificate, such as Zincati. It forwards only
+//! the protocol's two routes to fleetd.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! What the updater remembers on the state disk.
+//! The updater's persistent record, which is stored on the state disk.
 //!
 //! The old and the new release both read this file, in either order. So fields are only ever added, with a default.
 
@@ -20,7 +20,7 @@ const FILE: &str = "state.json";
 pub(crate) struct Record {
     /// The update in the spare slot, until it is kept or rejected.
     pub(crate) pending: Option<Pending>,
-    /// What ran before the restart.
+    /// The parts of the machine that were running before the restart.
     pub(crate) baseline: Baseline,
     /// The restart locks that may be held. They are recorded before they are requested, and removed after they are
     /// released.

@@ -91,11 +91,11 @@ pub(crate) fn remove_download(host: &Host) {
     let _ = fs::remove_dir_all(host.state_file(DOWNLOAD));
 }
 
-/// What a channel has for this machine.
+/// The result of checking a channel for a release for this machine.
 pub(crate) enum Lookup {
     UpToDate,
     Available(Box<Offer>),
-    /// A newer release is not taken, for this reason.
+    /// A newer release exists, but is held back for this reason.
     HeldBack(String),
 }
 

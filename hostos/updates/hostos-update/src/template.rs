@@ -1,7 +1,7 @@
 //! `hostos template`: lists the files that make up the machine's identity, which PID 1 removes as it powers off.
 //!
-//! Only this command takes an identity away. A restored backup and a moved disk can have another firmware UUID, network
-//! card and `instance-id`, just as a copy has, so no boot could tell them apart.
+//! Only this command removes a machine's identity. A copy cannot be detected at boot, because a restored backup or a
+//! moved disk can also have a different firmware UUID, network card and `instance-id`.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,4 +1,5 @@
-//! The steps of an update on the boot disk and in the record, in an order that survives a power cut between any two.
+//! Applies the steps of an update to the boot disk and the record. The steps are ordered so that a power cut between
+//! any two of them is safe.
 //!
 //! The boot loader learns of an update only right before the restart, so an unplanned restart bypasses neither the
 //! maintenance window nor the lock.
@@ -75,7 +76,7 @@ impl<'a> Updater<'a> {
         &self.record
     }
 
-    /// Changes the record, on disk first.
+    /// Changes the record, writing it to disk before updating the copy in memory.
     pub(crate) fn change(&mut self, change: impl FnOnce(&mut Record)) -> Result<()> {
         let mut record = self.record.clone();
         change(&mut record);
@@ -253,7 +254,7 @@ impl<'a> Updater<'a> {
         Ok(Phase::Armed)
     }
 
-    /// Makes the running slot the good one.
+    /// Marks the running slot as good.
     pub(crate) fn keep(&mut self) -> Result<()> {
         Ok(self.disk.change_state(|state| (state.good, state.trial) = (self.boot.slot, None))?)
     }

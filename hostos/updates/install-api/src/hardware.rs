@@ -90,7 +90,7 @@ pub struct Disk {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Content {
-    /// Nothing, or an interrupted installation.
+    /// The disk is blank or holds an interrupted installation.
     Empty,
     /// An installation of rmachine, which only `--wipe` overwrites.
     Installation,

@@ -1,8 +1,8 @@
-//! What a workstation and the installer on a computer exchange.
+//! The data that a workstation exchanges with the installer running on a computer.
 //!
-//! The installer is the host image in memory, with [`KERNEL_ARGUMENT`] and a [`config`]. It answers a [`search`], and
-//! changes no disk until root runs `hostos install` over ssh. A medium may be older than the workstation's program, so
-//! fields are only added, and readers skip those that they do not know.
+//! The installer is the host image running from memory, booted with [`KERNEL_ARGUMENT`] and a [`config`]. It responds
+//! to a [`search`], and changes no disk until root runs `hostos install` over ssh. An installation medium may be older
+//! than the workstation's program, so fields are only ever added, and readers skip unknown fields.
 
 mod hardware;
 pub mod search;
@@ -22,7 +22,7 @@ pub fn is_installer(command_line: &str) -> bool {
     command_line.split_whitespace().any(|argument| argument == KERNEL_ARGUMENT)
 }
 
-/// The installer's Ignition config, with which root logs in by this key. It holds no secret.
+/// Returns the installer's Ignition config, which lets root log in with this key. The config contains no secrets.
 #[must_use]
 pub fn config(public_key: &str) -> String {
     let root = serde_json::json!({ "name": "root", "sshAuthorizedKeys": [public_key.trim()] });

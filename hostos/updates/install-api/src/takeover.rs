@@ -23,8 +23,8 @@ pub const DIRECTORY: &str = "/dev/.takeover";
 /// The installer's config in [`DIRECTORY`].
 pub const CONFIG_FILE: &str = "config.ign";
 
-/// The kernel argument with which only the config of the installer or of the boot disk counts. The provider's user data
-/// was written for the former system.
+/// The kernel argument that makes the machine use only the config of the installer or of the boot disk. The provider's
+/// user data is ignored, because it was written for the former system.
 pub const OWN_CONFIG: &str = "rmachine.config=own";
 
 /// The names of a release's kernel modules, including those that are built in.

@@ -1,4 +1,4 @@
-//! Where the files of a release are on a server.
+//! Builds the URLs of a release's files on a server.
 //!
 //! A web server has a directory for each image: `SERVER/1.2.3/vm/vmlinuz`. Hosts such as GitHub have no directories within
 //! a release, so the image's name is a prefix there: `SERVER/v1.2.3/vm-vmlinuz`.

@@ -49,7 +49,7 @@ pub enum ReleaseError {
     /// The manifest was signed with another key, or changed after signing.
     #[error("the release at {0} is not signed with the expected key")]
     Signature(String),
-    /// A file that was changed or damaged on its way.
+    /// A file was changed or damaged in transit.
     #[error("{0} is not what the release's manifest says")]
     Damaged(String),
     /// A file could not be written.

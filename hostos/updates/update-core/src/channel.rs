@@ -1,4 +1,4 @@
-//! The signed index of a release source, and which of its releases a machine takes.
+//! The signed index of a release source, and the rules by which a machine chooses a release from it.
 //!
 //! ```text
 //! stable.json          a Channel
@@ -125,7 +125,7 @@ pub struct Subscriber<'a> {
     pub now: Option<u64>,
 }
 
-/// What a channel has for a machine.
+/// The result of choosing a release from a channel for a machine.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Choice<'a> {
     /// The channel has no newer release.

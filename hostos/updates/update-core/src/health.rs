@@ -1,4 +1,4 @@
-//! The health check of a release on trial: the machine now, compared with the machine before the update.
+//! The health check of a release on trial. It compares the machine's current state with its state before the update.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The decisions of host updates as plain values. Nothing here reads a clock, a disk or a network.
+//! The decision logic for host updates. This crate never accesses a clock, a disk or a network.
 //!
 //! ```text
 //! steady ─ a channel offers a release ─▶ pending ─ window, lock, drain, restart ─▶ on trial

@@ -1,4 +1,5 @@
-//! `update.conf`: `KEY=value` lines, with Container Linux's names where it has the same setting.
+//! Parses `update.conf`, which consists of `KEY=value` lines. Settings that also exist in Container Linux have the same
+//! names.
 
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ pub struct Settings {
     pub health_ignore: Vec<String>,
 }
 
-/// A line that cannot be obeyed.
+/// An invalid line in `update.conf`.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {problem}")]
 pub struct SettingsError {

@@ -1,4 +1,5 @@
-//! What the boot loader and the machine share: GRUB's environment block and the kernel command line.
+//! The state that the boot loader and the running system exchange through GRUB's environment block and the kernel
+//! command line.
 //!
 //! All variables are in the block's first sector, so each change is one atomic write.
 //!
@@ -20,7 +21,7 @@ pub enum Slot {
 }
 
 impl Slot {
-    /// The slot that an update goes to while this one runs.
+    /// Returns the other slot, which receives updates while this slot is running.
     #[must_use]
     pub fn other(self) -> Self {
         match self {
@@ -45,7 +46,7 @@ impl fmt::Display for Slot {
 pub struct Trial {
     /// Boots left, at most [`Trial::MAX_TRIES`]. The loader counts down before it loads the kernel.
     pub tries: u8,
-    /// Seconds after which the watchdog resets a boot that was not kept.
+    /// The number of seconds after which the watchdog resets the machine, unless the update has been confirmed.
     pub watchdog: u16,
 }
 
@@ -144,7 +145,7 @@ impl BootState {
         environment_block(&variables, SECTOR)
     }
 
-    /// Uses up the tries. The trial stays recorded, so that the old release sees the rollback.
+    /// Sets the remaining tries to zero. The trial stays recorded, so that the old release detects the rollback.
     pub fn give_up_trial(&mut self) {
         self.trial = self.trial.map(|trial| Trial { tries: 0, ..trial });
     }

@@ -1,4 +1,4 @@
-//! A parsed program. Names have become indices.
+//! The syntax tree of an awk program, in which names have been resolved to indices.
 
 use std::rc::Rc;
 

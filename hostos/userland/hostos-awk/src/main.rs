@@ -1,4 +1,4 @@
-//! `awk` as a program of its own, for tests. In the image it is part of `hostbox`.
+//! `awk` as a standalone program, for tests. In the image it is part of `hostbox`.
 
 fn main() -> std::process::ExitCode {
     hostos_awk::run(std::env::args_os().collect())

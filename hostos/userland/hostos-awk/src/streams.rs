@@ -1,4 +1,4 @@
-//! The files and commands that a program has open, by the names that it gave them.
+//! Tracks the files and commands that an awk program has open, indexed by the names used to open them.
 
 use std::ffi::OsStr;
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! The cookies that servers set during one run, for its redirects and later URLs.
+//! Stores the cookies that servers set during one run, so that they are sent with redirects and later URLs.
 
 use std::time::SystemTime;
 

@@ -109,7 +109,7 @@ impl CurlError {
     }
 }
 
-/// A [`CurlError`], or a failure of a proxy or of resuming, for which that public type has no variant.
+/// Extends the public [`CurlError`] with the errors that it has no variants for: proxy failures and failures to resume.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TransferError {
     #[error(transparent)]

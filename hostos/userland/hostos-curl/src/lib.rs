@@ -1,5 +1,5 @@
-//! The part of curl that units and people use: http and https, on TCP or a unix socket, with curl's
-//! flags, messages and exit codes. `wget` is a second command line for the same transfers.
+//! Implements the commonly used subset of curl: HTTP and HTTPS over TCP or a unix socket, with curl's flags, messages
+//! and exit codes. `wget` is a second front end to the same code.
 //!
 //! The client speaks only HTTP/1.1, and has no cookie files and no progress meter. Like curl, it rejects unknown flags.
 

@@ -1,4 +1,4 @@
-//! Which proxy a URL goes through, by curl's rules, and tunnels through HTTP and SOCKS5 proxies.
+//! Chooses the proxy for a URL by curl's rules, and opens tunnels through HTTP and SOCKS5 proxies.
 
 use std::io;
 use std::net::IpAddr;

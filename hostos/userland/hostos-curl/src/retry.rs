@@ -1,4 +1,4 @@
-//! Whether and when a transfer that failed is tried again.
+//! Decides whether and when to retry a failed transfer.
 
 use std::io;
 use std::time::{Duration, Instant};

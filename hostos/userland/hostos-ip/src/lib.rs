@@ -1,5 +1,5 @@
-//! iproute2's `ip`: shows `addr`, `link`, `route` and `neigh`, as text, one line each (`-o`), in
-//! brief (`-br`) or as JSON (`-j`), in iproute2's own format.
+//! An implementation of iproute2's `ip`. It shows `addr`, `link`, `route` and `neigh` in iproute2's formats: normal
+//! text, one line per entry (`-o`), brief (`-br`) or JSON (`-j`).
 //!
 //! `ip` also adds, changes and deletes links, addresses and routes. Use `.network` files for settings that must survive
 //! a reboot.

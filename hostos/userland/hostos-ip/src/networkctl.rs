@@ -1,4 +1,4 @@
-//! `networkctl list` and `status`, from what the kernel reports. The commands that change links are PID 1's.
+//! Implements `networkctl list` and `status` by querying the kernel. PID 1 handles the commands that change links.
 
 use std::ffi::OsString;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! JSON values with jq's order: all numbers are doubles, and objects keep the order of their keys.
+//! JSON values that compare as in jq. All numbers are doubles, and objects preserve the order of their keys.
 
 use std::cmp::Ordering;
 use std::fmt;

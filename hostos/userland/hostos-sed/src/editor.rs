@@ -1,4 +1,4 @@
-//! The cycle: read a line, run the commands whose addresses select it, print it.
+//! The main cycle of sed, which reads a line, runs the commands whose addresses select it, and prints it.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;

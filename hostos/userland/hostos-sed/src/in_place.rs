@@ -1,4 +1,5 @@
-//! `-i`: the result goes to a new file beside the old one, and replaces that only when it is complete.
+//! In-place editing (`-i`). The output goes to a new file next to the original, and replaces the original only when it
+//! is complete.
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt as _;

@@ -48,7 +48,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// Opens the only file, for `-i`. False if it is skipped.
+    /// Opens the single input file for `-i`. Returns false if the file is skipped.
     pub(crate) fn is_editable(&mut self) -> Result<bool, Error> {
         if let Some(name) = self.remaining.first()
             && name.metadata().is_ok_and(|metadata| !metadata.is_file())

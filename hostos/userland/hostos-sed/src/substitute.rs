@@ -1,4 +1,4 @@
-//! The command `s`: its replacement text, and applying it.
+//! Parses the replacement text of the `s` command, and applies it.
 
 use posix_regex::{Captures, Encoding, Regex, SearchError};
 

@@ -22,7 +22,7 @@ pub(crate) enum Unwind {
     Error(Error),
     /// Continue with the next command of the input.
     Abandon(i32),
-    /// Control-C in an interactive shell: back to the prompt.
+    /// Return to the prompt, because Control-C was pressed in an interactive shell.
     Interrupt,
 }
 

@@ -1,4 +1,4 @@
-//! The loop that reads a command and runs it, and the places that it reads from.
+//! The loop that reads and runs commands, and its input sources.
 
 use std::io;
 

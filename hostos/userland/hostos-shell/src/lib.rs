@@ -1,7 +1,8 @@
 //! The image's shell, installed as `sh` and `bash`. `shell-core` implements the language, and this crate executes it.
 //!
-//! It is built as Unix shells are, because scripts rely on that. A subshell or a stage of a pipeline is a forked
-//! process, and the working directory, umask, descriptors and signal actions are the kernel's. There is one thread.
+//! The shell has the traditional Unix design, because scripts rely on it. Each subshell and each stage of a pipeline is
+//! a forked process. The working directory, umask, descriptors and signal actions are real process state in the kernel.
+//! The shell has a single thread.
 //!
 //! `startup` reads the command line, `input` feeds the parser, `execute` walks the tree, and `builtins` has a file for
 //! each group of commands. `sys` wraps the system calls. docs/reference/shell.md lists the differences from bash.

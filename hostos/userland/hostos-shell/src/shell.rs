@@ -1,4 +1,4 @@
-//! Everything that a running shell remembers. A subshell gets its copy from `fork`.
+//! The state of a running shell. A subshell gets its own copy through `fork`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

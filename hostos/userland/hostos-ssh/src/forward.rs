@@ -1,4 +1,4 @@
-//! `-L` and `-R`, for TCP ports. A port that cannot be opened ends the program.
+//! Forwards TCP ports for `-L` and `-R`. The program exits if a port cannot be opened.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,4 +1,4 @@
-//! `ssh-keygen`: new keys, their public halves and fingerprints, and the entries of `known_hosts`.
+//! `ssh-keygen`: generates keys, prints public keys and fingerprints, and manages the entries of `known_hosts`.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};

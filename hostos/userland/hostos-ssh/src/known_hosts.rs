@@ -1,4 +1,5 @@
-//! `known_hosts`, and whether to trust a server's key. russh's own reader knows neither patterns nor `@revoked`.
+//! Reads `known_hosts` and decides whether to trust a server's key. russh's own reader supports neither patterns nor
+//! `@revoked`.
 
 use std::fs::File;
 use std::io::Write as _;

@@ -1,4 +1,4 @@
-//! The command line of `ssh` and its configuration files. Of several values for a keyword, the first counts.
+//! Parses the command line of `ssh` and its configuration files. If a keyword has several values, the first one wins.
 
 use std::time::Duration;
 

@@ -38,7 +38,7 @@ pub(crate) fn name_user(command: &mut Command, user: &User) {
         .env("LOGNAME", &user.name);
 }
 
-/// The names of all users and groups, for many lookups.
+/// A cache of all user and group names, for repeated lookups.
 #[derive(Default)]
 pub(crate) struct Names {
     pub(crate) users: Ids,

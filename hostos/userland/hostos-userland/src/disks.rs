@@ -1,4 +1,4 @@
-//! `lsblk` and `blkid`: disks, their partitions, and what is on them.
+//! `lsblk` and `blkid`: list disks, their partitions, and their contents.
 
 use std::ffi::OsString;
 use std::fs;

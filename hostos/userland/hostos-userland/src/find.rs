@@ -1,5 +1,5 @@
-//! Corrects the ages in uutils' `find`. With `-daystart` they count from the end of today, not from its start, and
-//! minutes are rounded up, not down.
+//! Corrects how uutils' `find` computes file ages. With `-daystart`, ages must count from the end of today rather than
+//! its start, and minutes must be rounded up rather than down.
 
 use std::cell::RefCell;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! `findmnt`: what is mounted, always as a list.
+//! `findmnt`: shows the mounted filesystems, always as a flat list.
 
 use std::ffi::OsString;
 use std::fs;

@@ -1,4 +1,4 @@
-//! Programs of the uutils project, under the names that they are known by.
+//! Registers the programs of the uutils project under their usual names.
 
 use std::ffi::OsString;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! `getconf`. It does not know `GNU_LIBC_VERSION`, by which installers would choose a build that needs glibc.
+//! `getconf`. It does not define `GNU_LIBC_VERSION`, because installers would then choose a build that needs glibc.
 
 use std::ffi::OsString;
 use std::io;

@@ -1,4 +1,4 @@
-//! `getent`: users, groups and addresses by name or number.
+//! `getent`: looks up users, groups and addresses by name or number.
 
 use std::ffi::OsString;
 use std::fs;

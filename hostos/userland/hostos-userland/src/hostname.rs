@@ -1,4 +1,4 @@
-//! `hostname`: the kernel's name of the machine, its full name and its addresses.
+//! The program `hostname`, for the machine's host name, fully qualified name and addresses.
 
 use std::ffi::OsString;
 use std::io;

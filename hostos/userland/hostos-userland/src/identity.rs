@@ -1,4 +1,4 @@
-//! `hostnamectl`: what the machine is called.
+//! The program `hostnamectl`, which manages the machine's host name.
 
 use std::ffi::OsString;
 use std::fs;

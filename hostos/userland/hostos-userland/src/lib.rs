@@ -1,7 +1,7 @@
 //! The small programs that units and people expect on a machine.
 //!
-//! coreutils, find and most of diffutils come from uutils, sed and awk from crates of their own; here they only get
-//! their names. There is no editor, no pager and no package manager.
+//! coreutils, find and most of diffutils come from uutils, and sed and awk from separate crates. This crate only
+//! registers their names. There is no editor, pager or package manager.
 
 mod accounts;
 mod bc;

@@ -1,5 +1,5 @@
-//! `ln -v` in GNU's words: `=>` for a hard link, and the backup first. uutils creates the links, and handles every
-//! command line that is invalid or lacks `-v`.
+//! Makes `ln -v` print the same output as GNU's, with `=>` for a hard link and the backup first. uutils creates the
+//! links, and handles every command line that is invalid or lacks `-v`.
 
 use std::collections::BTreeSet;
 use std::error::Error;

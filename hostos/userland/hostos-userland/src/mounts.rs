@@ -1,4 +1,4 @@
-//! `mount`, `umount` and `mountpoint`, without fstab: what is mounted, and one mount at a time.
+//! `mount`, `umount` and `mountpoint`. They list the mounts or handle one mount at a time, and do not read fstab.
 
 use std::ffi::OsString;
 use std::fs;

@@ -1,4 +1,4 @@
-//! `shutdown`: `systemctl poweroff`, `reboot` or `halt`, at once or from a transient timer.
+//! `shutdown`: runs `systemctl poweroff`, `reboot` or `halt`, either immediately or from a transient timer.
 
 use std::ffi::OsString;
 use std::process::{Command, ExitCode, Stdio};

@@ -1,5 +1,5 @@
-//! Calls without a safe wrapper: a lock on a descriptor that is only known by number, a change of this process'
-//! environment, and work between fork and exec.
+//! Wraps the operations that need `unsafe`: locking a descriptor that is only known by number, changing this process's
+//! environment, and running code between fork and exec.
 #![allow(unsafe_code, reason = "the caller vouches for a descriptor's number, and for being the only thread")]
 
 use std::io;

@@ -1,4 +1,4 @@
-//! `systemd-escape`: text and paths as parts of unit names.
+//! `systemd-escape`: escapes text and paths for use in unit names.
 
 use std::ffi::OsString;
 use std::io;

@@ -1,4 +1,4 @@
-//! `systemd-run`: a command as a service of its own, now or by a timer, or in a scope.
+//! `systemd-run`: runs a command as a transient service, either immediately or from a timer, or runs it in a scope.
 
 mod scope;
 mod units;

@@ -1,4 +1,4 @@
-//! `timedatectl`: what time the machine has, and its zone.
+//! The program `timedatectl`, for the machine's time and time zone.
 
 use std::ffi::OsString;
 use std::fs;

@@ -1,4 +1,4 @@
-//! `which`: where a program would be found.
+//! `which`: prints the path at which a program would be found.
 
 use std::ffi::OsString;
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,4 +1,4 @@
-//! `zipinfo`, from whose lines Ansible learns whether an archive is unpacked already.
+//! The program `zipinfo`. Ansible parses its output to find out whether an archive is already unpacked.
 
 use std::ffi::OsString;
 use std::fs::File;

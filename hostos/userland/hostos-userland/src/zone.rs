@@ -1,4 +1,4 @@
-//! Time zones: which one the machine has, what `TZ` names, and times written in them.
+//! Finds the machine's time zone or the zone that `TZ` names, and formats times in it.
 
 use std::fs;
 use std::io;
@@ -12,7 +12,7 @@ use jiff::tz::TimeZone;
 /// The machine's zone: a link to a file of [`ZONES`], as systemd wants it.
 const LOCAL: &str = "/etc/localtime";
 
-/// Every zone that the machine knows, a file each.
+/// The directory that holds one file for each known time zone.
 const ZONES: &str = "/usr/share/zoneinfo";
 
 /// glibc's default daylight saving rule, for a `TZ` that has none.

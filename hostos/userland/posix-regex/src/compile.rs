@@ -1,4 +1,4 @@
-//! Turns a tree into the steps that a search follows.
+//! Compiles a pattern's syntax tree into the instructions that a search executes.
 
 use crate::parse::{Anchor, Count, Node};
 use crate::set::{Member, Set};
@@ -37,7 +37,7 @@ pub(crate) struct Program {
     pub(crate) groups: usize,
     /// The groups that have a back-reference.
     pub(crate) referenced: Vec<usize>,
-    /// Which bytes a match can start with; none if it can be empty.
+    /// The bytes that a match can start with, or `None` if a match can be empty.
     pub(crate) first_bytes: Option<Box<[bool; 256]>>,
     pub(crate) options: Options,
 }

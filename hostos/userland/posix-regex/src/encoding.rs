@@ -1,4 +1,4 @@
-//! What a character is: a byte, or a sequence of UTF-8.
+//! Character encodings. A character is either a single byte or a UTF-8 sequence.
 
 /// A byte that is not part of a valid sequence has the code `INVALID + byte`, above all of Unicode.
 pub(crate) const INVALID: u32 = 0x11_0000;

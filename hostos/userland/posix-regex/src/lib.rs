@@ -4,8 +4,9 @@
 //! the leftmost and then the longest one; among equally long ones, groups are filled greedily from the left, as by
 //! glibc. Patterns and texts are bytes, which need not be valid UTF-8.
 //!
-//! A pattern is parsed (`parse`), compiled to instructions (`compile`) and run (`search`). Without back-references a
-//! search takes time proportional to the text times the pattern. Escapes such as `\n` are the caller's to replace.
+//! A pattern is parsed (`parse`), compiled to instructions (`compile`) and run (`search`). Without back-references, a
+//! search takes time proportional to the text's length times the pattern's length. The caller must replace escapes such
+//! as `\n`.
 
 mod compile;
 mod encoding;

@@ -1,4 +1,5 @@
-//! Runs a program over a text: backtracking without recursion, which never takes a choice twice at one position.
+//! Runs a compiled pattern over a text. It backtracks without recursion, and never tries the same choice twice at the
+//! same position.
 //!
 //! The search continues after a match to find the longest match. The first path that reaches an end position sets the
 //! groups.

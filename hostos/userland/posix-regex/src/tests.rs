@@ -1,4 +1,5 @@
-//! The rules of matching and the limits. The cases of `hostos-sed` and `hostos-awk` compare many more with GNU's.
+//! Tests of the matching rules and the limits. The tests of `hostos-sed` and `hostos-awk` compare many more patterns
+//! with GNU's programs.
 
 use super::*;
 

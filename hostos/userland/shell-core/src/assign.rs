@@ -86,8 +86,8 @@ fn store_elements(host: &mut dyn Host, place: &Place<'_>, elements: &[Element], 
     store(host, place, items, appends)
 }
 
-/// Expands elements to a text for [`array`], with all of it quoted. This is how `declare` receives an array, since
-/// its values must be expanded before it hides any variable.
+/// Expands the elements into fully quoted text for [`array`]. `declare` receives arrays in this form, because their
+/// values must be expanded before it shadows any variable.
 pub(crate) fn quoted_array(host: &mut dyn Host, elements: &[Element], is_associative: bool) -> Result<Bytes> {
     let quoted = |item: Item| {
         let operator: &[u8] = if item.appends { b"]+=" } else { b"]=" };

@@ -1,4 +1,4 @@
-//! An error of a script: a message for its user, and how much of the script it ends.
+//! Errors in scripts. Each has a message for the user, and determines how much of the script is aborted.
 
 use std::fmt;
 

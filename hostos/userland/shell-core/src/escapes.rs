@@ -2,7 +2,7 @@
 
 use crate::{Bytes, Encoding};
 
-/// The places that decode escapes. They differ in octal numbers, quotes and `\c`.
+/// The contexts in which escapes are decoded. They differ in how they treat octal numbers, quotes and `\c`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Dialect {
@@ -34,7 +34,7 @@ pub fn decode(mut text: &[u8], dialect: Dialect, out: &mut Bytes) -> bool {
 pub(crate) const LETTERS: [(u8, u8); 9] =
     [(b'a', 7), (b'b', 8), (b'E', 27), (b'e', 27), (b'f', 12), (b'n', 10), (b'r', 13), (b't', 9), (b'v', 11)];
 
-/// Decodes what follows a backslash. If that is no escape, only the backslash is appended.
+/// Decodes the text after a backslash. If it is not a valid escape, only the backslash is appended.
 pub(crate) fn decode_one(text: &mut &[u8], dialect: Dialect, out: &mut Bytes) {
     let Some((&letter, mut rest)) = text.split_first() else { return out.push(b'\\') };
     let is_like_c = matches!(dialect, Dialect::Quotes | Dialect::Format);

@@ -66,7 +66,7 @@ pub trait Host {
     fn pipe_path(&mut self, commands: &List, is_written: bool) -> Result<Bytes>;
     /// Returns the present value of a variable such as `RANDOM`.
     fn computed(&mut self, name: &str) -> Value;
-    /// Notes an assignment, which for some variables has a further effect.
+    /// Notifies the host of an assignment, since assigning to some variables has side effects.
     fn assigned(&mut self, name: &str);
     /// Returns the names in a directory, without `.` and `..`; none if it cannot be read.
     fn directory(&self, path: &[u8]) -> Vec<Bytes>;

@@ -3,7 +3,7 @@
 
 use crate::{Bytes, Error, Result};
 
-/// An option that can change. Each has the name that bash's manual explains.
+/// A shell option that can be changed. The names are those in bash's manual.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Flag {
@@ -63,7 +63,7 @@ pub enum Flag {
     StandardInput,
 }
 
-/// The options of one builtin.
+/// The group of shell options that one builtin manages.
 #[non_exhaustive]
 pub struct Family {
     flags: &'static [(&'static str, Flag)],

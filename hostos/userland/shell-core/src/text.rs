@@ -62,7 +62,7 @@ pub struct Reference<'a> {
 }
 
 impl<'a> Reference<'a> {
-    /// Reads a text that is nothing but a reference.
+    /// Parses a text that consists of exactly one reference.
     pub fn whole(text: &'a [u8]) -> Option<Self> {
         let name = leading_name(text)?;
         match &text[name.len()..] {
@@ -86,7 +86,7 @@ impl<'a> Reference<'a> {
     }
 }
 
-/// Splits `TARGET=VALUE` or `TARGET+=VALUE`. The flag says that it appends.
+/// Splits `TARGET=VALUE` or `TARGET+=VALUE`. The returned flag is true for `+=`.
 pub fn assignment(text: &[u8]) -> Option<(Reference<'_>, bool, &[u8])> {
     match Reference::leading(text)? {
         (target, [b'=', value @ ..]) => Some((target, false, value)),

@@ -1,7 +1,8 @@
-//! Runs `e2fsck` on a state disk that is marked with errors or cannot be mounted. Other boots pay one read for this.
+//! Runs `e2fsck` on a state disk that is marked with errors or cannot be mounted. For a healthy disk, this costs only
+//! one read per boot.
 //!
-//! The kernel arguments are systemd's. Unlike there, all repairs are made by default: the alternative is a machine
-//! without network that waits for a person to answer "yes" on its console.
+//! The kernel arguments are the same as systemd's. Unlike in systemd, all repairs are made by default. Otherwise the
+//! machine would have no network and would wait for a person to answer "yes" on its console.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader};
@@ -60,7 +61,7 @@ impl Policy {
     }
 }
 
-/// Calls `mount`, with a check before it if one is due. Returns whether the disk had errors.
+/// Calls `mount`, after checking the filesystem if that is necessary. Returns whether the disk had errors.
 ///
 /// A disk whose errors remain is still mounted, because nobody could log in without it.
 pub(crate) fn mount_checked(

@@ -166,7 +166,7 @@ impl Spare {
     }
 }
 
-/// Notes the files that sshd and sudo read, since a restriction may be included from outside /etc.
+/// Records which files sshd and sudo read, since their configs may include restrictions from outside /etc.
 #[derive(Default)]
 struct Recorder {
     paths: RefCell<Vec<String>>,

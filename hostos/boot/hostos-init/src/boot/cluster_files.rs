@@ -10,7 +10,7 @@ const DIRECTORY: &str = "/var/lib/fleet/tls";
 /// The primary group of the user `core`, whose members the supervisor also treats as administrators.
 const GROUP: u32 = 500;
 
-/// Lets the group read the key; files that are renewed later get the group from their directory.
+/// Makes the key readable by the group. Files that are renewed later inherit the group from their directory.
 pub(crate) fn share() -> io::Result<()> {
     share_with(Path::new(DIRECTORY), GROUP)
 }

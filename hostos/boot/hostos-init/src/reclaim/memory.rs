@@ -1,9 +1,10 @@
 //! Helps the balloon's free page reporting, which normally returns only whole free blocks of 2 MiB.
 //!
-//! Two things keep memory from it: the page cache, which grows until memory is full, and fragmentation. Once the cache
-//! has stopped growing, its inactive part (what was read or written only once) is dropped, and memory is compacted.
-//! Files in repeated use stay cached. The kernel also lists mapped pages as inactive until memory is short, and those that
-//! were dropped and read again, so neither counts: the code of running programs would be dropped over and over.
+//! The page cache, which grows until memory is full, and fragmentation both prevent memory from being returned. Once
+//! the cache has stopped growing, its inactive part (pages read or written only once) is dropped, and memory is
+//! compacted. Files in repeated use stay cached. Until memory is short, the kernel also lists two other kinds of pages
+//! as inactive: mapped pages, and pages that were dropped and read again. Neither kind is counted here, or the code of
+//! running programs would be dropped over and over.
 
 use std::{fs, io};
 
@@ -93,14 +94,14 @@ impl Watcher {
     }
 }
 
-/// Drops about this much of the least recently used cache, and compacts memory.
+/// Drops about `cache` bytes of the least recently used page cache, and compacts memory.
 pub(super) fn release(cache: u64) -> io::Result<()> {
     // It fails if it found less than that.
     let dropped = fs::write("/sys/fs/cgroup/memory.reclaim", cache.to_string());
     fs::write("/proc/sys/vm/compact_memory", "1").and(dropped)
 }
 
-/// Drops all caches but the code of running programs, and has every free page returned.
+/// Drops all caches except the code of running programs, and returns every free page to the hypervisor.
 pub(super) fn release_all() -> io::Result<()> {
     report_single_pages(true);
     // 4 keeps it out of the kernel's log; 3 is files, names and inodes.

@@ -42,7 +42,7 @@ pub(super) fn is_harmless(word: &str) -> bool {
         && !STEMS.split_whitespace().any(|stem| lower.contains(stem))
 }
 
-/// How many letters must be added, removed, replaced or swapped with a neighbour.
+/// Returns the edit distance: the number of letters that must be added, removed, replaced or swapped with a neighbour.
 fn distance(a: &[u8], b: &[u8]) -> usize {
     let mut rows: Vec<Vec<usize>> = vec![(0..=b.len()).collect()];
     for (i, x) in a.iter().enumerate() {

@@ -21,7 +21,7 @@ pub(super) enum Value {
     Words,
     /// The rest of the line, verbatim.
     Line,
-    /// The keyword is not read. With one of these values it describes what the server does anyway.
+    /// The keyword cannot be configured. The listed values match the server's fixed behaviour.
     Fixed(&'static str),
 }
 

@@ -1,9 +1,9 @@
 //! `sshd_config`, with the semantics of sshd_config(5).
 //!
-//! The first value of a keyword counts, except that lists such as `AllowUsers` add up. What the `Match` blocks that
-//! apply to a client say of a keyword replaces its global value. An error in a line that may be an access rule
-//! makes the file invalid; other invalid lines are skipped. A restriction that this server cannot enforce refuses the
-//! logins that it applies to.
+//! The first value of a keyword wins, except that lists such as `AllowUsers` accumulate. A value in a `Match` block
+//! that applies to the client overrides the global value. An error in a line that may be an access rule makes the file
+//! invalid, while other invalid lines are skipped. If this server cannot enforce a restriction, it refuses the logins
+//! that the restriction applies to.
 
 mod harmless;
 mod keywords;
@@ -22,11 +22,11 @@ use crate::{Files, Problem};
 /// The path of the main file. The directory `sshd_config.d` is read first, unless the main file includes it explicitly.
 pub const PATH: &str = "/etc/ssh/sshd_config";
 
-/// The main file with all that it includes.
+/// The parsed `sshd_config`, together with all files that it includes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Config {
     directives: Vec<Directive>,
-    /// Every line that is not obeyed as it is written.
+    /// The lines that do not take effect as written.
     pub problems: Vec<Problem>,
     /// The first problem that makes the whole configuration unusable.
     pub error: Option<Problem>,
@@ -125,8 +125,8 @@ impl Config {
     }
 }
 
-/// The directives that apply, by their keywords as the manual spells them. Values are valid, and choices such as `yes`
-/// are in lower case.
+/// The directives in effect, indexed by keyword in the manual's spelling. The values have been validated, and choices
+/// such as `yes` are in lower case.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     directives: Vec<Directive>,

@@ -27,7 +27,7 @@ pub struct Policy {
     aliases: BTreeMap<(&'static str, String), Vec<Item>>,
     /// The `Defaults` settings, each with the users that it is limited to.
     defaults: Vec<(Option<Vec<Item>>, Setting)>,
-    /// Every line that is not obeyed as it is written.
+    /// The lines that do not take effect as written.
     pub problems: Vec<Problem>,
 }
 
@@ -72,7 +72,7 @@ pub struct Identity {
     pub groups: Vec<(String, u32)>,
 }
 
-/// What a user wants to run.
+/// A user's request to run a command.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
     /// The caller.
@@ -107,7 +107,7 @@ pub enum Verdict {
 pub struct Defaults {
     /// The value that replaces `PATH`.
     pub secure_path: Option<String>,
-    /// Patterns of further variables that a command keeps.
+    /// Patterns for additional environment variables that are preserved for the command.
     pub keep: Vec<String>,
     no_password: bool,
     set_environment: Option<bool>,

@@ -1,4 +1,5 @@
-//! What a config needs and no machine has: programs, required units, and the partitions of other systems.
+//! Finds things that a config depends on but that our machines lack: programs, required units, and the partitions of
+//! other distributions.
 
 use unit_file::UnitFile;
 

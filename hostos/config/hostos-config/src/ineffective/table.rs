@@ -97,7 +97,7 @@ pub(super) const UNITS: &str = "*.target *.slice *.device -.mount init.scope dir
      sshd.socket sudo.service sudo.socket systemd-fsck@*.service systemd-sysctl.service \
      systemd-tmpfiles-clean.service systemd-tmpfiles-clean.timer systemd-tmpfiles-setup.service";
 
-/// Units that other systems have, and what to do without them.
+/// Units that exist only on other distributions, each with advice on what to do instead.
 pub(super) const MISSING_UNITS: &[(&str, &str)] = &[
     ("iptables* ip6tables* nftables.service firewalld.service", FIREWALL),
     ("podman*", NO_PODMAN),
@@ -108,7 +108,7 @@ pub(super) const MISSING_UNITS: &[(&str, &str)] = &[
     ("systemd-resolved.service", RESOLVER),
 ];
 
-/// Programs that other systems have, and what to do without them.
+/// Programs that exist only on other distributions, each with advice on what to do instead.
 pub(super) const MISSING_PROGRAMS: &[(&str, &str)] = &[
     ("podman", NO_PODMAN),
     ("rkt ctr containerd", "run containers with docker"),

@@ -1,4 +1,4 @@
-//! Recursive descent over one document, with a bound on nesting.
+//! A recursive descent parser for one JSON document, with a limit on the nesting depth.
 
 use super::text::Text;
 use super::{Member, Position, Spanned, SyntaxError, Value};
@@ -246,7 +246,7 @@ fn insert(members: &mut Vec<Member>, new: Member) {
     }
 }
 
-/// Whether a text is a number as RFC 8259 has it.
+/// Whether the text is a valid number according to RFC 8259.
 fn is_number(text: &str) -> bool {
     let rest = text.strip_prefix('-').unwrap_or(text);
     let (mantissa, exponent) = match rest.split_once(['e', 'E']) {

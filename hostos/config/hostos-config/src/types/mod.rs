@@ -102,7 +102,7 @@ section! {
     pub struct IgnitionConfig {
         /// Configs merged over this one, in their order.
         pub merge: Vec<Resource>,
-        /// A config that takes the place of this one.
+        /// A config that replaces this config.
         pub replace: Resource,
     }
 

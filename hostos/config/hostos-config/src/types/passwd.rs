@@ -37,7 +37,7 @@ section! {
         pub name: String,
         /// Whether to skip creating the home directory.
         pub no_create_home: Option<bool>,
-        /// Leave lastlog and faillog alone.
+        /// Whether to skip adding the user to the lastlog and faillog databases.
         pub no_log_init: Option<bool>,
         /// Whether to skip creating a group with the user's name.
         pub no_user_group: Option<bool>,

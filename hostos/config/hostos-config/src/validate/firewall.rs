@@ -1,4 +1,5 @@
-//! Firewall rules that the machine would refuse to load. Ignition's own validator does not look into files.
+//! Finds firewall rules that the machine would refuse to load. Ignition's own validator does not check the contents of
+//! files.
 
 use super::Findings;
 use crate::ineffective::{firewall_unit, is_enabled, text};

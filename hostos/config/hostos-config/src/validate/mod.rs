@@ -1,6 +1,6 @@
 //! The rules that a well-formed config must also satisfy, with one file per section.
 //!
-//! The rules are those of Ignition's validator; where releases of it differ, the newest counts.
+//! The rules are those of Ignition's validator. Where Ignition's releases differ, we follow the newest.
 
 mod disks;
 mod duplicates;

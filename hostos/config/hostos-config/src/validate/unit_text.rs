@@ -1,8 +1,8 @@
-//! Just enough of unit syntax to see whether a text can be read, and which sections have options.
+//! A minimal parser for unit files. It only checks the syntax and finds out which sections have options.
 //!
 //! The same texts are refused as in Ignition, which skips everything before the first section.
 
-/// Why a text is not a unit.
+/// A syntax error in a unit file.
 pub(super) struct Fault {
     pub(super) line: usize,
     pub(super) message: String,

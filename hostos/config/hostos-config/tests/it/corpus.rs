@@ -1,9 +1,9 @@
 //! Compares our verdicts on the corpus with the recorded verdicts. Also checks the verdicts recorded for Ignition
 //! against `ignition-validate` (Debian's package `ignition`), if it is installed.
 //!
-//! A case is `=== NAME`, lines `reference: VERDICT`, `why: …` where the two differ, `ours: VERDICT [PATH]`,
-//! and after `---` the config, byte for byte but for its last line break. `BLESS=1` writes our verdicts
-//! into the corpus; look at the difference before it is committed.
+//! Each case starts with `=== NAME`. It continues with the lines `reference: VERDICT`, `why: …` (only if the two
+//! verdicts differ) and `ours: VERDICT [PATH]`. The config follows after `---`, and is used verbatim except for its
+//! last line break. `BLESS=1` writes our verdicts into the corpus. Review the diff before committing it.
 
 use std::fmt::Write as _;
 use std::io::Write as _;

@@ -1,5 +1,5 @@
-//! The public behaviour of this crate: verdicts over a corpus, laws of merging, and a parser that never
-//! panics.
+//! Tests of this crate's public behaviour. They check the verdicts on a corpus of configs, the laws of merging, and
+//! that the parser never panics.
 
 mod corpus;
 mod laws;

@@ -1,4 +1,4 @@
-//! What `useradd` would look up in `/etc/login.defs` and `/etc/default/useradd`.
+//! Reads the defaults that `useradd` takes from `/etc/login.defs` and `/etc/default/useradd`.
 
 use std::ops::RangeInclusive;
 

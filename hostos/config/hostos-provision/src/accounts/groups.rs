@@ -1,4 +1,4 @@
-//! Groups, as `groupadd`, `groupmod` and `groupdel` change them.
+//! Adds, changes and removes groups, as `groupadd`, `groupmod` and `groupdel` do.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
-//! Users and groups of the target, changed as `useradd`, `usermod` and `groupadd` would change them.
+//! Edits the users and groups of the target root, as `useradd`, `usermod` and `groupadd` would.
 //!
-//! The text of the four account files comes in and leaves as text; homes are made by
-//! [`homes`](crate::homes). There is no NSS here: only the target's own files count.
+//! This module edits the text of the four account files, and [`homes`](crate::homes) creates the home directories. NSS
+//! is not used, so only the target's own files matter.
 
 mod defaults;
 mod groups;
@@ -30,7 +30,7 @@ pub(crate) struct Accounts {
     today: u64,
 }
 
-/// A user as `/etc/passwd` has it.
+/// A user's entry in `/etc/passwd`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct User {
     pub(crate) name: String,

@@ -1,4 +1,4 @@
-//! Users, as `useradd`, `usermod` and `userdel` change them.
+//! Adds, changes and removes users, as `useradd`, `usermod` and `userdel` do.
 
 use hostos_config::PasswdUser;
 

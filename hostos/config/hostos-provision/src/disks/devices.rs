@@ -1,4 +1,4 @@
-//! Devices by the names that configs use: see the crate `block-devices`.
+//! Resolves the device names used in configs. See the crate `block-devices`.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

@@ -7,7 +7,7 @@ use hostos_config::Filesystem;
 use super::{DiskError, failed};
 use crate::filesystem::{Format, Found, Marks, make_filesystem, probe};
 
-/// What is to be done with a device.
+/// The action to take for a device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Keep,

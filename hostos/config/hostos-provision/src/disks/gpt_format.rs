@@ -1,7 +1,7 @@
-//! The bytes of a GUID partition table: two headers with 128 entries each, and the protective MBR.
+//! Reads and writes a GUID partition table, which consists of two headers with 128 entries each and the protective MBR.
 //!
-//! A table whose first copy is damaged is read from its second; both are written. Tables with another
-//! number or size of entries are left alone.
+//! If the primary table is damaged, the backup is read. Both copies are always written. Tables with a different number
+//! or size of entries are not modified.
 //!
 //! The crate `gpt` is not used, because it renumbers sparse partitions.
 

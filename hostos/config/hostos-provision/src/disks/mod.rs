@@ -1,4 +1,5 @@
-//! Disks of a config: partition tables, arrays, filesystems, then mounts while the files are written.
+//! Sets up the disks of a config. It creates partition tables, RAID arrays and filesystems, and then mounts the
+//! filesystems while the files are written.
 
 mod devices;
 mod filesystems;

@@ -1,4 +1,4 @@
-//! Filesystems mounted below the root while files are written, and unmounted again, deepest first.
+//! Mounts filesystems below the root while files are written, and afterwards unmounts them, deepest first.
 
 use std::path::{Path, PathBuf};
 
@@ -7,7 +7,7 @@ use nix::mount::{MntFlags, umount2};
 
 use super::{DiskError, failed};
 
-/// Mounts that end when this is dropped or closed.
+/// A guard that unmounts the filesystems when it is dropped or closed.
 #[derive(Debug, Default)]
 pub(crate) struct Mounts {
     targets: Vec<PathBuf>,

@@ -1,4 +1,4 @@
-//! The new partition table of a disk: a pure function of the old one and the config.
+//! Computes a disk's new partition table from the old table and the config, without any I/O.
 //!
 //! A matching partition is kept. A partition that differs is an error, unless the config allows resizing or wiping it.
 //! Positions are in sectors, and new partitions are aligned to 1 MiB.
@@ -11,7 +11,7 @@ use hostos_config::Partition;
 const LINUX_DATA: &str = "0FC63DAF-8483-4772-8E79-3D69D8477DE4";
 const MAX_PARTITIONS: u32 = 128;
 
-/// A partition as a table holds it. GUIDs are upper case.
+/// An entry of a partition table. GUIDs are in upper case.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) first: u64,
@@ -23,7 +23,7 @@ pub(super) struct Entry {
     pub(super) guid: String,
 }
 
-/// The room for partitions on a disk.
+/// The space on a disk that is available for partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Room {
     pub(super) first: u64,

@@ -1,4 +1,4 @@
-//! Software RAID arrays of a config: see the crate `md-raid`.
+//! Creates the software RAID arrays of a config. See the crate `md-raid`.
 
 use std::io::Write as _;
 use std::path::Path;

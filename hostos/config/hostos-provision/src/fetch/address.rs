@@ -1,4 +1,4 @@
-//! The parts of an http, https or tftp URL, and where a redirect leads.
+//! Parses http, https and tftp URLs, and resolves the targets of redirects.
 
 /// The parts of a URL.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// The maximum size of content that stays in memory.
 const IN_MEMORY: usize = 256 * 1024;
 
-/// Verified bytes.
+/// Fetched content that has passed verification.
 #[derive(Clone, Debug)]
 pub(crate) struct Content {
     storage: Storage,

@@ -1,4 +1,4 @@
-//! HTTP and HTTPS: one GET, its redirects followed, tried again while the server does not answer.
+//! Fetches a resource over HTTP or HTTPS. It follows redirects, and retries while the server does not respond.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -80,7 +80,7 @@ fn meaning(status: u16) -> &'static str {
 }
 
 impl HttpError {
-    /// Whether another attempt may help: there was no answer, or the server is in trouble.
+    /// Whether a retry may succeed, which is the case if there was no response or a server error.
     fn is_passing(&self, attempt: u32) -> bool {
         match self {
             Self::Connection { .. } => true,
@@ -138,7 +138,7 @@ impl Request<'_> {
         HttpError::Connection { authority, source: io::Error::other(error) }
     }
 
-    /// One attempt: the body of the first response that is not a redirect.
+    /// Makes one attempt, and returns the first response that is not a redirect.
     fn attempt(&self, end: Instant) -> Result<Response<Connection>, HttpError> {
         let mut address = Address::parse(self.url).ok_or(HttpError::Url)?;
         let mut headers = self.headers;

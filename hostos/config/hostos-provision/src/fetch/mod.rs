@@ -1,6 +1,6 @@
-//! Bytes from the sources that a config may name, unpacked and verified: http, https, tftp and data.
+//! Fetches, decompresses and verifies the resources of a config. The supported schemes are http, https, tftp and data.
 //!
-//! Plain blocking sockets with deadlines: a machine fetches before anything else runs on it.
+//! It uses plain blocking sockets with deadlines, because nothing else runs on the machine yet.
 
 mod address;
 mod content;
@@ -69,7 +69,7 @@ pub enum FetchError {
     },
 }
 
-/// Fetches resources, as the settings of a config say.
+/// Fetches resources according to the settings of a config.
 #[derive(Debug, Clone)]
 pub struct Fetcher {
     settings: Settings,

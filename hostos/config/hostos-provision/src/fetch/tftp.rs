@@ -1,4 +1,4 @@
-//! TFTP, RFC 1350 with the block size option of RFC 2348: reading one file.
+//! A TFTP client that downloads one file. It implements RFC 1350 and the block size option of RFC 2348.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};

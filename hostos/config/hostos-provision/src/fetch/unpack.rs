@@ -26,7 +26,7 @@ pub enum UnpackError {
     /// The content exceeds the size limit.
     #[error("the content is larger than {MAX_UNPACKED} bytes")]
     TooLarge,
-    /// A compression that the spec does not have.
+    /// The compression format is not defined by the spec.
     #[error("`{0}` is not a compression that the spec has")]
     Compression(String),
     /// The content does not match its hash.

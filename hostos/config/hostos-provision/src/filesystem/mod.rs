@@ -1,7 +1,7 @@
 //! Creates and recognises filesystems on block devices and image files, without external programs.
 //!
-//! ext4 is written by the crate `ext4-format`, vfat by the crate `fatfs`, swap by [`swap`]. Others are recognised, so
-//! that nothing is overwritten by mistake, and refused.
+//! The crate `ext4-format` creates ext4, the crate `fatfs` creates vfat, and [`swap`] creates swap space. Other formats
+//! cannot be created, but they are recognised so that nothing is overwritten by mistake.
 
 mod ext4;
 mod swap;

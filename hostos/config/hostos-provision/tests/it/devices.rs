@@ -1,4 +1,4 @@
-//! Real block devices: loop devices, in a mount namespace of the test's own.
+//! Tests with real block devices. They use loop devices in a private mount namespace.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,4 +1,5 @@
-//! Disks in image files: partition tables and filesystems, read back by other tools where they are installed.
+//! Tests that write partition tables and filesystems to image files, and read them back with other tools if those are
+//! installed.
 
 use std::path::Path;
 use std::process::Command;
@@ -31,7 +32,7 @@ fn with_disk(image: &Path, wipe: bool, partitions: Vec<Partition>) -> Config {
     config
 }
 
-/// What `partx` of util-linux sees: number, start, sectors, name.
+/// Returns the number, start, sector count and name of each partition, as listed by util-linux's `partx`.
 fn partx(image: &Path) -> Option<Vec<String>> {
     let output =
         Command::new("partx").args(["-g", "-r", "-o", "NR,START,SECTORS,NAME"]).arg(image).output().ok()?;

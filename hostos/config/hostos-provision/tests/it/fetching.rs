@@ -1,4 +1,4 @@
-//! Content from servers: retries, redirects, time-outs, trust, proxies, TFTP.
+//! Tests of fetching content from servers. They cover retries, redirects, timeouts, trusted CAs, proxies and TFTP.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! The public behaviour of this crate, against real servers, disks and trees.
+//! Tests of this crate's public behaviour, using real servers, disks and directory trees.
 
 mod devices;
 mod disks;

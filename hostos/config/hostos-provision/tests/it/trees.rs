@@ -142,7 +142,7 @@ fn reference_tree(reference: &Path, config: &str) -> String {
     changes(&before, &tree(root.path()))
 }
 
-/// A small system: accounts, some files, links of each kind.
+/// Creates a small root directory with accounts, some files, and links of each kind.
 fn fixture() -> tempfile::TempDir {
     let root = tempfile::tempdir().expect("a temporary directory");
     let at = |path: &str| root.path().join(path);

@@ -1,4 +1,4 @@
-//! What a Butane config embeds: `inline` text, `local` files, and other configs. All of it counts against one budget.
+//! Embeds `inline` text, `local` files and other configs in a Butane config. They all count towards one size limit.
 
 use std::cell::Cell;
 

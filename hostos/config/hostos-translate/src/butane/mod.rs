@@ -1,4 +1,5 @@
-//! Butane, variants `fcos` and `flatcar`: Ignition in YAML with snake-case keys, plus shorthands (its "sugar").
+//! Translates the `fcos` and `flatcar` variants of Butane. Butane is Ignition written in YAML with snake-case keys,
+//! plus shorthands that it calls "sugar".
 
 mod includes;
 mod mount_units;

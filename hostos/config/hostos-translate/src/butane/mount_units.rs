@@ -1,4 +1,4 @@
-//! `with_mount_unit`: the `.mount` or `.swap` unit of a filesystem.
+//! Generates the `.mount` or `.swap` unit for a filesystem that sets `with_mount_unit`.
 
 use serde_json::Value;
 use unit_file::escape_path;

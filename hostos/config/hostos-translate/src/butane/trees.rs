@@ -1,4 +1,5 @@
-//! `storage.trees`: a local directory becomes files and links. Entries of the config override their attributes.
+//! Expands `storage.trees`, which turns a local directory into files and links. Explicit entries in the config override
+//! their attributes.
 
 use super::Translator;
 use super::schema::{OWNER, TREE};

@@ -1,7 +1,8 @@
-//! `#cloud-config`: the keys that cloud-init and CoreOS's cloudinit have in common, and CoreOS's units.
+//! Translates `#cloud-config`. It supports the keys that cloud-init and CoreOS's cloudinit have in common, and CoreOS's
+//! units.
 //!
-//! Like any config it is applied once. Any other key is named in a warning, or refused where a machine without it would
-//! put data in the wrong place.
+//! Like any config, a cloud-config is applied once. An unsupported key causes a warning, or an error if ignoring it
+//! would make the machine store data in the wrong place.
 
 mod units;
 pub(crate) mod users;
@@ -123,7 +124,7 @@ fn append(out: &mut Output, path: &str, bytes: &[u8], at: &Place) -> String {
     file
 }
 
-/// A boolean that is false unless given.
+/// Reads a boolean that defaults to false.
 fn flag(node: &Node, key: &str) -> Result<bool> {
     node.get(key).map_or(Ok(false), Node::boolean)
 }

@@ -108,7 +108,7 @@ fn user<'n>(out: &mut Output, node: &'n Node, sudoers: &mut String) -> Result<&'
     Ok(name)
 }
 
-/// An item of `groups`: names, or a mapping from names to members.
+/// Translates an item of `groups`, which has either group names or a mapping from group names to members.
 fn groups(out: &mut Output, node: &Node) -> Result<()> {
     if !node.is_map() {
         for name in names(node)? {

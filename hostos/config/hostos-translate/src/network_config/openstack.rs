@@ -1,4 +1,4 @@
-//! OpenStack's `network_data.json` as `.network` files for Ethernet links.
+//! Translates OpenStack's `network_data.json` into `.network` files for Ethernet links.
 //!
 //! The cloud writes this file, so unknown keys cause no warning.
 

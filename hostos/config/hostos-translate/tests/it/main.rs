@@ -1,7 +1,8 @@
 //! Tests the size limits, and the translations and diagnostics of the cases in `tests/cases`.
 //!
-//! A case is `=== NAME`, a config, `--->`, and the result: diagnostics, then a line for each entry of the translation
-//! with its contents decoded. `UPDATE_GOLDEN=1` writes the results; read the difference.
+//! Each case consists of `=== NAME`, a config, `--->`, and the expected result. The result lists the diagnostics, and
+//! then each entry of the translation with its contents decoded. `UPDATE_GOLDEN=1` rewrites the results. Review the
+//! diff afterwards.
 
 use std::io::{self, Read as _, Write as _};
 

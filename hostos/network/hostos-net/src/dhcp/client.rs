@@ -1,4 +1,5 @@
-//! The states of a DHCPv4 client. Pure: packets and the time come in, and packets to send go out.
+//! The state machine of a DHCPv4 client. It does no I/O: it takes received packets and the current time, and returns
+//! the packets to send.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
@@ -14,7 +15,7 @@ use crate::lifetime::Lifetime;
 
 /// How long the client requests its previous address. A server that does not know the address may stay silent.
 const CONFIRMATION: Duration = Duration::from_secs(2);
-/// How long an offered address is requested.
+/// How long the client keeps requesting an offered address.
 const SELECTION: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +40,7 @@ enum Phase {
         address: Ipv4Addr,
         until: Instant,
     },
-    /// Looks for a server. A lease that no server has confirmed or refused holds meanwhile.
+    /// The client is looking for a server. Meanwhile it keeps a lease that no server has confirmed or refused.
     Discovering,
     Selecting {
         address: Ipv4Addr,
@@ -47,9 +48,9 @@ enum Phase {
         until: Instant,
     },
     Bound,
-    /// Asks the lease's server for more time.
+    /// The client is requesting an extension from the server that granted the lease.
     Renewing,
-    /// Asks any server for more time.
+    /// The client is requesting an extension of the lease from any server.
     Rebinding,
 }
 
@@ -136,7 +137,7 @@ impl Client {
         [send, self.phase_end(), self.lifetime().map(|it| it.end)].into_iter().flatten().min()
     }
 
-    /// Does the next thing that is due. Call it until it returns nothing.
+    /// Performs the next action that is due. Call this until it returns `None`.
     pub(crate) fn poll(&mut self, now: Instant) -> Option<Output> {
         if self.lifetime().is_some_and(|it| it.end <= now) {
             return self.lose(LeaseLostError::Expired, now);

@@ -1,4 +1,5 @@
-//! The IP and UDP headers around a DHCP packet, which a packet socket leaves to us. Pure.
+//! Builds and parses the IP and UDP headers around a DHCP packet, since a packet socket does not handle them. It does
+//! no I/O.
 
 pub(super) const CLIENT_PORT: u16 = 68;
 pub(super) const SERVER_PORT: u16 = 67;

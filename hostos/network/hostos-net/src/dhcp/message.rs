@@ -1,4 +1,4 @@
-//! A DHCP client's requests, and the lease in a reply. Pure: no socket, no clock.
+//! Encodes a DHCP client's requests, and extracts the lease from a reply. It uses no socket or clock.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::{Lease, LeaseRoute, is_name};
 /// The option with the search list (RFC 3397).
 const DOMAIN_SEARCH: u8 = 119;
 
-/// Message types of option 53 that a client meets.
+/// The DHCP message types (option 53) that a client sends or receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A client looks for servers.
@@ -238,7 +238,8 @@ impl Message {
         })
     }
 
-    /// The default gateway and all other routes. A server that sends classless routes means only those.
+    /// Returns the default gateway and all other routes. If the server sends classless routes, only those routes are
+    /// used.
     fn routes(&self) -> (Option<Ipv4Addr>, Vec<LeaseRoute>) {
         let classless =
             self.packet.option(option::CLASSLESS_ROUTES).and_then(classless_routes).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! A DHCPv4 client (RFC 2131): it requests the last address it knows, else discovers one, and keeps
-//! it by renewing.
+//! A DHCPv4 client (RFC 2131). It requests its previous address if it knows one, and otherwise discovers a new address.
+//! It then keeps renewing the lease.
 //!
 //! [`message`] turns packets into values and back, and `client` decides what to send when. [`acquire`], [`hold`] and
 //! [`keep`] run that client for callers that manage a link themselves.
@@ -95,7 +95,7 @@ pub enum LeaseLostError {
 /// address; the caller applies it and calls again.
 ///
 /// # Errors
-/// The address must not be used any more.
+/// Fails when the lease is lost, after which the address must not be used.
 pub async fn hold(
     link: &Link,
     lease: &Lease,

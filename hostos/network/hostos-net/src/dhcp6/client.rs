@@ -1,4 +1,5 @@
-//! The states of a DHCPv6 client. Pure: packets and the time come in, and packets to send go out.
+//! The state machine of a DHCPv6 client. It does no I/O: it takes received packets and the current time, and returns
+//! the packets to send.
 
 use std::net::Ipv6Addr;
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use super::message::{Answer, Kind, Question};
 use crate::backoff::{Backoff, Pace};
 use crate::lifetime::Lifetime;
 
-/// How long offered addresses are requested.
+/// How long the client keeps requesting offered addresses.
 const SELECTION: Duration = Duration::from_secs(30);
 /// The interval at which name servers are requested again from a stateless server (RFC 8415, section 7.6).
 const INFORMATION: Duration = Duration::from_secs(24 * 3600);
@@ -28,16 +29,16 @@ pub(crate) enum Wanted {
 enum Phase {
     /// There is no carrier, or nothing is wanted.
     Idle,
-    /// Looks for a server. Addresses from before the carrier was lost hold meanwhile.
+    /// The client is looking for a server. Meanwhile it keeps the addresses that it had before the carrier was lost.
     Soliciting,
     Requesting {
         offer: Answer,
         until: Instant,
     },
     Bound,
-    /// Asks the lease's server for more time.
+    /// The client is requesting an extension from the server that granted the lease.
     Renewing,
-    /// Asks any server for more time.
+    /// The client is requesting an extension of the lease from any server.
     Rebinding,
     /// Requests name and time servers only.
     Informing,

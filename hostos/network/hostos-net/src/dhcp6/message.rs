@@ -1,4 +1,4 @@
-//! DHCPv6 packets as values (RFC 8415). Pure: no socket, no clock.
+//! Encodes and decodes DHCPv6 packets (RFC 8415). It uses no socket or clock.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;

@@ -28,7 +28,7 @@ impl FromStr for Prefix {
     }
 }
 
-/// An address that a link gets.
+/// A static address to assign to a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StaticAddress {
     /// The address with its prefix length.
@@ -47,7 +47,7 @@ impl StaticAddress {
     }
 }
 
-/// A route that a link gets.
+/// A static route to add for a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StaticRoute {
     /// The destination network, or `None` for a default route.

@@ -37,7 +37,7 @@ impl ClientId {
         Ok(true)
     }
 
-    /// The value of option 61, unless the hardware address names the client.
+    /// Returns the value of option 61, or `None` if the client is identified by its hardware address.
     pub(crate) fn bytes(&self) -> Option<Vec<u8>> {
         if !self.is_duid {
             return None;

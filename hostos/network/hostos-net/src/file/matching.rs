@@ -1,10 +1,10 @@
-//! `[Match]`: which links a file is for.
+//! The `[Match]` section, which selects the links that a file applies to.
 
 use unit_file::glob::matches;
 
 use super::sections::Setting;
 
-/// What is known of a link.
+/// The properties of a link that `[Match]` can test.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LinkFacts {
     /// The link's name, such as `eth0`.

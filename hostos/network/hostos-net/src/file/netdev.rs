@@ -140,7 +140,7 @@ impl NetDev {
         self.options.get(&option).is_some_and(|value| value.iter().any(|byte| *byte != 0))
     }
 
-    /// The options with which the kernel would refuse this bond, and what they need.
+    /// Returns the options that would make the kernel reject this bond, each with its unmet requirement.
     fn without_effect(&self) -> Vec<(&'static str, u16, &'static str)> {
         let mut found = Vec::new();
         if self.kind != "bond" {

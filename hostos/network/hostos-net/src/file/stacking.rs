@@ -1,4 +1,4 @@
-//! The options of `[Network]` that connect a link to those of `.netdev` files.
+//! The options of `[Network]` that attach a link to the virtual links declared in `.netdev` files.
 
 use super::client_id::ClientId;
 use super::sections::Setting;
@@ -6,7 +6,7 @@ use super::sections::Setting;
 /// The bond or bridge that a link belongs to, and the VLANs on the link.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stacking {
-    /// `Bond=` or `Bridge=`: the kind, and the name.
+    /// The kind and name of the bond or bridge given in `Bond=` or `Bridge=`.
     pub(crate) controller: Option<(&'static str, String)>,
     /// `PrimarySlave=`: whether the link is its bond's primary port.
     pub(crate) is_primary: bool,

@@ -82,7 +82,7 @@ impl Shared {
     }
 }
 
-/// Runs until the link is gone, or only needs to be up as a port.
+/// Manages the link until it disappears. A link that is only a port of a bond or bridge is just brought up.
 pub(super) async fn run(plan: Plan, shared: Shared) {
     let mut backoff = Backoff::new(Pace::NORMAL, Instant::now());
     while let Err(error) = manage(&plan, &shared).await {

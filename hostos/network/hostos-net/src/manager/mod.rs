@@ -1,4 +1,4 @@
-//! Brings a machine's network up as its `.network` files declare, and keeps it so.
+//! Brings up a machine's network as its `.network` files declare, and then maintains it.
 //!
 //! A physical link that no file matches uses DHCP. Each link has its own task, which never gives up, since a server may
 //! return or a cable be plugged in again. The kernel's events start and end these tasks (`running`) and drive them
@@ -63,7 +63,7 @@ impl NetworkPaths {
     }
 }
 
-/// Why there is no network.
+/// The reason why the network did not come up.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkUpError {
     /// A request to the kernel failed.
@@ -124,7 +124,7 @@ impl Network {
     /// links follow in the background. Must be called inside a tokio runtime.
     ///
     /// # Errors
-    /// No link that must have an address got one within `limit`.
+    /// Fails if none of the links that require an address gets one within `limit`.
     pub async fn bring_up(
         configuration: &Configuration,
         places: &NetworkPaths,
@@ -138,7 +138,7 @@ impl Network {
     /// Starts configuring all links in the background. Must be called inside a tokio runtime.
     ///
     /// # Errors
-    /// The kernel does not answer.
+    /// Fails if the kernel does not respond.
     pub async fn start(configuration: &Configuration, places: &NetworkPaths) -> Result<Self, NetworkUpError> {
         let learned = Arc::new(Learned::new(places.clone()));
         let (sender, news) = mpsc::channel(64);
@@ -176,16 +176,16 @@ impl Network {
         })
     }
 
-    /// What could not be set up at the start, and the files that match no link.
+    /// Returns warnings about settings that could not be applied at startup, and about files that match no link.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
-    /// Changes the links whose configuration differs from the one in force, and returns warnings.
+    /// Reconfigures the links whose configuration has changed, and returns warnings.
     ///
     /// # Errors
-    /// The kernel does not answer.
+    /// Fails if the kernel does not respond.
     pub async fn reload(&self, configuration: &Configuration) -> Result<Vec<String>, NetworkError> {
         Ok(self.running.lock().await.apply(configuration, &[]).await?.1)
     }
@@ -193,7 +193,7 @@ impl Network {
     /// Serves `networkctl` on a socket, in a new directory that only its owner can enter.
     ///
     /// # Errors
-    /// The socket cannot be created.
+    /// Fails if the socket cannot be created.
     pub fn listen(&mut self, socket: &Path) -> io::Result<()> {
         if let Some(directory) = socket.parent() {
             fs::create_dir_all(directory.parent().unwrap_or(directory))?;
@@ -218,7 +218,7 @@ impl Network {
     /// error, since the links' tasks keep running.
     ///
     /// # Errors
-    /// No link that must have an address got one within `limit`.
+    /// Fails if none of the links that require an address gets one within `limit`.
     pub async fn wait_online(&mut self, limit: Duration) -> Result<(), NetworkUpError> {
         let mut end = Instant::now() + limit;
         let mut problem = None;
@@ -251,7 +251,7 @@ impl Network {
         }
     }
 
-    /// Returns once a link has an address after [`Network::wait_online`] has failed, however long that takes.
+    /// Waits without a timeout until a link has an address. Call this after [`Network::wait_online`] has failed.
     pub async fn come_online(&mut self) -> &Online {
         let online = match self.online.take() {
             Some(online) => online,
@@ -261,7 +261,7 @@ impl Network {
         self.online.insert(online)
     }
 
-    /// Returns when the link of [`Network::online`] has got another IPv4 address, however long that takes.
+    /// Waits without a timeout until the link of [`Network::online`] gets a different IPv4 address.
     pub async fn address_changed(&mut self) -> &Online {
         loop {
             let new = self.next_online().await;
@@ -281,7 +281,7 @@ impl Network {
         std::future::pending().await
     }
 
-    /// Whether an address is still to come for a link that must have one.
+    /// Whether a link that requires an address is still waiting for one.
     #[must_use]
     pub fn is_waiting(&self) -> bool {
         self.is_waiting
@@ -337,7 +337,7 @@ async fn follow_cards(events: Arc<Events>, running: Arc<Mutex<Running>>) {
     }
 }
 
-/// Applies the machine's files for one client of the socket.
+/// Handles one `networkctl` request by applying the machine's network files.
 async fn reply(mut stream: UnixStream, running: &Mutex<Running>) -> io::Result<()> {
     let mut request = String::new();
     BufReader::new((&mut stream).take(4096)).read_line(&mut request).await?;

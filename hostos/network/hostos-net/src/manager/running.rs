@@ -1,5 +1,5 @@
-//! The tasks of the links. They start and end as the configuration changes and as cards come and go. A link whose part
-//! of the configuration is the same is left alone.
+//! Manages one task per link. Tasks start and stop as the configuration changes and as network cards are added or
+//! removed. A link whose configuration has not changed is left alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -63,8 +63,8 @@ impl Running {
         }
     }
 
-    /// Puts a configuration in force, and sets the links named in `again` up even if nothing has changed for them.
-    /// Returns the plans of all links that are ours, and warnings.
+    /// Applies a configuration. The links named in `again` are set up even if their configuration has not changed.
+    /// Returns the plans of all managed links, and warnings.
     pub(super) async fn apply(
         &mut self,
         configuration: &Configuration,
@@ -115,7 +115,7 @@ impl Running {
         Ok((plans, warnings.into_iter().collect()))
     }
 
-    /// Follows a card that comes or goes. Any other change is up to the link's own task.
+    /// Handles the addition or removal of a network card. Other changes are handled by the link's own task.
     pub(super) async fn notice(&mut self, event: Event) -> Result<(), NetworkError> {
         match event {
             Event::Link { index, .. } if self.known.contains(&index) => {}

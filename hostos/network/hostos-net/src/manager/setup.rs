@@ -1,4 +1,4 @@
-//! The steps that a link takes once for each configuration: before its state machine runs, and after.
+//! Sets up a link before its state machine runs, and cleans up afterwards. Both happen once per configuration.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};

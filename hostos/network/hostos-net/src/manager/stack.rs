@@ -1,4 +1,4 @@
-//! Builds what `.netdev` files declare: bonds and bridges with their ports, and VLANs.
+//! Creates the virtual links that `.netdev` files declare: VLANs, and bonds and bridges with their ports.
 //!
 //! A failed step causes a warning, and the remaining steps still run.
 

@@ -1,4 +1,5 @@
-//! Cards, cables and servers change. The servers are dnsmasq, ISC dhcpd and radvd, and most stories run for dhcpcd too.
+//! Tests in which network cards, cables and servers change. The servers are dnsmasq, ISC dhcpd and radvd. Most tests
+//! also run with dhcpcd as the client.
 
 use std::fs;
 use std::time::Duration;

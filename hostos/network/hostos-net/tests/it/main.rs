@@ -1,5 +1,5 @@
-//! The network of a machine in a network namespace of its own, with DHCP servers and routers
-//! in another one. They need root and iproute2, and say so otherwise.
+//! Tests that run a machine's network in one network namespace, with DHCP servers and routers in another. They need
+//! root and iproute2, and print a message if either is missing.
 
 mod changes;
 mod manager;

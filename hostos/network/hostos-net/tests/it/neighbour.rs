@@ -1,5 +1,4 @@
-//! The other end of the cable: a network namespace with a DHCP server and a router, and the namespace
-//! of the machine itself.
+//! Sets up two connected network namespaces, one for the machine and one with a DHCP server and a router.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::os::fd::AsRawFd as _;
@@ -15,7 +14,7 @@ use nix::sys::socket::{
     setsockopt, socket,
 };
 
-/// What a test can set at the other end, and learn from it.
+/// A handle with which a test configures and observes the machine's network peer.
 #[derive(Clone, Default)]
 pub(crate) struct Neighbour {
     /// Whether the DHCP server ignores all requests.

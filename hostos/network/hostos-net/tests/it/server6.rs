@@ -1,4 +1,4 @@
-//! A DHCPv6 server for the other end of the cable. It has one address and grants it to any client.
+//! A DHCPv6 server for tests. It has one address, which it grants to any client.
 
 use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd as _;

@@ -1,5 +1,5 @@
-//! A machine, and a namespace with two networks on which real servers run: `br1` is 10.1.0.1/24 and fd00:1::1/64, and
-//! `br2` likewise. The client is ours or dhcpcd.
+//! A test setup with a machine and a second namespace, in which real servers run on two networks. `br1` has 10.1.0.1/24
+//! and fd00:1::1/64, and `br2` is numbered in the same way. The client is either ours or dhcpcd.
 
 use std::fs;
 use std::process::Command;
@@ -37,7 +37,7 @@ pub(crate) fn shows(script: &str, present: &[&str], absent: &[&str]) {
     println!("{time:.1?}: {what}");
 }
 
-/// Moves this thread into the machine. All files of the test are in its private /run.
+/// Moves this thread into the machine's namespaces. The test keeps all its files in the machine's private /run.
 pub(crate) fn enter() {
     assert!(test_kit::own_mounts_and_network());
     sh("mount -t tmpfs none /run; mount -t tmpfs none /var/lib; mount -t sysfs none /sys
@@ -53,7 +53,7 @@ pub(crate) fn enter() {
         done");
 }
 
-/// Adds `cardN`, whose cable ends as `portN` in the first network.
+/// Adds the interface `cardN`, and connects its peer `portN` to the first network.
 pub(crate) fn add_card(n: u8) {
     sh(&format!(
         "ip link add card{n} address 02:00:00:00:00:0{n} type veth peer name port{n} netns lan

@@ -1,4 +1,4 @@
-//! Certificates that OpenSSH's `ssh-keygen` signs, and its `ssh` presents.
+//! Tests of logins with certificates that are signed by OpenSSH's `ssh-keygen` and presented by its `ssh`.
 
 use std::fs;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! What `sshd_config` does to a client. Its grammar and access rules are tested in `etc-files`.
+//! Tests of how `sshd_config` affects a client. The file's grammar and access rules are tested in `etc-files`.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};

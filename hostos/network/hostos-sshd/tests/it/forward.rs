@@ -1,4 +1,4 @@
-//! Connections to the client: forwarded ports and sockets, and its agent.
+//! Tests of forwarding ports, sockets and agent connections to the client.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};

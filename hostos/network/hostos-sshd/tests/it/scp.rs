@@ -1,4 +1,4 @@
-//! OpenSSH's scp by the protocol that it used before 9.0, with our program on the server's side.
+//! Tests that run OpenSSH's scp against our server, using the protocol that was the default before 9.0.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};

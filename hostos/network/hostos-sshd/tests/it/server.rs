@@ -1,4 +1,4 @@
-//! A server with an account and a key of its own, and OpenSSH's clients for it.
+//! Starts a test server with its own account and key, and runs OpenSSH's clients against it.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};

@@ -1,4 +1,4 @@
-//! Commands and terminals.
+//! Tests of running commands and allocating terminals.
 
 use std::io::Read as _;
 use std::process::Stdio;

@@ -1,4 +1,4 @@
-//! chrony as the server. It serves this computer's clock and never sets it; the client's clock is a fake.
+//! Tests with chrony as the server. chrony serves this computer's time and never sets it. The client uses a fake clock.
 
 use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use hostos_timesync::{Clock, QueryError, follow, packet, query, set_once};
 
-/// A clock that shows what it is set to, and goes on from there.
+/// A fake clock that keeps running from the time that it was last set to.
 #[derive(Clone)]
 struct FakeClock {
     state: Arc<Mutex<FakeState>>,
@@ -57,10 +57,10 @@ impl Clock for FakeClock {
 #[derive(Clone, Copy)]
 enum Behaviour {
     Good,
-    /// Answers only every other question.
+    /// Responds only to every second query.
     Lossy,
     Mute,
-    /// Sends three answers to other questions first.
+    /// First sends three responses that do not match the query.
     Spoofed,
     Unsynchronized,
     Refusing,

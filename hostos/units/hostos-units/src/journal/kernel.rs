@@ -1,4 +1,4 @@
-//! The messages of the kernel and of PID 1, from /dev/kmsg.
+//! Reads the messages of the kernel and of PID 1 from /dev/kmsg.
 
 use std::fs::{File, OpenOptions};
 use std::io::Read as _;

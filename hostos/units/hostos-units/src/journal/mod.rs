@@ -1,9 +1,9 @@
 //! The journal stores the output of units and the messages of the kernel and the supervisor. It is structured, limited
 //! in size, and readable up to the last complete record after a crash.
 //!
-//! Files `NNNNNNNNNNNNNNNN.journal` (16 hexadecimal digits, ascending) in one directory, one at least
-//! for each boot. A file begins with [`MAGIC`] and the boot id (32 hexadecimal digits); records
-//! follow, numbers little-endian:
+//! The journal is a directory of files named `NNNNNNNNNNNNNNNN.journal` (16 hexadecimal digits, ascending), with at
+//! least one file per boot. A file begins with [`MAGIC`] and the boot id (32 hexadecimal digits). Records follow in
+//! this format, with little-endian numbers:
 //!
 //! ```text
 //! u32 length of the body   u32 CRC-32 of the body

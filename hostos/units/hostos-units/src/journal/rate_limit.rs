@@ -1,4 +1,4 @@
-//! Counts the messages of each unit, and decides which are dropped. Time is an argument.
+//! Counts the messages of each unit, and decides which are dropped. The caller passes in the current time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -194,7 +194,7 @@ impl Reader {
 /// Checks that the caller may read the journal. [`Reader`] silently skips files that it cannot open.
 ///
 /// # Errors
-/// The directory, or every file in it, cannot be opened.
+/// Fails if the directory cannot be opened, or if none of its files can.
 pub(crate) fn check_access(dir: &Path) -> std::io::Result<()> {
     std::fs::read_dir(dir)?;
     let mut refused = None;

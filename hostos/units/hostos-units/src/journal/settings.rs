@@ -1,4 +1,4 @@
-//! `journald.conf`: how large the journal may grow, and how fast a unit may write to it.
+//! Reads `journald.conf`, which limits the size of the journal and the rate at which a unit may write to it.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! A record as journald's named fields, in JSON and in the export format.
+//! Formats a record with journald's field names, as JSON or in the export format.
 
 use std::sync::LazyLock;
 

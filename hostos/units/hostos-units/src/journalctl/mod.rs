@@ -1,4 +1,4 @@
-//! The `journalctl` applet: reads the journal's files, no supervisor needed.
+//! The `journalctl` applet. It reads the journal's files directly, so it works without the supervisor.
 
 mod fields;
 mod show;

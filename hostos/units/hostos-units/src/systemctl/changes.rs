@@ -1,4 +1,4 @@
-//! Subcommands that change something.
+//! The `systemctl` subcommands that make changes.
 
 use units_api::{ClientError, InstallRequest, JobMode, JobRequest, Method, ShutdownAction, UnitState};
 

@@ -1,4 +1,5 @@
-//! The `systemctl` applet: systemd's subcommands, outputs and exit codes over the supervisor's socket.
+//! The `systemctl` applet. It talks to the supervisor's socket, and has the same subcommands, output and exit codes as
+//! systemd's.
 //!
 //! `is-active` and `status` exit with 0 if the unit is active, 3 if it is not, and 4 if it does not exist. `is-enabled`
 //! exits with 0 or 1.

@@ -10,10 +10,10 @@
 //! log
 //! ```
 //!
-//! `@D@` is a directory of the case, the same for both supervisors; `@SAY@` a program there that
-//! appends its arguments to the log. Script lines: `start stop restart reload try-restart
-//! reload-or-restart reset-failed kill` and their like go to systemctl and show its exit code;
-//! `state UNIT…`, `exit UNIT`, `restarts UNIT`, `log`, `wait UNIT SUB`, `sleep MS`, `touch`, `rm`, `write`.
+//! `@D@` stands for the case's directory, which is the same for both supervisors. `@SAY@` is a program in that
+//! directory that appends its arguments to the log. Script commands such as `start stop restart reload try-restart
+//! reload-or-restart reset-failed kill` run systemctl and print its exit code. The other commands are `state UNIT…`,
+//! `exit UNIT`, `restarts UNIT`, `log`, `wait UNIT SUB`, `sleep MS`, `touch`, `rm` and `write`.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,4 +1,4 @@
-//! The journal over the life of units and supervisors.
+//! Tests of the journal as units and supervisors start and stop.
 
 use std::process::Command;
 

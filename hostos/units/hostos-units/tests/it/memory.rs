@@ -1,4 +1,4 @@
-//! What becomes of a service when the kernel kills one of its processes for lack of memory.
+//! Tests of what happens to a service when the OOM killer kills one of its processes.
 
 use std::fs;
 use std::path::Path;

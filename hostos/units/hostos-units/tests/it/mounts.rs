@@ -1,4 +1,4 @@
-//! Mount, device and swap units, in a mount namespace of the supervisor's own.
+//! Tests of mount, device and swap units, with the supervisor in a private mount namespace.
 
 use std::fs;
 use std::path::PathBuf;

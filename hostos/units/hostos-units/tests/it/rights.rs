@@ -1,4 +1,4 @@
-//! Who may query, and who may change things.
+//! Tests of which users may query the supervisor and which may make changes.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,4 +1,4 @@
-//! Addresses of socket units.
+//! Tests of the addresses that socket units listen on.
 
 use std::io::Read as _;
 use std::net::TcpStream;

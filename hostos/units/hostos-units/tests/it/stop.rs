@@ -1,4 +1,4 @@
-//! How long units may take when the machine goes down.
+//! Tests of how long units may take to stop when the machine shuts down.
 
 use std::fs;
 use std::process::Command;

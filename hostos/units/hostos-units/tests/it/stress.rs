@@ -1,4 +1,5 @@
-//! Many orphans, a stuck service at shutdown, memory, and the speed of a start.
+//! Stress tests with many orphaned processes and a service that hangs at shutdown, and checks of memory use and start
+//! speed.
 
 use std::fs;
 use std::time::{Duration, Instant};

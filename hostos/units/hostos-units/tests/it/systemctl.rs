@@ -1,4 +1,4 @@
-//! Options and verbs of `systemctl` that scripts rely on.
+//! Tests of the `systemctl` options and subcommands that scripts rely on.
 
 use std::fs;
 

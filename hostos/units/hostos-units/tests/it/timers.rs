@@ -1,4 +1,4 @@
-//! Persistent timers and their stamps.
+//! Tests of persistent timers and their timestamp files.
 
 use std::fs::{self, File};
 use std::time::{Duration, SystemTime};

@@ -1,4 +1,5 @@
-//! The two supervisors: ours as a child process, systemd as PID 1 of its own namespaces.
+//! Runs the two supervisors that the tests compare. Ours runs as a child process, and systemd runs as PID 1 in its own
+//! namespaces.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -14,7 +14,8 @@ impl Calendar {
     /// Returns the first matching time after `after`, on a machine in the zone `local`. Both times are in microseconds
     /// since 1970 UTC.
     ///
-    /// As in systemd, a time that daylight saving skips does not occur, and one that it repeats occurs once.
+    /// As in systemd, a time that is skipped by a daylight saving change never matches, and a time that is repeated
+    /// matches only once.
     #[must_use]
     pub fn next_in(&self, after: i64, local: &Zone) -> Option<i64> {
         let zone = self.zone.as_ref().map_or(local, |(_, zone)| zone);

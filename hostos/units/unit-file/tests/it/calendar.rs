@@ -1,4 +1,4 @@
-//! Calendar expressions: which are valid, their normalized form, and their next moments.
+//! Tests of which calendar expressions are valid, how they are normalized, and when they next elapse.
 
 use unit_file::Calendar;
 
@@ -69,7 +69,8 @@ fn unpadded(text: &str) -> String {
     format!("{}{inner}{}", spaces(front), spaces(back))
 }
 
-/// Lines of `zones.txt`: the machine's zone, a time in seconds, an expression, and its next moments in UTC.
+/// Each line of `zones.txt` has the machine's zone, a time in seconds, an expression, and the next times in UTC at
+/// which the expression elapses.
 #[test]
 #[ignore = "needs tzdata with its legacy names, such as CET: `cargo xtask test` provides for it"]
 fn zones_and_daylight_saving_work_as_in_systemd() {

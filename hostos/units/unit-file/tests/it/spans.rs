@@ -1,4 +1,4 @@
-//! Time spans: which are valid, how long they are, and how they are printed.
+//! Tests of parsing and printing time spans.
 
 use std::time::Duration;
 

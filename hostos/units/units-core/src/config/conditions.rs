@@ -1,4 +1,4 @@
-//! `Condition*=` and `Assert*=`, and how several combine. The host evaluates each.
+//! Parses `Condition*=` and `Assert*=`, and combines their results. The host evaluates the individual conditions.
 
 use super::Section;
 
@@ -17,7 +17,7 @@ pub(crate) struct Condition {
 
 macro_rules! kinds {
     ($($kind:ident),* $(,)?) => {
-        /// What is tested: the key without `Condition` or `Assert`.
+        /// The kind of test, named after its key without the prefix `Condition` or `Assert`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum ConditionKind { $($kind),* }
         pub(super) const KEYS: &str = concat!($("Condition", stringify!($kind), " Assert", stringify!($kind), " "),*);

@@ -1,4 +1,4 @@
-//! The environment a process of a unit runs in.
+//! The settings for the execution environment of a unit's processes.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -184,7 +184,7 @@ directives! {
         section.parsed(key, Action::parse).unwrap_or_default();
 }
 
-/// What happens to the whole machine because of a unit.
+/// An action on the whole machine that a unit can trigger.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Action {
     #[default]

@@ -20,7 +20,7 @@ directives! {
     "IPCNamespacePath" => pub ipc_namespace: Option<PathBuf> = section.text(key).map(PathBuf::from);
     "NoExecPaths" => pub(crate) no_exec: Vec<(String, bool)> = paths(section, [key]);
     "ExecPaths" => pub(crate) exec: Vec<(String, bool)> = paths(section, [key]);
-    /// Directories that a `Protect…=` key leaves to other keys.
+    /// The directories that one `Protect…=` key does not restrict, because other keys control them.
     "" => pub(crate) exempt: Vec<&'static str> = exempt(section);
     /// The destinations of binds with the option `norbind`.
     "" => pub(crate) shallow_binds: Vec<String> = shallow_binds(section);

@@ -1,6 +1,7 @@
-//! Which keys of a unit file work, which need nothing to be done, and which are ignored with a warning.
+//! Classifies the keys of unit files as implemented, accepted without effect, or ignored with a warning.
 //!
-//! `docs/reference/units.md` is generated from these tables. A key that is in none of them is unknown, to systemd 252 too.
+//! `docs/reference/units.md` is generated from these tables. A key that is not in any table is also unknown to
+//! systemd 252.
 
 use unit_file::UnitFile;
 
@@ -18,9 +19,10 @@ use super::triggers::{PathConfig, SocketConfig, TimerConfig};
 
 /// The keys of one group, each list separated by blanks.
 pub(crate) struct Keys {
-    /// The keys of the tables that read this group.
+    /// The implemented keys, taken from the directive tables that parse this group.
     pub(crate) works: &'static [&'static str],
-    /// Accepted without effect: this supervisor always does so, or the key only informs.
+    /// The keys that are accepted without effect, because they are informational or describe what this supervisor
+    /// always does.
     pub(crate) implied: &'static str,
     /// The keys that systemd 252 supports and this supervisor does not. They are ignored with a warning, unless
     /// `isolation` rejects the unit.

@@ -1,4 +1,4 @@
-//! `[Mount]` and `[Swap]`: what the kernel is to mount or to swap to.
+//! The `[Mount]` and `[Swap]` sections, which describe a filesystem to mount or a swap area to enable.
 
 use std::time::Duration;
 

@@ -9,7 +9,7 @@ use super::{Capacity, Section};
 pub type Setting = (&'static str, String);
 
 directives! {
-    /// The cgroup of a service or slice.
+    /// The resource limits for the cgroup of a service or slice.
     #[derive(Clone, Debug, Default)]
     pub struct Resources;
     pub(crate) fn parse(section, key);

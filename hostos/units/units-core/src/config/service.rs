@@ -98,7 +98,7 @@ pub(crate) enum NotifyAccess {
     All,
 }
 
-/// What becomes of a service when the kernel kills one of its processes for lack of memory.
+/// What happens to a service when the OOM killer kills one of its processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OomPolicy {
     /// The supervisor only logs a warning.

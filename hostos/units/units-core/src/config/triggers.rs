@@ -1,4 +1,4 @@
-//! `[Timer]`, `[Path]` and `[Socket]`: units that start others.
+//! The `[Timer]`, `[Path]` and `[Socket]` sections, which configure units that start other units.
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -59,7 +59,7 @@ pub enum Step {
     Mount(PathBuf, Source),
 }
 
-/// What is forbidden in a part of the tree, in addition to what the host forbids.
+/// A restriction on part of the tree, which applies in addition to the host's restrictions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Restriction {
@@ -67,7 +67,7 @@ pub struct Restriction {
     pub no_exec: bool,
 }
 
-/// How to build the tree of one process.
+/// The steps that build the filesystem tree that one process sees.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct MountPlan {
@@ -83,7 +83,7 @@ impl Request {
     /// Computes the plan for the host's files as they are now.
     ///
     /// # Errors
-    /// A path is missing or cannot be resolved. The message names it.
+    /// Fails if a path is missing or cannot be resolved. The error message names the path.
     pub fn plan(&self, inspect: Inspect<'_>) -> Result<MountPlan, String> {
         let host = Tree::new("/".into(), inspect);
         let root = host.resolve(&self.root)?;

@@ -30,7 +30,8 @@ pub struct Launch<'a> {
     pub command: &'a ExecCommand,
     /// The cgroup in which to run the process.
     pub cgroup: Option<&'a Path>,
-    /// Socket units whose descriptors an `ExecStart=` command gets, each with the name for `LISTEN_FDNAMES`.
+    /// The socket units whose descriptors are passed to an `ExecStart=` command, each with its name for
+    /// `LISTEN_FDNAMES`.
     pub sockets: Vec<(UnitId, String)>,
     unit: &'a Unit,
     service: &'a Service,

@@ -1,4 +1,4 @@
-//! What a service reports about itself: that its program was executed, and `sd_notify`.
+//! Handles a service's `sd_notify` messages, and the notification that its program was executed.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The states of a service from `dead` to `running`, and reloading.
+//! The state transitions that take a service from `dead` to `running`, and those of a reload.
 
 use std::time::Duration;
 

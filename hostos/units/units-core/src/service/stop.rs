@@ -1,4 +1,4 @@
-//! The states of a service from `running` to `dead`, and the restart that may follow.
+//! The state transitions that take a service from `running` to `dead`, and the restart that may follow.
 
 use crate::config::kill::KillMode;
 use crate::config::service::Step;

@@ -1,4 +1,4 @@
-//! A host that exists only in memory. Its processes are in `shell`.
+//! A fake host that exists only in memory. The module `shell` simulates its processes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;

@@ -1,4 +1,4 @@
-//! The core on a fake host: no root, no processes, simulated time.
+//! Tests of `units-core` on a fake host with simulated time. They need no root privileges and start no processes.
 
 #[path = "../../../hostos-units/tests/it/case.rs"]
 mod case;

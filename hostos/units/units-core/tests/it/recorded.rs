@@ -1,5 +1,5 @@
-//! What systemd 252 did in the recorded cases, replayed on the fake host. The recordings and the list of differences
-//! are the ones that the real supervisor is held to.
+//! Replays the recorded cases on the fake host, and compares the results with what systemd 252 did. The tests of the
+//! real supervisor use the same recordings and the same list of known differences.
 
 use crate::case::{Case, Subject as _};
 use crate::simulation::Simulation;

@@ -1,4 +1,4 @@
-//! The supervisor's loop and `systemctl`, for the core on the fake host. Time jumps to whatever is next.
+//! Simulates the supervisor's event loop and `systemctl` on the fake host. The clock skips ahead to the next event.
 
 use std::path::Path;
 use std::time::Duration;
@@ -83,7 +83,7 @@ impl Simulation {
         self.units.host.now.since(began)
     }
 
-    /// Waits for a job; returns the exit code that systemctl has for it.
+    /// Waits for a job, and returns the exit code that systemctl would give.
     fn run_job(&mut self, unit: &str, kind: JobKind) -> i32 {
         let job = match self.request(unit, kind, JobMode::Replace).map_err(|error| error.kind) {
             Ok(Some(job)) => job,

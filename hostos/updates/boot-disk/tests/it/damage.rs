@@ -1,4 +1,4 @@
-//! Damaged releases and slots, and disks that hold data.
+//! Tests with damaged releases, damaged slots, and disks that already hold data.
 
 use std::fs;
 

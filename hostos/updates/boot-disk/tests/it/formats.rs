@@ -1,4 +1,4 @@
-//! Other programs read what this crate writes.
+//! Tests that other programs can read what this crate writes.
 
 use std::fs::{self, File};
 use std::path::Path;

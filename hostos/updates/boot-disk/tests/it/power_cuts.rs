@@ -1,4 +1,4 @@
-//! A power cut at every write. What was not synced may be lost, torn between sectors, or overtaken by later writes.
+//! Tests that simulate a power cut at every write. Unsynced writes may be lost, torn between sectors, or reordered.
 
 use std::io;
 

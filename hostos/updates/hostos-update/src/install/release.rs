@@ -1,4 +1,5 @@
-//! Finds the release to install: a named one, or that of the medium, disk or PXE server that the machine booted from.
+//! Finds the release to install. Unless the user names a release, it comes from the medium, disk or PXE server that the
+//! machine booted from.
 
 use std::fs;
 

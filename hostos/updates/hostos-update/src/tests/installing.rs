@@ -1,4 +1,4 @@
-//! `hostos install`, `reset` and `erase` on a file.
+//! Tests of `hostos install`, `reset` and `erase`, with a file as the disk.
 
 use boot_disk::device::Device;
 use boot_disk::{BootDisk, MINIMUM_SIZE, Medium as _, Wipe};

@@ -106,7 +106,8 @@ impl Machine {
         slot
     }
 
-    /// One round of a fresh daemon. There is no supervisor, so it ends where the machine would restart.
+    /// Runs one round of a new daemon. There is no supervisor, so the round ends at the point where the machine would
+    /// restart.
     fn round(&self) -> Status {
         Daemon::new(&self.host).round().unwrap();
         self.host.status().unwrap()

@@ -1,4 +1,4 @@
-//! Sources and lock servers that are foreign, stale, broken or slow.
+//! Tests with release sources and lock servers that are foreign, stale, broken or slow.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};

@@ -1,4 +1,4 @@
-//! Expressions, and calls of the program's own functions.
+//! Evaluates expressions, including calls of user-defined functions.
 
 use std::cmp::Ordering;
 use std::rc::Rc;

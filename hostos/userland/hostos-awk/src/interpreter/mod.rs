@@ -1,4 +1,5 @@
-//! Runs a program by walking its tree. This file has the state and the order of things: `BEGIN`, each record, `END`.
+//! Runs a program by walking its syntax tree. This file holds the interpreter's state and its main sequence, which runs
+//! `BEGIN`, processes each record, and runs `END`.
 
 mod builtins;
 mod expression;

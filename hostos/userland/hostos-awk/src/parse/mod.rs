@@ -1,4 +1,4 @@
-//! The parser: rules and functions here, the rest in [`statement`] and [`expression`].
+//! The awk parser. This file parses rules and functions, and [`statement`] and [`expression`] parse the rest.
 
 mod builtins;
 mod expression;

@@ -1,4 +1,4 @@
-//! The table of calls, and the comparison.
+//! Runs a table of command lines with both our program and the reference program, and compares the results.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -150,7 +150,7 @@ const WGET_CALLS: &[(&str, u8, &str, &str)] = &[
 struct Outcome {
     code: Option<i32>,
     out: String,
-    /// Requests as the server saw them, without what distinguishes the programs.
+    /// The requests that the server received, without the parts that identify the client program.
     received: Vec<String>,
     files: Vec<(PathBuf, Vec<u8>)>,
 }

@@ -1,4 +1,5 @@
-//! The commands that change links, addresses and routes. Each file turns words into one request to the kernel.
+//! The commands that change links, addresses and routes. Each submodule translates command-line arguments into a
+//! request to the kernel.
 
 mod address;
 mod link;

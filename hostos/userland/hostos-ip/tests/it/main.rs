@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use test_kit::{can_unshare, eventually, has};
 
-/// A network with a pair, a bridge, another pair, addresses of both families, routes and neighbours.
+/// A script that creates two veth pairs, a bridge, IPv4 and IPv6 addresses, routes and neighbours.
 const SETUP: &str = "\
 ip link set lo up
 ip link add br0 type bridge

@@ -43,7 +43,7 @@ impl Program {
         }
     }
 
-    /// Runs `command` in an empty directory, where the program's name means `path`.
+    /// Runs `command` in an empty directory, with the program's name resolving to `path`.
     fn run(&self, path: &str, command: &str) -> Output {
         let bin = tempfile::tempdir().expect("a directory");
         let directory = tempfile::tempdir().expect("a directory");

@@ -1,4 +1,4 @@
-//! Builtins that decide what runs next.
+//! The builtins for control flow.
 
 use shell_core::options::Flag;
 use shell_core::text::show;

@@ -1,4 +1,5 @@
-//! `declare`, `local`, `export` and `readonly`: attributes and assignments. What they print is in `listing`.
+//! The builtins `declare`, `local`, `export` and `readonly`, which set attributes and assign values. The module
+//! `listing` formats their output.
 
 use shell_core::options::Flag;
 use shell_core::place::Place;

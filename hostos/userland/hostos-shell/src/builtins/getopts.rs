@@ -16,7 +16,7 @@ enum Found {
     End,
 }
 
-/// The index of a word, and how many of its letters are done.
+/// The index of the current argument, and the number of its letters that have been processed.
 struct Cursor {
     word: usize,
     letters: usize,

@@ -1,4 +1,4 @@
-//! Variables and functions as `declare`, `export` and `set` print them.
+//! Formats variables and functions for the output of `declare`, `export` and `set`.
 
 use shell_core::options::Flag;
 use shell_core::text::show;

@@ -12,7 +12,7 @@ use crate::flow::{Outcome, Unwind};
 use crate::shell::Shell;
 use crate::sys::fd;
 
-/// What the head of a loop decides before each round.
+/// The result of evaluating a loop's header before each iteration.
 enum Round {
     Run,
     End,

@@ -1,4 +1,4 @@
-//! Commands joined by `|`, each in a process of its own.
+//! Runs pipelines, with each command in a separate process.
 
 use std::os::fd::RawFd;
 use std::rc::Rc;

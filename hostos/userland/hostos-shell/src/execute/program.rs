@@ -1,4 +1,4 @@
-//! Starting programs.
+//! Starts external programs.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! What the Tab key offers: commands, variables, paths, or what `complete` has set up.
+//! Tab completion of commands, variables, paths, and the candidates configured with `complete`.
 
 use shell_core::text::{decimal, show};
 use shell_core::value::Value;

@@ -40,7 +40,7 @@ impl Editor {
     /// Shows `prompt` and reads one line. `complete` returns the completions of the text before the cursor.
     ///
     /// # Errors
-    /// The terminal is gone.
+    /// Fails if the terminal is gone.
     pub(crate) fn read(
         &mut self,
         prompt: &str,

@@ -1,4 +1,4 @@
-//! A shell that a person types into: prompts, the line editor, history and completion.
+//! The interactive features of the shell: prompts, the line editor, history and completion.
 
 pub(crate) mod candidates;
 mod completion;

@@ -1,4 +1,4 @@
-//! The one place where a subshell begins and ends.
+//! Forks subshells. Every subshell starts and exits in this module.
 
 use shell_core::options::Flag;
 use shell_core::{Error, Host as _};
@@ -9,7 +9,7 @@ use crate::shell::Shell;
 use crate::sys::process::{self, Pid};
 use crate::sys::{self, signal};
 
-/// What a child is for. A `leader` is the first process of its pipeline.
+/// The purpose of a child process. A `leader` is the first process of its pipeline.
 #[derive(Clone, Copy)]
 pub(crate) enum Role {
     Foreground {

@@ -1,4 +1,4 @@
-//! Job control: which process group has the terminal.
+//! The part of job control that decides which process group owns the terminal.
 
 use nix::unistd::{self, getpgrp, tcgetpgrp, tcsetpgrp};
 use shell_core::options::Flag;

@@ -1,4 +1,4 @@
-//! The life of a shell: its command line, its startup files, its work and its exit.
+//! Runs a shell from start to finish. It parses the command line, reads the startup files, runs the commands and exits.
 
 mod environment;
 

@@ -1,5 +1,5 @@
-//! System calls, on byte strings and plain descriptor numbers. Scripts choose those numbers and may close any of
-//! them, so Rust's owning types do not fit.
+//! Wrappers for system calls, which take byte strings and raw descriptor numbers. Scripts choose those numbers and may
+//! close any descriptor, so Rust's owning types are not suitable.
 #![allow(unsafe_code, reason = "this module is the shell's interface to the kernel")]
 
 pub(crate) mod fd;

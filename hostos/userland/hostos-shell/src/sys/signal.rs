@@ -1,4 +1,4 @@
-//! Signals. The handler only notes them, and the shell acts between commands.
+//! Signal handling. The handler only records a signal, and the shell acts on it between commands.
 
 use std::ffi::CStr;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -74,7 +74,7 @@ pub(crate) fn is_urgent_pending() -> bool {
     pending().any(is_urgent)
 }
 
-/// Forgets a signal, and returns whether it was pending.
+/// Clears a pending signal, and returns whether it was pending.
 pub(crate) fn take(signal: i32) -> bool {
     PENDING.fetch_and(!bit(signal), SeqCst) & bit(signal) != 0
 }
@@ -106,7 +106,7 @@ impl Blocked {
         }
     }
 
-    /// Sleeps until a signal is noted, without missing one that has arrived meanwhile.
+    /// Sleeps until a signal is recorded. A signal that arrives just before the call is not missed.
     pub(crate) fn suspend(&self) {
         let mut mask = self.previous_mask;
         mask.remove(Signal::SIGCHLD);

@@ -19,7 +19,7 @@ pub(crate) fn cpu(who: UsageWho) -> [Duration; 2] {
     [usage.user_time(), usage.system_time()].map(|time| Duration::from_micros(time.num_microseconds() as u64))
 }
 
-/// Formats a time in the `zone` that `TZ` would name.
+/// Formats a time in `zone`, which has the same syntax as `TZ`.
 pub(crate) fn format(format: &[u8], seconds: i64, zone: Option<&[u8]>) -> Bytes {
     let mut out = vec![0; 64 * (format.len() + 2)];
     let format = c_string(if format.is_empty() { b"%X" } else { format });

@@ -1,4 +1,4 @@
-//! What the kernel is to do with each signal. One function decides that from the shell's state.
+//! Sets the disposition of each signal. A single function derives it from the shell's state.
 
 use libc::{
     SIGALRM, SIGCHLD, SIGHUP, SIGINT, SIGPIPE, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, SIGUSR1, SIGUSR2,

@@ -24,7 +24,7 @@ pub(crate) struct Traps {
     pub(crate) inherited: Option<BTreeMap<i32, Bytes>>,
     /// The running traps, innermost last.
     pub(crate) running: Vec<Running>,
-    /// What the kernel does with each signal that the shell has touched.
+    /// The current disposition of each signal that the shell has changed.
     actions: BTreeMap<i32, Action>,
     /// The signals that were ignored at startup, as under `nohup`. They stay ignored.
     ignored_at_start: BTreeSet<i32>,

@@ -1,4 +1,4 @@
-//! Where the shell differs from bash on purpose; see docs/reference/shell.md.
+//! Tests of the shell's deliberate differences from bash. See docs/reference/shell.md.
 
 use crate::shell::{OURS, run};
 

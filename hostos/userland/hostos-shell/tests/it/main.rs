@@ -1,4 +1,4 @@
-//! The shell as a program, compared with this workstation's bash.
+//! Tests that run the shell as a program and compare it with the workstation's bash.
 
 mod differences;
 mod generated;

@@ -111,7 +111,7 @@ impl Terminal {
         self.until(line, |screen| screen.split("\r\n").any(is_it));
     }
 
-    /// Waits for an empty prompt. The terminal itself takes a Control-D that is typed any earlier.
+    /// Waits for an empty prompt. A Control-D that is typed before then would be consumed by the terminal driver.
     fn wait_for_prompt(&self) {
         self.until("prompt", |screen| screen.ends_with("\r> \x1b[K"));
     }

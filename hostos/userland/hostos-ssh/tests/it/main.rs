@@ -1,4 +1,4 @@
-//! Our client and keys against OpenSSH's server and ssh-keygen, in namespaces of their own.
+//! Tests of our client and keys against OpenSSH's server and ssh-keygen. They run in private namespaces.
 
 use std::process::Command;
 

@@ -10,7 +10,7 @@ use super::parse::{Expression, Function, Place, Statement};
 const MAX_DEPTH: usize = 50_000;
 const MAX_INDEX: u32 = (1 << 24) - 1;
 
-/// Why the statements that follow are not run.
+/// The reason why execution skips the remaining statements.
 pub(super) enum Stop {
     Break,
     Continue,

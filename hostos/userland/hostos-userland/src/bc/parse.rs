@@ -50,7 +50,7 @@ pub(super) enum Expression {
         amount: i32,
         yields_old: bool,
     },
-    /// Operators that are applied from the left.
+    /// A sequence of left-associative operators with their operands.
     Chain(Box<Expression>, Vec<(String, Expression)>),
     Call(String, Vec<Expression>),
 }

@@ -1,4 +1,4 @@
-//! Finds grep's patterns in a line. All those that are plain text are searched for at once.
+//! Finds grep's patterns in a line. All literal patterns are searched for in a single pass.
 
 use std::io;
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! `grep`, with GNU grep's results. Its patterns are those of `sed`; only `-P` goes to another engine.
+//! An implementation of `grep` that gives the same results as GNU grep. It uses the same regex engine as `sed`, except
+//! with `-P`.
 //!
 //! This file chooses the files to search.
 

@@ -1,4 +1,4 @@
-//! `xxd`: its usual dump, and plain hexadecimal digits in both directions.
+//! `xxd`: prints the default dump format, and converts to and from plain hexadecimal.
 
 use std::ffi::OsString;
 use std::fs::File;

@@ -1,5 +1,5 @@
-//! Copies with all that a rename would keep: owners, modes, times, extended attributes, hard links and holes. It stops
-//! at the first error, because its caller deletes the original after a success.
+//! Copies files and preserves everything that a rename would: owners, modes, times, extended attributes, hard links and
+//! holes. It stops at the first error, because the caller deletes the original after a successful copy.
 
 use std::collections::HashMap;
 use std::fs::{self, DirBuilder, File, Metadata, Permissions};

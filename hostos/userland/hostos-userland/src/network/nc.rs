@@ -1,4 +1,5 @@
-//! `nc`, with the options of OpenBSD's: tests of ports, and standard input and output on one connection.
+//! `nc`, with the options of OpenBSD's version. It probes ports, or connects standard input and output to one
+//! connection.
 
 use std::ffi::OsString;
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! `ping`: echo requests over the kernel's own ICMP sockets, which need no rights.
+//! `ping`: sends echo requests over the kernel's unprivileged ICMP sockets.
 
 use std::ffi::OsString;
 use std::io;

@@ -1,4 +1,4 @@
-//! `ps`: the forms that scripts use, `ps`, `ps -e`, `ps -ef`, `ps aux`, `ps -p PID -o COLUMNS`.
+//! `ps`, in the forms that scripts use: `ps`, `ps -e`, `ps -ef`, `ps aux` and `ps -p PID -o COLUMNS`.
 
 use std::ffi::OsString;
 use std::fs;
@@ -105,7 +105,7 @@ fn column(name: &str) -> Option<&'static Column> {
     COLUMNS.iter().find(|column| column.name == name)
 }
 
-/// Takes a first word without a dash, as in `ps aux`, from the arguments.
+/// Removes and returns the first argument if it has no dash, as in `ps aux`.
 fn bsd_letters(args: &mut Vec<OsString>) -> Option<String> {
     let word = args.get(1)?.to_str()?;
     let letters = !word.is_empty() && word.chars().all(|c| "axuefwlo".contains(c));

@@ -1,4 +1,4 @@
-//! `pgrep`, `pkill`, `killall` and `pidof`: processes found by name, shown or signalled.
+//! `pgrep`, `pkill`, `killall` and `pidof`, which find processes by name and then list or signal them.
 
 use std::ffi::OsString;
 use std::process::ExitCode;

@@ -1,5 +1,5 @@
-//! The sandbox and process state of a caller. A set-uid program would inherit them, so the thread that serves a call
-//! takes them on.
+//! Applies a caller's sandbox and process state to the thread that serves its `sudo` call, because a set-uid program
+//! would inherit them.
 
 use std::fs::{self, File};
 use std::io;

@@ -1,4 +1,4 @@
-//! `tar -d`. Ansible reads these lines to decide whether it has to unpack, so they are GNU tar's.
+//! Implements `tar -d`. The output matches GNU tar's, because Ansible parses it to decide whether to unpack an archive.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, BufRead as _, BufReader, Read};

@@ -1,4 +1,4 @@
-//! Reads an archive: which members the command line selects, and which file each of them stands for.
+//! Reads an archive, selects the members that the command line names, and maps each member to a file path.
 
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};

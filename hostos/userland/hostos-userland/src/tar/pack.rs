@@ -1,4 +1,4 @@
-//! `tar -c`. What cannot be read is reported and left out, and the rest is packed.
+//! Implements `tar -c`. Files that cannot be read are reported and skipped, and the rest are archived.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};

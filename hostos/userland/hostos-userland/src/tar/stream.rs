@@ -1,4 +1,4 @@
-//! The bytes of an archive: its file or pipe, and its compression.
+//! Opens an archive's file or pipe, and handles its compression.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Cursor, Read, Write};

@@ -21,7 +21,7 @@ pub(super) struct Transform {
 }
 
 impl Transform {
-    /// Reads expressions that semicolons separate.
+    /// Parses a list of expressions separated by semicolons.
     pub(super) fn parse(mut text: &[u8]) -> Result<Vec<Self>, String> {
         let mut all = Vec::new();
         let mut default_flags = Vec::new();

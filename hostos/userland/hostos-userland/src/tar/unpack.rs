@@ -1,4 +1,4 @@
-//! `tar -x`. Without `-P` nothing is written outside the target directory, by `..` or through a link.
+//! Implements `tar -x`. Unless `-P` is given, neither `..` nor a link can cause a write outside the target directory.
 
 use std::fs::{self, Metadata, Permissions};
 use std::io;

@@ -100,7 +100,7 @@ fn for_each_group(commands: &mut Commands<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// A command that is being filled.
+/// A command whose arguments are still being collected.
 struct Group {
     words: Vec<OsString>,
     bytes: usize,

@@ -1,4 +1,4 @@
-//! The text tools that units use, given the same lines as the reference programs and compared.
+//! Tests that run the same command lines with our text tools and with the reference programs, and compare the results.
 
 mod installers;
 mod options;

@@ -1,4 +1,4 @@
-//! `sudo` and its service, for callers that util-linux has confined.
+//! Tests of `sudo` and its service, with callers that are confined by util-linux's tools.
 
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixListener;

@@ -1,5 +1,5 @@
-//! awk, sed, grep, xargs and find on the forms that real units hold; each is run by our program and by
-//! the one of this workstation.
+//! Tests of awk, sed, grep, xargs and find with command lines found in real units. Each runs with both our program and
+//! the workstation's.
 
 use std::io::Write as _;
 use std::path::Path;

@@ -35,7 +35,7 @@ fn plain_number(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// Runs an evaluation that may lead back to itself.
+/// Runs an evaluation that may recurse, and limits its depth.
 pub(crate) fn nested<T>(host: &mut dyn Host, evaluate: impl FnOnce(&mut dyn Host) -> Result<T>) -> Result<T> {
     descend(host)?;
     let value = evaluate(host);

@@ -1,4 +1,4 @@
-//! Commands as the parser returns them.
+//! The syntax tree of shell commands, as returned by the parser.
 
 mod word;
 

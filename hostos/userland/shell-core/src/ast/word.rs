@@ -43,7 +43,7 @@ pub struct Assignment {
     pub(crate) element: Element,
 }
 
-/// `[SUBSCRIPT]+=VALUE`, of which all but the value is optional.
+/// An array element of the form `[SUBSCRIPT]+=VALUE`. Only the value is required.
 #[derive(Debug, Default)]
 pub(crate) struct Element {
     pub(crate) subscript: Option<Word>,

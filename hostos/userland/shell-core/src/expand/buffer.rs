@@ -1,4 +1,4 @@
-//! A word during expansion: its bytes, and where each came from.
+//! The buffer that holds a word during expansion. It records the origin of each byte.
 
 use std::ops::Range;
 
@@ -17,7 +17,7 @@ pub(super) enum Mark {
     Boundary,
 }
 
-/// What the result is for.
+/// How the result of an expansion will be used.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Fields,

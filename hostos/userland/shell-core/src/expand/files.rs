@@ -6,7 +6,7 @@ use crate::pattern::{Pattern, Syntax};
 use crate::text::show;
 use crate::{Bytes, Error, Host, Result};
 
-/// Appends the paths that a field matches, or else the field.
+/// Appends the paths that a field matches, or the field itself if nothing matches.
 pub(super) fn push(host: &dyn Host, field: Field<'_>, fields: &mut Vec<Bytes>) -> Result<()> {
     let unquoted = field.iter().filter(|(_, is_quoted)| !is_quoted).map(|(byte, _)| byte);
     let is_pattern = may_be_pattern(unquoted)

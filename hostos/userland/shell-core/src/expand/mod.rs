@@ -57,7 +57,7 @@ pub fn arguments(host: &mut dyn Host, words: &[Word]) -> Result<Arguments> {
     Ok(arguments)
 }
 
-/// Expands words with all steps.
+/// Applies all expansion steps to the words, and returns the resulting fields.
 pub fn fields(host: &mut dyn Host, words: &[Word]) -> Result<Vec<Bytes>> {
     let mut fields = Vec::new();
     words.iter().try_for_each(|word| push_fields(host, word, &mut fields))?;

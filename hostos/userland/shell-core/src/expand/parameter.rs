@@ -1,4 +1,4 @@
-//! `$name` and `${…}`: finding the value, and appending the result.
+//! Expands `$name` and `${…}` by looking up the value and appending the result.
 
 use super::buffer::{Mark, Purpose};
 use super::parts::Expander;

@@ -1,5 +1,5 @@
-//! Field splitting by `IFS`. A run of its blanks separates once; each of its other characters ends a field, even an
-//! empty one.
+//! Splits fields according to `IFS`. A run of `IFS` whitespace counts as one separator. Every other `IFS` character
+//! ends a field, even if the field is empty.
 
 use std::ops::Range;
 

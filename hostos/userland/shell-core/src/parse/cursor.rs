@@ -1,4 +1,4 @@
-//! Moving through the text: bytes, blanks, operators and reserved words.
+//! The parser's primitives for consuming bytes, blanks, operators and reserved words.
 
 use super::{KEYWORDS, Parser};
 use crate::text::show;
@@ -135,7 +135,7 @@ impl Parser<'_> {
         if self.eat_word(word) { Ok(()) } else { Err(self.unexpected()) }
     }
 
-    /// Tries one reading of an ambiguous text, and goes back if it does not fit. Failures are remembered, since nested
+    /// Tries one way to parse ambiguous text, and backtracks if it fails. Failures are remembered, since nested
     /// attempts would otherwise take exponential time.
     pub(super) fn attempt<T>(
         &mut self,

@@ -1,4 +1,4 @@
-//! Lists, `&&` and `||`, and pipelines.
+//! Parses command lists, `&&` and `||` chains, and pipelines.
 
 use std::rc::Rc;
 

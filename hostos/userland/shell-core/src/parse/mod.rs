@@ -1,7 +1,8 @@
 //! Parses text into commands, by recursive descent over bytes.
 //!
-//! There is no separate tokenizer, because what a byte means depends on where the grammar is. A line is requested only
-//! when the command cannot end without it: the rest of the input may be data for that command, or an archive.
+//! There is no separate tokenizer, because the meaning of a byte depends on the grammatical context. The parser
+//! requests another line only if the command is incomplete, because the rest of the input may be data for that command,
+//! or an archive.
 
 mod alias;
 mod compound;

@@ -1,4 +1,4 @@
-//! Quotes, and the texts that are read as if in double quotes: here-documents and arithmetic.
+//! Parses quoted strings, as well as here-documents and arithmetic, which are read as if they were in double quotes.
 
 use super::Parser;
 use super::cursor::unclosed;

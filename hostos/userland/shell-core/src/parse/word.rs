@@ -1,4 +1,4 @@
-//! Words outside of double quotes.
+//! Parses words outside of double quotes.
 
 use super::Parser;
 use super::cursor::{is_delimiter, unclosed};

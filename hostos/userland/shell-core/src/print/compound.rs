@@ -1,4 +1,4 @@
-//! The layout of each form of command.
+//! Formats each kind of command as shell source text.
 
 use super::Printer;
 use crate::ast::{Arm, Chain, Command, Condition, Kind, List, Word};

@@ -1,4 +1,5 @@
-//! The value of a variable. A string behaves as an array with the one index 0, and an array as its element 0.
+//! The value of a variable. A string can be used as an array whose only index is 0. An array used as a string yields
+//! its element 0.
 
 mod table;
 

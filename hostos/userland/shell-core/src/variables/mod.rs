@@ -72,7 +72,8 @@ impl Variables {
         }
     }
 
-    /// Stores a string whatever the attributes are, for the variables that the shell maintains.
+    /// Stores a string regardless of the variable's attributes. This is for the variables that the shell itself
+    /// maintains.
     pub fn store(&mut self, name: &str, text: impl Into<Bytes>) -> &mut Variable {
         let variable = self.entry(name);
         variable.value = Value::Text(text.into());
@@ -129,7 +130,7 @@ impl Variables {
         self.store(name, text).set(Attribute::Exported, true);
     }
 
-    /// Lets an assignment before the running command outlast it, as in `A=1 export A`.
+    /// Makes an assignment that precedes the running command persist after the command, as in `A=1 export A`.
     pub fn make_lasting(&mut self, name: &str) {
         let temporary = self.scopes.last_mut().filter(|scope| scope.is_temporary);
         if let Some(variable) = temporary.and_then(|scope| scope.variables.remove(name)) {

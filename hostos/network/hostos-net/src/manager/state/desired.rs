@@ -13,7 +13,7 @@ const SMALLEST_MTU: u16 = 576;
 /// The penalty added to the route metrics of an unconfirmed lease.
 pub(crate) const DOUBTED_METRIC: u32 = 1_000_000;
 
-/// One thing that the kernel holds for a link.
+/// One setting of a link in the kernel, such as an address or a route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Setting {
     Address(StaticAddress),

@@ -1,8 +1,9 @@
-//! The state machine of one link. Pure: an [`Input`] and the time come in, and [`Action`]s go out.
+//! The state machine of one link. It does no I/O: it takes an [`Input`] and the current time, and returns [`Action`]s.
 //!
-//! After each input it works out what the link should have, from its file and its leases, and returns the difference
-//! from what the kernel was given. A link keeps its addresses without a carrier, because daemons are bound to them. When
-//! the carrier returns, everything is set again, and the servers are asked whether this is still the same network.
+//! After each input, it computes the link's desired settings from its file and its leases, and returns how they differ
+//! from those already applied. A link keeps its addresses when it loses the carrier, because daemons are bound to them.
+//! When the carrier returns, all settings are applied again, and the client checks with the servers whether it is still
+//! on the same network.
 
 mod desired;
 mod routers;
@@ -32,13 +33,13 @@ use crate::{dhcp, dhcp6};
 const CARRIER: Duration = Duration::from_secs(10);
 /// How long a boot waits for a server.
 pub(super) const LEASE: Duration = Duration::from_secs(30);
-/// How long a server may take before a stored lease that still holds is used.
+/// How long to wait for a DHCP server before falling back to a stored lease that is still valid.
 const LEASE_KNOWN: Duration = Duration::from_secs(8);
 /// The number of attempts for a setting that the kernel rejects. After that, it is retried only when something else
 /// changes.
 const RETRIES: u32 = 5;
 
-/// What the kernel says about a link.
+/// The status of a link as reported by the kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Status {
     pub(super) is_up: bool,
@@ -110,7 +111,7 @@ pub(super) struct LinkState {
     is_lease_doubted: bool,
     /// The address of the stored lease, which an earlier configuration may have left on the link.
     inherited: Option<Ipv4Addr>,
-    /// What we added, and must remove once it is no longer desired.
+    /// The settings that we added, and must remove once they are no longer desired.
     owned: Vec<Setting>,
     /// The settings in `owned` that need not be added again.
     settled: Vec<Setting>,

@@ -1,4 +1,4 @@
-//! What the routers of a link have advertised. The kernel takes addresses and routes from them by itself.
+//! Tracks what the routers on a link have advertised. The kernel itself configures the advertised addresses and routes.
 //!
 //! When a carrier returns, the kernel neither solicits routers nor revalidates its addresses and routes. So we solicit
 //! routers and, once the network has answered, remove whatever no router has advertised again.
@@ -88,7 +88,7 @@ impl Routers {
         self.doubt(now);
     }
 
-    /// Gives routers a last chance to repeat what was heard before the carrier came.
+    /// Gives routers a last chance to confirm what they advertised before the carrier was lost.
     pub(super) fn doubt(&mut self, now: Instant) {
         let Heard { wanted, names, routes } = &self.earlier;
         let is_unconfirmed = *wanted > self.current.wanted || !names.is_empty() || !routes.is_empty();

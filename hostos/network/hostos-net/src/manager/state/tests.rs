@@ -1,4 +1,4 @@
-//! The state machine on a simulated clock, with a server that is a function.
+//! Tests of the state machine, with a simulated clock and a function in place of the DHCP server.
 
 use dhcp_packet::{MessageType, Packet, option};
 

@@ -1,4 +1,5 @@
-//! What a process can do under every pair of the keys in `keys.txt`, as root and with `User=`, compared with systemd 252.
+//! Tests what a process can do under every pair of the sandbox keys in `keys.txt`, both as root and with `User=`. The
+//! results are compared with systemd 252.
 //!
 //! `systemd.txt` has a line for each pair: the two names, and what `probe.sh` printed for each user. To record it, run
 //! `cargo nextest run -p hostos-units --run-ignored all sandbox::systemd_is_recorded`.
