@@ -63,7 +63,7 @@ pub struct MountPoint {
     pub propagation: String,
 }
 
-/// The networks a create request names.
+/// The networks listed in a request to create a container.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename(deserialize = "network.NetworkingConfig"), rename_all = "PascalCase", default)]
 pub struct NetworkingConfig {

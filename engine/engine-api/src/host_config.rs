@@ -235,7 +235,7 @@ impl HostConfig {
         }
     }
 
-    /// The container whose network this one shares, for `container:NAME`.
+    /// Returns `NAME` if the network mode is `container:NAME`, which shares that container's network.
     pub fn network_of(&self) -> Option<&str> {
         self.network_mode.strip_prefix("container:")
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// The parameters after the question mark.
+/// The query parameters of a request URL.
 #[derive(Debug, Default)]
 pub struct Query {
     pairs: Vec<(String, String)>,

@@ -1,4 +1,4 @@
-//! Sizes as people write them: `64m`, `1.5GiB`, `512`.
+//! Parses human-readable sizes such as `64m`, `1.5GiB` and `512`.
 
 /// Parses a size into bytes. Units are powers of 1024, as in Docker's memory limits.
 pub fn parse(text: &str) -> Option<u64> {

@@ -1,4 +1,4 @@
-//! One engine in a network and a mount namespace of its own, with its own directories.
+//! Runs an engine with its own network namespace, mount namespace and directories.
 //!
 //! engined and dockerd take the same flags, so they are started in the same way. Podman serves the same API.
 

@@ -44,7 +44,7 @@ pub(crate) enum Aim {
     AtLeast(f64),
 }
 
-/// Samples of one figure.
+/// The samples of one measurement.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Series {
     values: Vec<f64>,
@@ -55,7 +55,7 @@ impl Series {
         self.values.push(value);
     }
 
-    /// The value below which `part` of the samples lie; `None` without samples.
+    /// Returns the quantile `part` of the samples, or `None` if there are no samples.
     fn quantile(&self, part: f64) -> Option<f64> {
         let mut sorted = self.values.clone();
         sorted.sort_by(f64::total_cmp);

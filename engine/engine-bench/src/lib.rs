@@ -4,8 +4,8 @@
 //! engines take turns at each workload, so that a busy machine slows all of them. The output shows medians, engined's
 //! ratios to the other engines and to the [`floor`], and the targets.
 //!
-//! [`work`] has one file per kind of work, [`figures`] the arithmetic. Nothing here is asynchronous: what is
-//! measured is the engine, so the client does one thing at a time.
+//! [`work`] has one file per workload, and [`figures`] computes the statistics. The client is synchronous and does one
+//! thing at a time, because the benchmark measures the engine.
 
 mod docker;
 mod engine;

@@ -1,6 +1,8 @@
-//! Both ends of a TCP measurement, for `cargo xtask bench --only network`. It is static, so it also runs in an empty container.
+//! The client and server of the TCP benchmark in `cargo xtask bench --only network`. The program is statically linked,
+//! so it also runs in an empty container.
 //!
-//! `tcp-bench serve ADDRESS` answers; `tcp-bench download|upload|connect ADDRESS` works for a second and prints its rate.
+//! `tcp-bench serve ADDRESS` runs the server. `tcp-bench download|upload|connect ADDRESS` runs a client for one second
+//! and prints the measured rate.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};

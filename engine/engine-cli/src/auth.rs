@@ -1,4 +1,4 @@
-//! Passwords of registries, in the file where Docker's client keeps them: `$DOCKER_CONFIG/config.json`, or
+//! Manages registry passwords in the same file as Docker's client: `$DOCKER_CONFIG/config.json` or
 //! `~/.docker/config.json`.
 
 use std::fs;

@@ -152,7 +152,7 @@ fn stdin_context() -> Result<Box<dyn Read>, CliError> {
     Ok(Box::new(io::Cursor::new(tar.finish()?)))
 }
 
-/// Packs on one thread and sends from another, so that no context is ever whole in memory.
+/// Packs the build context on one thread and sends it from another, so that the whole context is never held in memory.
 fn send_directory(
     client: &Client,
     path: &str,

@@ -1,4 +1,4 @@
-//! The flags of `run` and `create`, and the container they describe.
+//! Defines the flags of `run` and `create`, and translates them into a container configuration.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -23,7 +23,7 @@ pub(crate) fn flags() -> Vec<Arg> {
     ]
 }
 
-/// One side of a copy.
+/// The source or destination of `docker cp`.
 #[derive(Debug, PartialEq, Eq)]
 enum Location<'a> {
     Container { name: &'a str, path: &'a str },

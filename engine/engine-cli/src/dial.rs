@@ -1,5 +1,5 @@
-//! `docker system dial-stdio`: this process is the connection to the engine. Docker's client runs it over ssh for
-//! `DOCKER_HOST=ssh://…` and speaks HTTP to its standard streams.
+//! Implements `docker system dial-stdio`, which connects stdin and stdout to the engine. For `DOCKER_HOST=ssh://…`,
+//! Docker's client runs this command over ssh and sends HTTP through it.
 
 use std::fs::File;
 use std::io;

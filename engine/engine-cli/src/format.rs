@@ -1,4 +1,4 @@
-//! `--format`: tables, Go templates and JSON.
+//! Implements `--format`, which prints tables, Go templates or JSON.
 
 use go_template::{Missing, Template, TemplateError};
 use quiet_stdout::{put, say};

@@ -1,4 +1,4 @@
-//! Requests to the engine's unix socket, one connection each.
+//! Sends HTTP requests to the engine's unix socket, opening one connection per request.
 
 use std::io::{self, BufReader, Read};
 use std::os::unix::net::UnixStream;
@@ -133,7 +133,7 @@ impl Client {
 pub(crate) enum Body<'a> {
     None,
     Json(&'a Value),
-    /// JSON, after which the connection is to become a raw stream.
+    /// A JSON body, after which the connection is upgraded to a raw stream.
     Hijack(&'a Value),
     Stream(&'a mut dyn Read),
 }

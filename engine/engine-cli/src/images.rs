@@ -86,7 +86,7 @@ pub(crate) fn load(client: &Client, options: &Options<'_>) -> Result<u8, CliErro
     Ok(0)
 }
 
-/// Copies an answer to `--output`, or to stdout.
+/// Copies a response body to the file given by `--output`, or to stdout.
 fn deliver(client: &Client, path: &str, output: &str) -> Result<u8, CliError> {
     let mut answer = client.send("GET", path, Body::None)?;
     if output.is_empty() {

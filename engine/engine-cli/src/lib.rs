@@ -152,7 +152,7 @@ fn obey(subcommands: &[Subcommand], docker: &mut Command, matches: &ArgMatches) 
     }
 }
 
-/// A failure in the words of Docker's client, with its exit code.
+/// Returns the message and exit code that Docker's client uses for this error.
 fn explain(docker: &mut Command, path: &str, subcommand: &str, failure: CliError) -> (String, u8) {
     let with_help = |text: &str| format!("docker: {text}\n\nRun 'docker {path} --help' for more information");
     match failure {

@@ -1,4 +1,4 @@
-//! The client as a program of its own; everything is in the library.
+//! The entry point of the standalone client. All logic is in the library.
 
 use std::process::ExitCode;
 

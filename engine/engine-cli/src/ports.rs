@@ -1,4 +1,4 @@
-//! Published ports: how they are requested and how they are shown.
+//! Parses the flags that publish ports, and formats published ports for display.
 
 use std::collections::BTreeMap;
 

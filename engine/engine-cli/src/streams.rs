@@ -1,4 +1,4 @@
-//! Streams: logs, progress of pulls and loads, and a container's input and output.
+//! Handles streaming responses: logs, the progress of pulls and loads, and a container's input and output.
 
 use std::io::{self, BufRead, Read, Write};
 use std::net::Shutdown;

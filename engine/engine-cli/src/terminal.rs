@@ -66,7 +66,7 @@ impl Signals {
         Signals { set }
     }
 
-    /// Passes signals to a container, and the terminal's size to `resize`, for as long as the client lives.
+    /// Forwards signals to a container and terminal size changes to the `resize` endpoint until the client exits.
     pub(crate) fn pass_on(self, client: &Client, id: &str, resize: String) {
         let client = client.clone();
         let id = escape(id);

@@ -1,4 +1,4 @@
-//! Calls to one engine, with a deadline and a limit on the size of responses.
+//! Sends requests to one engine, with a deadline and a limit on the response size.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -98,7 +98,8 @@ impl Client {
     }
 }
 
-/// One `GET` of an encoded target, on a stream whose deadline the caller has set. Any status but 200 is an error.
+/// Sends one `GET` for an already encoded target. The caller must set the stream's deadline. Any status other than 200
+/// is an error.
 pub fn blocking_get(stream: impl Read + Write, host: &str, target: &str, limit: u64) -> io::Result<Vec<u8>> {
     let response = blocking_http::Request::new("GET", host, target).send(stream, &[])?;
     match response.status {

@@ -1,4 +1,4 @@
-//! A request, and how its version, path, query and filters are encoded.
+//! Builds a request and encodes its API version, path, query and filters.
 
 use std::collections::BTreeMap;
 

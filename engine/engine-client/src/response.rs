@@ -1,4 +1,4 @@
-//! What engines send: error bodies, streams of messages, and the documents that several callers read.
+//! Parses engine responses: error bodies, message streams, and the JSON documents that several callers need.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Which capabilities a container gets.
+//! Computes the Linux capabilities of a container.
 
 use engine_api::host_config::HostConfig;
 use engine_types::caps::{DEFAULT, NAMES as ALL};

@@ -1,4 +1,4 @@
-//! Failures of the runtime in Docker's words, from which clients derive their exit codes.
+//! Translates runtime errors into Docker's messages, because clients derive their exit codes from those messages.
 
 use engine_types::Error;
 

@@ -1,4 +1,4 @@
-//! Filters of lists, prunes and events.
+//! The filters that list, prune and event requests accept.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Health checks: what to run, when, and what the results add up to.
+//! Decides which health check command to run and when, and derives the health status from the results.
 
 use std::time::Duration;
 

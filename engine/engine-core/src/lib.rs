@@ -1,4 +1,4 @@
-//! The engine's decisions as functions from values to values.
+//! The engine's decision logic, written as pure functions.
 //!
 //! Nothing here reads a clock, a disk or a network, or starts a process. Time comes as an argument, and facts about
 //! the host through [`system::System`]. `engined` holds the locks and performs what is decided here.

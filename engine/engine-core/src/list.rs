@@ -1,4 +1,4 @@
-//! `docker ps`: its filters and columns.
+//! Implements the filters and columns of `docker ps`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The log drivers `journald` and `syslog`: their options, and the message that a line of output becomes.
+//! Parses the options of the `journald` and `syslog` log drivers, and formats output lines as their messages.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ pub const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";
 const FACILITIES: &str = "kern user mail daemon auth syslog lpr news uucp cron authpriv ftp - - - - \
     local0 local1 local2 local3 local4 local5 local6 local7";
 
-/// Where the lines of one container go, and in which form.
+/// The destination and format of one container's log lines.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Destination {
     address: Address,

@@ -1,4 +1,4 @@
-//! Signals by name and number.
+//! Maps signal names to signal numbers.
 
 use engine_types::{Error, Result};
 

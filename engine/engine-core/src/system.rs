@@ -1,4 +1,4 @@
-//! What decisions need to know about the host.
+//! The interface through which this crate queries facts about the host.
 
 use std::path::Path;
 

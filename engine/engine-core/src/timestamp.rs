@@ -1,4 +1,4 @@
-//! Times as Docker writes them.
+//! Formats and parses timestamps in Docker's formats.
 
 use time::OffsetDateTime;
 
@@ -45,7 +45,7 @@ pub fn parse(text: &str) -> Option<Nanos> {
     i64::try_from(t.unix_timestamp_nanos()).ok()
 }
 
-/// Reads what clients send for since and until: Unix seconds with a fraction, or RFC 3339.
+/// Parses a `since` or `until` parameter, which is either fractional Unix seconds or an RFC 3339 time.
 pub fn parse_unix(text: &str) -> Option<Nanos> {
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
     let Ok(seconds) = seconds.parse::<i64>() else { return parse(text) };

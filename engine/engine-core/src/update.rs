@@ -1,4 +1,4 @@
-//! `docker update`: which limits may change, and to what.
+//! Validates and applies the changes that `docker update` makes to a container's limits.
 
 use engine_api::host_config::{HostConfig, RestartPolicy};
 use engine_types::{Error, Result};
@@ -9,7 +9,7 @@ use crate::record::Record;
 use crate::system::System;
 use crate::{checks, settings};
 
-/// What `POST /containers/{id}/update` may change. Zero and empty leave a setting as it is.
+/// The settings that `POST /containers/{id}/update` may change. A zero or empty value leaves a setting unchanged.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename(deserialize = "container.UpdateConfig"), rename_all = "PascalCase", default)]
 pub struct Update {

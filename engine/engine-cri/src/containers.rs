@@ -61,7 +61,7 @@ pub(crate) fn ready(sandbox: &Sandbox) -> Result<Program> {
     sandbox.program().ok_or_else(error)
 }
 
-/// Records that the container runs, and later its exit.
+/// Records that the container is running, and records its exit when it ends.
 pub(crate) fn watch(cri: &Arc<Cri>, container: &Arc<Container>, program: Program, started_at: i64) {
     cri.append_to_record(&container.id, &Entry { started_at, ..Entry::default() });
     {

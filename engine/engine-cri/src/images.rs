@@ -1,4 +1,4 @@
-//! CRI's image service, on the store that Docker uses.
+//! Implements the CRI image service, using the same image store as the Docker API.
 //!
 //! **A local name is not looked up in a registry.** kubelet pulls `app:latest` for every container, so an image that
 //! was just built would fail to pull, or be replaced by an unrelated image of the same name. A tag is local if its

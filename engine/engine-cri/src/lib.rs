@@ -1,4 +1,4 @@
-//! Kubernetes' container runtime interface (CRI v1) in front of engine-daemon.
+//! Implements Kubernetes' container runtime interface (CRI v1) on top of engine-daemon.
 //!
 //! kubelet creates a *sandbox* for each pod, which holds its namespaces and address, and then the pod's containers
 //! inside it. The runtime never restarts anything: kubelet lists everything each second and acts on what it finds.

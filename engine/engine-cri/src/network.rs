@@ -1,7 +1,8 @@
-//! A sandbox's network: a pinned namespace, which engine-net connects to the pod bridge or hands to CNI plugins.
+//! Sets up a sandbox's network. This is a pinned network namespace, which engine-net connects to the pod bridge or
+//! passes to CNI plugins.
 //!
-//! The work blocks. It begins when a function is called, not when its future is awaited, so the caller can do its own
-//! meanwhile.
+//! The blocking work starts as soon as a function is called, not when its future is awaited, so the caller can do other
+//! work in the meantime.
 
 use std::net::IpAddr;
 use std::path::PathBuf;

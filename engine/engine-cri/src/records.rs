@@ -1,4 +1,4 @@
-//! The records of sandboxes and containers: one file each, to which length-prefixed [`Entry`] messages are appended.
+//! Stores each sandbox and container in its own file, to which length-prefixed [`Entry`] messages are appended.
 //!
 //! A record is created first and removed last, so anything that a killed engine leaves behind can be found. Nothing is
 //! synced while a container starts, because a power cut ends the pod anyway and kubelet recreates what is missing. An
@@ -53,7 +53,7 @@ impl Cri {
         }
     }
 
-    /// All records by their ids, each as one entry with the last value of every field.
+    /// Reads all records with their IDs. Each record is merged into one entry that has the latest value of every field.
     pub(crate) fn read_records(&self) -> Vec<(String, Entry)> {
         let mut records = Vec::new();
         for file in fs::read_dir(self.daemon.pod_records()).into_iter().flatten().flatten() {

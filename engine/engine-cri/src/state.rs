@@ -1,4 +1,4 @@
-//! Sandboxes and containers in memory.
+//! The in-memory state of sandboxes and containers.
 //!
 //! Code that changes a pod takes the sandbox's `lifecycle` lock first, and then the container's. Readers take neither
 //! lock.

@@ -126,7 +126,7 @@ impl Daemon {
         Ok(())
     }
 
-    /// Unpacks below a path, which must be a directory. Blocking.
+    /// Unpacks an archive into a directory of a container. This call blocks.
     pub fn extract_into(
         &self,
         container: &Container,
@@ -189,7 +189,7 @@ impl Daemon {
             .ok_or_else(|| Error::internal("the container's file system is gone"))
     }
 
-    /// Bytes of the writable layer, and of all layers. Blocking.
+    /// Returns the size in bytes of the writable layer and of all layers together. This call blocks.
     pub fn sizes(&self, record: &Record) -> Result<(u64, u64)> {
         let own = match self.store.writable(&record.id) {
             Some(writable) => self.store.writable_size(&writable)?,

@@ -26,7 +26,7 @@ pub(super) fn open_cache(store: &Store, data_root: &Path, config: &BuilderConfig
     Arc::new(Cache::new(store.clone(), data_root.join("build-cache"), (!config.gc_disabled).then_some(limit)))
 }
 
-/// The engine as one build sees it.
+/// The engine interface that one run of the classic builder uses.
 struct BuildHost {
     daemon: Arc<Daemon>,
     /// The client's credentials, by registry.
@@ -108,7 +108,7 @@ impl Host for BuildHost {
     }
 }
 
-/// The engine as the solver sees it.
+/// The engine interface that the solver uses.
 struct SolverEngine {
     daemon: Arc<Daemon>,
 }

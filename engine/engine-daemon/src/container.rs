@@ -134,7 +134,7 @@ impl Container {
         *self.program.lock().expect("no code panics holding it") = program;
     }
 
-    /// Waits for a state, and returns it.
+    /// Waits until the container's state satisfies `reached`, and returns that state.
     pub async fn wait_until(&self, reached: impl Fn(&State) -> bool) -> State {
         let mut changed = self.changed.subscribe();
         loop {

@@ -1,7 +1,7 @@
 //! Creates containers. A request is validated, completed and stored on disk before it is answered.
 //!
-//! A create waits up to five seconds until a fresh image and filled volumes are synced, so that what was
-//! acknowledged survives a power cut.
+//! Creating a container waits up to five seconds for a new image and newly populated volumes to be synced to disk, so
+//! that an acknowledged container survives a power cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -224,7 +224,8 @@ impl Daemon {
         Ok((mounts, filled))
     }
 
-    /// Copies the image's files into an empty volume. If it did, returns a directory on the file system to sync.
+    /// Copies the image's files into a volume if the volume is empty. After a copy, returns a directory on the file
+    /// system that must be synced.
     fn fill_volume(&self, id: &str, mount: &Mounted, volume: &Volume) -> Result<Option<PathBuf>> {
         if mount.no_copy || volume.has_flag("ro", "rw") {
             return Ok(None);

@@ -66,7 +66,7 @@ impl ExecSession {
         self.state().exit_code
     }
 
-    /// Reserves the session's only start for the caller.
+    /// Reserves the right to start this session, which can be started only once.
     pub fn claim(&self) -> Result<()> {
         let mut state = self.state();
         if state.exit_code.is_some() {

@@ -1,4 +1,4 @@
-//! `--mount type=image`: another image's files, read-only, mounted for as long as the container runs.
+//! Implements `--mount type=image`, which mounts another image's files read-only while the container runs.
 //!
 //! An image mount stores the image's name in `name` and its ID in `data`. `source` is where the engine mounts the
 //! image.

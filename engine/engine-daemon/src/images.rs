@@ -1,4 +1,4 @@
-//! Local images: finding, tagging and removing them, and moving them in and out as archives.
+//! Finds, tags and removes local images, and imports and exports them as archives.
 
 use std::io::Write as _;
 use std::sync::Arc;
@@ -176,7 +176,8 @@ impl Daemon {
         })
     }
 
-    /// Writes what [`Store::plan_save`] found for `names`, on a thread that ends with the archive or its reader.
+    /// Writes the items that [`Store::plan_save`] found for `names` as an archive. The writing thread ends when the
+    /// archive is complete or the reader is dropped.
     pub fn save_images(&self, names: &[String], items: Vec<SaveItem>, mut out: PipeWriter) {
         let store = self.store.clone();
         let ids: Vec<_> =

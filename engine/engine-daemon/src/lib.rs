@@ -112,7 +112,7 @@ pub struct Daemon {
     stopping: AtomicBool,
 }
 
-/// What the engine has counted since it started.
+/// Counters that have accumulated since the engine started.
 #[non_exhaustive]
 pub struct Counters {
     pub events: u64,

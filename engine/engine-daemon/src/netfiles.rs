@@ -1,4 +1,4 @@
-//! The files of a container's network: hosts, hostname and resolv.conf.
+//! Writes a container's hosts, hostname and resolv.conf files.
 
 use std::net::IpAddr;
 use std::path::Path;

@@ -62,7 +62,7 @@ impl Daemon {
         self.networks.overlays.set_public_keys(keys)
     }
 
-    /// The plain containers that need an address from the cluster.
+    /// Subscribes to the set of standalone containers that need an address from the cluster.
     pub fn attachments(&self) -> watch::Receiver<Attachments> {
         self.networks.overlays.attachments.subscribe()
     }
@@ -72,7 +72,7 @@ impl Daemon {
         Box::pin(self.networks.overlays.wait_for_releases())
     }
 
-    /// The ports of the routing mesh that are open here. Blocking.
+    /// Returns the routing mesh ports that are open on this machine. This call blocks.
     pub fn ingress_ports(&self) -> Vec<IngressPort> {
         self.networks.overlays.ingress_ports()
     }

@@ -1,4 +1,4 @@
-//! What the engine provides for Kubernetes' pods, whose records and life cycle belong to engine-cri.
+//! The engine services that Kubernetes pods use. engine-cri owns the pods' records and life cycle.
 //!
 //! Pods share the runtime and the image store with Docker's containers, but are managed separately. The engine knows
 //! only their IDs (the files in [`Daemon::pod_records`]), the images that they use, and the images that only pods have
@@ -100,7 +100,7 @@ impl Daemon {
         }
     }
 
-    /// Fills the directory for a `VOLUME` of a container's image with the image's files there. Blocking.
+    /// Populates the directory of an image `VOLUME` with the files that the image has at that path. This call blocks.
     pub fn fill_image_volume(&self, container: &str, target: &str, directory: &Path) -> Result<()> {
         let mount = Mounted { name: target.into(), target: target.into(), ..Mounted::default() };
         self.copy_up(container, &mount, directory).map(drop)

@@ -1,4 +1,5 @@
-//! Settings that SIGHUP reads again, the same as in dockerd. All others take effect at the next start.
+//! Reloads settings on SIGHUP. The reloadable settings are the same as in dockerd, and all others take effect at the
+//! next start.
 
 use std::sync::Arc;
 

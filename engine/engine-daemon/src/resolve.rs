@@ -1,4 +1,4 @@
-//! Looks up what a container's record names (layers, volumes, devices, other containers) for its spec.
+//! Builds a container's spec by looking up the layers, volumes, devices and other containers that its record refers to.
 
 use std::path::PathBuf;
 

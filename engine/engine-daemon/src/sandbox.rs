@@ -1,4 +1,4 @@
-//! A container's network while it runs: its namespace, endpoints, gateways and names.
+//! Manages the network namespace, endpoints, gateways and names of a running container.
 //!
 //! Changes are made to a working copy of the record, under the lifecycle lock, and stored by `Record::set_network`.
 

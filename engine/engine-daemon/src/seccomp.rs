@@ -1,4 +1,5 @@
-//! The system call filters of containers: built in, from `--seccomp-profile`, or their own.
+//! Provides a container's seccomp filter, using the built-in profile, the one from `--seccomp-profile`, or the
+//! container's own.
 
 use anyhow::Context;
 use engine_core::spec::Seccomp;

@@ -1,4 +1,5 @@
-//! Network namespaces that outlive their container, because another has joined with `--network container:`.
+//! Handles network namespaces that outlive their container because another container has joined them with `--network
+//! container:`.
 //!
 //! Interfaces normally disappear with their namespace. If the namespace survives, they must be deleted before their
 //! addresses are reused. Each deletion takes the kernel about 30 ms, so it is done only for containers that may have

@@ -26,7 +26,7 @@ pub(crate) fn fill(
     written.and(settled)
 }
 
-/// Finishes a [`fill`] whose files are complete, and undoes any other.
+/// Finishes an interrupted [`fill`] if all its files were written, and rolls it back otherwise.
 pub(crate) fn settle(directory: BorrowedFd<'_>) -> io::Result<()> {
     if open(directory, PARTIAL).is_ok() {
         dirfd::remove_all(directory, PARTIAL.as_ref())?;

@@ -1,4 +1,4 @@
-//! Starting a container: network, cgroup, shim, program.
+//! Starts a container by setting up its network and cgroup and then launching its shim and program.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The engine's swarm: its state, its events, and requests to the fleetd that serves it.
+//! Tracks the state and events of the engine's swarm, and forwards swarm requests to fleetd.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

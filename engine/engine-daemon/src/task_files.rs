@@ -1,4 +1,5 @@
-//! Secrets and configs of a task's container: files on a tmpfs of their own, from just before its start to its end.
+//! Provides secrets and configs to a task's container. The files are on a dedicated tmpfs, which exists from just
+//! before the container starts until it exits.
 
 use std::fs::Permissions;
 use std::os::unix::fs::{PermissionsExt, chown};

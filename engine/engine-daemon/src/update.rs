@@ -1,4 +1,4 @@
-//! `docker update` and `docker commit`.
+//! Implements `docker update` and `docker commit`.
 
 use std::sync::Arc;
 

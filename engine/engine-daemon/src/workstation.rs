@@ -5,7 +5,7 @@
 //! started without a companion, as during a boot, are reviewed when one attaches. Swarm tasks are exempt, because
 //! several machines publish the same port.
 //!
-//! The companion also learns what containers in the host's network listen on.
+//! The companion is also notified of the ports on which containers in the host's network listen.
 
 mod listeners;
 
@@ -34,7 +34,7 @@ use crate::{BoxFuture, Container, Daemon};
 /// How long to wait for a companion to attach or answer. After that, containers run until it answers a review.
 const COMPANION_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// All that a companion needs to know. It is sent as JSON after each change.
+/// The state that the engine sends to a companion as JSON after each change.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Status {
@@ -43,7 +43,7 @@ pub struct Status {
     listeners: Vec<ContainerPorts>,
 }
 
-/// A companion's answer to a claim.
+/// A companion's response to a request to reserve ports.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Answer {

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 /// The kind of failure that a write must survive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Survive {
-    /// A power cut: the file and its name are synced.
+    /// The write survives a power cut, because both the file and its directory entry are synced.
     PowerCut,
     /// A crash of the engine: the new file replaces the old file atomically.
     Crash,
@@ -87,8 +87,8 @@ fn sync_together(files: Vec<File>) -> io::Result<()> {
     results.iter().take(count).collect()
 }
 
-/// Waits until all that was written to the file system of `dir` is on disk. After `limit` the sync goes on without the
-/// caller.
+/// Waits until all writes to the file system of `dir` are on disk. Returns after `limit` at the latest, while the sync
+/// continues in the background.
 pub fn sync_filesystem(dir: &Path, limit: Duration) {
     let (done, synced) = std::sync::mpsc::channel();
     let path = dir.to_owned();

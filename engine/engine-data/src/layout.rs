@@ -1,4 +1,5 @@
-//! Docker's layout of the data root, for monitoring programs that read the disk: cAdvisor, and with it a kubelet.
+//! Reproduces Docker's data root layout for monitoring programs that read it directly, such as cAdvisor and therefore
+//! kubelet.
 //!
 //! These programs read a name N from `image/overlay2/layerdb/mounts/ID/mount-id` and measure `overlay2/N/diff`. Two
 //! symbolic links redirect those paths to the image store's writable layers, and N is the container's ID.

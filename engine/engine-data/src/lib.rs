@@ -1,4 +1,4 @@
-//! The files of the engine's data root, and what of them survives a crash or a power cut.
+//! Manages the files in the engine's data root, and defines which writes survive a crash or a power cut.
 //!
 //! | path | module |
 //! | --- | --- |

@@ -1,7 +1,8 @@
 //! Lets the follower of a log sleep until the log changes.
 //!
-//! All followers of a process share one inotify instance, because root has few of them, and shares those with the
-//! containers. A watch fires once and is renewed after a pause, so a busy log costs its writer next to nothing.
+//! All log followers in a process share one inotify instance, because the root user's quota of instances is small and
+//! containers use it too. A watch fires once and is renewed after a pause, so watching a busy log barely slows its
+//! writer.
 
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;

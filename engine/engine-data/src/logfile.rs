@@ -123,7 +123,7 @@ pub fn files(path: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Where the last `lines` lines of the files begin: index of the file and offset in it.
+/// Finds where the last `lines` lines begin. Returns the index of the file and the offset in that file.
 pub fn find_tail(files: &[PathBuf], lines: usize) -> io::Result<(usize, u64)> {
     let mut wanted = lines;
     for (index, path) in files.iter().enumerate().rev() {
@@ -136,7 +136,7 @@ pub fn find_tail(files: &[PathBuf], lines: usize) -> io::Result<(usize, u64)> {
     Ok((0, 0))
 }
 
-/// The offset of the last `wanted` lines, or how many lines there are if they are fewer.
+/// Returns the offset of the last `wanted` lines, or the line count as `Err` if the file has fewer lines.
 fn last_lines(file: &mut File, wanted: usize) -> io::Result<Result<u64, usize>> {
     const BLOCK: u64 = 64 * 1024;
     let end = file.seek(SeekFrom::End(0))?;

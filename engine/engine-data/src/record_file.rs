@@ -1,4 +1,4 @@
-//! A container's record on disk: replaced at each change of its state, and seldom synced.
+//! Stores a container's record on disk. The file is replaced at each state change, but is rarely synced.
 //!
 //! A file that replaced another without a sync can be empty after a power cut. The last synced version is therefore
 //! kept until the new version is synced, which happens in the background soon after each change. An acknowledged

@@ -1,4 +1,4 @@
-//! Filesystems of volumes: each is mounted for its first user and unmounted after its last.
+//! Mounts a volume's filesystem for its first user and unmounts it when the last user releases it.
 //!
 //! The system calls run on dedicated threads, because an unreachable server can block them indefinitely. Callers wait
 //! up to a deadline, and only for their own volume. Nothing is stored: after a restart, the state is rebuilt from the
@@ -100,7 +100,7 @@ impl VolumeMounts {
         self.all().iter().any(|filesystem| filesystem.state().users.contains(user))
     }
 
-    /// Takes over what an earlier engine mounted, and unmounts it if it has no users.
+    /// Adopts a filesystem that a previous engine process mounted, and unmounts it if it has no users.
     pub(crate) fn adopt(&self, mount: Mount, target: &Path, users: BTreeSet<String>) {
         if is_mount_point(target) {
             let filesystem = self.entry(mount, target);
@@ -142,7 +142,7 @@ impl Filesystem {
         self.state.lock().expect("no code panics holding it")
     }
 
-    /// Mounts or unmounts as the users require, and waits for that up to `limit`.
+    /// Mounts the filesystem if it has users and unmounts it otherwise. Waits at most `limit` for the result.
     fn settle<'a>(
         self: &'a Arc<Self>,
         mut state: MutexGuard<'a, State>,

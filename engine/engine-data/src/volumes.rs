@@ -1,5 +1,5 @@
-//! Volumes of the local driver: directories below the data root that outlive containers, or filesystems that are mounted
-//! there while they are in use.
+//! Implements the local volume driver. A volume is a directory in the data root that outlives containers, or a
+//! filesystem that is mounted there while it is in use.
 //!
 //! The table of volumes also lists the containers that refer to each volume. Looking a volume up and referencing it is
 //! therefore atomic, and so is checking that it is unused and removing it.
@@ -329,7 +329,7 @@ fn check_options(volume: &Volume) -> Result<(), VolumeError> {
     Ok(())
 }
 
-/// What a volume's options mount in place of its directory.
+/// The storage that is mounted in place of a volume's directory, as selected by the volume's options.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Backing {
     Directory,

@@ -1,4 +1,4 @@
-//! Makes calls on a connection whose other end is the server.
+//! The gRPC client, which makes calls over an existing connection.
 
 use bytes::Bytes;
 use h2::client::SendRequest;
@@ -6,7 +6,7 @@ use prost::Message;
 
 use super::{CONNECTION_WINDOW, FRAME_BUDGET, Receiver, STREAM_WINDOW, Sender, Status, Transport, peer_lost};
 
-/// The calling end of a connection.
+/// The client end of a gRPC connection.
 #[derive(Clone)]
 pub struct Channel {
     requests: SendRequest<Bytes>,

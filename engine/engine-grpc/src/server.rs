@@ -1,4 +1,5 @@
-//! Serves the calls of one connection, each on a task that ends when the client cancels it or leaves.
+//! Serves the gRPC calls of one connection. Each call runs on its own task, which ends when the client cancels the call
+//! or disconnects.
 
 use bytes::Bytes;
 use http::{HeaderMap, Response};

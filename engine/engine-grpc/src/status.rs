@@ -1,4 +1,4 @@
-//! How a call ends: `google.rpc.Status`, and its form in trailers.
+//! The final status of a gRPC call (`google.rpc.Status`), and its encoding in HTTP trailers.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;

@@ -1,4 +1,4 @@
-//! The two directions of one call: length-prefixed messages on an HTTP/2 stream.
+//! Sends and receives the length-prefixed messages of one gRPC call on an HTTP/2 stream.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -188,8 +188,8 @@ fn take_message(buffer: &mut BytesMut) -> Result<Option<Bytes>, Status> {
     Ok(Some(buffer.split_to(length).freeze()))
 }
 
-/// Carries a connection's bytes as messages, both ways, until the peer of the call ends it.
-/// `at_eof` runs when the connection has no more to send; returning `false` ends the relay there.
+/// Relays bytes in both directions between a connection and a gRPC call until the peer ends the call. `at_eof` is
+/// called when the connection reaches end of file, and the relay stops if it returns `false`.
 pub async fn relay(
     connection: impl Transport,
     sender: &Sender,

@@ -1,4 +1,4 @@
-//! Devices a container may use: the nodes made for it, and the rules of its cgroup.
+//! Determines the device nodes and cgroup rules for the devices that a container may use.
 
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::Path;

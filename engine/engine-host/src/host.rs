@@ -1,4 +1,4 @@
-//! What the engine knows of the machine it runs on.
+//! Reads facts about the machine that the engine runs on.
 
 use std::path::Path;
 

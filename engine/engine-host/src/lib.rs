@@ -1,6 +1,6 @@
-//! What the engine reads from the machine it runs on: the inputs that `engine-core` takes as arguments.
+//! Reads the facts about the host that `engine-core` takes as arguments.
 //!
-//! Nothing here writes, and nothing keeps state.
+//! This crate is read-only and stateless.
 
 pub mod clock;
 pub mod devices;

@@ -87,7 +87,7 @@ impl Body {
         Body { source: Some(source), state, home: Some(home) }
     }
 
-    /// Reads all of it; more than `limit` bytes is an error of kind `FileTooLarge`.
+    /// Reads the whole body. Fails with `FileTooLarge` if it is longer than `limit` bytes.
     pub async fn read_all(&mut self, limit: usize) -> io::Result<Vec<u8>> {
         let mut all = Vec::new();
         self.take(limit as u64 + 1).read_to_end(&mut all).await?;
@@ -97,7 +97,7 @@ impl Body {
         Ok(all)
     }
 
-    /// Throws away what is left, up to `limit` bytes.
+    /// Discards the rest of the body, up to `limit` bytes.
     pub(crate) async fn drain(&mut self, limit: u64) -> io::Result<()> {
         tokio::io::copy(&mut self.take(limit), &mut tokio::io::sink()).await.map(|_| ())
     }

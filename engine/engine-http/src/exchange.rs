@@ -19,7 +19,7 @@ use crate::{BoxRead, BoxWrite, Drained};
 const WRITE_LIMIT: Duration = Duration::from_secs(300);
 /// The maximum bytes that are read from a client while a reply is streaming.
 const READ_AHEAD: usize = 64 * 1024;
-/// How long a client may take to read the head of a hijack before the stream begins.
+/// How long to wait for a client to read the response headers of a hijacked connection before the raw stream begins.
 const HEAD_LIMIT: Duration = Duration::from_millis(500);
 /// The fixed delay after a hijack's head, on transports that cannot tell whether the client has read it.
 const HEAD_GRACE: Duration = Duration::from_millis(3);
@@ -32,7 +32,7 @@ pub(crate) enum Outcome {
     Close,
 }
 
-/// A request, and the means to answer it once.
+/// An HTTP request, with the methods to send its single response.
 pub struct Exchange {
     pub head: Head,
     /// The headers that are sent with any reply of this exchange.
@@ -47,7 +47,7 @@ pub struct Exchange {
     pub(crate) drained: Option<Drained>,
 }
 
-/// A connection taken over: raw bytes both ways.
+/// A hijacked connection, which carries raw bytes in both directions.
 pub struct Hijacked {
     /// The reading end, which starts with any bytes that the client sent after its request.
     pub reader: BoxRead,
@@ -97,7 +97,7 @@ impl Exchange {
         }
     }
 
-    /// Takes the body away, to be read by another task while this one answers.
+    /// Takes the request body, so that another task can read it while this task responds.
     pub async fn take_body(&mut self) -> io::Result<Option<Body>> {
         self.send_continue().await?;
         Ok(self.body.take())
@@ -153,7 +153,8 @@ impl Exchange {
         Ok(StreamReply { chunked, close, ex: self })
     }
 
-    /// Takes the connection over. `101 UPGRADED` when the client requested it, else `200 OK`.
+    /// Hijacks the connection. Responds with `101 UPGRADED` if the client requested an upgrade, and with `200 OK`
+    /// otherwise.
     pub async fn hijack(&mut self, plain_type: &str, upgraded_type: &str) -> io::Result<Hijacked> {
         let upgrade = self.head.wants_upgrade();
         let mut head = BytesMut::new();
@@ -308,7 +309,7 @@ impl StreamReply<'_> {
     }
 }
 
-/// The rest of a connection: first what had been buffered, then the stream itself.
+/// A reader that returns a connection's already buffered bytes and then reads from the stream.
 struct Leftover {
     source: Source,
 }

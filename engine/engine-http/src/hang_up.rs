@@ -1,4 +1,4 @@
-//! Whether a client that has ended its input still waits for output, or is gone.
+//! Detects whether a client that has closed its input is still waiting for output or has disconnected.
 //!
 //! A read cannot detect that a half-closed client is gone, but an empty write can. It fails on a Unix socket that the
 //! peer has closed, and on a TCP connection whose keepalive has failed. TLS swallows empty writes but passes on
@@ -21,7 +21,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The idle time before a keepalive. By then, a Linux peer has forgotten a closed connection and rejects the keepalive.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 
-/// Returns when the client is gone, if the writer leads to a [`Probed`] socket.
+/// Waits until the client disconnects. This works only if the writer wraps a [`Probed`] socket.
 pub async fn hung_up(writer: &mut BoxWrite) {
     loop {
         sleep(PROBE_INTERVAL).await;

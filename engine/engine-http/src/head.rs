@@ -1,4 +1,4 @@
-//! The head of a request: its line and its headers, and what they say about the body.
+//! Parses the request line and headers, and determines how the body is framed.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 

@@ -1,4 +1,4 @@
-//! The life of one connection: request after request, until either side is done.
+//! Serves requests on one connection, one after another, until either side closes it.
 
 use std::future::Future;
 use std::io;

@@ -1,4 +1,4 @@
-//! Content digests (`sha256:<64 hex>`) and short IDs. Only sha256, as Docker writes it everywhere.
+//! Content digests (`sha256:<64 hex>`) and short IDs. Only sha256 is supported, because Docker uses it everywhere.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -20,7 +20,7 @@ pub type ImageId = Digest;
 /// A layer's identity: the digest of its uncompressed tar.
 pub type DiffId = Digest;
 
-/// Why a text is not a digest, in the words Docker's clients know.
+/// An error in parsing a digest. The messages match Docker's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DigestError {
     #[error("invalid checksum digest format")]
@@ -146,7 +146,7 @@ impl Hasher {
     }
 }
 
-/// Hashes and counts what passes through it, reading or writing.
+/// A reader or writer that hashes and counts the bytes that pass through it.
 pub struct Hashing<T> {
     inner: T,
     hasher: Hasher,

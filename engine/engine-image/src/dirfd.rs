@@ -1,4 +1,4 @@
-//! Paths inside a tree we do not trust: every look-up stays below a root descriptor, symbolic links included.
+//! Resolves paths in an untrusted file tree. No lookup can leave the root directory, even through symbolic links.
 
 use std::ffi::OsStr;
 use std::io;
@@ -75,7 +75,7 @@ pub fn open_directory_in(root: BorrowedFd<'_>, path: &Path) -> io::Result<OwnedF
     open_in(root, path, OFlags::PATH | OFlags::DIRECTORY)
 }
 
-/// Opens a regular file for reading, links followed inside the root. Never waits for a pipe's other end.
+/// Opens a regular file for reading, resolving symbolic links inside the root. Never blocks on a FIFO.
 pub fn open_file_in(root: BorrowedFd<'_>, path: &Path) -> io::Result<std::fs::File> {
     let file = std::fs::File::from(open_in(root, path, OFlags::RDONLY | OFlags::NONBLOCK)?);
     if file.metadata()?.is_file() {

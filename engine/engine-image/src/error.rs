@@ -1,4 +1,4 @@
-//! Why an image operation failed, in the words Docker's clients show, with the HTTP status they expect.
+//! Errors of image operations, with the messages and HTTP statuses that Docker's clients expect.
 
 use std::io;
 use std::path::PathBuf;

@@ -12,7 +12,7 @@ pub(crate) const RETRYING: &str = "Retrying in";
 pub enum Event {
     /// A status line: `{"status":…,"id":…}`.
     Status { id: Option<String>, status: String },
-    /// A layer's state without figures: `{"status":…,"progressDetail":{},"id":…}`
+    /// A layer's status without byte counts: `{"status":…,"progressDetail":{},"id":…}`
     Layer { id: String, status: &'static str },
     /// The bytes transferred out of `total`, drawn as Docker's progress bar. A total of 0 means unknown.
     Progress { id: Option<String>, status: &'static str, current: u64, total: u64 },

@@ -34,7 +34,8 @@ impl Format {
         )))
     }
 
-    /// Writes the version if there is none. A full disk or a power cut may lose it, which also means version 1.
+    /// Writes the format version if none is recorded. A full disk or a power cut may lose the write, and a missing
+    /// version is read as version 1.
     pub fn stamp(self, dir: &Path) {
         let path = dir.join(FILE);
         if !path.exists()

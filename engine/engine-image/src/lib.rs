@@ -1,12 +1,12 @@
-//! Images of the container engine: a content-addressed store, layers and writable layers, archives in and out,
-//! and the registry client.
+//! Manages the engine's images. This crate has the content-addressed store, read-only and writable layers, archive
+//! import and export, and the registry client.
 //!
 //! The store ([`Store`]) blocks on the disk and is called from blocking threads; the registry client is async.
 //! Long operations report [`Event`]s, which serialise to Docker's progress stream. Nothing here starts a
 //! container or mounts anything that another process could see.
 //!
-//! A build step becomes a layer by a rename. A container's lowest directory holds its mount points, so they never
-//! show in a diff.
+//! A build step's directory is turned into a layer by renaming it. A container's mount points are in its lowest overlay
+//! directory, so they never appear in a diff.
 
 pub mod archive;
 pub mod config;

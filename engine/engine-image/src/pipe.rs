@@ -1,4 +1,4 @@
-//! Byte streams between async and blocking code: request bodies to readers, writers to response bodies.
+//! Pipes between async and blocking code, which let blocking code read request bodies and write response bodies.
 
 use std::io::{self, BufRead, Read, Write};
 
@@ -13,8 +13,8 @@ enum Piece {
     End,
 }
 
-/// The async end that feeds a [`PipeReader`]. Dropped without [`PipeSender::finish`], the reader sees an
-/// interrupted stream, not an end.
+/// The async end that feeds a [`PipeReader`]. If it is dropped without [`PipeSender::finish`], the reader gets an error
+/// instead of end of file.
 pub struct PipeSender {
     sender: mpsc::Sender<Piece>,
 }

@@ -1,6 +1,7 @@
-//! Image references as Docker reads them: `[domain/]path[:tag][@digest]`, with the hub's short forms.
+//! Parses image references of the form `[domain/]path[:tag][@digest]` as Docker does, including Docker Hub's short
+//! forms.
 //!
-//! Parses and prints only; nothing here looks a name up.
+//! This module only parses and formats references. It does not look them up.
 
 use std::fmt;
 use std::str::FromStr;
@@ -21,7 +22,7 @@ pub struct Reference {
     digest: Option<Digest>,
 }
 
-/// Why a text is not a reference, in Docker's words.
+/// An error in parsing an image reference. The messages match Docker's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReferenceError {
     #[error("invalid reference format")]
@@ -196,7 +197,7 @@ impl<'de> Deserialize<'de> for Reference {
     }
 }
 
-/// Splits the registry off, and completes the hub's short forms.
+/// Splits a name into its registry and path, and expands Docker Hub's short forms.
 fn split_domain(text: &str) -> (String, String) {
     let (domain, remainder) = match text.split_once('/') {
         Some((first, rest)) if first.contains(['.', ':']) || first == "localhost" => (first, rest),

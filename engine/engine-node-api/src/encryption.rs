@@ -1,4 +1,4 @@
-//! Encrypted overlays: how they are marked, and which addresses call for them.
+//! Defines how an overlay is marked as encrypted, and which addresses need encryption.
 //!
 //! The VXLAN packets of encrypted overlays travel through WireGuard. Each node has its own key pair. The private key
 //! stays in the node's kernel, and only the public key passes through the agent and the store.

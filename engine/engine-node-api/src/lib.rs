@@ -11,7 +11,7 @@
 //! | `PUT /_node/containers/{id}/files` | a list of [`File`] | they are mounted at the next start |
 //! | `GET /_node/ports` | | a list of [`IngressPort`] |
 //!
-//! Each message is the whole state, so either side may restart at any moment.
+//! Each message carries the complete state, so either side may restart at any time.
 
 pub mod encryption;
 
@@ -41,7 +41,7 @@ pub struct Networks {
     pub denied: BTreeMap<String, String>,
 }
 
-/// What the engine could not set up, by network id, or by service id for a published port.
+/// The errors from setting up networks, keyed by network ID, or by service ID for a published port.
 pub type NetworkErrors = BTreeMap<String, String>;
 
 /// A swarm network. Unless its driver is `overlay`, it is local to each machine and has only a spec.
@@ -79,7 +79,8 @@ impl Network {
         self.endpoints.iter().any(|endpoint| endpoint.local && endpoint.owner != Owner::Balancer)
     }
 
-    /// Whether a container can join: both it and this machine's balancer have their addresses.
+    /// Whether a container can join the network. Both the container and this machine's load balancer must have an
+    /// address.
     pub fn admits(&self, owner: &Owner) -> bool {
         self.local_address(owner).is_some() && self.local_address(&Owner::Balancer).is_some()
     }
@@ -143,7 +144,7 @@ pub struct IngressPort {
     pub port: Port,
 }
 
-/// The addresses that plain containers have or wait for. A key is never used twice.
+/// The address requests of standalone containers, both granted and pending. A key is never reused.
 pub type Attachments = BTreeMap<String, Attachment>;
 
 /// A plain container's request for an address in an attachable overlay.

@@ -12,7 +12,7 @@ pub struct BuilderConfig {
     pub buildkit: Option<bool>,
     /// Whether garbage collection is off, so that the cache shrinks only when it is pruned.
     pub gc_disabled: bool,
-    /// Bytes that the cache may always take.
+    /// The number of bytes that the build cache is always allowed to use.
     pub reserved_space: u64,
     pub max_used_space: u64,
     pub min_free_space: u64,

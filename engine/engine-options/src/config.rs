@@ -67,7 +67,8 @@ pub struct Config {
     pub labels: Vec<String>,
     /// The TLS settings. With `None`, TCP sockets use plain HTTP, which the user must request explicitly.
     pub tls: Option<Tls>,
-    /// dockerd's address for `--tlsverify` without `-H`. `--tls` alone has none: any local user could connect.
+    /// The address that dockerd listens on for `--tlsverify` without `-H`. There is no default for `--tls` alone,
+    /// because any local user could connect.
     pub default_tls_address: Option<&'static str>,
     pub bridge: Option<String>,
     pub bip: Option<String>,

@@ -16,8 +16,8 @@ pub(crate) struct Channel {
 }
 
 impl Channel {
-    /// Connects to the shim whose state directory this is. The path goes
-    /// through a descriptor, because a socket's path may have 107 bytes only.
+    /// Connects to the shim with the state directory `state`. The socket is addressed through a directory descriptor,
+    /// because socket paths are limited to 107 bytes.
     pub(crate) async fn connect(state: &Path) -> io::Result<Self> {
         use std::os::fd::AsRawFd;
         let dir = std::fs::File::open(state)?;

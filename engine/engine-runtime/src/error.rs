@@ -1,4 +1,4 @@
-//! What can go wrong with a container.
+//! The errors of the container runtime.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! Containers as the engine sees them: prepare, start, watch, limit, enter, clean.
+//! The engine's container runtime, which prepares, starts and monitors containers, sets their limits, runs commands in
+//! them and cleans up after them.
 //!
 //! ```text
 //! let runtime = Runtime::new(RuntimeConfig { state_dir, shim: ShimProgram::Sibling, .. })?;

@@ -1,4 +1,4 @@
-//! The shim's program, sealed in memory.
+//! Keeps the shim's executable in a sealed memory file.
 //!
 //! A container can open the file behind `/proc/PID/exe` of a process that enters it, so shims never run from a writable
 //! file. The program is copied once into a sealed memory file. The copy is made when the first shim is needed, to keep

@@ -97,8 +97,8 @@ impl Runtime {
         self.cgroups.create(id, parent, resources)
     }
 
-    /// Spawns a shim and sets the container up; its program waits for
-    /// [`Container::start`]. On failure nothing is left but its cgroup.
+    /// Spawns a shim and sets up the container. The program does not run until [`Container::start`]. After a failure,
+    /// only the cgroup remains.
     pub async fn prepare(&self, spec: &Spec) -> Result<Container, RuntimeError> {
         self.prepare_with_secrets(spec, &[]).await
     }
@@ -244,8 +244,8 @@ impl Runtime {
         serde_json::from_slice(&std::fs::read(self.state(id).join(STARTED_FILE)).ok()?).ok()
     }
 
-    /// Removes what an ended container leaves: cgroups and the state directory.
-    /// Its mounts went with its mount namespace. Continues after failures.
+    /// Removes the cgroups and state directory of an exited container, continuing after errors. Its mounts have already
+    /// disappeared with its mount namespace.
     pub async fn remove(&self, id: &str) -> Result<(), RuntimeError> {
         self.remove_below(None, id).await
     }

@@ -1,5 +1,5 @@
-//! A container's files as they are kept: its layers and its volumes, without what the runtime mounts (`/proc`,
-//! `/sys`, `/dev`). For `docker cp`, whether the container runs or not.
+//! Gives `docker cp` access to the layers and volumes of a running or stopped container. The runtime's own mounts
+//! (`/proc`, `/sys`, `/dev`) are left out.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -22,8 +22,8 @@ enum Root {
     Of(PathBuf),
 }
 
-/// Mounts the root and its volumes in a mount namespace of their own, which
-/// ends with the returned handle. Blocking: a few milliseconds.
+/// Mounts the root and its volumes in a new mount namespace, which lasts until the returned handle is dropped. This
+/// blocks for a few milliseconds.
 pub fn mount_root(rootfs: &Rootfs, mounts: &[Mount], mount_point: &Path) -> Result<SafeRoot, RuntimeError> {
     mount(Root::Layers(rootfs.clone()), mounts, mount_point)
 }

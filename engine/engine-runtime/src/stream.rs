@@ -1,4 +1,4 @@
-//! An attached session: its output as chunks, its input, its end.
+//! The stream of an attached session, which carries its input, output chunks and exit status.
 
 use std::io;
 

@@ -1,4 +1,5 @@
-//! Which cgroups a container's processes join and see. The engine creates and limits them.
+//! Places a container's processes in their cgroups and controls which cgroups they see. The engine creates the cgroups
+//! and sets their limits.
 
 use std::os::fd::AsFd;
 use std::path::{Component, Path, PathBuf};
@@ -7,7 +8,7 @@ use crate::failure::{During, Failure};
 use crate::spec::{Cgroup, Namespace, Spec};
 use crate::sys::{self, CloneRequest};
 
-/// Forks into a directory of the unified hierarchy, with new namespaces. `Ok(None)` in the child.
+/// Forks a child with new namespaces directly into a cgroup v2 directory. Returns `Ok(None)` in the child.
 pub(crate) fn fork_into(dir: Option<&Path>, namespaces: i32) -> Result<Option<i32>, Failure> {
     let open = |dir: &Path| {
         sys::openat2(sys::CWD, dir, libc::O_RDONLY | libc::O_DIRECTORY, 0, 0)
@@ -20,7 +21,8 @@ pub(crate) fn fork_into(dir: Option<&Path>, namespaces: i32) -> Result<Option<i3
 
 /// Forks into a running container's cgroup, or else into that of its first process.
 ///
-/// A cgroup takes no process once it has enabled controllers for its children, as systemd, dockerd and buildkitd do.
+/// A cgroup cannot accept processes once controllers are enabled for its children. systemd, dockerd and buildkitd
+/// enable them.
 pub(crate) fn fork_beside(cgroup: &Cgroup, first_process: i32) -> Result<Option<i32>, Failure> {
     fork_into(cgroup.v2.as_deref(), 0).or_else(|failure| {
         let listing = std::fs::read_to_string(format!("/proc/{first_process}/cgroup")).unwrap_or_default();

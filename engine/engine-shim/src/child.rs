@@ -149,7 +149,8 @@ fn set_up_and_exec(
     ready.exec()
 }
 
-/// Replaces what a new process has inherited from the shim, while it sees the host's files. Returns warnings.
+/// Resets the state that a new process inherited from the shim, while the host's files are still visible. Returns any
+/// warnings.
 pub(crate) fn leave_shim(spec: &Spec, process: &Process) -> Result<Vec<String>, Failure> {
     // glibc's posix_spawn leaves its own two signals ignored.
     sys::restore_signals(crate::IGNORED_SIGNALS.into_iter().chain([32, 33]));
@@ -217,7 +218,7 @@ impl Ready<'_> {
     }
 }
 
-/// Builds the root in a mount namespace of this process's own, and makes it the root.
+/// Builds the container's root filesystem in a new mount namespace and makes it this process's root.
 fn enter_root(spec: &Spec, mount_point: &Path, empty: Option<OwnedFd>) -> Result<Built, Failure> {
     let sources = Sources::open(spec)?;
     if let Some(empty) = empty {

@@ -1,4 +1,4 @@
-//! Why a container or program did not start, in the words users know.
+//! The errors that prevent a container or program from starting, with the messages that Docker users know.
 
 use std::io;
 

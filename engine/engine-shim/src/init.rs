@@ -1,9 +1,8 @@
-//! `--init`: process 1 that reaps orphans and passes signals on.
+//! Implements `--init`, a PID 1 that reaps orphans and forwards signals.
 //!
-//! It is the container's first process itself, without an exec: the program
-//! runs as its child, and its exit code becomes the container's. To the
-//! container it looks like any program of its own: `/proc/1` shows the
-//! container's environment, and can be opened by its user.
+//! The container's first process acts as init without calling exec. It runs the program as its child, and the program's
+//! exit code becomes the container's. From inside the container it looks like an ordinary process: `/proc/1` shows the
+//! container's environment, and the container's user can open it.
 
 use std::ffi::CStr;
 use std::io::Read as _;

@@ -1,10 +1,9 @@
 //! The process that supervises one container.
 //!
-//! `engined` spawns one `engine-shim` per container. It is single-threaded and
-//! small, outlives `engined`, and owns what must not be lost when the daemon
-//! dies: the container's stdio or terminal, its log file, its exec
-//! sessions and its exit code. [`spec`] is what it is to run, [`wire`]
-//! how it is spoken to. It knows nothing of images, networks or names.
+//! `engined` spawns one `engine-shim` per container. The shim is small and single-threaded, and outlives `engined`. It
+//! owns everything that must survive the daemon: the container's stdio or terminal, log file, exec sessions and exit
+//! code. [`spec`] describes the container to run, and [`wire`] defines the shim's protocol. The shim knows nothing
+//! about images, networks or names.
 //!
 //! The engine runs it from a sealed memory file, so that a container that gets
 //! hold of `/proc/PID/exe` has nothing to write to.

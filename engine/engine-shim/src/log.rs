@@ -1,4 +1,4 @@
-//! Docker's json-file log and the log of the CRI, written fast.
+//! Writes container logs efficiently in Docker's json-file format or in the CRI format.
 //!
 //! One line of output becomes `{"log":"…\n","stream":"stdout","time":"…"}`.
 //! Lines longer than 16 KiB are cut into parts without a newline at their end,

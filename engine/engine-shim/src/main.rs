@@ -1,4 +1,4 @@
-//! The program `engine-shim`; everything is in the library.
+//! The entry point of `engine-shim`. All logic is in the library.
 
 fn main() -> std::process::ExitCode {
     engine_shim::run(std::env::args_os().collect())

@@ -1,7 +1,7 @@
 //! Orders mounts so that none hides another.
 //!
-//! A spec lists parents before children, by their targets as written. Only the image's links tell that `/var/run` is
-//! the parent of `/run/app.sock`.
+//! A spec lists parent mounts before their children, judging by the literal target paths. That is not enough, because a
+//! symbolic link in the image can make `/var/run` the parent of `/run/app.sock`.
 
 use std::os::fd::AsFd;
 use std::path::{Component, Path, PathBuf};

@@ -22,10 +22,10 @@ pub const POD_FILE: &str = "pod.json";
 /// The user and group of a sandbox, as in Kubernetes' pause image.
 const SANDBOX_USER: u32 = 65535;
 
-/// How a member of a pod runs, in addition to its spec.
+/// The options that a sandbox or container in a pod has in addition to its spec.
 ///
-/// In every member, an exec session is killed with its process group when its client leaves or sends `SIGKILL`, and is
-/// forgotten once it has ended.
+/// In a pod, an exec session and its process group are killed when the client disconnects or sends `SIGKILL`. The
+/// session is forgotten once it has ended.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PodOptions {

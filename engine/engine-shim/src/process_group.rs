@@ -1,8 +1,9 @@
 //! Kills a command with the processes that it started, without leaving zombies.
 //!
-//! A process that dies with its parent falls to the container's PID 1. Many programs never reap, so a probe that keeps
-//! timing out would use up the pod's pids. Therefore children die first. Their parent must reap them, but not continue
-//! with the next line of its script: it is traced, and runs one system call at a time until they are gone.
+//! A process that is killed together with its parent is reparented to the container's PID 1. Many programs never reap
+//! children, so a probe that keeps timing out would use up the pod's PIDs. Children are therefore killed first. Their
+//! parent must reap them without continuing its script, so it is traced and run one system call at a time until they
+//! are gone.
 
 use std::io;
 use std::time::{Duration, Instant};

@@ -1,8 +1,8 @@
-//! The last steps before a program runs: user, limits, privileges, exec.
+//! Performs the last steps of starting a program: switching the user, setting limits, dropping privileges and calling
+//! exec.
 //!
-//! Used inside the container's namespaces and root, by the first process and by
-//! exec sessions alike. Order matters: what needs privilege comes before
-//! dropping it.
+//! Both the first process and exec sessions run these steps inside the container's namespaces and root. Steps that need
+//! privileges must come before the privileges are dropped.
 
 use std::collections::BTreeMap;
 use std::ffi::{CStr, CString};
@@ -101,10 +101,10 @@ pub(crate) enum Then {
     Stay,
 }
 
-/// Gives up everything the program must not have, and becomes the user.
+/// Drops all privileges that the program must not have, and switches to the container's user.
 ///
-/// `prepare` runs with the user's rights but before the system call filter, so that a profile needs to allow only
-/// `capset` and `execve` for our sake.
+/// `prepare` runs with the user's permissions but before the seccomp filter is loaded, so a profile needs to allow only
+/// `capset` and `execve` for the shim.
 pub(crate) fn drop_privileges<T>(
     process: &Process,
     user: &User,

@@ -365,8 +365,8 @@ fn make_readonly(root: &SafeRoot, path: &str) -> Result<(), Failure> {
     attach_mount(tree.as_fd(), target.as_fd()).during(during)
 }
 
-/// Hides a file behind a null device of our own making, a directory behind an
-/// empty read-only tmpfs. The image's `/dev/null` is never trusted.
+/// Masks a file with a null device that the shim created, or a directory with an empty read-only tmpfs. The image's
+/// `/dev/null` is never trusted.
 fn mask(root: &SafeRoot, path: &str, dev: Option<&OwnedFd>) -> Result<(), Failure> {
     let during = || format!("masking {path}");
     let Some(target) = existing(root, path).during(during)? else { return Ok(()) };

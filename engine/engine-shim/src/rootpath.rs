@@ -1,9 +1,8 @@
-//! Paths inside a root that a container controls.
+//! Safely resolves paths inside a root filesystem that a container controls.
 //!
-//! Every symbolic link, `..` and rename race in a container's file system must
-//! end inside that file system. The kernel does the resolving
-//! (`openat2` with `RESOLVE_IN_ROOT`), we only hold descriptors: what was
-//! checked is what gets used. Magic links (`/proc/self/fd/…`) are refused.
+//! No symbolic link, `..` or rename race may lead outside a container's file system. The kernel resolves paths
+//! (`openat2` with `RESOLVE_IN_ROOT`) and this module keeps only descriptors, so the file that was checked is the file
+//! that is used. Magic links (`/proc/self/fd/…`) are rejected.
 
 use std::ffi::OsStr;
 use std::fs::File;

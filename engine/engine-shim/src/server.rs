@@ -1,10 +1,9 @@
 //! The shim's event loop, which serves streams, clients and children until the container has exited.
 //!
-//! Single-threaded and level-triggered: each round polls what can make
-//! progress, so a client that does not read stops only its own session (once
-//! [`BACKLOG`] bytes wait for it), as with Docker.
+//! The server is single-threaded and level-triggered. Each iteration polls only the descriptors that can make progress.
+//! As in Docker, a client that does not read stalls only its own session, once [`BACKLOG`] bytes are queued for it.
 //!
-//! A pipe grows only once it was found full, because the kernel limits what the pipes of one user hold.
+//! A pipe is enlarged only after it has filled up, because the kernel limits the total pipe capacity of each user.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
@@ -39,7 +38,7 @@ pub(crate) struct Server {
     spec: Spec,
     pod: Option<PodOptions>,
     container: Prepared,
-    /// The container's program first, exec sessions after it.
+    /// All sessions. The first is the container's main program, and the rest are exec sessions.
     sessions: Vec<Session>,
     connections: Vec<Connection>,
     listener: UnixListener,
@@ -94,7 +93,7 @@ impl Server {
         })
     }
 
-    /// Serves until the container has ended and all clients know.
+    /// Serves until the container has exited and all clients have been notified.
     pub(crate) fn run(&mut self) -> io::Result<()> {
         let warnings = std::mem::take(&mut self.container.warnings);
         self.connections[0].send_json(Kind::Reply, &Reply::Prepared { pid: self.container.pid, warnings });
@@ -249,7 +248,7 @@ impl Server {
         }
     }
 
-    /// Reads one stream once and hands it to its clients. False when there was nothing.
+    /// Reads once from an output stream and forwards the data to its clients. Returns false if there was no data.
     fn pump(&mut self, index: usize, stream: Stream) -> bool {
         let session = &mut self.sessions[index];
         let Output::Bytes(length) = session.read(stream, &mut self.buffer) else { return false };

@@ -1,4 +1,4 @@
-//! One process with its streams: the container's program or an exec session.
+//! A session is one process and its streams. The process is either the container's main program or an exec command.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};

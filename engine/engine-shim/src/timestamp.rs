@@ -1,4 +1,4 @@
-//! RFC 3339 with nanoseconds, as Go's `RFC3339Nano` prints it in UTC.
+//! Formats UTC timestamps as RFC 3339 with nanoseconds, like Go's `RFC3339Nano`.
 
 use crate::sys;
 

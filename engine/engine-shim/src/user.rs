@@ -1,7 +1,6 @@
-//! Who a program runs as: Docker's `--user` and `--group-add`, looked up in the
-//! container's own `/etc/passwd` and `/etc/group`.
+//! Resolves Docker's `--user` and `--group-add` using the container's own `/etc/passwd` and `/etc/group`.
 //!
-//! Pure: the two files come in as text. No NSS, no host users.
+//! The caller passes the text of both files. This module does no I/O, and never consults NSS or the host's users.
 
 /// A resolved user, with its groups.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -27,7 +27,7 @@ pub enum Kind {
     Stderr = 12,
     /// The client will send no more stdin.
     StdinEof = 13,
-    /// The session ended; an [`Exit`]. The last message of a stream.
+    /// The last message of a stream, which reports the session's [`Exit`].
     Exit = 14,
 }
 
@@ -122,7 +122,8 @@ pub enum Request {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "is", rename_all = "snake_case")]
 pub enum Reply {
-    /// First message of the spawning connection: everything is set up.
+    /// Reports that the container is set up. This is the first message on the connection that the shim was spawned
+    /// with.
     Prepared {
         pid: i32,
         warnings: Vec<String>,

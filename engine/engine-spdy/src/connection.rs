@@ -20,7 +20,7 @@ const END_OF_STREAM: u8 = 255;
 /// The timeout for sending the reply to a client's close frame.
 const GOODBYE: Duration = Duration::from_secs(1);
 
-/// What a client did to a stream.
+/// An event that the client sent on a stream.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Frame {
     /// The client opened a stream, and waits for [`Connection::accept`] or [`Connection::refuse`].

@@ -7,7 +7,7 @@ use flate2::{Decompress, FlushDecompress};
 use crate::dictionary::{self, dictionary};
 use crate::invalid;
 
-/// The longest block, once inflated. Kubernetes' have fewer than 100 bytes.
+/// The maximum size of a decompressed header block. Kubernetes sends blocks of less than 100 bytes.
 const LONGEST: usize = 16 * 1024;
 /// The flag of a zlib header which says that a dictionary's id follows.
 const HAS_DICTIONARY: u8 = 0x20;

@@ -1,4 +1,4 @@
-//! The frames on their way to a client: one queue, written by one task.
+//! Queues outgoing frames for a single task that writes them to the client.
 //!
 //! The queue reserves room for control frames, so that the reader can answer a ping while output is blocked. An idle
 //! connection is pinged, because the reader cannot detect a lost client while the program is not consuming its input.

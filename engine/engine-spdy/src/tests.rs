@@ -1,4 +1,4 @@
-//! Both protocols, with a client that sends what Kubernetes' libraries send.
+//! Tests the command and port forwarding protocols with a client that imitates Kubernetes' libraries.
 
 use std::io;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The engine's side of swarm mode. The swarm itself is fleetd's business: this crate finds or starts that daemon,
-//! and passes requests to it.
+//! The engine's side of swarm mode. fleetd manages the swarm, and this crate finds or starts fleetd and forwards
+//! requests to it.
 //!
 //! The engine and fleetd communicate through `EXEC_ROOT/swarm`:
 //!
@@ -33,7 +33,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(180);
 /// Why a request did not reach the swarm.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The node is in no swarm.
+    /// The node is not part of a swarm.
     #[error("This node is not part of a swarm")]
     Inactive,
     /// One of the daemons is not installed.
@@ -84,7 +84,7 @@ impl Swarm {
     /// Prepares the path at which the engine must serve its API to the agent.
     ///
     /// # Errors
-    /// The directory cannot be created.
+    /// Fails if the directory cannot be created.
     pub fn engine_socket(exec_root: &Path) -> io::Result<PathBuf> {
         let directory = exec_root.join("swarm");
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
@@ -94,7 +94,7 @@ impl Swarm {
     /// Forwards a request to fleetd.
     ///
     /// # Errors
-    /// The node is in no swarm, or fleetd does not answer.
+    /// Fails if the node is not part of a swarm or fleetd does not respond.
     pub async fn send(&self, request: Request<Bytes>) -> Result<Response<Body>, Error> {
         let stream = match self.connect().await {
             Some(stream) => stream,
@@ -108,7 +108,7 @@ impl Swarm {
     /// Passes on `init`, `join` or `leave`. fleetd runs afterwards only if the node is in a swarm.
     ///
     /// # Errors
-    /// fleetd cannot be started or does not answer.
+    /// Fails if fleetd cannot be started or does not respond.
     pub async fn change_membership(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
         self.check_open()?;
         let _lifecycle = self.lifecycle.lock().await;
@@ -188,7 +188,7 @@ impl Body {
     /// Returns the next chunk, or `None` at the end.
     ///
     /// # Errors
-    /// The connection broke.
+    /// Fails if the connection breaks.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         Ok(self.incoming.frame().await.transpose()?.and_then(|frame| frame.into_data().ok()))
     }
@@ -196,7 +196,7 @@ impl Body {
     /// Reads the whole body.
     ///
     /// # Errors
-    /// The connection broke.
+    /// Fails if the connection breaks.
     pub async fn whole(self) -> Result<Bytes, Error> {
         Ok(self.incoming.collect().await?.to_bytes())
     }

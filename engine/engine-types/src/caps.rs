@@ -1,4 +1,4 @@
-//! Capabilities by name.
+//! The names of Linux capabilities.
 
 pub use capability_names::{COUNT, NAMES, number};
 

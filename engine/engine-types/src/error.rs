@@ -1,4 +1,4 @@
-//! Why a request to the engine failed, with the status that the API answers.
+//! The error type of engine requests, which includes the HTTP status that the API responds with.
 
 use std::fmt;
 

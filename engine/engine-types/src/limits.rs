@@ -21,7 +21,7 @@ pub struct Resources {
     pub cpu_period: Option<u64>,
     /// The CPU time allowed per period, in microseconds.
     pub cpu_quota: Option<i64>,
-    /// CPUs in billionths (`--cpus`); used when quota is unset.
+    /// The CPU limit (`--cpus`) in billionths of a CPU. It is used when no quota is set.
     pub nano_cpus: Option<u64>,
     pub cpuset_cpus: String,
     pub cpuset_mems: String,
@@ -47,7 +47,7 @@ pub struct BlkioDevice {
     pub rate: u64,
 }
 
-/// A device the container may use. `None` numbers mean any.
+/// A rule that allows a container to use a device. A major or minor number of `None` matches any number.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct DeviceRule {
     /// The device type: `a` (all), `b` (block) or `c` (character).

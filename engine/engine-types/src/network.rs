@@ -21,7 +21,7 @@ pub struct Endpoint {
     pub link_local: Vec<IpAddr>,
     /// The MAC address, such as `02:42:ac:11:00:02`.
     pub mac: String,
-    /// The interface on the host, `veth` and 7 digits.
+    /// The name of the interface on the host, which is `veth` followed by 7 digits.
     pub host_interface: String,
     /// The interface in the container, `eth0`.
     pub interface: String,
@@ -89,7 +89,8 @@ impl Protocol {
     }
 }
 
-/// `--link`: with icc off, lets one container reach another's exposed ports.
+/// A `--link`, which lets one container reach another's exposed ports even when inter-container communication is
+/// disabled.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Link {
     pub bridge: String,

@@ -1,10 +1,10 @@
-//! How to run a container: the `Config` of images and of create requests.
+//! The container `Config` that appears in images and create requests.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// How to run a container of an image: the API's `Config`, in its field order.
+/// The settings for running a container. This is the API's `Config`, with the fields in the same order.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename(deserialize = "container.CreateRequest"), rename_all = "PascalCase", default)]
 pub struct RunConfig {

@@ -128,7 +128,7 @@ pub struct UserNamespace {
     pub gid_map: Vec<(u32, u32, u32)>,
 }
 
-/// The mounts each root gets.
+/// The options for the standard mounts in every container, such as `/proc`, `/dev` and `/sys`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Mounts {
@@ -169,7 +169,7 @@ pub struct Mount {
     pub kind: MountKind,
     /// Absolute path on the host; unused for tmpfs.
     pub source: PathBuf,
-    /// Absolute path in the container; resolved inside its root, symlinks and all.
+    /// The absolute path in the container. The path and its symbolic links are resolved inside the container's root.
     pub target: String,
     pub readonly: bool,
     /// Whether the source's submounts are read-only too, if the kernel supports that.
@@ -234,8 +234,8 @@ pub struct Rlimit {
     pub hard: i64,
 }
 
-/// The cgroup directories the container's processes join; made and limited by
-/// the engine beforehand.
+/// The cgroup directories that the container's processes join. The engine creates them and sets their limits
+/// beforehand.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Cgroup {
@@ -282,7 +282,7 @@ pub enum Stdin {
     Once,
 }
 
-/// A further process in a running container.
+/// The spec of an additional process to run in a running container.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ExecSpec {

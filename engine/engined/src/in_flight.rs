@@ -1,4 +1,4 @@
-//! Counts the requests being served, so that an engine that stops waits for these and not for idle connections.
+//! Counts the requests in flight, so that shutdown waits for them but not for idle connections.
 
 use std::sync::Arc;
 

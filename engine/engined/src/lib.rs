@@ -1,4 +1,5 @@
-//! The container engine's daemon: the Docker Remote API, BuildKit's protocol and CRI in front of engine-daemon.
+//! The container engine's daemon. It serves the Docker Remote API, the BuildKit protocol and CRI on top of
+//! engine-daemon.
 //!
 //! [`run`] is the whole program. It reads the flags and daemon.json, locks the data root, opens the sockets, takes over
 //! running containers, and serves until SIGTERM. Each container has its own shim and outlives the engine, unless the

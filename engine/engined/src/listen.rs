@@ -1,4 +1,5 @@
-//! The sockets of the API: unix, and tcp with or without TLS; our own, and those of the service manager.
+//! Listens on the API's unix and TCP sockets, with or without TLS. The sockets are either opened here or passed by the
+//! service manager.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -256,7 +257,7 @@ fn read_certs(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     Ok(certs)
 }
 
-/// Serves until signalled to stop, then lets requests in flight end for a moment.
+/// Serves until the stop signal arrives, and then waits briefly for requests in flight to finish.
 pub(crate) async fn serve<T>(
     listeners: Vec<Listener>,
     api: Arc<Api>,

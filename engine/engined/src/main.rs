@@ -1,4 +1,4 @@
-//! The engine as a program of its own; everything is in the libraries.
+//! The entry point of the standalone engine. All logic is in the libraries.
 //!
 //! When invoked as `engine-shim`, the program acts as the shim, so the engine works without a separate shim binary.
 //! When invoked as `engine-dns`, it acts as the containers' resolver.

@@ -1,4 +1,4 @@
-//! Whether the peer of a unix socket has read everything that was sent to it.
+//! Checks whether the peer of a unix socket has read everything that was sent to it.
 #![allow(unsafe_code, reason = "no crate wraps SIOCOUTQ")]
 
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};

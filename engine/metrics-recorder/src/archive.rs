@@ -1,4 +1,5 @@
-//! The history of all subjects within a fixed amount of memory. It reads no clock.
+//! Stores the metrics history of the machine, its units and its containers in a fixed amount of memory. This module
+//! never reads the clock.
 
 use std::collections::BTreeMap;
 

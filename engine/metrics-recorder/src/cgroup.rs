@@ -1,5 +1,5 @@
-//! The counters and limits of a cgroup, of version 2 or 1. Only the files that are needed are read, because an idle
-//! machine does this for every unit six times a minute.
+//! Reads the counters and limits of a v1 or v2 cgroup. Only the required files are read, because even an idle machine
+//! does this for every unit six times a minute.
 
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;

@@ -1,4 +1,4 @@
-//! Figures from `/proc`: of the machine, of a network namespace, of a process.
+//! Reads the metrics of the machine, a network namespace or a process from `/proc`.
 
 use std::io::Read as _;
 use std::path::Path;

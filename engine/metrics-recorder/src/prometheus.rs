@@ -1,4 +1,4 @@
-//! A sample in Prometheus' text format, as `rmachine_KIND_FIGURE`.
+//! Formats a sample in Prometheus' text format, with metric names of the form `rmachine_KIND_FIGURE`.
 
 use metrics_api::Kind;
 

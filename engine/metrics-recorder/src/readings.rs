@@ -16,7 +16,7 @@ struct Instance {
     reading: Reading,
     /// The PID of a process in the instance's network namespace.
     pid: Option<u32>,
-    /// The value of `%i`.
+    /// The instance number, which replaces the `%i` specifier.
     number: String,
 }
 

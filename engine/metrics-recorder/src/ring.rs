@@ -1,4 +1,5 @@
-//! The latest points of one subject at one resolution. Samples that fall into the same slot are averaged.
+//! A ring buffer of the latest data points of one machine, unit or container at one resolution. Samples in the same
+//! time slot are averaged.
 
 use std::collections::VecDeque;
 
@@ -14,7 +15,7 @@ pub(crate) struct Ring {
     /// The points, newest first.
     points: VecDeque<Point>,
     newest_slot: u64,
-    /// How many samples each figure of the newest point averages.
+    /// The number of samples that have been averaged into each metric of the newest point.
     samples: [f32; FIGURES],
 }
 

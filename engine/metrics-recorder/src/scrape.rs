@@ -20,7 +20,7 @@ const MAX_PAGE: u64 = 2 << 20;
 pub(crate) struct Scrape {
     /// A process in the workload's network.
     pub(crate) pid: u32,
-    /// The value of `%i`.
+    /// The instance name, which replaces the `%i` specifier.
     pub(crate) instance: String,
     pub(crate) selector: Selector,
     pub(crate) endpoint: Endpoint,

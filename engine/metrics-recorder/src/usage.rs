@@ -1,4 +1,4 @@
-//! The figures that are measured of a machine, unit or container.
+//! The metrics that are measured for a machine, unit or container.
 
 use metrics_api::rate;
 

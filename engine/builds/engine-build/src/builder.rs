@@ -1,7 +1,7 @@
 //! One classic build. Each step of the needed stages comes from the cache, copies files, or runs in a container.
 //!
-//! Runs on blocking threads; only running a step and pulling wait on async work. Nothing outlives a build but
-//! finished images: step layers are held by guards.
+//! The builder runs on blocking threads, and waits for async work only to run a step or pull an image. Guards hold the
+//! layers of steps, so only finished images outlive a build.
 
 use std::os::fd::AsFd;
 use std::sync::{Arc, OnceLock};
@@ -357,7 +357,7 @@ impl Builder {
     }
 }
 
-/// Drops the stages after the target. `--label` counts as its last instruction.
+/// Drops the stages after the target stage, and treats `--label` as the target's last instruction.
 pub(crate) fn cut_to_target(document: &mut Document, options: &BuildOptions) -> Result<(), BuildError> {
     let target = &options.target;
     if !target.is_empty() {

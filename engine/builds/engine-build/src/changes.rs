@@ -1,4 +1,4 @@
-//! `docker commit --change` and `docker import --change`: instructions applied to a configuration.
+//! Applies the instructions of `docker commit --change` and `docker import --change` to an image configuration.
 
 use engine_image::RunConfig;
 

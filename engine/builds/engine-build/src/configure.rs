@@ -1,4 +1,4 @@
-//! What an instruction does to an image's configuration, for both builders and for `docker commit --change`.
+//! Applies a Dockerfile instruction to an image configuration. Both builders and `docker commit --change` use this.
 
 use std::collections::BTreeSet;
 

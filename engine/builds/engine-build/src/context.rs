@@ -21,7 +21,7 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// Unpacks a tar (compressed or not), or takes a lone Dockerfile.
+    /// Unpacks a build context, which is a tar archive (possibly compressed) or a single Dockerfile.
     pub(crate) fn receive(store: &Store, stream: impl BufRead + Send) -> Result<Self, BuildError> {
         let directory = store.scratch();
         let failed =

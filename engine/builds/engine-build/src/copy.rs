@@ -1,4 +1,5 @@
-//! The sources of a classic `COPY` or `ADD`, and their digests for its cache. [`files::Copier`] copies them.
+//! Finds the sources of a `COPY` or `ADD` in the classic builder and computes their digests for the cache.
+//! [`files::Copier`] does the copying.
 
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};

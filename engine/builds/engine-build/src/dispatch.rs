@@ -1,4 +1,4 @@
-//! The steps of the classic builder: each instruction becomes an image, or finds one in the cache.
+//! Runs the steps of the classic builder. Each instruction either creates an image or reuses a cached image.
 
 use std::os::fd::{AsFd, BorrowedFd};
 

@@ -1,4 +1,4 @@
-//! Why a build failed, in Docker's words.
+//! Build errors, with the same messages as Docker's.
 
 use engine_image::{Event, ImageError};
 

@@ -66,7 +66,7 @@ pub trait Host: Send + Sync {
         Box::pin(async move { self.pull(reference, platform, sink).await.map(|()| None) })
     }
 
-    /// Fetches a file into `into`, reporting to `sink`; never with credentials.
+    /// Downloads a file to `into` and reports progress to `sink`. Never sends credentials.
     fn download<'a>(
         &'a self,
         url: &'a str,

@@ -47,7 +47,7 @@ pub use host::{BoxFuture, Host, KeptStep, RunStep, StepOutput, StepStream};
 pub use ignore::Ignore;
 pub use options::{BuildOptions, OptionError};
 
-/// Whose behaviour to follow in the few places where Docker's builders and `docker commit --change` differ.
+/// Selects which behaviour to follow in the few places where Docker's builders and `docker commit --change` differ.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Rules {
     Classic,

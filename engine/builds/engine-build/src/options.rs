@@ -44,7 +44,7 @@ pub struct BuildOptions {
     pub squash: bool,
 }
 
-/// A query that cannot be honoured (400).
+/// An invalid or unsupported build option, which is reported with HTTP status 400.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OptionError {
     #[error("error reading build args: {0}")]

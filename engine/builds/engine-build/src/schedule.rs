@@ -17,7 +17,7 @@ pub(crate) enum Line {
     Event(Event),
     /// The text of an instruction, which gets its number when it is sent.
     Step(String),
-    /// The build has this many more steps than was known.
+    /// The total number of steps in the build has grown by this amount.
     MoreSteps(usize),
 }
 

@@ -1,4 +1,4 @@
-//! Which stages a classic build needs, and the threads that build them.
+//! Selects the stages that a classic build needs and builds them on threads.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,4 +1,5 @@
-//! Whole builds on a real store: steps run in a chroot of busybox, the transcript is what Docker 20.10 printed.
+//! Tests complete builds against a real image store. Steps run in a busybox chroot, and the expected output was
+//! recorded from Docker 20.10.
 
 use std::fs;
 use std::os::fd::AsRawFd;

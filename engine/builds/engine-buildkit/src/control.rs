@@ -1,4 +1,5 @@
-//! `moby.buildkit.v1.Control`: workers, jobs and their progress, tunnelled sessions, and the cache.
+//! Implements the `moby.buildkit.v1.Control` service, which covers workers, jobs and their progress, tunnelled sessions
+//! and the cache.
 
 use engine_image::Platform;
 

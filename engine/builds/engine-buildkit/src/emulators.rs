@@ -1,4 +1,4 @@
-//! The platforms whose programs the kernel hands to an emulator.
+//! Detects the platforms whose programs the kernel can run through an emulator.
 
 use std::fs;
 

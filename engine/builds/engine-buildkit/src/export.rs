@@ -1,4 +1,5 @@
-//! Where the result of a build goes: into the image store and on to a registry, or to the client as a directory or an archive.
+//! Exports the result of a build. It can be stored as an image, pushed to a registry, or sent to the client as a
+//! directory or an archive.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -16,7 +17,7 @@ use crate::session::SessionClient;
 use crate::{Engine, files};
 use engine_grpc::{Receiver, Sender, Status};
 
-/// Attributes that are honoured, or that ask for what the engine does anyway.
+/// The exporter attributes that the engine implements or that match its default behaviour.
 const KNOWN_ATTRIBUTES: [&str; 7] =
     ["name", "push", "unpack", "store", "buildinfo-attrs", "attestation-inline", "prefer-image-digest"];
 

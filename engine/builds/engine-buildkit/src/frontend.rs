@@ -1,4 +1,4 @@
-//! The options of BuildKit's Dockerfile frontend, as a request to the solver. No I/O.
+//! Translates the options of BuildKit's Dockerfile frontend into a solver request. This module does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::messages::control::Typed;
 pub(crate) const NO_LLB: &str = "this engine builds Dockerfiles and has no LLB solver: pass the Dockerfile and the \
     bake file as local files, or run `rmachine use MACHINE`, then `docker buildx create --use`";
 
-/// Options that `POST /build` has too, with their names there.
+/// The frontend options that also exist in `POST /build`, each with the name of its query parameter.
 const SAME_AS_QUERY: [(&str, &str); 12] = [
     ("filename", "dockerfile"),
     ("target", "target"),

@@ -1,4 +1,5 @@
-//! One `Control/Solve`: it builds, or waits while the client builds through the gateway, and then exports.
+//! Handles one `Control/Solve` call. The job runs the build, or waits while the client builds through the gateway, and
+//! then exports the result.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -19,7 +20,7 @@ use engine_grpc::Status;
 const NO_POLICIES: &str = "build policies are not supported by this engine: pass --policy disabled=true, or \
     run `rmachine use MACHINE`, then `docker buildx create --use`";
 
-/// The progress of a job, until `Control/Status` takes it.
+/// Holds a job's progress updates until a `Control/Status` call takes them.
 pub(crate) type Feed = Mutex<Option<Updates>>;
 
 /// The state that gateway calls share with their `Control/Solve` call.

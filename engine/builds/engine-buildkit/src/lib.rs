@@ -1,4 +1,4 @@
-//! BuildKit's protocol, as buildx and compose speak it, in front of engine-build's solver.
+//! Serves the BuildKit protocol that buildx and compose use, and runs the builds with engine-build's solver.
 //!
 //! For a Dockerfile a client sends no LLB, only options, so there is no LLB solver here. One build takes:
 //!
@@ -105,14 +105,14 @@ impl BuildKit {
         grpc::serve(transport, |call| self.clone().route(call)).await;
     }
 
-    /// Offers a session to builds until its connection ends.
+    /// Makes a client session available to builds until its connection closes.
     pub async fn serve_session(&self, head: SessionHead, transport: impl Transport) {
         if let Err(status) = session::serve(&self.state, head, transport).await {
             tracing::debug!(error = status.message, "session refused");
         }
     }
 
-    /// All records of the build cache. Blocks.
+    /// Lists all records of the build cache. This call blocks.
     pub fn usage(&self) -> Vec<Record> {
         [self.engine.solver().usage(), self.state.contexts.records()].concat()
     }

@@ -1,4 +1,4 @@
-//! Sessions: connections on which the client serves its files, secrets, ssh agents and credentials.
+//! Handles sessions, which are connections on which the client serves its files, secrets, ssh agents and credentials.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub(crate) struct Session {
     pub(crate) channel: Channel,
 }
 
-/// Offers the session to builds until its connection ends.
+/// Makes the client session available to builds until its connection closes.
 pub(crate) async fn serve(state: &State, head: SessionHead, transport: impl Transport) -> Result<(), Status> {
     let (channel, connection) = grpc::connect(transport).await?;
     let shared_key = head.shared_key;

@@ -1,4 +1,5 @@
-//! The build cache as `buildx du` and `builder prune` see it: records, filters, and which to remove. No I/O.
+//! Filters build cache records and chooses which to remove, for `buildx du` and `builder prune`. This module does no
+//! I/O.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};

@@ -1,4 +1,4 @@
-//! Git URLs as builds write them: `REMOTE#REF:SUBDIRECTORY`, or `REMOTE?tag=…&subdir=…`. Pure.
+//! Parses the git URLs used in builds, `REMOTE#REF:SUBDIRECTORY` and `REMOTE?tag=…&subdir=…`. This module does no I/O.
 
 use std::fmt;
 use std::path::{Component, Path, PathBuf};

@@ -1,4 +1,5 @@
-//! What `.gitattributes` changes in a checkout on Linux: `ident`, `eol=crlf` and `working-tree-encoding`. Pure.
+//! Applies the `.gitattributes` settings that affect a checkout on Linux: `ident`, `eol=crlf` and
+//! `working-tree-encoding`. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::io;

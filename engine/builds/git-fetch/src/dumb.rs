@@ -1,4 +1,5 @@
-//! Git's dumb protocol: a repository's files on a plain web server, listed by `git update-server-info`.
+//! Implements git's dumb protocol, in which a plain web server serves the repository's files and `git
+//! update-server-info` lists them.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -38,7 +39,8 @@ impl<'a> Dumb<'a> {
         Ok(self.listed)
     }
 
-    /// Copies a file of the repository into `git_dir`, unless it is there. False if the server lacks it.
+    /// Downloads a file of the repository into `git_dir` unless it already exists. Returns false if the server does not
+    /// have the file.
     pub(crate) fn download(&self, path: &str, git_dir: &Path) -> io::Result<bool> {
         if git_dir.join(path).exists() {
             return Ok(true);

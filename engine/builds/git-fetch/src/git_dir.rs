@@ -1,4 +1,5 @@
-//! The `.git` of a checkout: a shallow repository with a detached `HEAD`, in which `git status` is clean.
+//! Writes the `.git` directory of a checkout. It is a shallow repository with a detached `HEAD`, in which `git status`
+//! is clean.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};

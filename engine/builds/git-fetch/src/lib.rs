@@ -4,7 +4,7 @@
 //! transports run the ssh program and call getaddrinfo, and the image has neither. Nothing is kept between fetches,
 //! so there is nothing to negotiate. No hook or filter of a repository ever runs.
 //!
-//! Everything blocks: call it on a blocking thread of a tokio runtime. Errors are messages for the user.
+//! All functions block, so call them on a blocking thread of a tokio runtime. Errors are messages for the user.
 
 mod address;
 mod attributes;
@@ -44,7 +44,7 @@ pub trait Environment {
     /// Reports the number of bytes received so far.
     fn progress(&self, bytes: u64);
 
-    /// How many bytes may be received and checked out, together.
+    /// Returns the limit on the combined size of the received data and the checked-out files, in bytes.
     fn room(&self) -> u64;
 
     /// Returns the cancellation flag. The fetch fails soon after the flag is set.

@@ -39,7 +39,7 @@ impl Reference {
     }
 }
 
-/// Adds a line of any version of the protocol: `ID NAME [ATTRIBUTE…]`.
+/// Parses a line `ID NAME [ATTRIBUTE…]` from any protocol version and adds the reference to `listed`.
 pub(crate) fn add_line(listed: &mut Vec<Reference>, line: &str) -> io::Result<()> {
     let mut words = line.split_ascii_whitespace();
     let (Some(id), Some(name)) = (words.next().and_then(full_id), words.next()) else {

@@ -1,4 +1,4 @@
-//! What all connections of one fetch share: the caller, the timeout, and the count of bytes.
+//! The state that all connections of one fetch share: the caller, the timeout and the byte count.
 
 use std::cell::Cell;
 use std::io;

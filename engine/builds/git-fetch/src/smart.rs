@@ -1,4 +1,4 @@
-//! The conversation with `git-upload-pack`.
+//! Implements the client side of git's smart protocol, which talks to `git-upload-pack`.
 //!
 //! In version 2 of the protocol, the server greets with its capabilities and lists refs on request. In version 0, which
 //! most ssh servers use, the greeting lists all refs, and the capabilities follow the first ref. In both versions, the

@@ -1,4 +1,4 @@
-//! `.gitmodules`: the URL of each submodule. Pure.
+//! Parses `.gitmodules` to find the URL of each submodule. This module does no I/O.
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Submodule {

@@ -1,4 +1,5 @@
-//! Fetches from git's own server programs, compared with git's own checkouts. TLS and ssh are in engined's tests.
+//! Tests that fetch from git's own server programs and compare the result with git's checkout. engined's tests cover
+//! TLS and ssh.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};

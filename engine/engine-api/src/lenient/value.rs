@@ -42,7 +42,7 @@ impl FieldPath<'_> {
 #[derive(Debug)]
 pub(super) struct Mismatch {
     what: What,
-    /// The location, filled in by the first caller that knows it.
+    /// The path of the invalid field, filled in by the first caller that knows the path.
     field_path: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! A build of ten steps, eight of which run a program.
+//! Measures a build of ten steps, eight of which run a program.
 
 use anyhow::Result;
 

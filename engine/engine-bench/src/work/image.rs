@@ -1,4 +1,5 @@
-//! A large image of ten layers: loaded from an archive, pushed once, pulled from a registry on loopback.
+//! Measures loading a large ten-layer image from an archive, pushing it once, and pulling it from a registry on
+//! loopback.
 
 use std::fs::File;
 

@@ -1,4 +1,4 @@
-//! One container at a time: create, start, wait, exec, kill.
+//! Measures create, start, wait, exec and kill, one container at a time.
 
 use std::time::Duration;
 

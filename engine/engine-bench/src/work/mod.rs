@@ -114,9 +114,9 @@ impl Kind {
 pub(crate) struct Plan {
     pub(crate) scratch: PathBuf,
     inputs: Option<PathBuf>,
-    /// Rounds of short work.
+    /// The number of rounds for short workloads.
     pub(crate) rounds: usize,
-    /// Rounds of work that takes seconds.
+    /// The number of rounds for workloads that take seconds.
     pub(crate) long_rounds: usize,
     project_rounds: usize,
     pub(crate) uncached_builds: usize,

@@ -49,7 +49,7 @@ fn round(engine: &Engine, seconds: usize) -> Result<[f64; 3]> {
     Ok([loopback, bridge, loopback / bridge])
 }
 
-/// Gigabits a second from the engine's network to the container's.
+/// Measures the throughput from the engine's network namespace to the container's, in Gbit/s.
 fn flow(engine: &Engine, container: u32, address: &str, time: Duration) -> Result<f64> {
     let listener = in_network_of(container, || Ok(TcpListener::bind(("0.0.0.0", PORT))?))?;
     std::thread::scope(|scope| {

@@ -1,4 +1,4 @@
-//! Memory of engines that have nothing to do.
+//! Measures the memory use of idle engines.
 
 use std::time::Duration;
 

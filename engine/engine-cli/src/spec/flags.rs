@@ -1,4 +1,4 @@
-//! The flags of `service create` and `service update`, as changes of a spec.
+//! Defines the flags of `service create` and `service update`, and applies them to a service spec.
 
 use std::collections::BTreeSet;
 

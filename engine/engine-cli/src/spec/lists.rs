@@ -1,4 +1,4 @@
-//! The lists of a service that flags add to and remove from.
+//! Handles the flags that add items to or remove items from the lists in a service spec.
 
 use serde_json::{Value, json};
 

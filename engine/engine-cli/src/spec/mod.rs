@@ -1,6 +1,7 @@
-//! Service specs as JSON: the values that flags and stack files have in common. No I/O.
+//! Builds the JSON values of service specs that both flags and stack files need. This module does no I/O.
 //!
-//! Defaults and the order of lists are the stock client's, since a spec that differs in either replaces tasks.
+//! The defaults and the order of lists match Docker's client, because any difference in a spec causes its tasks to be
+//! replaced.
 
 pub(crate) mod flags;
 mod lists;

@@ -1,4 +1,4 @@
-//! The keys of a stack file: the field of the API that each sets, and how it is written.
+//! Maps each key of a stack file to the API field that it sets and to the syntax of its value.
 
 use self::Form::{
     Aliases, Command, Env, External, Hosts, Ignored, Items, Map, One, Port, Section, Source, Test, Texts,

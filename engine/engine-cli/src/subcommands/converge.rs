@@ -18,7 +18,7 @@ const MONITOR: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Goal {
-    /// The spec that was sent: a rollback is a failure.
+    /// The service must converge on the spec that was sent, so a rollback counts as a failure.
     Spec,
     Rollback,
 }

@@ -1,4 +1,4 @@
-//! `docker secret` and `docker config`, which differ in little but their name.
+//! Implements `docker secret` and `docker config`, which are almost identical.
 
 use std::io::Read;
 use std::path::Path;

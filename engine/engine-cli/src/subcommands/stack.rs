@@ -165,7 +165,7 @@ fn deploy(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     converge::wait(client, options, &ids, Goal::Spec)
 }
 
-/// The stack's own secrets and configs: kind and spec.
+/// Returns the kind and spec of each secret and config that the stack itself defines.
 fn files(stack: &Stack) -> Result<Vec<(&'static str, Value)>, CliError> {
     let mut files = Vec::new();
     for kind in ["secret", "config"] {

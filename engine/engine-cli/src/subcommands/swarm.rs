@@ -1,4 +1,4 @@
-//! `docker swarm` and `docker node ls`: enough to form a swarm over ssh.
+//! Implements as much of `docker swarm` and `docker node ls` as is needed to form a swarm over ssh.
 
 use clap::Arg;
 use quiet_stdout::say;

@@ -1,4 +1,4 @@
-//! Tables of services and tasks, and the logs of tasks.
+//! Prints tables of services and tasks, and the logs of tasks.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! From a create request to a record: parse, adapt to the API version, check, complete, plan.
+//! Turns a create request into a container record. The request is parsed, adapted to its API version, validated,
+//! completed with defaults, and then planned.
 
 mod parse;
 mod versions;
@@ -32,7 +33,7 @@ pub struct CreateRequest {
     pub flat_readonly: bool,
 }
 
-/// What the engine has chosen or looked up for a request.
+/// The values that the engine has chosen or looked up for a create request.
 #[derive(Debug, Default)]
 pub struct Assigned {
     pub id: String,

@@ -1,4 +1,4 @@
-//! Requested limits that this host cannot enforce.
+//! Warns about requested resource limits that this host cannot enforce.
 
 use engine_api::host_config::HostConfig;
 

@@ -1,4 +1,5 @@
-//! The life cycle of a container: one method of `Record` per event, which returns the effects to perform.
+//! The container life cycle. `Record` has one method per event, and each method returns the effects that the caller
+//! must perform.
 //!
 //! ```text
 //!            start              prepared             started

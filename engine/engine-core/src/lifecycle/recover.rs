@@ -1,4 +1,4 @@
-//! Reconciling a stored record with what a new engine finds.
+//! Reconciles a stored container record with the state that the engine finds after a restart.
 
 use super::run::Exit;
 use super::state::Phase;
@@ -6,7 +6,7 @@ use crate::lifecycle::Effect;
 use crate::record::Record;
 use crate::timestamp::Nanos;
 
-/// The exit code of a program whose end was not recorded: that of SIGKILL.
+/// The exit code reported for a program whose exit was not recorded. It is the same as for SIGKILL.
 const LOST: i32 = 137;
 
 /// What is left of a container's last run.

@@ -9,7 +9,7 @@ use crate::lifecycle::{Effect, StopReason};
 use crate::record::Record;
 use crate::timestamp::Nanos;
 
-/// The first delay between two attempts of a restart policy; it doubles.
+/// The initial delay between restart attempts. The delay doubles after each attempt.
 const FIRST_DELAY: Duration = Duration::from_millis(100);
 const LONGEST_DELAY: Duration = Duration::from_secs(60);
 /// A run of this length counts as a success, after which the delay is short again.

@@ -1,4 +1,4 @@
-//! Where a container is in its life cycle, and how that is stored.
+//! The life cycle state of a container, and its stored format.
 
 use engine_api::container::Health;
 use serde::{Deserialize, Serialize};

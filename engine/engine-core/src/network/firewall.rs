@@ -1,4 +1,4 @@
-//! What the firewall must open for one container.
+//! Computes the firewall openings that one container needs.
 //!
 //! The openings depend only on the container and its link targets, so the cost of a start does not grow with the number
 //! of containers.

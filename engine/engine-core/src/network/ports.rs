@@ -1,4 +1,4 @@
-//! Port specifications: which ports a container requests, and how the API shows them.
+//! Determines the ports that a container requests and formats them for the API.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

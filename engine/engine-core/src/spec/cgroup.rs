@@ -1,4 +1,4 @@
-//! Where a container's cgroup goes, and its limits.
+//! Computes the path and resource limits of a container's cgroup.
 
 use engine_api::host_config::HostConfig;
 use engine_types::limits::Resources;

@@ -1,4 +1,4 @@
-//! The process of a container or exec session: environment, privileges, limits.
+//! Builds the process spec of a container or exec session, including its environment, privileges and limits.
 
 use engine_api::container::ExecConfig;
 use engine_api::host_config::HostConfig;

@@ -1,4 +1,4 @@
-//! A container's log and standard input.
+//! Configures a container's log and standard input.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Kernel settings of a container.
+//! Computes the sysctl settings of a container.
 
 use std::collections::BTreeMap;
 use std::path::Path;

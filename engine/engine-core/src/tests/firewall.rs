@@ -1,4 +1,4 @@
-//! What the firewall opens for a container under the engine's settings.
+//! Tests the firewall openings that a container gets under different engine settings.
 
 use std::net::Ipv4Addr;
 

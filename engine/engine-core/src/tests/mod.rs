@@ -1,4 +1,4 @@
-//! Tests across modules: requests from their JSON to the spec, and the life cycle in a simulated engine.
+//! Tests that span modules. They translate JSON requests into specs and run the life cycle in a simulated engine.
 
 mod firewall;
 mod lifecycle;

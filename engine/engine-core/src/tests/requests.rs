@@ -1,4 +1,4 @@
-//! Create and update requests, from their JSON to the record and the spec.
+//! Tests the translation of JSON create and update requests into records and specs.
 
 use std::path::Path;
 

@@ -86,7 +86,7 @@ struct Process {
     exit: Option<i32>,
 }
 
-/// What a crash of the engine loses.
+/// The in-memory state that is lost when the engine crashes.
 #[derive(Default)]
 struct Volatile {
     jobs: VecDeque<Job>,

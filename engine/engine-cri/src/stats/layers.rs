@@ -1,4 +1,4 @@
-//! The sizes of writable layers, by which kubelet evicts pods.
+//! Measures the sizes of writable layers, which kubelet uses to decide on pod eviction.
 //!
 //! Calls never wait for a layer to be walked. They get the latest figures, and start the next walk if it is due.
 
@@ -12,9 +12,9 @@ use super::number;
 use crate::proto::{FilesystemUsage, Text};
 use crate::{Cri, now};
 
-/// The shortest pause between two walks.
+/// The shortest pause between two scans of the writable layers.
 const PAUSE: Duration = Duration::from_secs(9);
-/// A long walk is followed by a pause of this many times its duration.
+/// After a long scan, the pause is the scan's duration multiplied by this factor.
 const PAUSE_PER_WALK: u32 = 100;
 /// The longest pause between two walks. With a longer pause, a pod could fill the disk unnoticed.
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);

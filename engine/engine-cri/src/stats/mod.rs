@@ -67,7 +67,7 @@ pub(crate) async fn sandboxes(
     Ok(tokio::task::spawn_blocking(list).await?)
 }
 
-/// What a cgroup has used, in Kubernetes' terms.
+/// The resource usage of a cgroup, as Kubernetes defines it.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 struct Usage {
     cpu_nanos: u64,

@@ -1,4 +1,4 @@
-//! Port forwarding: connections to loopback in a pod's network namespace.
+//! Implements port forwarding by connecting to loopback in a pod's network namespace.
 
 use std::fs::File;
 use std::io;

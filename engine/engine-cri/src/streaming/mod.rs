@@ -1,7 +1,7 @@
 //! Exec, Attach and PortForward. Each call returns a URL, to which kubelet passes its client's connection.
 //!
-//! The server listens on loopback from the first call on. Any local process can connect to it, so the URL's random
-//! token is the credential: it works once, and for a minute.
+//! The server starts listening on loopback at the first call. Any local process can connect to it, so the random token
+//! in the URL serves as the credential. A token can be used once and expires after a minute.
 
 mod command;
 mod forward;

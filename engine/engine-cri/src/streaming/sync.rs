@@ -1,4 +1,5 @@
-//! ExecSync: a command's output and exit code in one answer, for probes and lifecycle hooks.
+//! Implements ExecSync, which returns a command's output and exit code in one response. Probes and lifecycle hooks use
+//! it.
 
 use std::sync::Arc;
 use std::time::Duration;

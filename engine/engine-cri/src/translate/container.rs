@@ -1,4 +1,4 @@
-//! A container's spec, as far as it follows from its configuration, its image and its pod.
+//! Builds the parts of a container's spec that depend only on its configuration, image and pod.
 
 use std::path::{Path, PathBuf};
 

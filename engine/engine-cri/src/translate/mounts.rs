@@ -1,4 +1,4 @@
-//! A container's mounts. kubelet prepares every volume on the host, so all are binds.
+//! Builds a container's mounts. They are all bind mounts, because kubelet prepares every volume on the host.
 
 use engine_core::mounts::clean;
 use engine_types::RunConfig;

@@ -1,4 +1,5 @@
-//! A container's limits. In CRI, 0 means "not set": no limit at creation, no change in an update.
+//! Translates a container's resource limits. In CRI, 0 means "not set", which is no limit at creation and no change in
+//! an update.
 
 use engine_types::limits::Resources;
 

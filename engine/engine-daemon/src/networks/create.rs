@@ -1,4 +1,4 @@
-//! Creating a network: checks of the request, and the addresses it gets.
+//! Creates a network by validating the request and allocating its addresses.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,4 +1,4 @@
-//! The only way to add and remove networks.
+//! The editor through which all networks must be added and removed.
 //!
 //! Only one [`Editor`] exists at a time, so a name, subnet or bridge that it finds free stays free until it takes it.
 //! Containers start and stop without an editor. That is safe because a network is listed only while its bridge and

@@ -1,7 +1,7 @@
-//! Containers that have ended and still hold their addresses and ports.
+//! Tracks containers that have exited but still hold their addresses and ports.
 //!
-//! Clients learn of an exit before the clean-up, and may at once remove the network or start a successor on the same
-//! port. Such a request waits here for the containers that are in its way, and for no others.
+//! Clients learn of an exit before the clean-up, and may immediately remove the network or start another container on
+//! the same port. Such a request waits here, but only for the containers that it conflicts with.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

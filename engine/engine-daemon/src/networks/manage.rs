@@ -1,4 +1,4 @@
-//! What front ends do with networks: find, create and remove them.
+//! The methods that front ends call to find, create and remove networks.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Plain containers in swarm networks: each needs an address from the cluster, which the agent obtains.
+//! Attaches standalone containers to swarm networks. Each container needs an address from the cluster, which the swarm
+//! agent obtains.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -181,7 +182,7 @@ impl Daemon {
         lock(&overlays.startup).finished = true;
     }
 
-    /// Starts the containers whose restart policy failed for lack of the agent.
+    /// Starts the containers that could not be restarted earlier because the swarm agent was unavailable.
     pub(crate) fn start_deferred(self: &Arc<Self>) {
         let deferred = std::mem::take(&mut lock(&self.networks.overlays.startup).deferred);
         for container in deferred.iter().filter_map(|id| self.containers.find(id).ok()) {

@@ -1,4 +1,5 @@
-//! Keeps the overlays closed to hosts that are not nodes, and reports when they are open or a sender is dropped.
+//! Blocks overlay traffic from hosts that are not swarm nodes. Reports when the overlays are unprotected or a sender's
+//! packets are dropped.
 //!
 //! A node is any host with an address in one of this machine's overlays. With an ingress network, that includes every
 //! node of the swarm. A failure of the filter never fails an overlay.
@@ -99,7 +100,7 @@ impl Filter {
         })
     }
 
-    /// The filter that the kernel should have.
+    /// Returns the sender filter that should be installed in the kernel.
     fn active<'a>(&self, state: &'a State) -> Option<&'a SenderFilter> {
         state.desired.as_ref().filter(|filter| self.enabled && !filter.tunnels.is_empty())
     }

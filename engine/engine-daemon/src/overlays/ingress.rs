@@ -1,4 +1,4 @@
-//! The ways into and out of overlays: the gateway bridge, and the ports of the routing mesh.
+//! Manages the gateway bridge and the routing mesh ports, which carry traffic into and out of overlay networks.
 //!
 //! To the host, the ingress network's namespace is one more container on the gateway bridge that publishes ports.
 
@@ -30,7 +30,7 @@ pub(super) struct Ingress {
 }
 
 impl Overlays {
-    /// The ports of the routing mesh that are open here. Blocking.
+    /// Returns the routing mesh ports that are open on this machine. This call blocks.
     pub(crate) fn ingress_ports(&self) -> Vec<IngressPort> {
         let kernel = lock(&self.kernel);
         let applied = self.applied().unwrap_or_default();

@@ -1,4 +1,5 @@
-//! Swarm networks on this machine, as its agent describes them through `engine-node-api`.
+//! Manages the swarm networks on this machine, following the description that the swarm agent sends through
+//! `engine-node-api`.
 //!
 //! The last description is kept in the exec root, so a restarted engine takes its overlays over without the agent.
 //! Outside a swarm none of this exists.

@@ -1,4 +1,5 @@
-//! Which machines with backends answer pings, and which backends therefore get connections. Pure.
+//! Tracks which backend machines answer pings, and decides from that which backends receive connections. This module
+//! does no I/O.
 //!
 //! The swarm declares a killed machine lost after seven seconds, and only while the managers have a quorum. Each engine
 //! detects the loss sooner by itself. It counts unanswered pings instead of time, so that its own stall does not make

@@ -1,4 +1,5 @@
-//! One tar entry's metadata, and its 512-byte form: ustar, GNU long names and numbers, PAX records.
+//! The metadata of a tar entry and its encoding in 512-byte blocks. Supports ustar, GNU long names and numbers, and PAX
+//! records.
 
 use std::io;
 
@@ -23,7 +24,7 @@ pub enum Kind {
 pub struct Entry {
     pub path: Vec<u8>,
     pub kind: Kind,
-    /// Permission bits with setuid, setgid and sticky.
+    /// The permission bits, including the setuid, setgid and sticky bits.
     pub mode: u32,
     pub uid: u32,
     pub gid: u32,
@@ -197,7 +198,7 @@ fn split_name(path: &[u8]) -> Option<(&[u8], &[u8])> {
     (!prefix.is_empty() && !name.is_empty() && name.len() <= 100).then_some((prefix, name))
 }
 
-/// Writes zero-padded octal with a closing NUL; false (and zeros) when it does not fit.
+/// Writes a zero-padded, NUL-terminated octal number. If the value does not fit, writes zeros and returns false.
 fn octal(field: &mut [u8], value: u64) -> bool {
     let width = field.len() - 1;
     let digits = format!("{value:0width$o}");

@@ -27,13 +27,13 @@ pub enum PackMode {
 /// How much metadata is packed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Precision {
-    /// Whole seconds and capabilities, as Docker packs.
+    /// Packs timestamps in whole seconds, and file capabilities, as Docker does.
     Usual,
     /// The usual metadata, plus nanosecond file times and all of [`dirfd::attributes`].
     Exact,
 }
 
-/// Packs everything below an opened directory, names relative to it.
+/// Packs the contents of an open directory recursively, with names relative to that directory.
 pub fn pack<W: Write>(root: BorrowedFd<'_>, mode: PackMode, out: &mut Writer<W>) -> io::Result<()> {
     pack_announcing(root, mode, Precision::Usual, out, &mut |_| Ok(()))
 }
@@ -50,7 +50,7 @@ pub(crate) fn pack_announcing<W: Write>(
     packer.directory(root, b"")
 }
 
-/// Packs one entry of a directory (with all below it) under another name: `docker cp` from a container.
+/// Packs one directory entry recursively under a different name, for `docker cp` out of a container.
 pub fn pack_entry<W: Write>(
     parent: BorrowedFd<'_>,
     name: &OsStr,

@@ -1,6 +1,7 @@
 //! Reads a tar stream entry by entry, enforcing limits on all sizes that the archive declares.
 //!
-//! Every byte consumed can be watched ([`Watch`]), which is how a layer's framing is recorded without its contents.
+//! A [`Watch`] can observe every byte that the reader consumes. This is used to record a layer's tar framing without
+//! the file contents.
 
 use std::ffi::OsStr;
 use std::io::{self, BufRead, Read};

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 
-/// Sum of the sizes of everything but directories below an opened directory, down to 512 levels.
+/// Sums the sizes of all non-directory entries below an open directory, to a depth of 512 levels.
 pub fn tree_size(root: BorrowedFd<'_>) -> io::Result<u64> {
     let mut sum = 0;
     visit_below(root, 0, &mut HashSet::new(), &mut |stat| {

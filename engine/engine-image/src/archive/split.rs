@@ -101,7 +101,7 @@ fn put(out: &mut impl Write, tag: u8, numbers: &[u64], bytes: &[u8]) -> io::Resu
     out.write_all(bytes)
 }
 
-/// Writes the layer's tar again. The caller checks the digest.
+/// Reassembles a layer's original tar stream. The caller must verify the digest.
 pub fn assemble(split: impl Read, root: BorrowedFd<'_>, out: &mut impl Write) -> io::Result<()> {
     let mut split = BufReader::new(zstd::Decoder::new(split)?);
     let mut buffer = vec![0; 256 * 1024];

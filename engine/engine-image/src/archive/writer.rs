@@ -1,4 +1,4 @@
-//! Writing a tar stream: ustar where it fits, PAX records where it does not. Deterministic.
+//! Writes a deterministic tar stream. Uses ustar headers, and PAX records for values that do not fit in them.
 
 use std::io::{self, Write};
 

@@ -1,4 +1,4 @@
-//! Credentials as clients send them, and the challenges of registries.
+//! Parses the registry credentials that clients send and the authentication challenges that registries send.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

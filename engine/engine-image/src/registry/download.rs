@@ -11,7 +11,7 @@ use super::http::{Http, Response, parse_url};
 use super::{Registry, registry_error, transport};
 use crate::error::Result;
 
-/// How much of a rejection's body is shown.
+/// The maximum number of bytes of an error response's body that are shown to the user.
 const SHOWN: usize = 16 << 10;
 
 /// A download in progress.
@@ -79,7 +79,7 @@ impl Download {
     }
 }
 
-/// The last part of the path, else the file name of a Content-Disposition.
+/// Chooses a download's file name from the last path segment, falling back to the Content-Disposition header.
 fn name_of(path: &str, disposition: Option<&str>) -> String {
     let last = |text: &str| match text.rsplit('/').next() {
         Some("." | "..") | None => String::new(),

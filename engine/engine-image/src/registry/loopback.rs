@@ -11,7 +11,7 @@ use super::host_name;
 const NAME: &str = "localhost";
 const ADDRESS: &str = "127.0.0.1";
 
-/// The workstation's addresses, if the registry `host` may be there.
+/// Returns the workstation's addresses if the registry `host` might be running on the workstation.
 pub(super) fn fallbacks(host: &str) -> Vec<IpAddr> {
     let name = host_name(host);
     if [NAME, ADDRESS].contains(&name) || name.ends_with(".localhost") {
@@ -21,7 +21,7 @@ pub(super) fn fallbacks(host: &str) -> Vec<IpAddr> {
     }
 }
 
-/// Lets the client for `host` try the workstation after the machine.
+/// Configures the HTTP client for `host` to fall back to the workstation after trying this machine.
 pub(super) fn extend(client: ClientBuilder, host: &str) -> ClientBuilder {
     let fallbacks = fallbacks(host);
     if fallbacks.is_empty() {

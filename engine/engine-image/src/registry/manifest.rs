@@ -25,7 +25,7 @@ const LARGEST: usize = 4 << 20;
 /// many.
 const MAX_TAGS: usize = 100_000;
 
-/// A part of an image as a manifest names it.
+/// A manifest's reference to one part of an image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Descriptor {
@@ -88,7 +88,7 @@ pub struct Resolved {
     pub platforms: Vec<Platform>,
 }
 
-/// Bytes of a manifest, verified, with their type.
+/// The verified bytes of a manifest, with its media type.
 pub(super) struct Raw {
     pub digest: Digest,
     pub media_type: String,
@@ -262,7 +262,7 @@ pub(super) fn pull_failure(error: ImageError, reference: &Reference) -> ImageErr
 mod tests {
     use super::*;
 
-    /// The entry of an index that a platform gets, by the last digit of its digest.
+    /// Returns the index entry that is selected for a platform, identified by the last digit of its digest.
     fn chosen(platforms: &[&str], wanted: &str) -> Option<usize> {
         let item = |(at, platform): (usize, &&str)| {
             let platform = (!platform.is_empty()).then(|| {

@@ -1,7 +1,7 @@
 //! The registry client: pull, push and login over the registry v2 protocol.
 //!
-//! Blobs are verified before anything of them becomes a layer; credentials go only to the origin that they
-//! are for. Async; unpacking runs on blocking threads.
+//! A blob is verified before it becomes a layer, and credentials are sent only to the origin that they belong to. The
+//! client is async, but unpacks layers on blocking threads.
 
 mod auth;
 mod download;
@@ -154,7 +154,7 @@ impl Registry {
         Self { timing, ..self.clone() }
     }
 
-    /// A client whose pulls leave all names as they are.
+    /// Returns a client that pulls images without creating or changing any image names.
     #[must_use]
     pub fn without_naming(&self) -> Self {
         Self { names_images: false, ..self.clone() }

@@ -1,4 +1,4 @@
-//! Why a connection failed, in the words that Docker's users search for.
+//! Describes connection errors with Docker's wording, because users search for those messages.
 
 use crate::error::ImageError;
 

@@ -1,8 +1,8 @@
 //! Decides where a request may be redirected, and which servers may receive a user's credentials. No I/O.
 //!
-//! Credentials answer the challenges of the registry's origin (scheme, host and port), and of the origin that the
-//! registry redirects `/v2/` itself to. An answer is sent only below the `/v2/` root that demanded it: storage behind
-//! the same host rejects a signed URL that comes with a token.
+//! Credentials are used only for challenges from the registry's origin (scheme, host and port), or from the origin to
+//! which the registry redirects `/v2/` itself. The authorization is sent only to URLs below the `/v2/` root that
+//! requested it, because blob storage on the same host rejects a signed URL that comes with a token.
 
 use reqwest::{Method, StatusCode, Url};
 

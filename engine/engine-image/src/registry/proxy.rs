@@ -19,7 +19,7 @@ impl Routes {
         Self { proxies: proxies.clone(), bypassed: transport::bypassed(&proxies.except, host) }
     }
 
-    /// The name of a URL's proxy, without its login. After an error the request must not be sent.
+    /// Returns the name of the proxy for a URL, without credentials. If this fails, the request must not be sent.
     pub(super) fn proxy_for(&self, url: &Url) -> Result<Option<&str>, String> {
         let (setting, address) = match url.scheme() {
             "https" => ("HTTPS_PROXY", &self.proxies.https),

@@ -1,7 +1,7 @@
 //! Pushes images. Blobs that the repository has are skipped, and blobs in the registry's other repositories are
 //! mounted.
 //!
-//! The images of a build for several platforms become one index.
+//! The images of a multi-platform build are pushed as one image index.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -36,7 +36,7 @@ const ATTEMPTS: u32 = 5;
 const MAX_MOUNTS: usize = 4;
 
 impl Registry {
-    /// Pushes one tag, or with a bare repository all of its tags.
+    /// Pushes one tag, or all tags of the repository if the reference has no tag.
     pub async fn push(
         &self,
         store: &Store,

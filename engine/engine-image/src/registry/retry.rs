@@ -1,4 +1,5 @@
-//! Which failures of a transfer are tried again, and the countdown that the user sees meanwhile. The schedule is Docker's.
+//! Decides which failed transfers to retry, and shows the user a countdown between attempts. The retry schedule matches
+//! Docker's.
 
 use std::sync::LazyLock;
 use std::time::Duration;

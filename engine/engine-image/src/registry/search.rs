@@ -1,4 +1,4 @@
-//! `docker search`: the index of Docker Hub, and private ones that speak the same old protocol (`/v1/search`).
+//! Implements `docker search` for Docker Hub and for private registries that support the old `/v1/search` endpoint.
 
 use std::time::Duration;
 

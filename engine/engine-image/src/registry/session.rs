@@ -1,4 +1,4 @@
-//! Requests to one repository of one registry: the endpoint that answers, and the authorization for each hop.
+//! Sends requests to one repository in a registry. Finds a working endpoint and authorizes each hop of a redirect.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const DOCUMENT_RETRIES: u32 = 3;
 /// Docker's well-known message for using a password-protected registry without logging in.
 pub(super) const NO_CREDENTIALS: &str = "no basic auth credentials";
 
-/// A repository at an endpoint that answered.
+/// A session with one repository at a working registry endpoint.
 pub(super) struct Session {
     http: Http,
     pub endpoint: Endpoint,
@@ -56,7 +56,7 @@ struct Purpose {
     mount_source: String,
 }
 
-/// A request that can be sent again, to any hop.
+/// A request that can be repeated, also to the target of a redirect.
 struct Call<'a> {
     method: Method,
     /// The repository that a layer is mounted from, or empty. A mount uses a separate token, so that being denied
@@ -271,8 +271,8 @@ impl Session {
     /// Returns the authorization for a challenge from `url`. Returns `None` if that needs a password that is missing or
     /// must not be sent there.
     ///
-    /// Layers go in parallel, so several requests may be challenged at once: the first gets the
-    /// authorization while the others wait, and they try again with it.
+    /// Layers are transferred in parallel, so several requests may be challenged at once. The first request obtains the
+    /// authorization while the others wait, and they then retry with it.
     async fn authorize(
         &self,
         url: &Url,

@@ -59,7 +59,7 @@ enum Starter {
     OtherEndpoint,
 }
 
-/// A pull's sink, for as long as the pull waits.
+/// Keeps a pull's progress sink registered while the pull waits for a download.
 struct Watcher {
     sink: Arc<dyn Sink>,
 }

@@ -26,7 +26,7 @@ pub(super) fn stamp(host: &str, config: &RegistryConfig) -> u64 {
     hostos_trust::stamp(Sources::system().files.iter().chain(&host_files(host, &config.certificates)))
 }
 
-/// A client for one registry host. It follows no redirect and limits no response: see `http`.
+/// Builds the HTTP client for one registry host. Redirects and response limits are left to the `http` module.
 pub(super) fn client(host: &str, config: &RegistryConfig, verify: bool) -> Result<reqwest::Client> {
     let proxies = proxies(&config.proxies, host);
     let direct = internet_client::builder(tls(host, &config.certificates, verify)?).no_proxy();

@@ -18,7 +18,7 @@ pub struct BlobInfo {
     pub media_type: String,
 }
 
-/// A blob being written. Dropped unfinished, it leaves nothing.
+/// A blob that is being written. Dropping the writer before it finishes deletes the partial blob.
 pub(crate) struct BlobWriter {
     file: Option<File>,
     path: PathBuf,

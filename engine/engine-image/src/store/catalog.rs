@@ -3,8 +3,9 @@
 //! All changes to images and names go through the single [`Editor`], so each change sees the result of the previous
 //! one. Readers do not wait for the editor.
 //!
-//! An operation of several steps works on a [`Lease`]. Finding or adding an image there also protects it, so no removal
-//! comes between a pull and its tag, or between the lookup of an image and the record of its container.
+//! An operation with several steps uses a [`Lease`]. An image that is found or added through a lease is protected from
+//! removal, for example between a pull and its tagging, or between looking up an image and saving the container that
+//! uses it.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Deref;

@@ -33,7 +33,7 @@ impl Store {
         }
     }
 
-    /// Removes everything on disk that the index does not know: what an interrupted process left.
+    /// Removes all files that are not in the index, which an interrupted process may have left behind.
     pub(super) fn collect(&self) {
         let everything: Vec<DiffId> = self.index().layers.keys().copied().collect();
         self.collect_layers(&everything);

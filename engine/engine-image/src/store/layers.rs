@@ -28,12 +28,13 @@ pub struct Layer {
     /// The compressed blob that a push created. Its bytes are regenerated when needed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pushed: Option<BlobInfo>,
-    /// Repositories (canonical names) known to hold `blob` or `pushed`: candidates for a mount.
+    /// The canonical names of the repositories known to hold `blob` or `pushed`. They are candidates for a
+    /// cross-repository mount.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub seen_in: Vec<String>,
 }
 
-/// A layer being made: a directory to fill. Dropped unfinished, it leaves nothing.
+/// The directory of a layer that is being created. Dropping the writer before it finishes deletes the directory.
 pub(crate) struct LayerWriter {
     store: Store,
     path: Option<PathBuf>,
@@ -51,7 +52,7 @@ pub(crate) struct LayerFacts {
     pub size: u64,
     pub tar_size: u64,
     pub blob: Option<(BlobWriter, String)>,
-    /// Encoded split; required when there is no blob.
+    /// The encoded tar-split metadata, which is required if there is no blob.
     pub split: Option<Vec<u8>>,
 }
 
@@ -311,7 +312,8 @@ impl Store {
         sync_path(&directory)
     }
 
-    /// Makes an image outlive a power cut, so that it can be acknowledged. Its names are synced when they are set.
+    /// Syncs an image to disk, so that it survives a power cut and can be acknowledged. Image names are synced
+    /// separately, when they are set.
     pub fn sync_image(&self, id: &crate::ImageId) -> Result<()> {
         self.sync_now()?;
         // It may have brought no layer of its own, and another thread may just have removed the markers.

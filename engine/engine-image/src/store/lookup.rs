@@ -8,7 +8,8 @@ use crate::error::{ImageError, Result};
 use crate::reference::{Reference, ReferenceError};
 
 impl Store {
-    /// Finds the image a user means. Errors are Docker's: `No such image: x:latest`, `invalid reference format`.
+    /// Looks up an image by a user-supplied name or ID. The errors match Docker's, such as `No such image: x:latest`
+    /// and `invalid reference format`.
     pub fn lookup(&self, text: &str) -> Result<Arc<Image>> {
         self.find_leased(|store| store.by_text(text))
     }

@@ -1,4 +1,4 @@
-//! The image store below the data root: what is on disk, and the index of it in memory.
+//! The image store, which consists of files in the data root and an in-memory index of them.
 //!
 //! ```text
 //! format             the version of this layout

@@ -10,8 +10,8 @@ const CHUNK: usize = 256 * 1024;
 /// The number of buffered chunks, which evens out runs of small and large files.
 const AHEAD: usize = 16;
 
-/// Calls `read`, which works like [`Read::read`], until the stream ends or `consume` has returned on its thread.
-/// An error of `read` reaches `consume` after the bytes before it.
+/// Runs `consume` on another thread and feeds it by calling `read`, which works like [`Read::read`], until the stream
+/// ends or `consume` returns. `consume` receives a read error only after all preceding bytes.
 pub(super) fn read_ahead<T: Send>(
     mut read: impl FnMut(&mut [u8]) -> io::Result<usize>,
     consume: impl FnOnce(Stream) -> io::Result<T> + Send,

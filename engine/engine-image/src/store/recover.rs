@@ -84,7 +84,7 @@ fn read_layers(root: &Path) -> Result<HashMap<DiffId, Arc<Layer>>> {
     Ok(layers)
 }
 
-/// Layers written before the last power cut and not synced by then.
+/// Finds the layers that were written but not yet synced when the power was last cut.
 fn damaged(root: &Path) -> Result<HashSet<String>> {
     let boot = boot_id();
     let directory = root.join("unsynced");

@@ -1,4 +1,4 @@
-//! Names of images: one small file, replaced as a whole.
+//! Stores the names of all images in one small file, which is rewritten on each change.
 
 use std::collections::BTreeMap;
 
@@ -34,12 +34,12 @@ impl Store {
         self.index().references.iter().map(|(reference, id)| (reference.clone(), *id)).collect()
     }
 
-    /// The image's tags, familiar form, sorted.
+    /// Returns the image's tags in their familiar (short) form, sorted.
     pub fn tags_of(&self, id: &ImageId) -> Vec<String> {
         self.index().tags_of(id)
     }
 
-    /// The image's digests (`busybox@sha256:…`), familiar form, sorted.
+    /// Returns the image's digest references in their familiar form (`busybox@sha256:…`), sorted.
     pub fn digests_of(&self, id: &ImageId) -> Vec<String> {
         self.index().digests_of(id)
     }

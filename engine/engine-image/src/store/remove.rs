@@ -12,7 +12,7 @@ use crate::reference::Reference;
 /// How long a removal waits for operations that use the image. Most end within milliseconds; a build may not.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// One line of the answer to a removal.
+/// One entry in the response to an image removal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Removed {
     /// A removed reference, in its familiar form.
@@ -39,7 +39,8 @@ struct Conflict {
 }
 
 impl Store {
-    /// Removes what `text` names. `prune` also removes parents no other image needs.
+    /// Removes the image or reference that `text` names. With `prune`, also removes parent images that no other image
+    /// needs.
     pub fn remove(&self, text: &str, force: bool, prune: bool, used_by: UsedBy<'_>) -> Result<Vec<Removed>> {
         let deadline = Instant::now() + LEASE_TIMEOUT;
         let mut editor = self.edit();
@@ -267,7 +268,7 @@ impl Editor<'_> {
         self.index().of(id).cloned().collect()
     }
 
-    /// Removes one reference, durable when it returns.
+    /// Removes one reference and syncs the change to disk.
     fn untag(&self, reference: &Reference, records: &mut Vec<Removed>) -> Result<()> {
         let mut references = self.index().references.clone();
         if references.remove(reference).is_none() {

@@ -1,4 +1,4 @@
-//! The store through its whole life, on a real disk. Needs root for devices and overlay mounts.
+//! Tests the whole life cycle of the store on a real disk. The tests need root for devices and overlay mounts.
 
 use std::fs;
 use std::io::Write;

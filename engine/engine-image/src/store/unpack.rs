@@ -31,7 +31,7 @@ impl Store {
         self.unpack_recording(tar)
     }
 
-    /// Unpacks an uncompressed tar, recording how to make it again.
+    /// Unpacks an uncompressed tar and records the metadata needed to reassemble it.
     pub(crate) fn unpack_recording(&self, tar: impl BufRead) -> Result<LayerHold> {
         let writer = self.new_layer()?;
         let (recorder, facts) = self.unpack(&writer, tar, Recorder::default())?;
@@ -232,7 +232,7 @@ fn record(upper: BorrowedFd<'_>, precision: Precision) -> io::Result<LayerFacts>
     Ok(LayerFacts { diff_id: hasher.finish(), size, tar_size, blob: None, split: Some(split) })
 }
 
-/// Whether two directories with the same tar also agree in what [`Precision::Exact`] adds.
+/// Checks whether two directories that pack to the same tar also match in the extra metadata of [`Precision::Exact`].
 fn have_same_details(ours: BorrowedFd<'_>, theirs: BorrowedFd<'_>) -> io::Result<bool> {
     for name in dirfd::entries(ours)? {
         let stat = rustix::fs::statat(ours, &name, AtFlags::SYMLINK_NOFOLLOW)?;
@@ -262,7 +262,7 @@ fn expect(what: &str, expected: &Digest, found: &Digest) -> Result<()> {
     Err(ImageError::Mismatch { what: what.to_owned(), expected: *expected, found: *found })
 }
 
-/// Reads, and writes what it reads to a blob.
+/// A reader that copies everything it reads to a blob.
 struct Tee<R> {
     inner: R,
     blob: BlobWriter,
@@ -286,7 +286,7 @@ impl<R: Read> Read for SharedTee<'_, R> {
     }
 }
 
-/// Hashes a tar while it is packed and records its framing; keeps none of it.
+/// A sink that hashes a tar stream and records its framing without storing the stream.
 struct RecordingSink<'a> {
     recorder: &'a RefCell<Recorder>,
     /// The remaining bytes of the current file's content.

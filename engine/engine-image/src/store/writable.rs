@@ -62,7 +62,7 @@ pub struct Change {
     pub path: PathBuf,
 }
 
-/// Entries each container has for the runtime to mount on, as Docker's init layer makes them.
+/// The mount points that every container provides for the runtime, as in Docker's init layer.
 const MOUNT_POINTS: &[(&str, Point)] = &[
     (".dockerenv", Point::File),
     ("dev/console", Point::File),
@@ -87,7 +87,7 @@ enum Point {
 }
 
 impl Store {
-    /// Makes a writable layer over an image (or over nothing). With `durable` a power cut does not undo it.
+    /// Creates a writable layer, on top of `image` if one is given. With `durable`, the layer survives a power cut.
     pub fn create_writable(&self, id: &str, image: Option<&ImageId>, durable: bool) -> Result<Arc<Writable>> {
         let _creating = Creating::begin(&self.inner.creating);
         let layers = match image {
@@ -201,7 +201,8 @@ impl Store {
         archive::tree_size(upper.as_fd()).map_err(ImageError::file("measure", &writable.upper))
     }
 
-    /// Removes directories of mount points that nothing uses, once there are many (builds make one per step).
+    /// Removes unused init layers (the directories that hold mount points) once many have accumulated. Builds create
+    /// one per step.
     fn trim_inits(&self, newest: &str) {
         let mut index = self.index();
         // Another thread that has just chosen one has not entered its layer yet.
@@ -222,7 +223,7 @@ impl Store {
         }
     }
 
-    /// The name of the directory of mount points for this stack, made when first needed.
+    /// Returns the name of the init layer that holds the mount points for this layer stack, creating it on first use.
     fn init_layer(&self, layers: &[DiffId], names: &[String]) -> Result<String> {
         let known = |store: &Self| {
             let index = store.index();

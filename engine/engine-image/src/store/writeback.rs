@@ -1,4 +1,4 @@
-//! Syncs the disk while a large layer is still unpacked, so that little is left for the sync at the end.
+//! Syncs to disk while a large layer is being unpacked, so that the final sync has little left to write.
 
 use std::fs::File;
 use std::io;
@@ -31,7 +31,7 @@ impl Writeback {
 }
 
 impl Store {
-    /// Counts bytes that were unpacked, and starts a sync in the background when they are enough.
+    /// Counts unpacked bytes, and starts a background sync when the count reaches a threshold.
     pub(super) fn note_unpacked(&self, bytes: u64) {
         let state = &self.inner.writeback;
         if state.pending.fetch_add(bytes, Ordering::Relaxed) < STEP

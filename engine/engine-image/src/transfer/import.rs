@@ -1,4 +1,4 @@
-//! `docker import`: a root file system becomes an image of one layer.
+//! Implements `docker import`, which turns a root file system into a single-layer image.
 
 use std::io::BufRead;
 

@@ -1,4 +1,4 @@
-//! `docker load`: archives of `docker save` (with `manifest.json`), and OCI layouts.
+//! Implements `docker load` for `docker save` archives (with `manifest.json`) and OCI layouts.
 //!
 //! The stream is read once. Layers are unpacked as they arrive, and held until the manifest at the end assigns them to
 //! images. Layers that no image uses are then removed.
@@ -60,7 +60,8 @@ struct ManifestItem {
 }
 
 impl Store {
-    /// Loads every image of an archive. Events: a bar per layer unless `quiet`, then `Loaded image: …`.
+    /// Loads every image in an archive. Reports a progress bar per layer unless `quiet` is set, and then `Loaded image:
+    /// …`.
     pub fn load(&self, archive: impl BufRead + Send, quiet: bool, sink: &dyn Sink) -> Result<Vec<ImageId>> {
         self.load_for(archive, None, quiet, sink)
     }

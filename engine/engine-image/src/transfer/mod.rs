@@ -1,4 +1,4 @@
-//! Images in and out of archives: load, save, import.
+//! Loads, saves and imports images as archives.
 
 mod import;
 mod load;

@@ -1,5 +1,5 @@
-//! `docker save`: an OCI layout with Docker's own `manifest.json` and `repositories`, as releases of Docker
-//! since 25 write it. Every version reads it.
+//! Implements `docker save`. Like Docker 25 and later, it writes an OCI layout plus Docker's `manifest.json` and
+//! `repositories`, which every Docker version can read.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::Write;

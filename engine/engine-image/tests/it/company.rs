@@ -1,4 +1,5 @@
-//! Registries as companies run them: home-made certificates, mirrors with a path and a login, SOCKS proxies.
+//! Tests typical corporate registry setups: self-issued certificates, mirrors with a path and a login, and SOCKS
+//! proxies.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -16,7 +17,7 @@ fn tls_settings(dir: &Path) -> String {
     format!("  tls:\n    certificate: {0}/server.pem\n    key: {0}/server-key.pem\n", dir.display())
 }
 
-/// Creates a certificate without extensions, and so of X.509 version 1.
+/// Creates a self-signed certificate without extensions, which makes it X.509 version 1.
 fn self_sign(dir: &Path, curve: &str) {
     let script = format!(
         "openssl req -newkey ec -pkeyopt ec_paramgen_curve:{curve} -nodes -subj /CN=r -keyout server-key.pem -out csr

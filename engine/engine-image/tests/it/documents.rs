@@ -1,4 +1,4 @@
-//! Manifests and configurations that only Go's decoder would read.
+//! Tests manifests and configurations that rely on the leniency of Go's JSON decoder.
 
 use engine_image::Digest;
 use engine_image::registry::Auth;

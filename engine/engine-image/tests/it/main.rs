@@ -1,4 +1,4 @@
-//! The registry client against a real registry on loopback, and skopeo as a second opinion.
+//! Tests the registry client against a real registry on loopback, and cross-checks the results with skopeo.
 
 mod behaviours;
 mod company;
@@ -86,7 +86,7 @@ impl Fixture {
         })
     }
 
-    /// What was reported since the last call, without figures.
+    /// Returns the events reported since the last call, without byte counts.
     fn reported(&self) -> Vec<String> {
         let mut lines = std::mem::take(&mut *self.lines.lock().expect("not poisoned"));
         lines.retain(|line| !line.contains("\"progress\""));

@@ -31,7 +31,7 @@ pub(crate) enum Answer {
     Say(&'static str, String, String),
     /// The connection breaks.
     HangUp,
-    /// The usual response, which goes silent after so many bytes of its body.
+    /// Sends the normal response, but stalls after this many bytes of the body.
     StallAfter(usize),
 }
 

@@ -1,4 +1,5 @@
-//! Who gets credentials when a registry sends the client elsewhere. Each mock has its own port, and so its own origin.
+//! Tests which servers receive credentials when a registry redirects the client. Each mock has its own port and
+//! therefore its own origin.
 
 use engine_image::registry::Auth;
 

@@ -1,4 +1,4 @@
-//! Networks that are slow, break or go silent.
+//! Tests transfers over connections that are slow, break or stall.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

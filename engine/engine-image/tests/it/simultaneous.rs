@@ -1,4 +1,4 @@
-//! Pulls and pushes at the same time, as Compose sends them.
+//! Tests concurrent pulls and pushes, such as Compose sends.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -19,7 +19,7 @@ struct World {
     fixture: Fixture,
     mock: Mock,
     store: Store,
-    /// Whether `app0` may have the base.
+    /// Decides whether the download of the base layer from `app0` may proceed.
     gate: Arc<OnceLock<bool>>,
     base_requests: Arc<Mutex<usize>>,
 }

@@ -1,7 +1,7 @@
-//! A registry that wants bearer tokens, and the authorization server that hands them out.
+//! Tests a registry that requires bearer tokens, with an authorization server that issues them.
 //!
-//! The registry is Debian's; the server is a few lines here. Its key is made for each test, and its tokens are
-//! JSON Web Tokens signed with RS256 by openssl.
+//! The registry is Debian's package, and the authorization server is implemented in this file. Each test generates a
+//! new key, and openssl signs the JSON Web Tokens with RS256.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

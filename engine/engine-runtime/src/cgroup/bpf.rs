@@ -1,7 +1,7 @@
-//! Device control on v2: a small program the kernel runs at each open.
+//! Restricts device access on cgroup v2 with a small BPF program that the kernel runs whenever a device is opened.
 //!
-//! The rules are an allow-list; the program compares kind, access and numbers
-//! rule by rule, and refuses what matches none.
+//! The rules form an allow-list. The program compares the device type, access mode and device numbers with each rule,
+//! and denies access if no rule matches.
 #![allow(unsafe_code, reason = "bpf(2) has no safe wrapper")]
 
 use std::io;
@@ -45,7 +45,7 @@ fn standard() -> Vec<DeviceRule> {
     rules
 }
 
-/// Compiles an allow-list. Registers: 2 kind, 3 access, 4 major, 5 minor.
+/// Compiles an allow-list to BPF. Registers 2 to 5 hold the device type, access mode, major number and minor number.
 fn compile(rules: &[DeviceRule]) -> Vec<Instruction> {
     let mut program = vec![
         op(LOAD_WORD, 2, 1, 0, 0),

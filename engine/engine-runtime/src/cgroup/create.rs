@@ -15,8 +15,8 @@ use crate::error::{At, RuntimeError};
 
 const CONTROLLERS: [&str; 5] = ["memory", "pids", "cpu", "cpuset", "io"];
 
-/// Allowed in every container: the nodes of its `/dev`, terminals, `/dev/net/tun` (which VPN images
-/// create themselves), and making nodes of any kind (not using them).
+/// The device rules of every container. They allow the nodes in its `/dev`, terminals and `/dev/net/tun` (which VPN
+/// images create themselves). They also allow creating, but not using, any other node.
 const STANDARD_DEVICES: [&str; 12] = [
     "c *:* m",
     "b *:* m",

@@ -1,9 +1,8 @@
-//! Cgroups of containers, on v1, hybrid and v2.
+//! Manages the cgroups of containers on cgroup v1, hybrid and v2 hosts.
 //!
-//! Directories are made and limited here, before the shim starts; the
-//! container's processes join by themselves (see engine-shim). On a hybrid host
-//! limits live in the v1 hierarchies, and the unified one serves to find and
-//! kill processes.
+//! This module creates the cgroup directories and sets their limits before the shim starts. The container's processes
+//! then join them (see engine-shim). On a hybrid host, limits are set in the v1 hierarchies, and the unified hierarchy
+//! is used to find and kill processes.
 //!
 //! The controllers of cgroups-rs are given their directories directly: its own discovery would read the mount
 //! table, which grows with the containers, and leaves out the unified hierarchy of a hybrid host.

@@ -1,4 +1,4 @@
-//! Limits that only pods have: huge pages, and files of cgroup v2 by name.
+//! Sets the limits that only pods use: huge page limits, and values for cgroup v2 files given by name.
 
 use super::CgroupSet;
 use super::create::enable_controllers;
@@ -8,7 +8,8 @@ use crate::error::{At, RuntimeError};
 impl CgroupSet {
     /// Limits the bytes in huge pages of one size, such as `2MB`.
     ///
-    /// A limit of 0 needs no controller: kubelet sends one for each size that the kernel has.
+    /// A limit of 0 is accepted without the controller, because kubelet sends such a limit for every page size that the
+    /// kernel supports.
     pub fn set_hugepage_limit(&self, page_size: &str, bytes: u64) -> Result<(), RuntimeError> {
         let suffix = if self.is_v1() { "limit_in_bytes" } else { "max" };
         let name = format!("hugetlb.{page_size}.{suffix}");

@@ -1,7 +1,7 @@
-//! What a container has used, read from its cgroups.
+//! Reads a container's resource usage from its cgroups.
 //!
-//! Processor time and processes come from cgroups-rs. Memory and I/O are read here: its reader of v2 memory panics
-//! when a container ends meanwhile, and its reader of v1 I/O opens every file of the controller.
+//! CPU time and process counts come from cgroups-rs. Memory and I/O are read directly, because that crate's v2 memory
+//! reader panics if the container exits during the read, and its v1 I/O reader opens every file of the controller.
 
 use std::fs::File;
 use std::io::Read as _;

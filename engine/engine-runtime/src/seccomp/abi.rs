@@ -1,4 +1,4 @@
-//! The system call interfaces that programs use, and the number that each gives to a call's name.
+//! Maps system call names to numbers for each supported ABI.
 
 use std::sync::LazyLock;
 

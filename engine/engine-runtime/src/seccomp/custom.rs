@@ -63,7 +63,7 @@ impl Profile {
     }
 }
 
-/// The alternatives of each call, by its number, with their verdicts.
+/// The alternative argument conditions and their verdicts for each system call number.
 type Calls<'a> = BTreeMap<u32, Vec<(&'a [Comparison], u32)>>;
 
 /// Groups rules by call number. Skips calls that this architecture lacks, because one profile serves all architectures.

@@ -1,4 +1,4 @@
-//! Classic BPF, as far as system call filters need it.
+//! The subset of classic BPF instructions that seccomp filters need.
 
 /// One BPF instruction, the kernel's `struct sock_filter`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,8 +1,8 @@
-//! System call filters: Docker's default policy, compiled to few instructions, and users' own [`Profile`]s.
+//! Compiles Docker's default seccomp policy into a compact filter, and also compiles custom [`Profile`]s.
 //!
-//! [`policy`] names what is refused for a set of capabilities, [`abi`] has each architecture's numbers; [`compile`] turns
-//! it into a classic BPF program of range tests, a tenth of the length of one
-//! test per call. The program is made in microseconds, once per start.
+//! [`policy`] lists the system calls that are denied for a set of capabilities, and [`abi`] has their numbers on each
+//! architecture. [`compile`] turns the policy into a classic BPF program of range tests, which is a tenth as long as a
+//! program with one test per call. Compiling takes microseconds and happens once per start.
 
 mod abi;
 mod compile;

@@ -5,14 +5,14 @@
 
 use super::abi::Abi;
 
-/// One architecture's calls.
+/// The system call policy for one architecture.
 #[derive(Debug, Clone)]
 pub(super) struct Table {
     /// The architecture's `AUDIT_ARCH_*` value.
     pub(super) architecture: u32,
     /// The calls that fail with `EPERM`.
     pub(super) refused: Vec<u32>,
-    /// The last known call.
+    /// The highest known system call number.
     pub(super) newest: u32,
     /// Calls that depend on an argument.
     pub(super) conditional: Vec<(u32, Condition)>,

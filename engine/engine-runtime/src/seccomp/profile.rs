@@ -1,4 +1,5 @@
-//! Docker's seccomp profiles (`--security-opt seccomp=FILE`): their JSON, and which rules apply to a container.
+//! Parses Docker's JSON seccomp profiles (`--security-opt seccomp=FILE`) and selects the rules that apply to a
+//! container.
 
 use serde::Deserialize;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! What `/proc/PID/cmdline` and `/proc/PID/environ` show of this process.
+//! Changes what `/proc/PID/cmdline` and `/proc/PID/environ` show for this process.
 
 use std::io;
 

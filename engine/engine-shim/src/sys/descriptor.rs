@@ -1,4 +1,4 @@
-//! Descriptors: duplicates, pipes, reading, writing, waiting.
+//! System calls to duplicate, read, write and poll file descriptors, and to create pipes.
 
 use std::ffi::c_long;
 use std::io;
@@ -32,7 +32,7 @@ pub fn set_nonblocking(fd: BorrowedFd<'_>) -> io::Result<()> {
     Ok(rustix::fs::fcntl_setfl(fd, flags | OFlags::NONBLOCK)?)
 }
 
-/// Requests a larger pipe; rejection does not matter.
+/// Tries to enlarge a pipe's buffer, and ignores failure.
 pub fn enlarge_pipe(fd: BorrowedFd<'_>, bytes: i32) {
     let _ = rustix::pipe::fcntl_setpipe_size(fd, bytes as usize);
 }

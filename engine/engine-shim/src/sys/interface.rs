@@ -1,4 +1,4 @@
-//! Network interfaces, as far as a container without a network needs them.
+//! Brings up the loopback interface for a container that has no network.
 
 use std::ffi::c_long;
 use std::io;

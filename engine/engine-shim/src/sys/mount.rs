@@ -86,7 +86,7 @@ struct MountAttr {
     userns: u64,
 }
 
-/// Sets attributes and propagation (`MS_PRIVATE` …, 0 to leave) of a mount.
+/// Sets a mount's attributes and propagation type, such as `MS_PRIVATE`. A propagation of 0 leaves the type unchanged.
 pub fn set_mount_attributes(
     mount: BorrowedFd<'_>,
     set: u64,

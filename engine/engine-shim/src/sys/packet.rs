@@ -1,4 +1,4 @@
-//! Packets between shim and child, with a descriptor sent along.
+//! Exchanges packets, optionally with a file descriptor, between the shim and its child.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -28,8 +28,7 @@ pub fn send_packet(socket: BorrowedFd<'_>, bytes: &[u8], fd: Option<BorrowedFd<'
     Ok(())
 }
 
-/// Receives one packet and the descriptor sent along, if any. Zero bytes: the
-/// other side is gone.
+/// Receives one packet and its file descriptor, if any. A length of zero means that the peer has closed the socket.
 pub fn receive_packet(socket: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<(usize, Option<OwnedFd>)> {
     let mut space = [MaybeUninit::uninit(); CONTROL_BYTES];
     let mut control = RecvAncillaryBuffer::new(&mut space);

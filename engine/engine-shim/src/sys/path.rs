@@ -1,4 +1,4 @@
-//! Calls on files named relative to an open directory.
+//! System calls on paths that are relative to an open directory.
 
 use std::ffi::{CStr, OsStr, c_long};
 use std::io;

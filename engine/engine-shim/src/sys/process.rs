@@ -18,7 +18,7 @@ const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 pub struct CloneRequest<'a> {
     /// The `CLONE_NEW*` flags of the namespaces to create.
     pub namespaces: i32,
-    /// A directory of a unified hierarchy to start in.
+    /// The cgroup v2 directory in which the child starts.
     pub cgroup: Option<BorrowedFd<'a>>,
 }
 
@@ -46,9 +46,9 @@ pub(crate) fn reset_cpu_affinity() -> io::Result<()> {
     check(unsafe { libc::syscall(libc::SYS_sched_setaffinity, 0, mask.len(), mask.as_ptr()) }).map(drop)
 }
 
-/// Forks with namespaces. `Ok(None)` in the child.
+/// Forks a child in new namespaces. Returns `Ok(None)` in the child.
 ///
-/// Only for single-threaded programs: the child goes on in ordinary Rust.
+/// Call this only from a single-threaded program, because the child continues to run ordinary Rust code.
 pub fn clone3(request: &CloneRequest<'_>) -> io::Result<Option<i32>> {
     let mut args = CloneArgs {
         flags: request.namespaces as u64,
@@ -94,7 +94,7 @@ pub(crate) fn process_group(pid: i32) -> Option<i32> {
     Some(unsafe { libc::getpgid(pid) }).filter(|group| *group >= 0)
 }
 
-/// Reaps one ended child: its pid and wait status, or `None` if none is waiting.
+/// Reaps one exited child and returns its PID and wait status. Returns `None` if no child has exited.
 pub fn reap() -> Option<(i32, i32)> {
     let (pid, status) = rustix::process::wait(WaitOptions::NOHANG).ok()??;
     Some((pid.as_raw_pid(), status.as_raw()))
@@ -147,7 +147,7 @@ pub fn exec(path: &CStr, args: &[CString], env: &[CString]) -> io::Error {
     io::Error::last_os_error()
 }
 
-/// Ends this process without running anything on the way out.
+/// Exits immediately, without running destructors or exit handlers.
 pub fn exit_now(code: i32) -> ! {
     // SAFETY: does not return.
     unsafe { libc::_exit(code) }

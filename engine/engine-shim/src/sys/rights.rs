@@ -1,4 +1,4 @@
-//! What a process may do: users, capabilities, limits, the filter of system calls.
+//! System calls that control a process's user, capabilities, resource limits and seccomp filter.
 
 use std::ffi::c_long;
 use std::io;

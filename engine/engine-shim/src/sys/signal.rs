@@ -19,7 +19,7 @@ pub fn child_signal_fd() -> io::Result<OwnedFd> {
     }
 }
 
-/// Puts signals back as a fresh program expects them: nothing blocked or ignored.
+/// Unblocks all signals and stops ignoring them, as a newly executed program expects.
 pub fn reset_signals() {
     restore_signals(1..=64);
 }

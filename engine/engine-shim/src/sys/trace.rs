@@ -1,4 +1,4 @@
-//! Running another process step by step.
+//! Uses ptrace to run another process one system call at a time.
 
 use std::ffi::c_long;
 use std::io;

@@ -1,4 +1,4 @@
-//! What hostile images and containers try. Each test keeps a canary outside.
+//! Tests attacks by hostile images and containers. Each test keeps a canary outside the container.
 
 use std::os::unix::fs::symlink;
 use std::time::Duration;

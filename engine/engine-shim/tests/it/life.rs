@@ -1,4 +1,4 @@
-//! From prepare to exit: streams, exit codes, exec, terminals, adoption.
+//! Tests the container life cycle from prepare to exit, including streams, exit codes, exec, terminals and adoption.
 
 use std::time::{Duration, Instant};
 

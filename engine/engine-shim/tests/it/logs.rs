@@ -1,4 +1,4 @@
-//! The json-file log of real containers.
+//! Tests the json-file log with real containers.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Real containers from a busybox root: the shim and the runtime together.
+//! Tests the shim and the runtime together by running real containers with a busybox root.
 //!
 //! Needs root, busybox and cgroups; each test makes containers with their own
 //! namespaces, below a cgroup of its own, and leaves nothing behind.

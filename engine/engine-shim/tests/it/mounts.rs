@@ -1,4 +1,4 @@
-//! File systems: the standard ones, volumes, read-only and masked places.
+//! Tests standard mounts, volumes, and read-only and masked paths.
 
 use std::os::fd::AsFd;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Sandboxes and the containers that join them.
+//! Tests pod sandboxes and the containers that join them.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A runtime with a busybox root, for one test.
+//! A fixture that gives each test its own runtime and busybox root.
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};

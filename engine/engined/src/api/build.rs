@@ -1,4 +1,4 @@
-//! `POST /build`, and the Dockerfile instructions that import and commit take as changes.
+//! Handles `POST /build`, and applies the Dockerfile instructions in the `changes` parameter of import and commit.
 
 use std::sync::Arc;
 

@@ -59,7 +59,7 @@ fn record_filter(filters: &Filters) -> Result<RecordFilter, ApiError> {
     RecordFilter::parse(&[conditions.join(",")]).map_err(ApiError::bad)
 }
 
-/// The bytes that no image shares.
+/// Returns the total size of the cache records that are not shared with an image.
 pub(super) fn own_size(records: &[Record]) -> u64 {
     records.iter().map(Record::own_size).sum()
 }

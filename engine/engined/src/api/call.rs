@@ -1,4 +1,4 @@
-//! One API call: the request, and the ways to answer it.
+//! Wraps one API request and provides the methods to respond to it.
 
 use engine_api::ApiVersion;
 use engine_api::lenient::{self, Unreadable, WrongType};

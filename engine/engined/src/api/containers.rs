@@ -1,4 +1,4 @@
-//! Containers: create, start, stop and so on; lists and inspection.
+//! The API handlers that create, start, stop, list, inspect and otherwise manage containers.
 
 use std::sync::Arc;
 

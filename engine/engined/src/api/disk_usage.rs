@@ -1,4 +1,4 @@
-//! `docker system df`.
+//! The API handler for `docker system df`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A container's files: cp both ways, export, diff, commit.
+//! The API handlers for `docker cp`, `export`, `diff` and `commit`.
 
 use std::io::Write;
 use std::sync::Arc;

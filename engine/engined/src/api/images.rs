@@ -1,4 +1,4 @@
-//! Images: lists, inspection, tags, removal.
+//! The API handlers that list, inspect, tag and remove images.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What the API shows of a container.
+//! Builds the response to a container inspect request.
 
 use engine_api::ApiVersion;
 use engine_api::host_config::{HostConfig, Ulimit};
@@ -8,7 +8,7 @@ use engine_core::{Result, inspect, timestamp};
 use engine_daemon::{Container, Daemon};
 use serde_json::{Value, json};
 
-/// A container's own limits, and the engine's where it has none.
+/// Returns a container's ulimits, with the engine's defaults for those that the container does not set.
 fn shown_ulimits(d: &Daemon, host: &HostConfig) -> Option<Vec<Ulimit>> {
     let mut all = host.ulimits.clone();
     for default in &d.config().ulimits {

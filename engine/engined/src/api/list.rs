@@ -1,6 +1,7 @@
 //! `docker ps`: selects containers and serialises their summaries.
 //!
-//! Each line is written straight from its record: a copy, or a tree of JSON values, costs several times as much.
+//! Each list entry is serialised directly from its record. Copying the record or building a tree of JSON values would
+//! be several times slower.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -86,7 +87,7 @@ fn descends(d: &Daemon, record: &Record, name: &str) -> bool {
     ancestors.any(|image| image.id == wanted.id)
 }
 
-/// What the lines of one listing share.
+/// The state that all entries of one container listing share.
 struct Lines<'a> {
     d: &'a Daemon,
     options: &'a ListOptions,

@@ -1,6 +1,7 @@
-//! Replies that stream JSON as work goes on: pull, push, load, import, build.
+//! Streams JSON progress messages for pull, push, load, import and build.
 //!
-//! Each object ends with CRLF and is sent at once; a failure after the head is the last object.
+//! Each JSON object ends with CRLF and is sent immediately. An error that occurs after the response headers were sent
+//! becomes the last object.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -37,7 +38,7 @@ pub(super) struct Reporter {
     is_clipping: AtomicBool,
 }
 
-/// A line, counted as waiting until it is dropped.
+/// A progress line that counts as queued until it is dropped.
 struct Queued {
     line: Vec<u8>,
     waiting: Arc<AtomicUsize>,
@@ -78,8 +79,8 @@ impl Sink for Reporter {
     }
 }
 
-/// Runs `work` on a task, streaming what it reports. A failure before the first event gets a status of its own.
-/// With `cancel`, the work is given up when the client leaves.
+/// Runs `work` on a task and streams its progress events. An error before the first event is returned as an HTTP error
+/// status. If `cancel` is set, the work is cancelled when the client disconnects.
 pub(super) async fn stream<F>(
     call: &mut Call<'_>,
     cancel: bool,

@@ -18,7 +18,7 @@ const BUCKETS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 
 /// The container actions that dockerd times. They are listed so that every series exists from the start.
 const ACTIONS: [&str; 5] = ["changes", "commit", "create", "delete", "start"];
 
-/// What the API counts while the engine runs.
+/// The metrics that the API collects while the engine runs.
 #[derive(Debug, Default)]
 pub(super) struct Metrics {
     actions: Mutex<BTreeMap<&'static str, Histogram>>,

@@ -1,4 +1,4 @@
-//! Queries to a registry: search, manifests, login.
+//! The API handlers that query a registry: search, manifest lookup and login.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The endpoints of the API: one row each, and one function that answers it.
+//! The routing table, which maps each API endpoint to its handler.
 //!
 //! The first matching row wins. `{name}` matches a name, which may contain slashes. `{path}` matches any remainder,
 //! even an empty one. The method `*` matches any method.

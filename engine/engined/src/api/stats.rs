@@ -1,4 +1,4 @@
-//! What a container uses: `docker stats` and `docker top`.
+//! The API handlers for `docker stats` and `docker top`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ pub(super) async fn top(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiRe
     call.ok_json(&body).await
 }
 
-/// One sample, as the API has it, without its predecessor.
+/// One statistics sample in the API's format, without the values of the previous sample.
 struct Sample {
     read: String,
     cpu: Value,

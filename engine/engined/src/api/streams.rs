@@ -1,4 +1,4 @@
-//! Connections that become a container's streams: attach and exec.
+//! The API handlers for attach and exec, which connect the client to a container's standard streams.
 //!
 //! Without a terminal, output is framed: stream number, three zeros, length, bytes. Input is raw. A refused
 //! attach is answered with a line of text.
@@ -209,8 +209,8 @@ async fn pump_with(
     Ok(())
 }
 
-/// Carries bytes both ways until the program ends, the client detaches, or it is gone.
-/// `exited` is called and awaited before the client sees the end.
+/// Relays bytes in both directions until the program exits or the client detaches or disconnects. `exited` is called
+/// and awaited before the client sees the end of the stream.
 async fn pump<F: Future<Output = ()>>(
     session: SessionStream,
     raw: Raw,

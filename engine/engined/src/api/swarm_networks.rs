@@ -1,6 +1,7 @@
 //! The swarm's side of `/networks`: a manager passes calls on to its control API and merges the responses.
 //!
-//! Every function here returns nothing on a worker and outside a swarm, where only the engine's own list counts.
+//! On a worker and outside a swarm, the functions in this module return nothing, so only the engine's local networks
+//! are used.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -19,8 +20,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Response = Option<Result<Value, ApiError>>;
 
-/// The names of the networks that are being created. The engine's list and the swarm's each keep their own names unique;
-/// this keeps one name from entering both at once.
+/// The names of the networks that are being created. The engine and the swarm each enforce unique names separately, so
+/// this prevents the same name from being created in both at once.
 #[derive(Default)]
 pub(super) struct PendingNames {
     locks: Mutex<BTreeMap<String, Weak<Mutex<()>>>>,
@@ -38,7 +39,7 @@ impl PendingNames {
     }
 }
 
-/// Repeats the client's call on the swarm.
+/// Forwards the client's request to the swarm.
 pub(super) async fn forward(d: &Arc<Daemon>, call: &mut Call<'_>, body: Vec<u8>) -> Response {
     if call.ex.head.method != Method::GET {
         d.wait_for_releases().await;

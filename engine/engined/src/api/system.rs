@@ -1,4 +1,4 @@
-//! What the engine says about itself: ping, version, info, plugins.
+//! The API handlers for ping, version, info and plugins.
 
 use engine_api::{API_VERSION, MIN_API_VERSION};
 use engine_daemon::Daemon;

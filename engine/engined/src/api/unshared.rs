@@ -1,5 +1,5 @@
-//! Warns a client on the workstation or in a container that a bind names a path which the machine does not share. The
-//! container would get an empty directory, and its data would end up where the user does not look.
+//! Warns a client on the workstation or in a container when the source of a bind mount is not shared with the machine.
+//! The container would get an empty directory, and its data would not be where the user expects.
 
 use std::path::Path;
 

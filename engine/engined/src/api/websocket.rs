@@ -1,4 +1,4 @@
-//! Attach for browsers: `GET /containers/{id}/attach/ws`, a container's streams in a WebSocket (RFC 6455).
+//! Handles `GET /containers/{id}/attach/ws`, which lets browsers attach to a container over a WebSocket (RFC 6455).
 //!
 //! Messages carry raw bytes without stream framing, so a client needs two WebSockets to separate stdout and stderr. The
 //! client's messages are the container's input. Fragments and control frames are supported, but extensions are not.
@@ -51,7 +51,7 @@ pub(super) async fn attach(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Ap
     }
 }
 
-/// Carries frames on one side and bytes on the other until either side ends.
+/// Relays between WebSocket frames and a raw byte stream until either side closes.
 async fn relay(
     reader: BoxRead,
     writer: BoxWrite,

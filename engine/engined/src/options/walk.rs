@@ -1,5 +1,5 @@
-//! Every flag of dockerd, one by one: it has its effect, or it is refused with the sentence that says what to
-//! use. The effects on containers are tested with the program itself (`tests/it/settings.rs`).
+//! Tests that every dockerd flag either takes effect or is rejected with a message that names the alternative.
+//! `tests/it/settings.rs` tests the effects on containers.
 
 use std::collections::BTreeSet;
 use std::path::Path;

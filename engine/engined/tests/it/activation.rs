@@ -1,4 +1,4 @@
-//! The engine as a service: sockets that its service manager has opened, and what it reports to it.
+//! Tests socket activation and the notifications that the engine sends to its service manager.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! The build cache, and builds that go wrong: what is reused, what is run again, and what is left behind.
+//! Tests the build cache and failing builds, checking which steps are reused or run again and what is left behind.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Git repositories as contexts and in `ADD`, through both builders. The protocol itself is tested in git-fetch.
+//! Tests git repositories as build contexts and `ADD` sources with both builders. git-fetch tests the protocol itself.
 
 use std::process::Stdio;
 

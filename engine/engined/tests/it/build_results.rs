@@ -1,4 +1,4 @@
-//! Details that a build could get wrong without failing. The expected values are BuildKit's.
+//! Tests details that a build could get wrong without failing. The expected values come from BuildKit.
 
 use crate::build_git::Server;
 use crate::current_client::Workstation;

@@ -1,4 +1,4 @@
-//! BuildKit's protocol, through the clients that speak it: buildx, compose, and Docker's client 20.10.
+//! Tests the BuildKit protocol with buildx, compose and the Docker 20.10 client.
 
 use std::os::unix::fs::symlink;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Today's Docker client with buildx and compose as plugins, pointed at an engine under test.
+//! Runs the current Docker client, with the buildx and compose plugins, against an engine under test.
 
 use std::fs;
 use std::os::unix::fs::symlink;

@@ -1,4 +1,4 @@
-//! Dockerfiles give the files, owners, modes and image configuration that BuildKit gives.
+//! Tests that Dockerfiles produce the same files, owners, modes and image configuration as with BuildKit.
 //!
 //! `tests/golden/dialect` holds the Dockerfiles, and `dialect.expected` the results of dockerd 26.1. To record the
 //! results again, run the test with GOLDEN_RECORD=/path/to/dockerd. GOLDEN_ACCEPT=1 writes engined's results to
@@ -62,7 +62,7 @@ impl Case {
     }
 }
 
-/// Descriptions by path.
+/// A description of each file, keyed by its path.
 type Files = BTreeMap<String, String>;
 
 #[test]

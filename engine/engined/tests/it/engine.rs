@@ -1,4 +1,5 @@
-//! An engine in a network and mount namespace of its own, with its own directories; it leaves nothing behind.
+//! A fixture that runs an engine with its own network namespace, mount namespace and directories, and cleans up
+//! afterwards.
 //!
 //! A process that only sleeps holds the namespaces, so that an engine that was killed can be started again.
 

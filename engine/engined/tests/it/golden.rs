@@ -1,8 +1,8 @@
 //! Compares engined with transcripts of Docker's client against dockerd 20.10.
 //!
-//! `tests/golden/script` holds the commands, `expected` what dockerd answered, `ours` what we answer where we
-//! mean to differ. To record `expected` again, run the test with GOLDEN_RECORD=/path/to/dockerd; with
-//! GOLDEN_ACCEPT=1 it writes `ours`.
+//! `tests/golden/script` holds the commands, `expected` holds dockerd's output, and `ours` holds our output where it
+//! differs on purpose. Run the test with GOLDEN_RECORD=/path/to/dockerd to record `expected` again, or with
+//! GOLDEN_ACCEPT=1 to write `ours`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -39,7 +39,7 @@ const LEAST: usize = 80;
 const ASYNCHRONOUS: [&str; 6] = ["run -d", "exec -d", " start ", " restart ", "/start", "kill"];
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How a line is performed.
+/// A function that runs one line of the script and returns its output.
 type Perform<'a> = &'a dyn Fn(&Engine, &str) -> String;
 
 /// One command of the script.

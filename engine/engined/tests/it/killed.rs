@@ -217,7 +217,7 @@ fn check_whole(engine: &Engine, name: &str) {
     }
 }
 
-/// What an engine without containers has, once deletions in the background have ended.
+/// Lists the resources of an engine without containers, after background deletions have finished.
 fn baseline(engine: &Engine) -> BTreeSet<String> {
     let mut all = BTreeSet::new();
     eventually("nothing is being deleted", || {
@@ -230,7 +230,7 @@ fn baseline(engine: &Engine) -> BTreeSet<String> {
     all
 }
 
-/// Waits until nothing is left but what was there before.
+/// Waits until only the resources in `before` remain.
 fn settle(engine: &Engine, before: &BTreeSet<String>, name: &str) {
     let end = Instant::now() + Duration::from_secs(20);
     loop {

@@ -1,4 +1,4 @@
-//! Clients that leave, and trees that are too deep.
+//! Tests disconnecting clients and directory trees that are too deep.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::Shutdown;

@@ -1,4 +1,5 @@
-//! Rotation, and the driver `syslog` with servers that answer, come late, and do not read. `journald` needs a machine.
+//! Tests log rotation, and the `syslog` driver with servers that work, start late or do not read. Testing `journald`
+//! needs a machine.
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::net::UnixListener;

@@ -1,4 +1,4 @@
-//! The engine as a user meets it: the program itself, driven by the stock client.
+//! End-to-end tests that run the engine's executable and drive it with Docker's client.
 //!
 //! Needs root, namespaces, busybox and docker's client; without one of them a test calls `must_run::skip`.
 

@@ -165,7 +165,7 @@ fn a_taken_port_is_reported_once_in_dockers_words() {
     assert!(!words.contains("os error"), "{words}");
 }
 
-/// A client that never stops sending follows its port to the next container.
+/// A UDP client that sends continuously reaches the next container that publishes the same port.
 #[test]
 fn a_udp_port_leads_its_clients_along() {
     let Some(engine) = start(&[]) else { return };

@@ -89,7 +89,7 @@ impl Registry {
         text.lines().filter_map(request).collect()
     }
 
-    /// Deletes the content of every layer, so that only what describes images is left.
+    /// Deletes the content of every layer, leaving only the image metadata.
     pub(crate) fn lose_layers(&self) {
         let line = format!(
             "find {} -path '*/blobs/*' -name data -type f | while read f; do head -c 1 \"$f\" | grep -q '{{' || rm \"$f\"; done",

@@ -1,4 +1,4 @@
-//! `docker search` at a private index: busybox's httpd with one file in the engine's network.
+//! Tests `docker search` against a private index, which is busybox httpd serving one file in the engine's network.
 
 use std::fs;
 use std::process::{Child, Command};

@@ -1,4 +1,4 @@
-//! Users' own seccomp profiles, as the kernel enforces them.
+//! Tests that the kernel enforces custom seccomp profiles.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The signals that a container's programs get.
+//! Tests the signals that a container's programs receive.
 
 use crate::killed::set_up;
 

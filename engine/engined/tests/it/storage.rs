@@ -1,4 +1,4 @@
-//! The data root on disk: what a power cut leaves of it, and its format version.
+//! Tests the data root's durability across power cuts, and its format version.
 
 use crate::killed::set_up;
 

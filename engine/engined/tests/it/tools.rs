@@ -1,4 +1,4 @@
-//! What provisioning tools, CI runners and monitors rely on.
+//! Tests behaviour that provisioning tools, CI runners and monitoring tools rely on.
 
 use std::path::Path;
 

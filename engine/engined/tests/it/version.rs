@@ -1,4 +1,4 @@
-//! What scripts read from `--version`.
+//! Tests the `--version` output that scripts parse.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;

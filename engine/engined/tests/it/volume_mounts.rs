@@ -1,4 +1,4 @@
-//! Volumes with a filesystem of their own. A real NFS server is in the system test `storage`.
+//! Tests volumes that mount their own filesystem. The system test `storage` covers a real NFS server.
 
 use test_kit::equal;
 

@@ -1,4 +1,5 @@
-//! The engine of a local machine. A script stands in for the companion, and a second loopback address for the workstation.
+//! Tests the engine of a local machine. A script simulates the companion, and a second loopback address simulates the
+//! workstation.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! All entries, indexed by network and name. Pure.
+//! An in-memory index of all DNS entries by network and name. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

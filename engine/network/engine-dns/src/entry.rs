@@ -1,4 +1,4 @@
-//! What the engine sends to the resolver.
+//! The messages that the engine sends to the resolver process.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -29,9 +29,9 @@ pub struct Record {
 /// A container as a source of queries.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Client {
-    /// Where its network namespace is pinned.
+    /// The path at which the container's network namespace is pinned.
     pub namespace: PathBuf,
-    /// Its networks, in the order in which they are searched.
+    /// The container's networks, in search order.
     pub zones: Vec<Zone>,
     /// The upstream servers, for names that are in none of the zones.
     pub upstreams: Vec<IpAddr>,
@@ -45,7 +45,7 @@ pub struct Client {
 pub struct Zone {
     /// The network's id.
     pub network: String,
-    /// The network's name, which may follow any name in it: `db.app`.
+    /// The network's name, which can be used as a domain suffix, as in `db.app`.
     pub name: String,
     /// The network's subnets. Reverse queries for them are never forwarded.
     pub subnets: Vec<Subnet>,
@@ -53,7 +53,7 @@ pub struct Zone {
     pub links: BTreeMap<String, String>,
 }
 
-/// One line on the socket. Without an entry it removes the key.
+/// An update that is sent as one line on the socket. An update without an entry removes the key.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Change {
     pub(crate) key: String,

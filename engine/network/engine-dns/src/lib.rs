@@ -1,4 +1,4 @@
-//! The resolver of containers, a process that outlives the engine.
+//! The DNS resolver for containers. It runs as a separate process that outlives the engine.
 //!
 //! The engine describes each container and each overlay network as an [`Entry`] and hands it to a [`Resolver`],
 //! which starts the process when the first container needs it. The process ([`run`]) answers on 127.0.0.11 inside

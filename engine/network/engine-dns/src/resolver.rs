@@ -22,14 +22,14 @@ const RESTART_DELAY: Duration = Duration::from_millis(200);
 /// A handle to the resolver process, which starts only when a container needs it. Clones share one process.
 #[derive(Clone)]
 pub struct Resolver {
-    /// Where the socket is.
+    /// The directory that contains the resolver's socket.
     directory: PathBuf,
     state: Arc<Mutex<State>>,
 }
 
 #[derive(Default)]
 struct State {
-    /// Everything that a new process must be sent.
+    /// All current entries, which must be sent again to a new resolver process.
     entries: BTreeMap<String, Entry>,
     connection: Option<Connection>,
 }

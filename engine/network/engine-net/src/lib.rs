@@ -1,4 +1,4 @@
-//! Container networks: bridges, addresses, the firewall, names.
+//! Implements container networking, including bridges, address allocation, the firewall and DNS.
 //!
 //! [`dual_stack`] is the implementation, for IPv4 and IPv6, and what the engine uses. The items at the top of the
 //! crate are the IPv4 API of earlier releases, deprecated and hidden.

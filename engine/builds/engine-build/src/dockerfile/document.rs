@@ -1,4 +1,4 @@
-//! A Dockerfile as the builders read it: with line numbers, all flags and here-documents.
+//! A parsed Dockerfile that keeps the line numbers, flags and here-documents that the builders need.
 
 use std::ops::RangeInclusive;
 

@@ -1,4 +1,4 @@
-//! Variables, quotes and escapes in a Dockerfile's words, by the rules of Docker's small shell lexer.
+//! Expands variables and removes quotes and escapes in Dockerfile arguments, following Docker's shell lexer.
 
 use super::pattern::Pattern;
 

@@ -1,4 +1,4 @@
-//! Here-documents: `<<NAME` in a `RUN`, `COPY` or `ADD`, and the lines up to `NAME`.
+//! Parses here-documents, which begin with `<<NAME` in a `RUN`, `COPY` or `ADD` and end at the line `NAME`.
 
 use super::words;
 

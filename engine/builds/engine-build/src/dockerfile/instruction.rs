@@ -12,7 +12,7 @@ pub struct Instruction {
     pub text: String,
 }
 
-/// A command line: run as it is, or given to the shell.
+/// A command line that is either executed directly or passed to the shell.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RunForm {
     Exec(Vec<String>),

@@ -1,11 +1,11 @@
-//! A Dockerfile's logical lines: directives, comments, continuations.
+//! Splits a Dockerfile into logical lines, handling parser directives, comments and line continuations.
 
 use std::ops::RangeInclusive;
 
 use super::ParseError;
 use super::heredoc::{self, Heredoc};
 
-/// One instruction as written, continuations joined.
+/// The text of one instruction, with its continuation lines joined.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line {
     pub text: String,

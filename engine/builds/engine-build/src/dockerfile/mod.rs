@@ -21,7 +21,7 @@ pub struct Dockerfile {
     pub warnings: Vec<String>,
 }
 
-/// One `FROM` and what follows it.
+/// A build stage, which consists of a `FROM` and the instructions that follow it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Stage {
     pub from: String,
@@ -33,7 +33,7 @@ pub struct Stage {
     pub commands: Vec<Instruction>,
 }
 
-/// Why a text is not a Dockerfile, in Docker's words.
+/// An error in parsing a Dockerfile. The messages match Docker's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
     #[error("dockerfile parse error line {line}: {reason}")]

@@ -1,4 +1,4 @@
-//! The argument forms of instructions: flags, JSON lists, words, name-value pairs.
+//! Parses the arguments of instructions: flags, JSON lists, words and name-value pairs.
 
 /// Splits an instruction's arguments into the leading flags and the remaining text.
 pub(super) fn flags(text: &str) -> (Vec<String>, &str) {

@@ -1,4 +1,5 @@
-//! Digests of selected files for cache keys: names, types, modes, owners, attributes and content, but no times.
+//! Computes digests of files for cache keys. A digest covers names, types, modes, owners, attributes and content, but
+//! not timestamps.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -22,7 +23,8 @@ pub struct Checksums {
 }
 
 impl Checksums {
-    /// Forgets a path that was created, changed or removed, with the directories above it and all below it.
+    /// Drops the cached digests of a path that was created, changed or removed, and those of its ancestors and
+    /// descendants.
     pub fn invalidate(&self, path: &Path) {
         let path = dirfd::clean(path);
         let mut known = self.known();

@@ -1,4 +1,4 @@
-//! Copies selected files into a step's root: `COPY` and `ADD` of both builders.
+//! Copies files into a step's root filesystem. Both builders use this for `COPY` and `ADD`.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;

@@ -54,7 +54,7 @@ pub(crate) fn resolve(root: BorrowedFd<'_>, path: &Path) -> io::Result<PathBuf> 
     Ok(resolved)
 }
 
-/// The entries of a file that `ADD` unpacks: a tar, compressed or not. `None` for any other file.
+/// Opens a tar archive, which may be compressed, for `ADD` to unpack. Returns `None` for any other file.
 pub(crate) fn open_archive(
     open: impl Fn() -> io::Result<File>,
 ) -> io::Result<Option<Reader<Box<dyn BufRead + Send>>>> {

@@ -25,7 +25,7 @@ pub(super) struct Match {
     pub name: PathBuf,
     /// The resolved path. A final symbolic link is followed, except with `--parents`.
     pub path: PathBuf,
-    /// With `--parents`: the directory that `name` starts at.
+    /// The directory that `name` is relative to, if `--parents` was given.
     pivot: Option<PathBuf>,
 }
 

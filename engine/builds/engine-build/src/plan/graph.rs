@@ -1,4 +1,4 @@
-//! The graph of stages: what each name means, and which stages the target reaches.
+//! Builds the dependency graph of stages by resolving names and finding the stages that the target needs.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

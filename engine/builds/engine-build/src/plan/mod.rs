@@ -1,4 +1,5 @@
-//! Planning: from a Dockerfile to the stages that its target needs, each a list of operations and a configuration.
+//! Turns a Dockerfile into a plan. The plan lists the stages that the target needs, each with its operations and image
+//! configuration.
 //!
 //! Planning is pure: it reads no file and no clock. The caller passes in the configurations of base images. If any are
 //! missing, the result lists the images to look up.

@@ -1,4 +1,4 @@
-//! `--chmod`: an octal mode, or chmod(1)'s symbolic clauses such as `u+x,go=rX`.
+//! Parses the value of `--chmod`, which is an octal mode or a symbolic mode of chmod(1), such as `u+x,go=rX`.
 
 use serde::Serialize;
 

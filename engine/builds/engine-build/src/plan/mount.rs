@@ -1,4 +1,4 @@
-//! `RUN --mount=type=…,key=value`: the options of each type, and their defaults.
+//! Parses `RUN --mount=type=…,key=value` and fills in the defaults of each mount type.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! Operations: what a step does to files, with every variable expanded.
+//! An operation describes how a build step changes files, after all variables have been expanded.
 //!
-//! An operation's JSON is part of its cache key, so it holds all that decides the result and nothing else. Other
-//! file trees are named by their position in the step's inputs, never by a stage's name.
+//! An operation's JSON is part of its cache key, so it contains exactly the data that affects the result. It refers to
+//! other file trees by their position in the step's inputs, never by a stage's name.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -162,7 +162,7 @@ pub(crate) struct Selection {
     pub exclude: Vec<String>,
 }
 
-/// Something whose content an operation depends on.
+/// An input whose content affects the result of an operation.
 pub(crate) enum Dependency<'a> {
     Files(&'a Selection),
     Url(&'a str),

@@ -1,4 +1,4 @@
-//! What each instruction does to a stage's variables, configuration and history, by BuildKit's rules.
+//! Applies each instruction to a stage's variables, configuration and history, following BuildKit's rules.
 
 use engine_image::{History, ImageConfig, RunConfig};
 

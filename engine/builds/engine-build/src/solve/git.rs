@@ -1,4 +1,4 @@
-//! The git repositories of one build, fetched with its client's secrets and ssh agent.
+//! Fetches the git repositories that a build needs, using the client's secrets and ssh agent.
 //!
 //! A URL is resolved once, so all steps see one commit. A step that is cached for that commit fetches nothing.
 

@@ -1,4 +1,4 @@
-//! What a caller of [`Solver::solve`](super::Solver::solve) provides and receives.
+//! The input and output types of [`Solver::solve`](super::Solver::solve).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub struct Request {
     /// Contexts that replace the stage or image of the same name. In a multi-platform build, `NAME::PLATFORM` applies
     /// to one platform only.
     pub named_contexts: BTreeMap<String, Source>,
-    /// The entitlement `network.host`, which `RUN --network=host` needs.
+    /// Whether the build has the `network.host` entitlement, which `RUN --network=host` needs.
     pub allow_host_network: bool,
 }
 
@@ -52,7 +52,7 @@ impl Default for Request {
 #[derive(Clone)]
 #[non_exhaustive]
 pub enum Source {
-    /// A directory of the client, by the name that [`Client`] is called with.
+    /// A directory on the client, identified by the name that is passed to [`Client`].
     Local(String),
     /// Files that are already on the engine's disk, such as an [unpacked](Directory::unpack) archive.
     Directory(Directory),

@@ -1,4 +1,5 @@
-//! One build: resolves its images, then builds each needed stage once, taking steps from the cache where it can.
+//! Runs one build. It resolves the images and then builds each required stage once, reusing cached steps where
+//! possible.
 //!
 //! A step has two keys. The *content key* covers the parent snapshot and the files that the step reads, and is used for
 //! the local cache. The *definition key* covers the definition keys of other stages instead of their files, so it is

@@ -1,4 +1,4 @@
-//! The builder behind BuildKit's protocol: plans a Dockerfile, then runs the needed stages in parallel.
+//! The builder that serves BuildKit clients. It plans a Dockerfile and then runs the required stages in parallel.
 //!
 //! A step's result is a layer, kept in the cache under a key of the step's parent, its operation and the content of
 //! the files it reads. No intermediate images are made, and a build from the cache gives the same image ID.
@@ -76,7 +76,7 @@ pub trait Engine: Send + Sync {
         self.pull(reference, auth, platform, sink)
     }
 
-    /// Fetches a file into `into`; never with the credentials of a registry.
+    /// Downloads a file to `into`. Never sends registry credentials.
     fn download<'a>(
         &'a self,
         url: &'a str,
@@ -107,7 +107,7 @@ pub struct Execution {
     pub limits: Arc<BuildOptions>,
 }
 
-/// Builds with one engine and its cache. Cheap to clone.
+/// Runs builds using one engine and its build cache. Cloning is cheap.
 #[derive(Clone)]
 pub struct Solver {
     cache: Arc<Cache>,
@@ -139,7 +139,7 @@ impl Solver {
         self.cache.store()
     }
 
-    /// The cached layers and cache mounts. Blocks.
+    /// Lists the cached layers and cache mounts. This call blocks.
     pub fn usage(&self) -> Vec<CacheRecord> {
         self.cache.usage()
     }

@@ -1,4 +1,4 @@
-//! The mounts of one `RUN`, from before its container starts until its layer is made.
+//! Manages the mounts of a `RUN` step. They exist from before its container starts until its layer is created.
 //!
 //! Secrets, agent sockets, scripts and the overlays of bind mounts are on one tmpfs, so that they never reach the disk
 //! and one unmount removes them all.

@@ -1,4 +1,4 @@
-//! A build for several platforms: one job for each, at the same time. The cache runs the steps that they share once.
+//! Runs a multi-platform build as one concurrent job per platform. The cache ensures that shared steps run only once.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Progress of one vertex, from its start to its end.
+//! Reports the progress of a vertex, which is BuildKit's term for a build step.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,7 +12,7 @@ use crate::StepOutput;
 /// How often a transfer is reported.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// A vertex that has started. Dropped unfinished, it is reported as cancelled.
+/// A running vertex. If it is dropped before it finishes, it is reported as cancelled.
 pub(super) struct Running {
     sink: ProgressSink,
     vertex: Vertex,

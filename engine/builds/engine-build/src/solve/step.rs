@@ -169,8 +169,8 @@ impl Runner {
         cell.get_or_init(fetch).await.clone()
     }
 
-    /// Makes the layer of an operation. With `fresh`, cache mounts of earlier builds are emptied first.
-    /// Dropping the future stops the work; what it mounted or wrote is removed in the background.
+    /// Runs an operation and creates its layer. If `fresh` is set, cache mounts from earlier builds are emptied first.
+    /// Dropping the future stops the work and removes its mounts and files in the background.
     pub(crate) async fn perform(
         &self,
         op: &Arc<Op>,

@@ -77,7 +77,7 @@ impl Directory {
         })
     }
 
-    /// Unpacks a tar, compressed or not, or takes a lone Dockerfile. Blocks.
+    /// Unpacks a build context, which is a tar archive (possibly compressed) or a single Dockerfile. This call blocks.
     pub fn unpack(store: &Store, stream: impl BufRead + Send) -> Result<Self, SolveError> {
         let context = Context::receive(store, stream).map_err(|error| error.to_string())?;
         Ok(Self::of_context(Arc::new(context)))

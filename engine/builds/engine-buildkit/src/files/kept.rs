@@ -26,7 +26,7 @@ const LOW_SPACE: u64 = 1 << 30;
 /// The disk space that a transfer leaves free for containers and their logs.
 const RESERVE: u64 = 32 << 20;
 
-/// All kept trees of an engine.
+/// All build contexts that an engine has cached.
 pub(crate) struct Contexts {
     root: PathBuf,
     kept: Mutex<Vec<Kept>>,
@@ -247,7 +247,7 @@ impl Contexts {
     }
 }
 
-/// A build's use of a tree.
+/// Marks a cached context tree as being in use by a build.
 struct Lease {
     tree: Option<Arc<Tree>>,
     contexts: Arc<Contexts>,

@@ -57,7 +57,7 @@ pub(super) fn content_size<'a>(entries: impl IntoIterator<Item = &'a Stat>) -> u
     entries.into_iter().map(Stat::content_size).fold(0, u64::saturating_add)
 }
 
-/// Accepts a listing only if creating its entries in order follows no link and stays below the root.
+/// Checks that creating the listed entries in order never follows a symbolic link or leaves the root directory.
 pub(super) fn validate(entries: &[Stat]) -> Result<(), String> {
     let mut seen: HashMap<&[u8], &Stat> = HashMap::with_capacity(entries.len());
     for entry in entries {
@@ -91,7 +91,7 @@ pub(super) struct Changes {
     pub(super) create: Vec<usize>,
     /// The existing directories whose permissions change, as indexes into the new listing.
     pub(super) chmod: Vec<usize>,
-    /// Directories of the new listing whose time has to be set after all else.
+    /// The directories in the new listing whose modification time must be set after all other changes.
     pub(super) touch: BTreeSet<usize>,
 }
 

@@ -1,4 +1,4 @@
-//! The receiving side of a transfer: the listing, then the content of chosen files.
+//! The receiving side of a file transfer. It reads the file listing and then requests the content of selected files.
 
 use std::collections::BTreeMap;
 
@@ -97,7 +97,8 @@ impl<'a> Transfer<'a> {
         Ok(entries)
     }
 
-    /// Requests these entries, passes their pieces on, and ends the call. Stops early if `queue` is closed.
+    /// Requests the content of these entries, forwards the chunks to `queue`, and ends the call. Stops early if `queue`
+    /// is closed.
     pub(super) async fn download(
         mut self,
         wanted: &[usize],

@@ -71,7 +71,7 @@ impl Rig {
     }
 }
 
-/// Everything about a tree that a build can see.
+/// Describes all properties of a file tree that are visible to a build.
 fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
     let mut all = BTreeMap::new();
     let mut ahead = vec![root.to_owned()];

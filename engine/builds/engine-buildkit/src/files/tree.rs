@@ -1,4 +1,4 @@
-//! The copy of a client's directory on the engine's disk, and how it is brought up to date. Everything here blocks.
+//! Maintains a copy of a client's directory on the engine's disk. All functions in this module block.
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;

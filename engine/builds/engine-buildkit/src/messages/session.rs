@@ -50,7 +50,7 @@ pub(crate) struct Stat {
     /// The modification time, in nanoseconds since 1970.
     #[prost(int64, tag = "6")]
     pub(crate) modified: i64,
-    /// The target of a symbolic link; on a regular file, the earlier entry that it is a hard link to.
+    /// The target of a symbolic link. For a hard link to a regular file, this is the path of the earlier entry.
     #[prost(bytes = "vec", tag = "7")]
     pub(crate) link: Vec<u8>,
     #[prost(int64, tag = "8")]

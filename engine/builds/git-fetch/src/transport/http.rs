@@ -1,4 +1,4 @@
-//! Git over HTTP and HTTPS, and which credentials go to which server.
+//! Connects to git servers over HTTP and HTTPS, and decides which credentials each server receives.
 //!
 //! As in git, only the first request follows redirects, and later requests use the final URL. Credentials are chosen
 //! again for each hop.

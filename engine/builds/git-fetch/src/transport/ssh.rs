@@ -1,4 +1,4 @@
-//! `git-upload-pack` over ssh, with the keys of the user's agent.
+//! Runs `git-upload-pack` over ssh, authenticating with the keys in the user's ssh agent.
 //!
 //! A build cannot pass on the user's known hosts. As in BuildKit, any host key is therefore accepted, unless the host
 //! is among the machine's own known hosts. The agent is never forwarded to the server.

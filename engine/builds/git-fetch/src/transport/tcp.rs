@@ -1,4 +1,4 @@
-//! `git://`, and the TCP connection that ssh begins with.
+//! Opens the TCP connections for the `git://` and ssh transports.
 
 use std::io;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Plain requests to the engine's socket. The stock client takes longer to start than the engine takes to answer.
+//! Sends HTTP requests directly to the engine's socket, because Docker's client takes longer to start than the engine
+//! takes to respond.
 
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;

@@ -1,8 +1,9 @@
 //! Tests that the engine handles any combination of concurrent requests.
 //!
-//! A seed chooses rounds of requests for a few names, which are sent at the same moment; in some rounds the engine is
-//! killed among them. After each round [`observe`] checks that nothing was given out twice or removed while in use, and
-//! [`model`] that the answers and the new state fit a serial order. After each seed nothing may be left.
+//! A seed determines rounds of concurrent requests that use a small set of names. In some rounds the engine is killed
+//! during the requests. After each round, [`observe`] checks that nothing was allocated twice or removed while in use,
+//! and [`model`] checks that some serial order explains the responses and the new state. Nothing may be left behind
+//! after a seed's last round.
 //!
 //! The engine's timing is not part of a seed, so a failure prints its whole round.
 

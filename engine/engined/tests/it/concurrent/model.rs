@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 /// Identifies a container before its ID is known. The container has the key as a label.
 pub(super) type Key = u32;
 
-/// What the engine lists.
+/// The engine's state as reported by its list endpoints.
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) objects: Objects,

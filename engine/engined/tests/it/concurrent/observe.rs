@@ -117,7 +117,7 @@ fn check_bridges(engine: &Engine, network_ids: &BTreeMap<String, String>) -> Res
     ensure(guarded == wanted, format!("the firewall has {guarded:?}, not {wanted:?}"))
 }
 
-/// The files by which the engine keeps its objects.
+/// Lists the files in which the engine stores its objects.
 pub(super) fn stored(engine: &Engine) -> BTreeSet<String> {
     let data =
         ["containers", "network", "volumes", "image/rw", "image/images", "image/layers", "image/blobs"];

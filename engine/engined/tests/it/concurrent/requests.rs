@@ -1,4 +1,4 @@
-//! The requests of a round: how they are chosen and sent, and which steps of the model their answers stand for.
+//! Generates and sends the requests of a round, and translates their responses into steps of the model.
 
 use std::collections::BTreeMap;
 

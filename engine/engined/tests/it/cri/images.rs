@@ -1,4 +1,4 @@
-//! One image store for Docker and kubelet.
+//! Tests that Docker and kubelet share one image store.
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::net::UnixListener;

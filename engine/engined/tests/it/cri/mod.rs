@@ -1,4 +1,4 @@
-//! CRI on the engine's socket, called as kubelet and critest call it.
+//! Tests the engine's CRI socket by making the same calls as kubelet and critest.
 
 mod containers;
 mod critest;

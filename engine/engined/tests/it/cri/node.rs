@@ -1,4 +1,4 @@
-//! An engine with the image busybox, and kubelet's end of its CRI socket.
+//! A fixture with an engine that has the busybox image, and a CRI client that plays kubelet's role.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -126,7 +126,7 @@ impl Node {
         list.items.into_iter().map(|pod| pod.id).collect()
     }
 
-    /// A container with a process namespace of its own that runs a script.
+    /// Creates a container that runs a script in its own PID namespace.
     pub(crate) fn create(
         &self,
         pod: &str,

@@ -1,4 +1,4 @@
-//! The life of pods: beside Docker, through the engine's death, and through a reboot.
+//! Tests the pod life cycle alongside Docker containers, across an engine crash and across a reboot.
 
 use std::collections::BTreeMap;
 use std::fs;

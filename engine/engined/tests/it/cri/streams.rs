@@ -1,4 +1,4 @@
-//! Commands, attached clients, forwarded ports and statistics. engine-spdy tests the transports; this uses WebSocket.
+//! Tests exec, attach, port forwarding and statistics. These tests use WebSocket, and engine-spdy tests the transports.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

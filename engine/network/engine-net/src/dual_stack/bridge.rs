@@ -1,4 +1,4 @@
-//! Bridges on the host.
+//! Manages the bridge interfaces on the host.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! What can go wrong with a network.
+//! The errors of network operations.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

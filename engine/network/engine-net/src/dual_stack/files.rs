@@ -1,5 +1,4 @@
-//! Contents of the three files every container gets: hosts, hostname,
-//! resolv.conf. Pure.
+//! Generates a container's hosts, hostname and resolv.conf files. This module does no I/O.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! Container networks in IPv4 and IPv6: bridges, addresses, the firewall, names.
+//! Implements IPv4 and IPv6 container networking, including bridges, address allocation, the firewall and DNS.
 //!
 //! ```text
 //! ipam::pick_subnet(&sources, &used, ipv6)              -> Subnet          172.17/16 … then 192.168.0/20 …

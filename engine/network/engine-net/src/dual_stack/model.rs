@@ -1,4 +1,4 @@
-//! Networks, endpoints and ports as values; `engined` keeps them as JSON.
+//! The data types for networks, endpoints and ports, which `engined` stores as JSON.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,11 +16,11 @@ pub struct Network {
     /// The network's id: 64 hexadecimal digits.
     pub id: String,
     pub name: String,
-    /// The bridge interface: `docker0`, or `br-` and 12 digits of the id.
+    /// The name of the bridge interface, which is `docker0` or `br-` followed by 12 digits of the network ID.
     pub bridge: String,
     /// The IPv4 address pool. An IPv6-only network has none.
     pub pool: Option<Pool>,
-    /// IPv6 addresses.
+    /// The IPv6 address pool, if the network has one.
     pub pool6: Option<Pool>,
     pub mtu: u32,
     /// Whether the network has no external connectivity and no published ports.
@@ -48,14 +48,14 @@ impl Network {
     }
 }
 
-/// The addresses of one family in a network, and who has them.
+/// A network's address pool for one IP family, with the owner of each allocated address.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Pool {
     pub subnet: Subnet,
     /// The bridge's own address.
     pub gateway: Option<IpAddr>,
-    /// `--ip-range`, `--fixed-cidr`: dynamic addresses come from here.
+    /// The range from which dynamic addresses are allocated (`--ip-range` or `--fixed-cidr`).
     pub range: Option<Subnet>,
     /// The reserved addresses of `--aux-address`, by name. They are never allocated.
     pub auxiliary: BTreeMap<String, IpAddr>,

@@ -1,8 +1,7 @@
-//! Netlink, by hand: messages with attributes, sent in batches, answered by
-//! acknowledgements.
+//! A minimal netlink client that builds messages with attributes, sends them in batches and reads the acknowledgements.
 //!
-//! One batch is one system call, which is what makes a container's network
-//! cheap. Knows neither links nor firewall rules.
+//! A batch is sent with one system call, which makes setting up a container's network fast. This module knows nothing
+//! about links or firewall rules.
 #![allow(unsafe_code, reason = "netlink sockets have no std wrapper")]
 
 use std::io;

@@ -1,4 +1,4 @@
-//! A container's network namespace, held by a file.
+//! Manages a container's network namespace, which is pinned to a file.
 //!
 //! The namespace is created before the container, so that its interfaces are ready when the program starts. A restarted
 //! engine finds it by its path. Operations inside it run on a separate thread, since a namespace belongs to a thread.
@@ -99,8 +99,8 @@ impl Netns {
         &self.path
     }
 
-    /// Gives the container its interface in a network: one message on the
-    /// host's side, one batch inside.
+    /// Creates the container's interface in a network. This takes one netlink message on the host and one batch inside
+    /// the namespace.
     pub fn connect(
         &self,
         endpoint: &Endpoint,

@@ -1,4 +1,4 @@
-//! Host ports, held so that no other program takes them.
+//! Reserves host ports so that no other program can bind them.
 //!
 //! Packets to a published port are redirected before any socket sees them. The socket reserves the port and detects
 //! conflicts. Through a [`Relay`], it also serves the clients that the firewall cannot redirect.

@@ -1,7 +1,7 @@
 //! Waits until a new interface carries packets.
 //!
-//! The kernel acts on a new carrier or IPv6 address in the background. An ARP request or neighbour solicitation that
-//! is sent before is lost, and repeated only after a second.
+//! The kernel processes a new carrier or IPv6 address asynchronously. An ARP request or neighbour solicitation that is
+//! sent too early is lost, and is retried only after a second.
 
 use std::net::Ipv6Addr;
 use std::time::Duration;

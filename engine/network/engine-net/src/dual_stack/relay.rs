@@ -1,7 +1,6 @@
-//! Carries clients from a host port to a container where the firewall cannot
-//! redirect their packets: from IPv6 to a container that only has IPv4, from `::1`,
-//! between containers that may not talk to each other, and everywhere when the engine
-//! keeps no firewall.
+//! Proxies connections from a host port to a container when the firewall cannot redirect them. This applies to IPv6
+//! clients of an IPv4-only container, to clients on `::1`, to containers that are isolated from each other, and to all
+//! clients if the engine manages no firewall.
 //!
 //! The container sees the host's address as the source. The relay runs as tasks of this process, so it costs nothing
 //! until a client connects. It stops when the port is released.
@@ -26,7 +25,7 @@ const CONNECTIONS: usize = 4096;
 const CLIENTS: usize = 1024;
 /// The time without a reply after which a UDP client is forgotten.
 const IDLE: Duration = Duration::from_secs(90);
-/// A pause when the process has no descriptors left.
+/// How long to wait when the process has run out of file descriptors.
 const PAUSE: Duration = Duration::from_millis(50);
 const LARGEST_DATAGRAM: usize = 65_535;
 

@@ -1,4 +1,4 @@
-//! Links, addresses and routes as netlink messages.
+//! Builds the netlink messages that configure links, addresses and routes.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

@@ -71,7 +71,8 @@ impl Subnet {
         from_number(number(self.base) | (self.size() - 1), self.base)
     }
 
-    /// Number of addresses, network and broadcast included; one less for `::/0`.
+    /// Returns the number of addresses, including the network and broadcast addresses. For `::/0` the result is one too
+    /// small.
     #[must_use]
     pub fn size(self) -> u128 {
         1u128.checked_shl(u32::from(width(self.base) - self.prefix)).unwrap_or(u128::MAX)

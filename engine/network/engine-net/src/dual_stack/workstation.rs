@@ -1,4 +1,5 @@
-//! The network of the workstation that this machine runs on. It changes, as with a VPN, so it is read at each use.
+//! Reads the network state of the workstation that this machine runs on. It is read on each use because it can change,
+//! for example when a VPN connects.
 
 use hostos_api::workstation::{NETWORK_PATH, Network, TAKEN_PORTS_PATH};
 

@@ -13,7 +13,7 @@ pub trait Names: Send + Sync + 'static {
     /// Returns the addresses of a name, or `None` if no container has that name. The list is empty if the name has no
     /// IPv4 address.
     fn addresses(&self, name: &str) -> Option<Vec<Ipv4Addr>>;
-    /// The name of an address.
+    /// Looks up the name of an address for a reverse query.
     fn name_of(&self, address: Ipv4Addr) -> Reverse;
     /// Returns the servers to which all other queries are forwarded. Internal networks have none.
     fn upstreams(&self) -> Vec<IpAddr>;

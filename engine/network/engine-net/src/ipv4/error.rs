@@ -1,4 +1,4 @@
-//! What can go wrong with an IPv4 network.
+//! The errors of IPv4 network operations.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,4 +1,5 @@
-//! Contents of hosts, hostname and resolv.conf for a container without an IPv6 address. Pure.
+//! Generates the hosts, hostname and resolv.conf files for a container without an IPv6 address. This module does no
+//! I/O.
 
 use std::net::IpAddr;
 

@@ -1,9 +1,9 @@
-//! The firewall of IPv4 networks, described whole and replaced atomically.
+//! The firewall for IPv4 networks. The caller provides the complete rule set, which replaces the old one atomically.
 
 use crate::model::{Link, Network, PublishedPort};
 use crate::{NetError, dual_stack};
 
-/// All that the firewall depends on.
+/// All inputs from which the firewall rules are computed.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Rules {
     pub networks: Vec<Network>,

@@ -1,5 +1,5 @@
-//! The IPv4 API at the top of the crate: types with `Ipv4Addr`, converted to and from those of
-//! [`crate::dual_stack`], which does the work. `tests/it/ipv4.rs` holds its signatures.
+//! The IPv4-only API that is exported at the crate root. It converts its `Ipv4Addr` types and delegates to
+//! [`crate::dual_stack`]. `tests/it/ipv4.rs` checks that its signatures do not change.
 
 #![allow(deprecated, reason = "its items use each other")]
 

@@ -1,4 +1,4 @@
-//! IPv4 networks, endpoints and ports as values.
+//! The data types for IPv4 networks, endpoints and ports.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -17,7 +17,7 @@ pub struct Network {
     /// The network's id: 64 hexadecimal digits.
     pub id: String,
     pub name: String,
-    /// The bridge interface: `docker0`, or `br-` and 12 digits of the id.
+    /// The name of the bridge interface, which is `docker0` or `br-` followed by 12 digits of the network ID.
     pub bridge: String,
     pub pool: Pool,
     pub mtu: u32,
@@ -34,13 +34,13 @@ pub struct Network {
     pub foreign_bridge: bool,
 }
 
-/// The addresses of a network and who has them.
+/// A network's address pool, with the owner of each allocated address.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Pool {
     pub subnet: Subnet,
     pub gateway: Option<Ipv4Addr>,
-    /// `--ip-range`, `--fixed-cidr`: dynamic addresses come from here.
+    /// The range from which dynamic addresses are allocated (`--ip-range` or `--fixed-cidr`).
     pub range: Option<Subnet>,
     /// The reserved addresses of `--aux-address`, by name. They are never allocated.
     pub auxiliary: BTreeMap<String, Ipv4Addr>,
@@ -62,7 +62,7 @@ pub struct Endpoint {
     pub gateway: Option<Ipv4Addr>,
     /// The MAC address, such as `02:42:ac:11:00:02`.
     pub mac: String,
-    /// The interface on the host, `veth` and 7 digits.
+    /// The name of the interface on the host, which is `veth` followed by 7 digits.
     pub host_interface: String,
     /// The interface in the container, `eth0`.
     pub interface: String,

@@ -1,4 +1,4 @@
-//! Host ports on one address each, held so that no other program takes them.
+//! Reserves host ports, each on a single address, so that no other program can bind them.
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -34,7 +34,7 @@ impl Ports {
         })
     }
 
-    /// Frees a port; one that is not reserved is no error.
+    /// Releases a port. Does nothing if the port is not reserved.
     pub fn release(&self, protocol: Protocol, ip: IpAddr, port: u16) {
         self.inner.release(protocol, ip, port);
     }

@@ -1,4 +1,4 @@
-//! The host's firewall: it decides as iptables does, and works together with the engine's.
+//! Tests that the host firewall makes the same decisions as iptables and works together with the engine's firewall.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The IPv4 API as programs call it. Types are written out, and structs and matches are exhaustive, so that a changed
-//! signature, field or variant does not compile.
+//! Tests that the IPv4 API stays compatible. Types are written out and structs and matches are exhaustive, so a changed
+//! signature, field or variant fails to compile.
 
 #![expect(deprecated, reason = "it must keep working")]
 

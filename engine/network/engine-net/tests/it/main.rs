@@ -1,4 +1,4 @@
-//! Networks in namespaces of the test's own: bridge, ports, isolation, names.
+//! Tests bridges, ports, isolation and DNS in private network namespaces.
 //!
 //! Needs root. Each test moves its thread into a new network and mount
 //! namespace, so the host's interfaces, routes and firewall are never touched.

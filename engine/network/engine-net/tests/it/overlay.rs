@@ -1,4 +1,4 @@
-//! An overlay between two machines: the test's own namespace and the rig's world.
+//! Tests an overlay between two machines, simulated by the test's own namespace and the rig's external namespace.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, TcpStream, UdpSocket};

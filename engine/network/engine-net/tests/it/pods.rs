@@ -1,4 +1,5 @@
-//! Pods on one node: the built-in bridge, and Debian's CNI plugins. kube-network tests several nodes.
+//! Tests pods on one node with the built-in bridge and with Debian's CNI plugins. kube-network has the multi-node
+//! tests.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};

@@ -1,5 +1,4 @@
-//! A host of the test's own: a thread in new namespaces, a bridge, and a world
-//! outside at 192.0.2.9.
+//! A fixture that simulates a host. It has a thread in new namespaces, a bridge, and an external peer at 192.0.2.9.
 
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};

@@ -28,7 +28,7 @@ pub(super) struct MountRecord {
     usage: Usage,
     #[serde(skip)]
     size: u64,
-    /// The usage count at which `size` was measured while no step had it mounted.
+    /// The value of the usage count when `size` was last measured with no step mounting the directory.
     #[serde(skip)]
     measured_at: Option<u64>,
 }
@@ -40,7 +40,7 @@ impl MountRecord {
     }
 }
 
-/// A directory that a step may use while it has this value.
+/// A guard that lets a step use a cache directory until the guard is dropped.
 #[derive(Clone)]
 pub(in crate::solve) struct CacheMount {
     directory: PathBuf,

@@ -1,4 +1,4 @@
-//! The build cache: the layers of steps by their keys, and the directories of cache mounts.
+//! The build cache, which stores the layer of each step under the step's key, and the directories of cache mounts.
 //!
 //! ```text
 //! steps/KEY.json     a step's layer, which is pinned in the image store; the file's mtime is its last use
@@ -6,7 +6,8 @@
 //! mount-points/      the bottom layer of every step's container
 //! ```
 //!
-//! Nothing is synced and everything may be lost: a record that cannot be read, or whose layer is gone, is dropped.
+//! The cache is never synced to disk, so any part of it may be lost. A record is dropped if it cannot be read or its
+//! layer is missing.
 //!
 //! A step's key covers its operation, the content that it reads, and the run of the step before it. An inline cache
 //! uses a second key, from definitions alone, so that stages whose layers were not pushed need not run.
@@ -151,7 +152,7 @@ impl Cache {
         written.map(|()| lease).map_err(|error| format!("could not write {}: {error}", path.display()))
     }
 
-    /// Remembers a digest of files in layers, which never change.
+    /// Computes and caches the digest of files in layers. Caching is safe because layers never change.
     pub(super) fn digest_of_layers(
         &self,
         id: Digest,

@@ -10,7 +10,7 @@ const MAX_RESERVE: u64 = 2 << 30;
 const MAX_RECORDS: usize = 20_000;
 const LONGEST_UNUSED: Duration = Duration::from_secs(60 * 24 * 3600);
 
-/// A layer, a cache mount or a kept context.
+/// A record of the build cache, which describes a layer, a cache mount or a cached build context.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CacheRecord {

@@ -1,7 +1,7 @@
-//! Responses of upstream servers, shared by a resolver's clients. The time is an argument.
+//! Caches upstream DNS responses for all clients of a resolver. Callers pass in the current time.
 //!
-//! A query is reduced to a [`Key`], and that is what goes upstream. So a response depends on nothing that is not in its key,
-//! and no client chooses the id of a query whose response others will get. Failures and truncated responses are not stored.
+//! A query is normalised to a [`Key`], and only the key is sent upstream. A response therefore depends only on its key,
+//! and no client can choose the ID of a query whose response is shared. Errors and truncated responses are not cached.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -55,7 +55,7 @@ impl Key {
         [&RandomState::new().hash_one(self).to_be_bytes()[..2], &self.query[2..]].concat()
     }
 
-    /// Gives a response the id and the spelling of a client's query.
+    /// Copies the ID and the name's letter case from a client's query into a response.
     pub(super) fn address_to(&self, query: &[u8], mut response: Vec<u8>) -> Vec<u8> {
         if let Some(id) = response.get_mut(..2) {
             id.copy_from_slice(&query[..2]);

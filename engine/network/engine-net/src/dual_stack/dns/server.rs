@@ -1,4 +1,4 @@
-//! One resolver: two sockets in a container's namespace, and its upstream servers.
+//! A DNS server that listens on two sockets in a container's namespace and forwards to upstream servers.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -32,7 +32,7 @@ const TCP_IDLE: Duration = Duration::from_secs(30);
 pub trait Names: Send + Sync + 'static {
     /// Returns the addresses of a name, or `None` if no container has that name.
     fn addresses(&self, name: &str) -> Option<Vec<IpAddr>>;
-    /// The name of an address.
+    /// Looks up the name of an address for a reverse query.
     fn name_of(&self, address: IpAddr) -> Reverse;
     /// Returns the servers to which all other queries are forwarded. Internal networks have none.
     fn upstreams(&self) -> Vec<IpAddr>;
@@ -63,7 +63,7 @@ pub trait Names: Send + Sync + 'static {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reverse {
     Name(String),
-    /// In one of our networks, but unused.
+    /// The address belongs to one of the engine's networks, but is not in use.
     Nobody,
     /// The address is outside our networks, so the query is forwarded.
     Foreign,

@@ -20,7 +20,7 @@ const LONGEST_EDNS_DATAGRAM: usize = 1232;
 pub struct Record {
     /// The record's name, in lower case and without the final dot.
     pub name: String,
-    /// Its type, such as [`A`].
+    /// The record type, such as [`A`].
     pub kind: u16,
     /// The record's data in wire format, with names encoded by [`encode_name`].
     pub data: Vec<u8>,

@@ -1,4 +1,4 @@
-//! The kernel's rule expressions: load something, compare it, act.
+//! Encodes nftables expressions, which load a value, compare it or perform an action.
 
 pub(super) mod statement;
 pub(super) mod steps;
@@ -23,7 +23,7 @@ pub(super) enum Expression {
     InputIsVeth,
     /// No route to the packet's source uses the input interface. Valid only before routing.
     SourceIsForged,
-    /// The frame carries packets of a family; for the bridge family, which sees all frames.
+    /// Matches frames that carry packets of this IP family. It is used in bridge tables, which see all frames.
     Carries(Family),
     SourceIn(Subnet, bool),
     DestinationIn(Subnet, bool),

@@ -1,4 +1,4 @@
-//! The host's own firewall, from a file in the format of `iptables-save`.
+//! Loads the host's own firewall from a file in `iptables-save` format.
 //!
 //! Each table of the file becomes a table `host-NAME` beside the engine's. A packet must pass both, so neither can
 //! flush or overrule the other. Some rules are added to `filter`, because such files count on them: the jump to
@@ -17,7 +17,7 @@ use crate::dual_stack::pods;
 const INPUT_NAME: Field = Field::Meta(6);
 const OUTPUT_NAME: Field = Field::Meta(7);
 
-/// Replaces the tables that the file names, all of them or none.
+/// Atomically replaces the tables that the file defines.
 pub fn load_host_firewall(ruleset: &Ruleset) -> Result<(), NetError> {
     let family = if ruleset.ipv6 { Family::Ip6 } else { Family::Ip };
     commit(ruleset.tables.iter().flat_map(|table| replace(table, family)).collect())

@@ -36,7 +36,7 @@ use rules::{Chain, Circumstances};
 
 /// The name of our table, in the families `ip`, `ip6` and `bridge`.
 pub const TABLE: &str = "engine";
-/// The users' own chain, run before ours for everything forwarded.
+/// The chain for user-defined rules. Every forwarded packet passes through it before the engine's rules.
 pub const USER_CHAIN: &str = "DOCKER-USER";
 
 /// Whether the kernel passes bridged packets through the IP firewall.
@@ -54,7 +54,7 @@ pub struct Rules {
     pub links: Vec<Link>,
 }
 
-/// Keeps the kernel's tables as the engine wants them.
+/// Keeps the kernel's nftables tables in sync with the engine's desired rules.
 #[derive(Debug, Default)]
 pub struct Firewall {
     wanted: Mutex<Wanted>,

@@ -9,7 +9,7 @@ use tokio::io::unix::AsyncFd;
 
 use crate::dual_stack::netlink::Socket;
 
-/// `NFNLGRP_NFTABLES`
+/// The netlink multicast group for nftables changes, `NFNLGRP_NFTABLES`.
 const GROUP: i32 = 7;
 
 /// Watches for firewall changes in the network namespace of the thread that created it.
@@ -27,7 +27,7 @@ impl Monitor {
         Ok(Self { socket })
     }
 
-    /// Resolves after the next change, ours included. A burst counts once.
+    /// Waits for the next firewall change, including the engine's own. A burst of changes is reported once.
     pub async fn changed(&self) -> io::Result<()> {
         let mut ready = self.socket.readable().await?;
         let mut buffer = [0; 8192];

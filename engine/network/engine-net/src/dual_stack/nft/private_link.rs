@@ -21,7 +21,7 @@ impl PrivateLink {
     /// with some CNI plugins, a veth.
     ///
     /// # Errors
-    /// The kernel refuses the rules, as it does for a second subnet of the same family.
+    /// Fails if the kernel rejects the rules, as it does for a second subnet of the same family.
     pub fn guard(subnet: Subnet) -> Result<Self, NetError> {
         let family = Family::of(subnet.address());
         let chain = |name, hook, rules: &[Vec<_>]| {

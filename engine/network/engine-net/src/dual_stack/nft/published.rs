@@ -1,4 +1,4 @@
-//! Published ports as elements of the kernel's maps and sets. Pure.
+//! Translates published ports into elements of nftables maps and sets. This module does no I/O.
 //!
 //! A map translates a host port to a container's (address, port). Its key is (address, protocol, port), or (protocol,
 //! port) for ports on all addresses. A set holds the containers with published ports, as (address, address). A
@@ -19,7 +19,7 @@ pub(super) enum Set {
     OnAddress,
     /// Ports on all addresses of the host.
     OnAll,
-    /// Containers that may call themselves.
+    /// The containers that may connect to their own published ports.
     Callers,
 }
 

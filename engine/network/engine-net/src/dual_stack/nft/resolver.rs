@@ -1,4 +1,4 @@
-//! The rules that lead DNS queries to the resolver's sockets: in a container's namespace, or on the host.
+//! Installs the rules that redirect DNS queries to the resolver's sockets, in a container's namespace or on the host.
 //!
 //! The resolver binds free ports and port 53 is redirected to them, so a container may run its own name server.
 
@@ -34,8 +34,8 @@ pub(crate) fn redirect(
     transaction::commit(batch)
 }
 
-/// Redirects queries for a name server to local ports, for as long as the returned socket is open. Only this host and
-/// its containers get there: a neighbour could otherwise route to either address.
+/// Redirects queries for a name server to local ports while the returned socket is open. Access is limited to this host
+/// and its containers, because a neighbouring host could otherwise route packets to either address.
 pub(crate) fn intercept(
     addresses: Interception,
     targets: [(model::Protocol, u16); 2],

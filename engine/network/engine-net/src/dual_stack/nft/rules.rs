@@ -1,4 +1,4 @@
-//! Which rules a set of networks and links needs. Pure.
+//! Computes the firewall rules for a set of networks and links. This module does no I/O.
 //!
 //! A packet that enters a bridge from outside is dropped, unless it is a reply or a published port redirected it. This
 //! one rule per network isolates networks and keeps unpublished ports closed to neighbours.
@@ -70,7 +70,7 @@ pub(super) fn hook(kind: &'static str, number: u32, priority: i32) -> Option<Hoo
 /// What the rules depend on besides networks and links.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Circumstances {
-    /// There are, or were, published ports.
+    /// Whether any port is or has been published.
     pub(super) publishes: bool,
     /// Whether bridged packets pass through the firewall, for IPv4 and for IPv6.
     pub(super) sees_bridged: (bool, bool),

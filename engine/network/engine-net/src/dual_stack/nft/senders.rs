@@ -1,4 +1,4 @@
-//! Which hosts may send VXLAN packets into this host's overlays. VXLAN itself accepts them from anywhere.
+//! Restricts which hosts may send VXLAN packets into this host's overlays. VXLAN itself accepts packets from any host.
 //!
 //! ```text
 //! input:   udp dport PORT jump vxlan

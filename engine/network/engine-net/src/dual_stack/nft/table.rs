@@ -1,4 +1,4 @@
-//! An IPv4 nftables table as a value, for callers that compute their rules as a whole.
+//! Describes a complete IPv4 nftables table, for callers that compute all their rules at once.
 //!
 //! [`Installed::apply`] sends only the chains and members that differ, in one transaction. So the cost is proportional
 //! to the change, and elements that rules have added to a set are preserved.

@@ -1,4 +1,4 @@
-//! One netlink batch for the whole table.
+//! Writes a whole nftables table in one netlink batch.
 //!
 //! The table and its chains are created if missing, and our chains are flushed and refilled. The change is atomic, and
 //! the user's chain is preserved.

@@ -59,11 +59,11 @@ pub struct Topology {
     pub peers: BTreeMap<Ipv4Addr, IpAddr>,
     /// The services that are balanced.
     pub services: Vec<Service>,
-    /// If set, containers reach only these addresses and not each other.
+    /// If set, containers can reach only these load balancer addresses, and cannot reach each other.
     pub only_balancers: Option<Vec<Ipv4Addr>>,
 }
 
-/// A group of containers that share connections.
+/// A group of containers across which connections are load-balanced.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Service {
     /// The service's id, which is unique in the network.

@@ -1,7 +1,7 @@
-//! Pings through an overlay, and what follows when a machine stops answering.
+//! Pings other machines through an overlay, and handles the connections to a machine that stops answering.
 //!
-//! The other machine's kernel answers at its balancer address. So no daemon has to run there, of whatever release, and
-//! the probe takes the path of the connections: it needs no further port and no exception in a firewall.
+//! The other machine's kernel answers pings at its load balancer address, so probing does not depend on any daemon or
+//! release there. A probe takes the same path as real connections, so it needs no extra port or firewall exception.
 
 use std::collections::BTreeSet;
 use std::io;

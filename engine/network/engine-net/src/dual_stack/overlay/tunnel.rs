@@ -1,4 +1,4 @@
-//! The VXLAN device of an overlay, and which machine has which address.
+//! Manages an overlay's VXLAN device and the mapping from overlay addresses to machines.
 //!
 //! Nothing is learned or flooded: every remote address has permanent neighbour and forwarding entries, and the
 //! device answers ARP from them.

@@ -1,4 +1,5 @@
-//! What carries a machine's encrypted overlays: a namespace whose only way out is a WireGuard device.
+//! The underlay carries a machine's encrypted overlays. It is a network namespace whose only external link is a
+//! WireGuard device.
 //!
 //! ```text
 //! overlay ── vxlan0 ══ UDP, in the underlay ══ wg0 ══ encrypted UDP, in the host's namespace ══ other machines

@@ -1,4 +1,5 @@
-//! WireGuard's generic netlink interface (`linux/wireguard.h`), and which changes a device needs.
+//! Configures WireGuard devices over generic netlink (`linux/wireguard.h`), and computes the changes that a device
+//! needs.
 //!
 //! Overlays use WireGuard rather than IPsec because its handshakes replace keys and counters: no secret is shared,
 //! and a restart cannot repeat a nonce. The VXLAN sockets of encrypted overlays are in a namespace with no other

@@ -23,7 +23,7 @@ type Attachments = BTreeMap<String, Attachment>;
 
 #[derive(Debug)]
 pub(super) struct PodBridge {
-    /// The bridge and its rules are as the node's settings require.
+    /// Whether the bridge and its rules match the node's settings.
     is_current: bool,
     /// The address that was given out last.
     last: Option<Ipv4Addr>,

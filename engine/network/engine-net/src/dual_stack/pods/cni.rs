@@ -29,7 +29,7 @@ pub(super) struct Network {
     plugins: Vec<Value>,
 }
 
-/// The plugins as they are called for one pod.
+/// An invocation of the CNI plugins for one pod.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Call {
     directory: PathBuf,

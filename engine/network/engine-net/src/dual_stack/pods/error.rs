@@ -1,4 +1,4 @@
-//! What can go wrong with a pod's network.
+//! The errors of pod networking.
 
 use std::io;
 use std::net::IpAddr;

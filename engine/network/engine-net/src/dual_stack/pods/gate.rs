@@ -15,7 +15,7 @@ use super::{HostPort, Pod, PodError, SETTINGS_FILE, Settings, store};
 
 /// The reply that lets a pod in.
 pub const OPEN: &str = "open";
-/// Longer than a restart of kubed. After a failure kubelet tries again.
+/// How long to wait for kubed. This is longer than kubed takes to restart, and kubelet retries after a timeout.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 const LONGEST_REPLY: u64 = 4096;

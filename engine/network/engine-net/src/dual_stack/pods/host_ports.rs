@@ -1,4 +1,4 @@
-//! Pods' host ports: the rules that redirect them, and the sockets that keep them taken.
+//! Manages the host ports of pods, using firewall rules to redirect the ports and sockets to reserve them.
 //!
 //! The sockets carry no traffic. They prevent pods, daemons and containers from taking each other's ports. A program
 //! that listens only on a loopback address, as systemd-resolved does, keeps that address, and the pod gets all other
@@ -27,7 +27,7 @@ impl HostPorts {
         Self { sockets: Ports::with_absent_addresses(), by_pod: BTreeMap::new() }
     }
 
-    /// Takes all of a pod's ports or none. Returns them as [`normalize`] does.
+    /// Reserves either all of a pod's host ports or none. Returns the ports in the form that [`normalize`] produces.
     pub(super) fn reserve(&mut self, pod: &str, requested: &[HostPort]) -> Result<Vec<HostPort>, PodError> {
         let ports = normalize(requested)?;
         for port in &ports {
@@ -108,8 +108,8 @@ impl HostPorts {
     }
 }
 
-/// The IPv4 ports with their addresses and without repetitions, those on all addresses first. A manifest for both families
-/// lists each port twice; a port for IPv6 alone could never be reached.
+/// Returns the IPv4 ports with their addresses, without duplicates and with wildcard addresses first. A dual-stack
+/// manifest lists each port twice, and an IPv6-only port could never be reached.
 fn normalize(requested: &[HostPort]) -> Result<Vec<HostPort>, PodError> {
     let mut ports = Vec::new();
     for port in requested {

@@ -1,4 +1,4 @@
-//! The network of Kubernetes pods on one node: a bridge of the engine's, or CNI plugins instead.
+//! Connects the Kubernetes pods of one node to the network, through either the engine's built-in bridge or CNI plugins.
 //!
 //! ```text
 //! pod ── veth ──┐
@@ -40,21 +40,21 @@ pub const BRIDGE: &str = "kube0";
 pub const SERVICE_MARK: u32 = 0x8000;
 const SETTINGS_FILE: &str = "pod-network.json";
 
-/// What the engine must know of the cluster.
+/// The cluster's network settings that the engine needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Settings {
-    /// The pods of all nodes. Packets to them are not masqueraded.
+    /// The address range of the pods on all nodes. Packets to this range are not masqueraded.
     pub pods: Subnet,
     pub mtu: u32,
     /// The CNI directories, if plugins rather than the bridge connect the pods.
     pub cni: Option<CniDirectories>,
-    /// Pods of the bridge wait at the [`gate`].
+    /// Whether pods must wait at the [`gate`] for their network policies before they join the bridge.
     #[serde(default)]
     pub gated: bool,
 }
 
-/// Where CNI's files are.
+/// The directories that contain the CNI files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CniDirectories {
     pub configuration: PathBuf,
@@ -210,7 +210,8 @@ impl PodNetwork {
         Ok(vec![address.into()])
     }
 
-    /// Frees a pod's address and ports; an unknown id is no error. Remove its namespace next: the interface goes with it.
+    /// Releases a pod's address and ports, and ignores an unknown ID. The caller should then remove the pod's
+    /// namespace, which also deletes its interface.
     pub fn detach(&self, id: &str) -> Result<(), PodError> {
         let Some(attachment) = self.lock().attachments.get(id).cloned() else { return Ok(()) };
         if let Some(call) = &attachment.cni {

@@ -54,15 +54,16 @@ impl Uplink {
     }
 }
 
-/// Where packets for a range go.
+/// The route that packets for an address range take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Way {
-    /// To a node on the uplink's link.
+    /// Routes directly to a node on the same link as the uplink.
     Direct(Ipv4Addr),
-    /// Through the tunnel to a node.
+    /// Routes to a node through the tunnel.
     Tunnel(Ipv4Addr),
-    /// Towards the uplink, with the node's address as their source: for addresses that rules translate.
+    /// Routes to the uplink, with the node's address as the source. This is for addresses that firewall rules
+    /// translate.
     Uplink,
     Unreachable,
     /// Into the interface with this index, which selects the node itself.

@@ -1,4 +1,4 @@
-//! What the pod network keeps on disk: `node.json`, and a file in `attachments/` for each pod.
+//! Stores the pod network's state in `node.json` and in one file per pod in `attachments/`.
 //!
 //! Nothing is synced. A power cut ends all pods, and kubed and kubelet repeat their settings when they start.
 
@@ -33,7 +33,7 @@ impl Node {
     }
 }
 
-/// A pod on the bridge, with an address and ports, or one that plugins connected.
+/// The network record of a pod. The pod either has an address and ports on the bridge, or was connected by CNI plugins.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Attachment {
     pub(super) namespace: PathBuf,

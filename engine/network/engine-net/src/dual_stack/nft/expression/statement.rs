@@ -16,7 +16,8 @@ use crate::dual_stack::nft::rules::Family;
 const CONNTRACK_MARK: u32 = 3;
 pub(in crate::dual_stack::nft) const GOTO: i32 = -4;
 
-/// A condition or an action. A rule ends at its first condition that is false; a `bool` says which result is wanted.
+/// A condition or action in a rule. Evaluation stops at the first false condition. A `bool` field gives the result that
+/// the condition expects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Statement {

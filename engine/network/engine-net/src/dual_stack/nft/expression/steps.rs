@@ -1,4 +1,4 @@
-//! The kernel's expressions for the steps of a host firewall's rules.
+//! Encodes the steps of host firewall rules as nftables expressions.
 
 use iptables_rules::{Field, Step};
 
