@@ -1,4 +1,5 @@
-//! The files of the page. Its modules are served as one script, and its style sheets as one, without a build step.
+//! Serves the page's static files. The JavaScript modules are concatenated into one script and the style sheets into
+//! one file, without a build step.
 //!
 //! So a module begins with its imports, renames none, and shares no top-level name with another.
 //! A debug build reads the files from the directory in `DASHBOARD_PAGE`, if that is set, at each request.

@@ -44,7 +44,7 @@ impl Loopback {
     /// Opens the port, a free one for 0, and starts to follow the topology.
     ///
     /// # Errors
-    /// The port cannot be opened.
+    /// Fails if the port cannot be opened.
     pub async fn bind(port: u16, topology: watch::Receiver<Topology>, write: bool) -> io::Result<Self> {
         Self::bind_on(None, port, topology, write).await
     }

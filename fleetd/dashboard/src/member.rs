@@ -30,7 +30,8 @@ pub struct MemberSetup {
     pub api: String,
     /// This machine's identity towards other members.
     pub tls: Option<Tls>,
-    /// Connects to the engine of the machine whose id it gets as the host. Only managers have one.
+    /// A dialer that takes a machine id as the host name and connects to that machine's engine. Only managers have a
+    /// dialer.
     pub engines: Option<Dialer>,
 }
 

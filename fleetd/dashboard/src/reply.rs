@@ -1,4 +1,4 @@
-//! Responses, each with the headers that confine the page.
+//! Builds HTTP responses, each with the security headers that restrict the page.
 
 use std::convert::Infallible;
 
@@ -74,7 +74,7 @@ where
     )
 }
 
-/// Passes on status and body only: no machine decides how the browser treats a response.
+/// Forwards only the status and the body, so that no machine can control how the browser treats a response.
 pub(crate) fn relay(response: Response<Incoming>) -> Reply {
     let (head, body) = response.into_parts();
     let frames = BodyStream::new(body).map_while(Result::ok).filter(Frame::is_data).map(Ok);

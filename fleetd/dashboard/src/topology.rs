@@ -1,4 +1,4 @@
-//! Where the dashboard looks: machines with their engines, and at most one cluster.
+//! Describes the dashboard's data sources, which are machines with their engines and at most one cluster.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! What only the workstation of the machines knows and can do. A cluster member has none of it.
+//! The information and actions that only the workstation that owns the machines can provide. They are not available on
+//! a cluster member.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! The definition of the command line: fleetctl's commands and flags, and ours.
+//! Defines the command line, which has the original fleetctl's commands and flags as well as our additions.
 
 use clap::{Args, Parser, Subcommand, ValueEnum, ValueHint};
 

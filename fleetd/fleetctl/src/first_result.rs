@@ -1,4 +1,4 @@
-//! Waiting until a unit that was started has a result: it runs, has done its work, or failed.
+//! Waits until a unit that was just started is running, has finished or has failed.
 
 use std::time::{Duration, Instant};
 

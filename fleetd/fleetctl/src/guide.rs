@@ -14,7 +14,7 @@ pub(crate) const GROUPS: Groups = &[
     ("More", &["events", "fd-forward", "version"]),
 ];
 
-/// Lines below the flags of a command.
+/// The examples that each command's help shows below its flags.
 pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     (
         "start",

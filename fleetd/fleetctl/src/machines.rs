@@ -1,4 +1,4 @@
-//! Which machine a user means, and what users call it.
+//! Resolves a user's reference to a machine, and chooses the name under which a machine is displayed.
 
 use fleet_api::Machine;
 

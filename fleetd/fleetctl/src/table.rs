@@ -1,4 +1,5 @@
-//! Columns as fleetctl prints them: tabs between cells, widened to the longest.
+//! Formats tables as the original fleetctl does. Cells are separated by tabs, and each column is as wide as its longest
+//! cell.
 
 /// Prints a table, with headings if `legend` is set.
 pub(crate) fn print(headings: &[&str], rows: &[Vec<String>], legend: bool) {

@@ -59,7 +59,7 @@ pub struct Agent<M> {
     pub neighbours: Option<Neighbours>,
 }
 
-/// What is known in one session with the store.
+/// The agent's state during one session with the store.
 struct Session {
     desired: Desired,
     watches: [ChangeWatch; 3],

@@ -78,7 +78,7 @@ pub struct Config {
     pub disable_engine: bool,
     /// Where the API listens: paths of unix sockets and `IP:PORT`.
     pub listen: Vec<String>,
-    /// Files of the API's TLS identity, needed for `IP:PORT`: CA of the clients, certificate, key.
+    /// The paths of the client CA, the certificate and the key. The API needs them to listen on `IP:PORT`.
     pub tls: [Option<PathBuf>; 3],
     /// The CA's key, on machines that admit other machines.
     pub authority_key: Option<PathBuf>,
@@ -322,7 +322,7 @@ pub(crate) fn own_hostname() -> String {
     }
 }
 
-/// Every key there is; each may come from the environment as `FLEET_KEY`.
+/// All configuration keys. Each can also be set in the environment as `FLEET_KEY`.
 const ALL_KEYS: [&str; 32] = [
     "verbosity",
     "etcd_servers",

@@ -1,4 +1,4 @@
-//! Puts the parts together, reloads on SIGHUP, ends on SIGTERM.
+//! Starts and connects the parts of the daemon, which reloads on SIGHUP and exits on SIGTERM.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
@@ -56,7 +56,7 @@ pub(crate) async fn serve(mut config: Config, cli: Cli) -> Result<()> {
 /// Why a session ends.
 enum Ended {
     Signalled,
-    /// The machine has another role or address, is in another cluster, or in none.
+    /// The machine's role or address has changed, or it has left the cluster or joined another.
     MembershipChanged,
 }
 

@@ -1,4 +1,4 @@
-//! Where the store is: as configured, or as a discovery URL says.
+//! Finds the store's endpoints, either in the configuration or through a discovery URL.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::config::Config;
 const LIMIT: Duration = Duration::from_secs(300);
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// The store's endpoints; waits until the URL names one.
+/// Returns the store's endpoints. With a discovery URL, waits until at least one endpoint is listed there.
 pub(crate) async fn of(config: &Config) -> Result<Vec<String>> {
     let Some(url) = &config.discovery else { return Ok(config.etcd_servers.clone()) };
     let source = Source::parse(url, None).with_context(|| format!("discovery `{url}`"))?;

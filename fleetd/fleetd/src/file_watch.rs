@@ -1,4 +1,5 @@
-//! Sleeps until some files may have changed. The caller finds out whether they have.
+//! Waits for changes to a set of files. Wake-ups can be spurious, so the caller must check whether a file has really
+//! changed.
 
 use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Default)]
 pub(crate) struct FileWatch {
-    /// The watches, and their events, which are read like a pipe.
+    /// The inotify instance, and the receiver from which its events are read as from a pipe.
     kernel: Option<(Inotify, Receiver)>,
     watches_all: bool,
 }

@@ -41,7 +41,7 @@ impl FormatGate {
         }
     }
 
-    /// Keeps checking; returns when the format is a newer one.
+    /// Checks the store's format repeatedly, and returns once it is newer than this release supports.
     pub(crate) async fn until_newer(&self) -> FormatError {
         loop {
             match self.registry.check_format().await {

@@ -74,7 +74,8 @@ async fn hold(
     }
 }
 
-/// Returns when a restored store lacks the record, or has it under a former lease, with which it would expire.
+/// Waits until a restore of the store has lost the machine's record, or has attached it to an old lease with which it
+/// would expire.
 async fn until_reverted(
     registry: &Registry,
     id: &str,

@@ -1,4 +1,4 @@
-//! The tasks of a machine for as long as it is in one cluster: listeners, registration, agents, scheduler.
+//! Runs the listeners, registration, agents and scheduler for as long as the machine stays in the same cluster.
 
 use std::sync::Arc;
 use std::time::Duration;

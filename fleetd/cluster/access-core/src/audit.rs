@@ -77,7 +77,8 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// Returns false for a refusal beyond its user's rate. A full queue keeps its older entries.
+    /// Queues an entry. Returns false if it records a denied request and its user has exceeded the rate limit. A full
+    /// queue keeps its older entries.
     pub fn push(&mut self, mut entry: Entry) -> bool {
         if entry.time / MINUTE != self.minute {
             self.minute = entry.time / MINUTE;

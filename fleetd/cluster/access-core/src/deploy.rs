@@ -1,4 +1,4 @@
-//! Which services and networks the role `deploy` may manage: those without access to a host.
+//! Decides which services and networks the role `deploy` may manage. They must not have access to a host.
 //!
 //! Each check returns the first field that needs an administrator. The specs are taken apart without `..`, so that a
 //! new field does not compile until it has been judged here.
@@ -24,7 +24,7 @@ const NETWORK_OPTIONS: [&str; 2] = ["encrypted", "com.docker.network.driver.mtu"
 pub struct Surroundings {
     /// The ids of the overlay networks.
     pub overlays: BTreeSet<String>,
-    /// The names of volumes that lead to a host.
+    /// The names of the volumes that give access to a host.
     pub host_volumes: BTreeSet<String>,
     host_secrets: BTreeSet<String>,
 }

@@ -1,4 +1,4 @@
-//! Which images the role `deploy` may not replace, because what runs them has access to a host.
+//! Decides which images the role `deploy` may not replace, because the workloads that run them have access to a host.
 //!
 //! An image is identified by the last part of its name, because units often take registry and tag from variables.
 
@@ -79,7 +79,7 @@ impl Protected {
         }
     }
 
-    /// Fails with the refusal for a protected image.
+    /// Returns an error message if the image is protected.
     pub fn check(&self, image: &str) -> Result<(), String> {
         if !self.names.contains(last_part(image)) {
             return Ok(());

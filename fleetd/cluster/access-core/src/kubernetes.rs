@@ -1,4 +1,5 @@
-//! What the roles are in Kubernetes: `view` everywhere, `edit` in one namespace under the baseline policy, or all.
+//! Maps the roles to Kubernetes permissions. A role gets `view` everywhere, `edit` in one namespace under the baseline
+//! policy, or full access.
 
 use serde_json::{Value, json};
 

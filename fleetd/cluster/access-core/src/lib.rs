@@ -1,4 +1,5 @@
-//! Who may use a cluster, and for what. fleetd enforces these decisions; time and randomness come in as arguments.
+//! Decides who may use a cluster and what they may do. fleetd enforces these decisions. Time and randomness are passed
+//! in as arguments.
 //!
 //! A user's credential is a certificate of the cluster's CA whose serial number is the user's id. Renewals keep that
 //! number, so one revocation ends them all. Unless the user is an administrator, the certificate has the organisational

@@ -1,4 +1,5 @@
-//! The administrators' lines of `authorized_keys`, which both our server and OpenSSH read. All other lines stay.
+//! Manages the administrators' lines in `authorized_keys`, which both our server and OpenSSH read. All other lines are
+//! preserved.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -27,7 +28,8 @@ pub(crate) fn public_key(line: &str) -> Result<String, String> {
     Ok(format!("{KEY_START}{rest}"))
 }
 
-/// The file with exactly the keys of the users who are active under these CAs.
+/// Returns the file's text with the users' lines regenerated, so that only users who are active under these CAs have
+/// keys in it.
 pub fn authorized_keys(present: &str, users: &Users, roots: &[String], now: i64) -> String {
     let mut text: String = present.split_inclusive('\n').filter(|line| id_in(line).is_none()).collect();
     for (id, user) in users.present.iter().filter(|(_, user)| user.is_active(roots, now)) {

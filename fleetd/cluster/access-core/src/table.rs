@@ -9,13 +9,13 @@ mod tests;
 
 use crate::Role::{self, Admin, Deploy, Read};
 
-/// Where a request arrives.
+/// The API that receives a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Api {
     /// The cluster's endpoint or one machine's engine, through fleetd. Paths are decoded, and without the version.
     Docker,
-    /// All else on fleetd's port. A path without a leading slash is below `/fleet/v1/`.
+    /// All other routes on fleetd's port. A path without a leading slash is relative to `/fleet/v1/`.
     Fleet,
     /// The store's client port, by the paths of its JSON gateway.
     Store,

@@ -177,7 +177,7 @@ impl Users {
         Ok(())
     }
 
-    /// Spends a token, and returns its user with the id.
+    /// Redeems a token, and returns its user and the user's id.
     pub fn log_in(
         &mut self,
         secret: &str,
@@ -201,7 +201,7 @@ impl Users {
         Ok((id.clone(), user.extend(now)))
     }
 
-    /// Extends an active user's credential by its whole life.
+    /// Renews an active user's credential for its full lifetime.
     pub fn renew(&mut self, id: &str, authority: &str, now: i64) -> Result<User, String> {
         let user = self.present.get_mut(id).ok_or("this user was removed")?;
         match user.state(authority, now) {

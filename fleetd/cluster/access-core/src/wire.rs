@@ -12,7 +12,7 @@ use crate::users::{DAY, State};
 
 const TOKEN_PREFIX: &str = "RMUSER-1-";
 
-/// All that a workstation needs to log in. Its `Display` is secret.
+/// Everything that a workstation needs to log in. The `Display` output contains the secret.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Token {
@@ -43,7 +43,7 @@ impl FromStr for Token {
     }
 }
 
-/// `POST users`. The answer is a [`Token`] as a JSON string.
+/// The body of `POST users`. The response is a [`Token`] as a JSON string.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]

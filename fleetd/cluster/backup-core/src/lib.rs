@@ -1,7 +1,8 @@
 //! The rules of scheduled backups. fleetd applies them, with the files and buckets of `backup-store`.
 //!
-//! Each manager keeps snapshots of the store on its own disk, and the leader also uploads encrypted ones. Nothing records what has
-//! been done: the names in the directory and in the bucket say it, so a restart, a new leader or a restore loses no state.
+//! Each manager keeps snapshots of the store on its own disk, and the leader also uploads encrypted snapshots. The
+//! names in the directory and in the bucket are the only record of past backups, so no state is lost in a restart, a
+//! change of leader or a restore.
 //!
 //! Each upload's name contains two ids. The *swarm id* belongs to the data: a new cluster with the settings of a lost
 //! cluster uploads nothing until a restore has given it that id. The *uploader id* belongs to the machines: a cluster

@@ -49,7 +49,8 @@ impl Backup {
     }
 }
 
-/// The newest backup of each uploader, the newest first. `backups` has the oldest first.
+/// Returns the newest backup of each uploader, sorted from newest to oldest. `backups` must be sorted from oldest to
+/// newest.
 #[must_use]
 pub fn newest_of_each(backups: &[Backup]) -> Vec<&Backup> {
     let mut seen = BTreeSet::new();

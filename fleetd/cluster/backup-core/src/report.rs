@@ -1,4 +1,4 @@
-//! What a manager reports of its backups, to rmachine and to Prometheus. It has no secrets.
+//! The backup status that a manager reports to rmachine and Prometheus. It contains no secrets.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,7 @@ pub struct Report {
     pub bucket: Option<Target>,
     /// The backups on the manager's disk.
     pub files: Vec<Backup>,
-    /// A backup that was requested has not ended yet.
+    /// Whether a requested backup has yet to finish.
     pub is_busy: bool,
 }
 

@@ -1,7 +1,7 @@
-//! Which backups are deleted. All lists have the oldest first.
+//! Decides which backups to delete. All lists are sorted from oldest to newest.
 //!
-//! On a disk, backups take at most a tenth, unless a single one is larger, and none is written into the last of the free space. The
-//! newest backup is deleted only after its successor is complete.
+//! Backups use at most a tenth of a disk, unless a single backup is larger than that, and they never use up the free
+//! space. The newest backup is deleted only after its successor is complete.
 
 use crate::names::Backup;
 

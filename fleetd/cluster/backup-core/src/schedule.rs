@@ -1,4 +1,4 @@
-//! When a backup is due, when a failed one is repeated, and when one is late.
+//! Decides when a backup is due, when to retry a failed backup, and when a backup counts as late.
 //!
 //! The date decides what is due and what is late, so a restart of fleetd hides nothing. Only a machine that has just booted gets
 //! time to catch up.
@@ -15,7 +15,8 @@ const LONGEST_RETRY: Duration = Duration::from_mins(30);
 /// The number of seconds by which another manager's clock may be ahead.
 const CLOCK_SKEW: i64 = 300;
 
-/// The state of the backups to one place. `now` is in seconds since 1970, and `uptime` is the time since the machine booted.
+/// The state of the backups to one destination. In its methods, `now` is in seconds since 1970, and `uptime` is the
+/// time since the machine booted.
 #[derive(Clone, Debug, Default)]
 pub struct Schedule {
     newest: Option<i64>,

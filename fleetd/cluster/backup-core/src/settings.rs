@@ -1,4 +1,4 @@
-//! What an administrator chooses: how often, how many, and where to.
+//! The backup settings that an administrator chooses: the interval, the number of backups to keep, and the destination.
 
 use std::fmt;
 use std::str::FromStr;
@@ -190,7 +190,7 @@ pub fn parse_every(text: &str) -> Result<Duration, String> {
     Ok(every)
 }
 
-/// The text that [`parse_every`] reads.
+/// Formats an interval in the syntax that [`parse_every`] accepts.
 #[must_use]
 pub fn format_every(every: Duration) -> String {
     if every.is_zero() {

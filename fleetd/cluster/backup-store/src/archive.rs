@@ -1,4 +1,4 @@
-//! An uploaded backup, which `age -d | tar -xz` opens too. Readers skip members that they do not know.
+//! The archive format of an uploaded backup, which `age -d | tar -xz` can also unpack. Readers skip unknown entries.
 
 use std::io::{self, Read, Seek, SeekFrom, Write};
 

@@ -1,4 +1,5 @@
-//! age's keys and streams. Managers have only a public key, so they cannot read what they have uploaded.
+//! Encrypts and decrypts backups with age. Managers have only a public key, so they cannot read what they have
+//! uploaded.
 
 use std::io::{Read, Write};
 
@@ -30,7 +31,7 @@ impl PrivateKeys {
     }
 }
 
-/// The text of a new key file, and its public key.
+/// Generates a key pair, and returns the text of the key file and the public key.
 #[must_use]
 pub fn generate() -> (String, String) {
     #[expect(deprecated, reason = "every release of age reads these keys, and the public one fits on a line")]

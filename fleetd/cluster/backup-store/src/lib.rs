@@ -1,7 +1,9 @@
-//! Where backups are kept. fleetd writes them, rmachine reads them, and `backup-core` decides.
+//! Stores backups on disks and in S3 buckets. fleetd writes the backups, rmachine reads them, and `backup-core` defines
+//! the rules.
 //!
-//! A [`snapshot`] of the store goes into a manager's [`directory`] as it is. For [`s3`], it is put into an [`archive`] with the keys
-//! that open its secrets, under an [`encryption`] that only the user can undo. A manager never holds a whole backup in memory.
+//! A [`snapshot`] of the store is saved unchanged in a manager's [`directory`]. For an upload to [`s3`], it is packed
+//! into an [`archive`] together with the keys that decrypt its secrets. Only the user can decrypt that archive (see
+//! [`encryption`]). A manager never holds a whole backup in memory.
 
 pub mod archive;
 pub mod directory;

@@ -170,7 +170,7 @@ async fn copy(mut response: Response, output: &mut impl Write, mut limit: u64) -
     Ok(())
 }
 
-/// The backups in one page of a listing, and the token of the next.
+/// Parses one page of a listing, and returns its backups and the token for the next page.
 fn read_page(xml: &str, prefix: &str) -> Result<(Vec<Backup>, Option<String>)> {
     let unexpected = "the response is not a listing of S3; check the endpoint";
     let document = Document::parse(xml).context(unexpected)?;

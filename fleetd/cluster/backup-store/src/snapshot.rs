@@ -1,4 +1,4 @@
-//! Saves what one member of a store holds. It needs no quorum.
+//! Saves a snapshot of the data of one store member. This works without a quorum.
 
 use std::path::Path;
 use std::time::Duration;

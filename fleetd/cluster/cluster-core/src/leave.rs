@@ -1,5 +1,5 @@
-//! `docker swarm leave`. A node asks another manager to [expel](crate::roles::EXPEL) it before it erases its files, so
-//! that the others keep their quorum.
+//! The logic of `docker swarm leave`. Before a node erases its files, it asks another manager to
+//! [expel](crate::roles::EXPEL) it, so that the remaining managers keep their quorum.
 
 use crate::{Kind, Role};
 
@@ -25,10 +25,11 @@ pub fn objection(kind: Kind, role: Role, managers: usize) -> Option<String> {
 pub enum Notice {
     Accepted,
     Failed {
-        /// How many other managers a quorum listed just before the request; 0 if none answered.
+        /// The number of other managers according to a quorum read just before the request, or 0 if the read got no
+        /// response.
         other_managers: usize,
     },
-    /// The time for all attempts is over. The removal may be under way.
+    /// The overall deadline has passed. The removal may still be in progress.
     TimedOut,
 }
 

@@ -1,5 +1,5 @@
-//! Who votes in the store, who holds the CA's key and who may leave. Observations go in and steps come out; fleetd and
-//! rmachine perform them. Nothing here reads a clock, a disk or a network.
+//! Decides which nodes vote in the store, hold the CA's key and may leave. The functions take observations and return
+//! steps, which fleetd and rmachine perform. Nothing here reads a clock, a disk or a network.
 //!
 //! A node's role is recorded three times, and a change passes through them in this order:
 //!
@@ -27,9 +27,9 @@ mod simulation;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Role {
-    /// Runs units and tasks.
+    /// A node that runs units and tasks.
     Worker,
-    /// Also votes in the store and signs certificates.
+    /// A node that votes in the store and signs certificates, in addition to running units and tasks.
     Manager,
 }
 
@@ -47,7 +47,7 @@ impl Role {
     }
 }
 
-/// The two ways to be a node.
+/// How a node was created and how its daemons are started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Kind {

@@ -150,7 +150,8 @@ mod tests {
     use super::Change::{AddLearner, Promote, Remove};
     use super::*;
 
-    /// `a@x @y?` are the voter `a` at `x`, and a learner at `y` that has not started. Ids count from 1.
+    /// Parses a member list. For example, `a@x @y?` means the voter `a` at `x`, and a learner at `y` that has not
+    /// started. Ids start at 1.
     fn members(text: &str) -> Vec<Member> {
         let member = |(word, id): (&str, u64)| {
             let (name, url) = word.trim_end_matches('?').split_once('@').unwrap();

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use crate::members::Member;
 use crate::{Kind, Role};
 
-/// What a node does, in about the order of a pass.
+/// An action that a node performs. The variants are roughly in the order in which a pass runs them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step {
@@ -74,7 +74,7 @@ pub enum Observation {
     Certificate { certified: Role, assigned: Option<Role>, is_stale: bool },
     /// The node has a new certificate, which it does not use yet.
     Issued { changes_role: bool },
-    /// The node's member. Only a hosted node needs to read its assigned role.
+    /// The node's membership in the store. Only a hosted node needs to read its assigned role.
     Member { member: Option<Member>, assigned: Option<Role> },
     /// The member votes, unless it has been removed.
     Promoted { is_member: bool },
@@ -87,7 +87,7 @@ pub enum Observation {
 #[non_exhaustive]
 pub enum Store {
     Absent,
-    /// A standalone node has added its member, which does not run.
+    /// A standalone node has added its member to the store, but has not started that member.
     Added,
     /// The member is running (standalone node), or its data exists (hosted node).
     Present,

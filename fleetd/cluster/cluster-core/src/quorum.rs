@@ -1,4 +1,4 @@
-//! The majority rule, for everything outside the store itself.
+//! The majority rule, as used by all code outside the store itself.
 
 /// How many of these voters must serve for the store to accept a write.
 #[must_use]

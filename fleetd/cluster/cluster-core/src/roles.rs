@@ -1,5 +1,5 @@
-//! What a manager does about other nodes: which changes it accepts, and the steps that apply them. After any prefix of
-//! these steps the swarm has its quorum, and the whole list can be run again.
+//! Decides which changes to other nodes a manager accepts, and lists the steps that apply them. If the steps are
+//! interrupted at any point, the swarm keeps its quorum and the whole list can be run again.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,9 @@
-//! How machines with one shared config become one cluster. Observations go in and steps come out; `fleet-discover`
-//! performs them. Nothing here reads a clock, a disk or a network.
+//! Decides how machines that share one config form a cluster. The functions take observations and return steps, which
+//! `fleet-discover` performs. Nothing here reads a clock, a disk or a network.
 //!
-//! One machine bootstraps the cluster: it creates the CA and the store. All others join as workers, and that first
-//! machine promotes some of them, once. So the only hard question is who may bootstrap, and silence never answers it:
+//! One machine bootstraps the cluster: it creates the CA and the store. All others join as workers, and the first
+//! machine promotes some of them, once. The only hard question is which machine may bootstrap, and a missing response
+//! never decides it:
 //!
 //! - With a **list**, its first addresses are the managers, and only the very first may bootstrap. It does so when all
 //!   managers have said in two successive surveys, from the same disks, that they are in no cluster. A disk never
@@ -30,7 +31,7 @@ pub enum Managers {
     First(usize),
 }
 
-/// What a holder of the secret says about itself.
+/// The status that a machine with the shared secret reports about itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Peer {
@@ -66,7 +67,7 @@ pub enum Step {
     Wait(String),
 }
 
-/// A machine's search for its cluster. A restart begins a new one.
+/// A machine's search for its cluster. The search starts over after a restart.
 #[derive(Debug, Default)]
 pub struct Search {
     /// The ids of the other managers, if the last survey found all of them without a cluster.

@@ -1,5 +1,5 @@
-//! The loop on each machine: takes it from one [`Stage`] to the next, and answers the surveys of the others meanwhile.
-//! The secret's expiry is the deadline of the search and of the promotions.
+//! The loop that runs on each machine. It moves the machine from one [`Stage`] to the next while answering the other
+//! machines' surveys. The search and the promotions must finish before the secret expires.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -23,11 +23,11 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 const EXPIRED: &str =
     "this config has expired, or the clock is wrong; write a new one with `rmachine discovery config`";
 
-/// Makes this machine a member by the settings in a file, and passes its progress to `report`. Returns when no machine
-/// or workstation can need its answers any more.
+/// Makes this machine a cluster member using the settings in `file`, and passes progress messages to `report`. Returns
+/// once no machine or workstation can still need to query this machine.
 ///
 /// # Errors
-/// The settings or this machine's record are unusable, or the port is taken. Everything else is tried again.
+/// Fails if the settings or this machine's record are unusable, or the port is taken. Everything else is tried again.
 pub async fn run(file: &Path, report: fn(&str)) -> Result<()> {
     let settings = &Settings::load(file)?;
     let mut progress = Progress { report, last: String::new() };
@@ -78,7 +78,7 @@ impl Progress {
 struct Agent<'a> {
     settings: &'a Settings,
     search: Search,
-    /// The token's machines, as last read.
+    /// The addresses registered for the discovery token when it was last read.
     listed: Vec<Ipv4Addr>,
     progress: Progress,
 }

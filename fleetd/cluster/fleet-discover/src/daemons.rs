@@ -48,7 +48,7 @@ pub(crate) async fn start_first_manager(settings: &Settings, machine: &Machine) 
     start_fleet(machine, &[Ipv4Addr::LOCALHOST]).await
 }
 
-/// Starts fleetd with the managers that one of these members names.
+/// Starts fleetd as a worker, after fetching the list of managers from one of `members`.
 pub(crate) async fn start_worker(machine: &Machine, members: &[Ipv4Addr]) -> Result<()> {
     let mut managers = Err(anyhow::anyhow!("no member of the cluster answers"));
     for member in members {

@@ -1,4 +1,4 @@
-//! This machine's id, name and address, and the record of how far it has come.
+//! Provides this machine's id, name and address, and records its progress towards joining the cluster.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};

@@ -1,4 +1,4 @@
-//! The file that all machines share.
+//! The discovery settings file, which is the same on all machines.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;

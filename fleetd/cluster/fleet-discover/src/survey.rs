@@ -1,4 +1,5 @@
-//! Asks the machines at some addresses who they are, and believes only those that hold the secret.
+//! Queries the machines at given addresses for their identity, and trusts only responses that prove knowledge of the
+//! shared secret.
 //!
 //! One TCP connection carries one exchange. The request is 32 random bytes and their HMAC-SHA256. The response is an
 //! HMAC of those bytes and an [`Answer`], followed by that answer as JSON. Nothing in it is confidential. An answer

@@ -1,5 +1,5 @@
-//! A token at a discovery service: its list of machines, and the key that names the one that bootstraps the cluster.
-//! The service never sees the secret.
+//! A client for one token at a discovery service. The token holds a list of machines, and a key that names the machine
+//! that bootstraps the cluster. The service never sees the secret.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -38,7 +38,7 @@ impl Token {
         Ok(self.source().entries().await?.iter().filter_map(|entry| address_of(entry)).collect())
     }
 
-    /// Lists a machine, in the form that classic swarm uses.
+    /// Adds a machine to the token's list, in the format that classic swarm uses.
     pub async fn register(&self, address: Ipv4Addr) -> Result<()> {
         Ok(self.source().register(&format!("{address}:2376"), Duration::ZERO).await?)
     }

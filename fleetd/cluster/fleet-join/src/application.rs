@@ -1,4 +1,5 @@
-//! Issues certificates that open one prefix of the store. `net_tls::Application` says why they open nothing else.
+//! Issues certificates that grant access to one prefix of the store. `net_tls::Application` explains why they grant
+//! nothing else.
 
 use std::fmt;
 use std::str::FromStr;

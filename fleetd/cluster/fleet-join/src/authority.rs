@@ -38,9 +38,9 @@ impl std::fmt::Debug for Pair {
 /// The rights that a user's certificate grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holder {
-    /// May do everything.
+    /// A client that may do everything.
     Admin,
-    /// May only read.
+    /// A client that may only read.
     ReadOnly,
 }
 

@@ -75,7 +75,7 @@ impl std::fmt::Debug for Joined {
 /// An error while joining, renewing or leaving.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// The member is another cluster's, or the connection is intercepted.
+    /// The member belongs to another cluster, or the connection is being intercepted.
     #[error("{member} is not of the cluster that the token invites to: its CA's digest differs")]
     WrongAuthority {
         /// The address of the member that answered.
@@ -145,7 +145,8 @@ struct Answered {
 /// Joins the cluster, trying each member in turn until one signs the certificate.
 ///
 /// # Errors
-/// A member refused (wrong, rotated or expired token), is not of this cluster, or none answered.
+/// Fails if a member rejects the token as wrong, rotated or expired, if a member belongs to another cluster, or if no
+/// member responds.
 pub async fn join(order: &JoinOrder<'_>) -> Result<Joined, JoinError> {
     let request = SigningRequest::create(order.machine_id)?;
     let body = JoinRequest {
@@ -167,7 +168,7 @@ pub async fn join(order: &JoinOrder<'_>) -> Result<Joined, JoinError> {
 /// Requests a new certificate with a new key, authenticating with the current certificate.
 ///
 /// # Errors
-/// A member refused (this machine was removed), or none answered.
+/// Fails if a member rejects the request because this machine was removed, or if no member responds.
 pub async fn renew(order: &RenewOrder<'_>) -> Result<Joined, JoinError> {
     let request = SigningRequest::create(order.machine_id)?;
     let body = RenewRequest { names: order.names.to_vec(), request: request.request };
@@ -184,7 +185,7 @@ pub async fn renew(order: &RenewOrder<'_>) -> Result<Joined, JoinError> {
 /// Deregisters this machine.
 ///
 /// # Errors
-/// A member refused, or none answered.
+/// Fails if a member rejects the request, or if no member responds.
 pub async fn leave(order: &RenewOrder<'_>) -> Result<(), JoinError> {
     let call = Call {
         trust: Trust::Known(order.identity.authority()?),
@@ -199,7 +200,7 @@ pub async fn leave(order: &RenewOrder<'_>) -> Result<(), JoinError> {
 /// Posts to a member with a certificate that has not been saved yet, and returns the response's body.
 ///
 /// # Errors
-/// A member refused, or none answered.
+/// Fails if a member rejects the request, or if no member responds.
 pub async fn post(
     order: &JoinOrder<'_>,
     joined: &Joined,

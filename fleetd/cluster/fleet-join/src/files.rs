@@ -1,4 +1,4 @@
-//! A member's certificates on its disk.
+//! Reads and writes a member's certificate files.
 //!
 //! `identity.pem` is authoritative. It holds certificate and key, so that both change at once. `ca.pem`, `cert.pem` and
 //! `key.pem` serve daemons that need separate files, and managers also have `ca-key.pem`. Each file is written under a
@@ -91,7 +91,7 @@ impl Identity {
     /// Saves the credentials from a join or a renewal.
     ///
     /// # Errors
-    /// A file cannot be written.
+    /// Fails if a file cannot be written.
     pub fn save(&self, joined: &Joined) -> Result<(), IdentityError> {
         let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir);
         made.map_err(|source| IdentityError::Write { path: self.dir.clone(), source })?;

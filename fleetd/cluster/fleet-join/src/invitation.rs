@@ -25,7 +25,7 @@ pub struct Invitation {
 }
 
 impl Invitation {
-    /// Checks a machine that showed the secret.
+    /// Checks a machine that has presented the invitation's secret.
     ///
     /// # Errors
     /// The invitation has expired or is for another machine.

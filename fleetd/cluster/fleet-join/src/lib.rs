@@ -7,8 +7,8 @@
 //! the machine's id, names, addresses and [`MemberRole`]. Before the certificate expires, the machine uses it to
 //! request a new one.
 //!
-//! The authority's key is on the managers' disks only. The store holds a token's secret sealed under
-//! it ([`TokenRecord`]), so that neither a worker nor a copy of the store can invite a machine.
+//! The CA's key exists only on the managers' disks. The store holds each token's secret encrypted with that key
+//! ([`TokenRecord`]), so neither a worker nor someone with a copy of the store can invite a machine.
 //!
 //! Tokens, the CA and records are pure: time and randomness are arguments. [`client`] uses the network, and
 //! [`Identity`] reads and writes the files.

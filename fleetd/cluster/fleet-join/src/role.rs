@@ -1,4 +1,4 @@
-//! Who the holder of a certificate is, by its organisational unit.
+//! Identifies the role of a certificate's holder from the certificate's organisational unit.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -31,9 +31,9 @@ pub fn names_of(certificate: &[u8]) -> Vec<String> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MemberRole {
-    /// Runs units.
+    /// A machine that runs units.
     Worker,
-    /// Runs units, holds the authority's key, and so can invite and sign.
+    /// A machine that runs units and holds the CA's key, so it can invite machines and sign certificates.
     Manager,
 }
 

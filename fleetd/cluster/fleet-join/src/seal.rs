@@ -1,4 +1,4 @@
-//! Small secrets sealed under the authority's key: ChaCha20-Poly1305, key by HKDF-SHA256.
+//! Encrypts small secrets with ChaCha20-Poly1305, using a key derived from the CA's key with HKDF-SHA256.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

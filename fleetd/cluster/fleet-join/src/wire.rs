@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Issued, MemberRole};
 
-/// The authority, to be compared with a token's digest.
+/// The response that carries the CA certificate, which the client compares with the digest in its token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthorityReply {
     /// The CA certificate, in canonical PEM form.

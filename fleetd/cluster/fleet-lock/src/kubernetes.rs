@@ -1,5 +1,5 @@
-//! The keys by which a restart waits for Kubernetes. kubed drains the node of every machine that fleet drains, and
-//! writes them.
+//! Reads the store keys that tell a restart whether Kubernetes is ready for it. kubed writes these keys, and drains the
+//! node of every machine that fleet drains.
 
 use kv_client::Client;
 

@@ -1,5 +1,6 @@
-//! Lets the machines of a cluster restart one at a time: the server of the FleetLock protocol, and what machines share
-//! about updates. [`hostos_api::update`] lists the routes; fleetd listens and authenticates.
+//! Lets the machines of a cluster restart one at a time. This crate implements the server side of the FleetLock
+//! protocol, and the update state that machines share. [`hostos_api::update`] lists the routes, and fleetd accepts and
+//! authenticates the connections.
 //!
 //! A client repeats `pre-reboot` until it gets 200, restarts, and repeats `steady-state` until it gets 200. For a
 //! machine of the cluster the first also checks the store's quorum and drains the machine; the second ends the drain
@@ -58,7 +59,7 @@ impl<'a> Coordinator<'a> {
 /// Whether a machine is drained for another reason than a restart under the lock.
 ///
 /// # Errors
-/// The store does not answer.
+/// Fails if the store does not answer.
 pub async fn is_drained_by_operator(registry: &Registry, machine: &str) -> Result<bool, RegistryError> {
     // A restart is recorded before its drain begins and until it has ended, so the drain is read last.
     let stored = registry.client().get(key(registry, "restarts")).await?.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Whether the store can spare a machine.
+//! Checks whether the store keeps its quorum while a machine is down.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! One restart in progress, and what it waits for. No input or output.
+//! Describes a restart in progress and decides what it must wait for. This module does no I/O.
 
 use fleet_registry::Snapshot;
 use hostos_api::update::{Holder, LockClient};
@@ -73,7 +73,7 @@ impl Restart {
         self.returned.map_or(0, |returned| now.saturating_sub(returned)) < UNIT_TIMEOUT
     }
 
-    /// A unit that does not run again after the restart.
+    /// Returns a unit that is not yet running again after the restart.
     pub(crate) fn missing_unit(&self, cluster: &Snapshot, now: u64) -> Option<&String> {
         if !self.waits_for_return(now) {
             return None;
@@ -93,7 +93,7 @@ impl Restart {
         own.find(|name| slots.is_moving(name, &self.holder.client.id))
     }
 
-    /// A swarm task that does not run again after the restart.
+    /// Returns a swarm task that is not yet running again after the restart.
     pub(crate) fn missing_task(&self, slots: &Slots, now: u64) -> Option<String> {
         if !self.waits_for_return(now) {
             return None;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_api::{Availability, TaskState};
 use swarm_core::State;
 
-/// The slots of all services but jobs, at one moment.
+/// A snapshot of the slots of all services except jobs.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Slots {

@@ -31,7 +31,7 @@ impl Cluster {
         Some(Self { registry, headers, caller: None, now: 0, swarm: Some(State::default()), _etcd: etcd })
     }
 
-    /// `200`, or the status and the kind of an error.
+    /// Sends a request, and returns `200` on success, or else the error's status and kind.
     async fn call(&self, method: Method, path: &str, body: &str) -> String {
         let request = Request {
             method: &method,

@@ -5,8 +5,9 @@
 //! moves an address, and an address is never taken from another host. Time is counted in ticks, so a stalled manager
 //! does not mistake its own stall for a peer's silence.
 //!
-//! Each claim has a higher term than all that the manager has heard of, and of two holders the lower term yields. A
-//! planned move is such a claim: the address is on both machines for a tick, and never on none.
+//! Each claim has a higher term than any that the manager has seen. If two managers hold the address, the one with the
+//! lower term releases it. A planned move works the same way, so both machines have the address for one tick and it is
+//! never unassigned.
 //!
 //! No majority is needed, because the last machine can still serve. A manager counts as cut off when it hears neither a
 //! beacon nor a *witness*: the router, or another manager's kernel.
@@ -24,15 +25,15 @@ pub const LIFETIME: Duration = Duration::from_secs(10);
 
 const HOLDER_INTERVAL: u64 = 2;
 const STANDBY_INTERVAL: u64 = 4;
-/// Silence after which the address, or the witnesses, are probed.
+/// The number of silent ticks after which the address or the witnesses are probed.
 const LATE: u64 = 5;
-/// Silence after which the fittest manager claims the address.
+/// The number of silent ticks after which the fittest manager claims the address.
 const VACANT: u64 = 10;
 /// The additional ticks that each lower-ranked manager waits.
 const STAGGER: u64 = 2;
 /// How often other hosts must be heard while the probes for the address go unanswered.
 const CONFIRMATIONS: u64 = 3;
-/// Silence after which a peer no longer has a rank.
+/// The number of silent ticks after which a peer is left out of the ranking.
 const ABSENT: u64 = 8;
 const CUT_OFF: u64 = 20;
 /// How long a holder that must give the address up waits for a successor.
@@ -47,13 +48,15 @@ const FIRST_ANNOUNCEMENTS: u64 = 4;
 const MEMORY: u64 = 60;
 const MAX_PEERS: usize = 64;
 
-/// How well a manager would serve, worst first. Among equals the address stays where it is.
+/// How suitable a manager is to hold the address, ordered from worst to best. The address does not move between equally
+/// fit managers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Fitness {
     /// The manager is stopping, removed or cut off, and holds no address.
     Unable = 0,
-    /// The last resort: a problem that all managers share must not take the services off the network.
+    /// The manager is used only as a last resort, so that a problem shared by all managers does not take the services
+    /// off the network.
     Unhealthy = 1,
     /// The manager is about to restart.
     Drained = 2,
@@ -115,7 +118,7 @@ pub struct Election {
     /// When any peer or witness was last heard.
     contact_at: u64,
     confirmations: u64,
-    /// For how long this manager has had a reason to relieve the holder.
+    /// How long this manager has had a reason to take over from the current holder.
     relieving: u64,
     announcing_since: u64,
     /// The last user of the address that is not a manager, and when it was heard.

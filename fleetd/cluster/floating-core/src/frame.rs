@@ -1,4 +1,4 @@
-//! The election's messages as Ethernet broadcasts: ARP as in RFC 5227, and beacons.
+//! Encodes the election's messages as Ethernet broadcasts, which are either ARP packets (RFC 5227) or beacons.
 //!
 //! A beacon is `rmfloat1`, the address, a byte each for the fitness and for whether the sender holds, and a term of 64
 //! bits in network order. Readers ignore what follows.

@@ -1,4 +1,5 @@
-//! `--listen-addr`, `--advertise-addr` and `--data-path-addr`: each an IP address or the name of an interface.
+//! Resolves `--listen-addr`, `--advertise-addr` and `--data-path-addr`. Each flag takes an IP address or an interface
+//! name.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::Path;
@@ -86,7 +87,7 @@ impl Addresses {
     }
 }
 
-/// An IPv4 address of the host, beyond the loopback interface.
+/// An IPv4 address of the host that is not on the loopback interface.
 pub(crate) struct Network {
     pub(crate) interface: String,
     pub(crate) address: Ipv4Addr,
@@ -123,7 +124,7 @@ pub fn advice() -> &'static str {
 /// A manager's address as `host:port`.
 ///
 /// # Errors
-/// The port is not a number.
+/// Fails if the port is not a number.
 pub fn with_port(address: &str) -> Result<String> {
     let (host, port) = split(address)?;
     let port = port.unwrap_or(DEFAULT_PORT);

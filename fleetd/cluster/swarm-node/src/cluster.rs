@@ -1,4 +1,4 @@
-//! Membership in the store, below `/_rmachine/cluster/`. `M` is a machine id.
+//! Stores the cluster's membership under `/_rmachine/cluster/`. In the keys below, `M` stands for a machine id.
 //!
 //! | key | value | written by | a worker may |
 //! | --- | --- | --- | --- |
@@ -133,7 +133,7 @@ impl Cluster {
         self.table(REPORTS).await
     }
 
-    /// Reports what a machine trusts.
+    /// Records which root certificates a machine trusts.
     pub async fn report(&self, machine: &str, report: &TrustReport) -> Result<()> {
         self.put(REPORTS, machine, report).await
     }

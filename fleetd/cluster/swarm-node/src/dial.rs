@@ -1,5 +1,6 @@
-//! A node's client of the store, whose members come and go. The client's endpoints are fixed, so they
-//! are numbered slots that get an address whenever they connect: this node's own kvd first, then the others.
+//! Connects a node to the store, whose members change over time. A client's endpoints are fixed, so each endpoint is a
+//! numbered slot that is resolved to an address on every connection. This node's own kvd comes first, followed by the
+//! other members.
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,7 +23,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// slots five times a second at boot, using the CPU that the local member needs to start.
 const STARTUP_DELAY: Duration = Duration::from_millis(100);
 
-/// A client that follows `own` and `others`.
+/// Creates a client whose endpoints track the current values of `own` and `others`.
 pub fn client(
     tls: Tls,
     request_timeout: Duration,

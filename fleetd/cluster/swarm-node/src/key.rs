@@ -10,7 +10,7 @@ use ring::hmac;
 
 const PREFIX: &str = "SWMKEY-1-";
 
-/// 256 secret bits.
+/// A secret 256-bit key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Key {
     bytes: [u8; 32],
@@ -30,13 +30,13 @@ impl Key {
         Self { bytes: tag.as_ref().try_into().expect("SHA-256 has 32 bytes") }
     }
 
-    /// Reads Docker's text of an unlock key.
+    /// Parses an unlock key in Docker's text format.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         BASE64.decode(text.trim().strip_prefix(PREFIX)?).ok()?.try_into().ok().map(|bytes| Self { bytes })
     }
 
-    /// The text that [`Key::parse`] reads.
+    /// Formats the key as the text that [`Key::parse`] accepts.
     #[must_use]
     pub fn text(&self) -> String {
         format!("{PREFIX}{}", BASE64.encode(self.bytes))

@@ -1,5 +1,5 @@
-//! The kvd of a standalone manager: a child of fleetd that listens on loopback, is reached through the swarm's
-//! [`port`](crate::port), is started again when it fails, and ends with its parent.
+//! Runs kvd as a child process of fleetd on a standalone manager. kvd listens on loopback and is reached through the
+//! swarm's [`port`](crate::port). It is restarted when it fails, and exits together with fleetd.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -37,7 +37,7 @@ pub struct Launcher {
     pub name: String,
     pub advertise: SocketAddr,
     pub initial_cluster: String,
-    /// Receives the ports of each start.
+    /// The channel on which kvd's ports are published each time it starts.
     pub ports: watch::Sender<Option<Ports>>,
 }
 

@@ -1,9 +1,10 @@
-//! The parts of swarm membership; fleetd puts them together. Services and tasks are not here.
+//! The building blocks of swarm membership, which fleetd combines. This crate does not handle services or tasks.
 //!
 //! A node is *standalone* when `docker swarm init` or `join` made it: its engine starts fleetd, and fleetd starts
 //! kvd. It is *hosted* when it is a machine of an rmachine cluster, where both daemons are services of the host.
 //!
-//! Errors are for people: they end in a log, or as a [`swarm_api::ApiError`] in the client's terminal.
+//! Errors are meant to be read by people. They are logged, or shown in the client's terminal as a
+//! [`swarm_api::ApiError`].
 
 pub mod address;
 pub mod cluster;

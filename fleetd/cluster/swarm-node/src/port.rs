@@ -26,7 +26,7 @@ const LONGEST_HELLO: usize = 64 * 1024;
 /// from it.
 ///
 /// # Errors
-/// The client does not speak TLS, or the connection broke.
+/// Fails if the client does not speak TLS, or the connection broke.
 pub async fn dispatch(mut stream: TcpStream, store: Option<Ports>) -> io::Result<Option<Stream>> {
     stream.set_nodelay(true)?;
     let (hello, protocols) = tokio::time::timeout(HELLO_TIMEOUT, read_hello(&mut stream)).await??;
@@ -53,7 +53,7 @@ pub async fn dispatch(mut stream: TcpStream, store: Option<Ports>) -> io::Result
     Ok(None)
 }
 
-/// The bytes that were read, and the protocols offered in them.
+/// Reads the TLS hello, and returns the bytes consumed and the protocols that the client offers.
 async fn read_hello(stream: &mut TcpStream) -> io::Result<(Vec<u8>, Vec<Vec<u8>>)> {
     let mut acceptor = Acceptor::default();
     let mut bytes = Vec::with_capacity(2048);

@@ -45,7 +45,7 @@ struct Root {
     private_key: Option<String>,
 }
 
-/// How far a node has followed a rotation, by [`fingerprint`]s.
+/// A node's progress in a root rotation. Certificates are identified by their [`fingerprint`]s.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrustReport {
     pub roots: Vec<String>,
@@ -107,7 +107,7 @@ impl Record {
     /// Returns the key with which managers lock their credentials, if autolock is on.
     ///
     /// # Errors
-    /// The data key is another swarm's.
+    /// Fails if the data key belongs to another swarm.
     pub fn unlock_key(&self, data_key: &Key) -> Result<Option<Key>> {
         let open = |sealed| {
             Key::parse(&data_key.open_text(UNLOCK_KEY, sealed)?).context("the unlock key is damaged")
@@ -150,7 +150,7 @@ impl Record {
     /// Makes `new` the only root at once, and keeps the data key. This is for a backup whose nodes have moved on to `new`.
     ///
     /// # Errors
-    /// `old` is not an authority of this record.
+    /// Fails if `old` is not an authority of this record.
     pub fn replace_root(&mut self, old: &Authority, new: &Authority) -> Result<()> {
         let data_key = self.data_key(old)?;
         self.seal_under(new, &data_key);

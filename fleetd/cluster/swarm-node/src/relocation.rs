@@ -1,4 +1,4 @@
-//! What happens when a host loses the address of its node, as with a new DHCP lease.
+//! Handles a host that loses its node's address, for example after a new DHCP lease.
 //!
 //! An address that was chosen automatically or by interface name is chosen again. An explicit address is kept, and its
 //! loss is reported. This requires a record of the addresses that the host once had, because behind NAT a host never

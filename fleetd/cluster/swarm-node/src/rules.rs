@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 pub const RULES: &str = include_str!("../../../../machine/machine-core/src/store-rules.json");
 /// While this key exists, the units that workers submit run on workers only.
 pub const CONFINED_WORKERS: &str = "/_rmachine/cluster/confined-workers";
-/// Only the store of an rmachine cluster has this line.
+/// A configuration line that only the store of an rmachine cluster has.
 pub(crate) const OF_A_CLUSTER: &str = "ETCD_TRUSTED_CA_FILE=/var/lib/fleet/tls/ca.pem";
 const RULES_VARIABLE: &str = "ETCD_CLIENT_CERT_RULES_FILE=";
 const SWARM_KEYS: &str = "/_rmachine/swarm/*";
@@ -54,7 +54,7 @@ impl Keys {
 /// Adds the rules of later releases to the configuration in `etc`, once. What an administrator added stays.
 ///
 /// # Errors
-/// A file cannot be read or written.
+/// Fails if a file cannot be read or written.
 pub fn upgrade(etc: &Path) -> Result<()> {
     let environment = text_input::read(etc.join("kv.env")).unwrap_or_default();
     if !environment.lines().any(|line| line == OF_A_CLUSTER) {

@@ -1,7 +1,8 @@
-//! Finds the members of clusters on the local networks: a request by UDP broadcast, which each answers with its id.
+//! Finds cluster members on the local networks by sending a UDP broadcast, which each member answers with its id.
 //!
-//! Nothing here is authenticated. An answer only says where to try a connection that proves who is there. It names no
-//! address, so it leads nowhere but to its sender, and it is shorter than the request, so it amplifies nothing.
+//! Nothing here is authenticated. A response only suggests where to try an authenticated connection. It contains no
+//! address, so it can point only to its sender. It is also shorter than the request, so it cannot be used for
+//! amplification.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -16,14 +17,14 @@ pub const PORT: u16 = 23761;
 const DATAGRAM_SIZE: usize = 128;
 const REQUEST: &[u8] = b"rmachine member?\n";
 const ANSWER: &str = "rmachine member\n";
-/// The request is repeated, because broadcasts get lost, above all on Wi-Fi.
+/// How many times the request is sent. Broadcasts can get lost, especially on Wi-Fi.
 const ROUNDS: usize = 3;
 const ROUND_TIME: Duration = Duration::from_millis(250);
 const MAX_ANSWERS: usize = 4096;
 /// The pause between answers, which limits the cost of a flood of requests.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// What a host claims to be.
+/// The unverified identity that a host reports in response to a search.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct Hint {

@@ -16,7 +16,7 @@ const HOUR: Nanos = 3600 * SECOND;
 /// The swarm that `init` asks for.
 ///
 /// # Errors
-/// A setting is invalid.
+/// Fails if a setting is invalid.
 pub fn new_swarm(request: &EntryRequest) -> Result<Swarm, ApiError> {
     let mut spec = complete(request.spec.clone())?;
     spec.encryption_config.auto_lock_managers |= request.auto_lock_managers;
@@ -48,7 +48,7 @@ pub fn new_swarm(request: &EntryRequest) -> Result<Swarm, ApiError> {
 /// The spec after `init --force-new-cluster`: what the request sets, and the stored values for the rest. The CA stays.
 ///
 /// # Errors
-/// A setting is invalid.
+/// Fails if a setting is invalid.
 pub fn merge(request: &EntryRequest, stored: SwarmSpec) -> Result<SwarmSpec, ApiError> {
     let mut spec = request.spec.clone();
     spec.ca_config.force_rotate = stored.ca_config.force_rotate;
@@ -86,7 +86,7 @@ fn check_pools(pools: &[String], subnet_size: u32) -> Result<(), String> {
 /// Prepares a spec for storage: replaces zero values with defaults, and removes the CA's certificate and key.
 ///
 /// # Errors
-/// A setting is invalid.
+/// Fails if a setting is invalid.
 pub fn complete(mut spec: SwarmSpec) -> Result<SwarmSpec, ApiError> {
     default(&mut spec.name, "default".into());
     default(&mut spec.orchestration.task_history_retention_limit, Some(5));

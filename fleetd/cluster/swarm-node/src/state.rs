@@ -1,5 +1,5 @@
-//! What a standalone node keeps on its disk: `node.json`, two notes on its addresses, and on managers `store/` and
-//! `crl.pem`.
+//! The persistent state of a standalone node. It consists of `node.json` and two files about the node's addresses.
+//! Managers also have `store/` and `crl.pem`.
 //!
 //! `node.json` is replaced as a whole, and its presence makes the host a node. The daemons read their keys from
 //! copies in the run directory, which is in memory, so that a locked manager has none on its disk.
@@ -96,7 +96,7 @@ impl Credentials {
     }
 }
 
-/// The content of `node.json` beside its `format`.
+/// The content of `node.json`, apart from its `format` field.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Stored {
@@ -176,7 +176,7 @@ impl Directories {
         self.state.join(".address-choice.json")
     }
 
-    /// The record of [`note_local`](crate::relocation::note_local).
+    /// Returns the path of the file that [`note_local`](crate::relocation::note_local) writes.
     #[must_use]
     pub fn local_addresses(&self) -> PathBuf {
         self.state.join(".local-addresses")

@@ -1,5 +1,5 @@
-//! Managers as members of the store, given by machine id and the address of their fleetd. `cluster_core::members`
-//! decides on the changes. Every call can be repeated after a failure.
+//! Maintains the managers' membership in the store. A manager is identified by its machine id and the address of its
+//! fleetd. `cluster_core::members` decides on the changes. Every call can be retried after a failure.
 
 use std::net::SocketAddr;
 use std::time::Duration;

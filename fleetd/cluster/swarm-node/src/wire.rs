@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use swarm_api::{Availability, Swarm, SwarmSpec};
 
-/// The body of `POST /swarm/init` and `POST /swarm/join`; each uses its part.
+/// The body of `POST /swarm/init` and `POST /swarm/join`. Each endpoint uses only some of the fields.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EntryRequest {
@@ -43,7 +43,7 @@ pub struct Info {
     pub manager: Option<ManagerInfo>,
 }
 
-/// What only a manager with a quorum adds to [`Info`].
+/// The fields of [`Info`] that only a manager with a quorum reports.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ManagerInfo {

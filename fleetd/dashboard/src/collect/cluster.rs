@@ -1,4 +1,4 @@
-//! Follows a cluster: fleet's registry by a watch; autoscalers, certificates and disks by polling.
+//! Tracks the state of a cluster. It watches fleet's registry, and polls autoscalers, certificates and disks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Follows one engine: inspects every container once, and again at each of its events.
+//! Tracks the containers of one engine. Each container is inspected at the start, and again whenever the engine reports
+//! an event for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;

@@ -1,7 +1,8 @@
 //! Keeps the dashboard from adding load to a store that is in trouble.
 //!
 //! A store keeps working on a request after its client has timed out, so retries at a fixed rate can keep it
-//! overloaded. One read of a single key measures the store, and whatever costs more waits while that is slow.
+//! overloaded. The dashboard therefore times the read of a single key, and postpones more expensive requests while that
+//! read is slow.
 
 use std::time::Duration;
 

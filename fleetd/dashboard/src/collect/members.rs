@@ -1,4 +1,4 @@
-//! Polls each member of the store by itself, which works without a quorum too.
+//! Polls each member of the store directly, which works even without a quorum.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

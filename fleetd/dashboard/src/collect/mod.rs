@@ -26,7 +26,7 @@ const HISTORY: &str = "/metrics/history";
 const DISK_QUERY: &str = "kind=machine&seconds=30";
 const DISK_INTERVAL: Duration = Duration::from_secs(20);
 
-/// What the tasks share.
+/// The state that the collector tasks share.
 #[derive(Clone)]
 struct Collector {
     observations: mpsc::Sender<Observation>,

@@ -53,7 +53,7 @@ struct SwarmInfo {
 }
 
 impl Info {
-    /// The node's error, and the warning of a full disk.
+    /// Describes the node's error and its warning about a full disk, if there are any.
     fn problem(&self) -> String {
         let warnings = self.warnings.iter().flatten().filter(|it| it.starts_with(DISK_FULL));
         let disks = warnings.filter_map(|it| it.strip_prefix("WARNING: "));

@@ -1,4 +1,5 @@
-//! The store, one level of one prefix at a time. Keys and values are any bytes, so they travel in hexadecimal.
+//! Lets the page browse the store's keys one level at a time. Keys and values are arbitrary bytes, so they are sent in
+//! hexadecimal.
 
 use std::time::Duration;
 
@@ -60,7 +61,7 @@ fn bytes_parameter(uri: &Uri, name: &str) -> Result<Bytes> {
         .map_err(|_| Error::Invalid(format!("`{name}` is not hexadecimal")))
 }
 
-/// The first key and the end of a prefix, which may be empty.
+/// Returns the start and the end of the key range for a prefix. The prefix may be empty.
 fn range_of(prefix: &Bytes) -> (Bytes, Bytes) {
     (prefix.clone().max(Bytes::from_static(&[0])), prefix_end(prefix))
 }

@@ -1,4 +1,5 @@
-//! Passes on the calls that the page makes to engines and to fleet, and no others: some `GET`s return join tokens or files.
+//! Forwards the calls that the page needs to the engines and to fleet. All other calls are rejected, because some `GET`
+//! requests return join tokens or files.
 
 use std::io::SeekFrom;
 use std::time::Duration;

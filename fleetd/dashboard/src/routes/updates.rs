@@ -1,5 +1,5 @@
-//! The stream of rows. Each update is the difference from the board that this browser got last, so a slow one skips
-//! states and costs no queue.
+//! Streams row updates to a browser. Each update is the difference from the last board that this browser received, so a
+//! slow browser skips intermediate states and needs no queue.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Health, Kind, Row, store};
 
-/// The longest chain: a machine, its store member, the store, another member.
+/// The length of the longest chain of causes, which leads from a machine to its store member, the store and another
+/// member.
 const MAX_DEPTH: usize = 4;
 
 /// Replaces the suspects of each row by the root causes among them.

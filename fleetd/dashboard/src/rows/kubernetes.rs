@@ -1,4 +1,5 @@
-//! Kubernetes' nodes and pods. Only those that need attention have a row, and the workstation decides which those are.
+//! Builds the rows for Kubernetes nodes and pods. A node or pod gets a row only if the workstation reports that it
+//! needs attention.
 
 use super::{Kind, Row, causes};
 use crate::observed::Observed;

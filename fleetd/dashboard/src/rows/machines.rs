@@ -1,4 +1,4 @@
-//! Machines, from what their drivers, their engines and the cluster say.
+//! Builds the rows for machines from what their drivers, their engines and the cluster report.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Decides for everything observed whether it is as desired, why not, and what happens next. Pure functions.
+//! Turns observations into rows. Each row says whether an object is in its desired state, and if not, why not and what
+//! happens next. All functions here are pure.
 
 mod causes;
 mod containers;
@@ -130,7 +131,7 @@ impl From<Kind> for &str {
     }
 }
 
-/// One thing on the page.
+/// One object that the page shows, such as a machine or a unit.
 #[derive(Debug, PartialEq, Serialize)]
 pub(crate) struct Row {
     /// The row's id, `KIND/KEY`. The key ends with the object's name in its own API.

@@ -1,4 +1,4 @@
-//! Swarm services, explained by their tasks, and the stacks that they form.
+//! Builds the rows for swarm services and their stacks. A service's tasks are used to explain its state.
 
 use std::collections::BTreeMap;
 

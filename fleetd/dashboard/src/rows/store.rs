@@ -1,4 +1,4 @@
-//! The store as a whole, and its members.
+//! Builds the rows for the store as a whole and for each of its members.
 
 use cluster_core::quorum::{is_majority, majority};
 

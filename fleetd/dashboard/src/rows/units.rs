@@ -1,4 +1,5 @@
-//! Fleet's units. The panel adds the longer answer of `fleetctl why`, which costs a read of the whole registry.
+//! Builds the rows for fleet's units. Only the detail panel shows the longer explanation of `fleetctl why`, because
+//! that requires reading the whole registry.
 
 use fleet_core::{Machine, Obstacle, UnitSpec, runs_global};
 use fleet_registry::StateRecord;

@@ -1,7 +1,9 @@
-//! How many instances a template or service should have, and why. It reads no clock, disk or network.
+//! Decides how many instances a template or service should have, and explains why. This crate uses no clock, disk or
+//! network.
 //!
-//! A [`Policy`] says how much load one instance should carry. The [`Scaler`] divides the total load by that. Doubt never
-//! causes a step: an instance without a measurement counts as idle when scaling up and as busy when scaling down.
+//! A [`Policy`] says how much load one instance should carry, and the [`Scaler`] divides the total load by that amount.
+//! Missing data never triggers scaling: an instance without a measurement counts as idle when scaling up and as busy
+//! when scaling down.
 
 mod policy;
 mod scaler;

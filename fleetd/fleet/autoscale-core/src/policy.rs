@@ -1,4 +1,4 @@
-//! Reads a policy from its settings, which are the flags of `fleetctl autoscale` and the labels of a service alike.
+//! Parses a policy from its settings, which come from the flags of `fleetctl autoscale` or from a service's labels.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -16,7 +16,8 @@ const SMALL_STEP: u32 = 4;
 /// The rounds that a problem must last before it is reported. Starting instances lack measurements for a round or two.
 const ROUNDS_BEFORE_REPORT: u32 = 4;
 
-/// The memory of one autoscaler. Losing it is safe: a new one waits out the whole delay before it scales down.
+/// The in-memory state of one autoscaler. Losing it is safe, because a new scaler waits for the whole delay before it
+/// scales down.
 #[derive(Debug)]
 pub struct Scaler {
     policy: Policy,

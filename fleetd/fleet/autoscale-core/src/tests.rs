@@ -1,4 +1,4 @@
-//! The scaler against a simulated service whose load spreads evenly over its instances.
+//! Tests the scaler against a simulated service whose load is spread evenly over its instances.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ fn policy(text: &str) -> Result<Policy, PolicyError> {
 struct Service {
     scaler: Scaler,
     instances: u32,
-    /// How many instances find a machine.
+    /// The number of instances that the machines have room for.
     room: u32,
     /// The reading that each instance reports.
     reading: Reading,

@@ -1,4 +1,4 @@
-//! Which units the supervisor stops or starts together with another one. No I/O.
+//! Determines which units the supervisor stops or starts together with a given unit. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -7,7 +7,7 @@ use fleet_unit::{UnitName, UnitOptions};
 
 use crate::UnitStatus;
 
-/// A unit stops when one that it names in these settings is stopped.
+/// The settings that make a unit stop when a unit listed in them is stopped.
 const SETTINGS: [&str; 6] = ["BindsTo", "BindTo", "PartOf", "Requires", "Requisite", "StopPropagatedFrom"];
 /// Starting a unit also starts the units that it names in these settings.
 const PULLING: [&str; 5] = ["BindsTo", "BindTo", "Requires", "Upholds", "Wants"];

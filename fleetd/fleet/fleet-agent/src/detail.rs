@@ -1,5 +1,5 @@
-//! Why a unit does not run, in a sentence a person can act on. What systemd and our supervisor report is the
-//! same: a result, and how the main process ended.
+//! Explains why a unit is not running, in a message that a user can act on. systemd and our supervisor both report a
+//! result and how the main process ended.
 
 use fleet_unit::UnitOptions;
 

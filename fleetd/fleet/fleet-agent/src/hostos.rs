@@ -1,4 +1,4 @@
-//! The host's own supervisor, over its control socket.
+//! Manages units through the control socket of the host OS's own supervisor.
 //!
 //! There is one connection for requests and one for events, so that a response never queues behind unread events. Each
 //! is opened on first use and again after an error.

@@ -110,7 +110,7 @@ impl Ledger {
     /// Records that a unit was loaded with this content.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn add(&mut self, name: &UnitName, options: &UnitOptions) -> Result<(), LedgerError> {
         self.orders.extend(Order::of(name, options).map(|order| (name.clone(), order)));
         self.set(name, Loaded { hash: options.hash(), launched: false })
@@ -120,7 +120,7 @@ impl Ledger {
     /// true, and all units count as outdated, so that they are unloaded, loaded and started again.
     ///
     /// # Errors
-    /// A file cannot be written.
+    /// Fails if a file cannot be written.
     pub fn set_manager(&mut self, instance: u64) -> Result<bool, LedgerError> {
         let previous = self.manager.replace(instance);
         if previous == Some(instance) {
@@ -146,7 +146,7 @@ impl Ledger {
     /// Records that a unit was loaded, started or stopped.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn set(&mut self, name: &UnitName, loaded: Loaded) -> Result<(), LedgerError> {
         self.interrupted.remove(name);
         self.revived.remove(name);
@@ -164,7 +164,7 @@ impl Ledger {
     /// stop the unit.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn begin_start(&mut self, name: &UnitName) -> Result<(), LedgerError> {
         if let Some(loaded) = self.units.get_mut(name) {
             loaded.launched = true;
@@ -176,7 +176,7 @@ impl Ledger {
     /// Records that a unit was unloaded.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn remove(&mut self, name: &UnitName) -> Result<(), LedgerError> {
         self.units.remove(name);
         self.orders.remove(name);
@@ -189,7 +189,7 @@ impl Ledger {
     /// should keep running, so a rollback must start it too if it has ended.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn revive(&mut self, name: &UnitName, options: &UnitOptions) -> Result<(), LedgerError> {
         self.revived.extend((!crate::dependents::is_job(options)).then(|| name.clone()));
         self.write()
@@ -210,7 +210,7 @@ impl Ledger {
     /// Records that `dependent` must start again. If `cause` is given, it starts after the next start of `cause`.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn interrupt(&mut self, dependent: &UnitName, cause: Option<&UnitName>) -> Result<(), LedgerError> {
         self.interrupted.entry(dependent.clone()).or_default().extend(cause.map(UnitName::to_string));
         self.write()

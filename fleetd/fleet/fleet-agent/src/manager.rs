@@ -1,5 +1,5 @@
-//! What a unit manager does for an agent: the host's own supervisor, systemd, or a fake in a
-//! simulation.
+//! The interface through which an agent controls units. It is implemented for the host OS's own supervisor, for
+//! systemd, and by a fake in simulations.
 
 use std::future::Future;
 

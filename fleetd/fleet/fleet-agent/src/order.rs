@@ -1,6 +1,7 @@
-//! The order in which to request starts and stops. No I/O.
+//! Determines the order in which to request starts and stops. This module does no I/O.
 //!
-//! The supervisor obeys `After=` and `Before=` only among the jobs that it has, and gets one request at a time.
+//! The order matters because the supervisor receives one request at a time, and applies `After=` and `Before=` only
+//! among jobs that are already queued.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use fleet_unit::{TargetState, UnitName};
 
-/// A unit that the machine is to have.
+/// A unit that should be loaded on the machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Desired {
     /// The hash of the unit's content.
@@ -13,7 +13,7 @@ pub struct Desired {
     pub target: TargetState,
 }
 
-/// A unit that the machine has.
+/// A unit that is loaded on the machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loaded {
     /// Hash of the content that was loaded.

@@ -40,7 +40,8 @@ pub struct Health {
 #[serde(default)]
 #[non_exhaustive]
 pub struct Problem {
-    /// `certificate`, `address`, `disk`, `filesystem`, `units`, `store` (the member in use reports an error) or `lag`.
+    /// The kind of problem: `certificate`, `address`, `disk`, `filesystem`, `units`, `store` (the member in use reports
+    /// an error) or `lag`.
     pub kind: String,
     /// The cause, in lower case and without a full stop.
     pub cause: String,

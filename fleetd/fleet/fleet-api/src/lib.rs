@@ -170,7 +170,7 @@ pub struct ErrorReply {
     pub error: ErrorBody,
 }
 
-/// The inside of an [`ErrorReply`].
+/// The error details in an [`ErrorReply`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorBody {
     /// The HTTP status.

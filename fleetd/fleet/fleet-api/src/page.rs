@@ -1,4 +1,5 @@
-//! Page tokens: base64url of two little-endian 16-bit numbers, the limit and the page.
+//! Encodes and decodes page tokens. A token holds the limit and the page number as little-endian 16-bit integers, in
+//! base64url.
 //!
 //! As in fleet, an empty last page is announced when the number of items is an exact multiple of the limit. fleet's
 //! overflow past 65,535 items is not reproduced.
@@ -9,7 +10,7 @@ use base64::engine::general_purpose::{URL_SAFE, URL_SAFE_NO_PAD};
 /// A page number and a page size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageToken {
-    /// Items on a page.
+    /// The maximum number of items on a page.
     pub limit: u16,
     /// The page number, starting at 1.
     pub page: u16,

@@ -4,7 +4,7 @@
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// Every name that a body of a request may hold.
+/// All field names that a request body may contain.
 const NAMES: [&str; 9] =
     ["currentState", "desiredState", "machineID", "name", "op", "options", "path", "section", "value"];
 

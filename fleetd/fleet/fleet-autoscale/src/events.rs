@@ -7,7 +7,7 @@ use swarm_store::{Entry, Feed};
 
 use crate::records::{self, Records};
 
-/// The events from the first call of [`Events::next`] on.
+/// A stream of autoscaler events, which starts at the first call to [`Events::next`].
 pub struct Events {
     feed: Feed,
     /// The autoscalers' records, or `None` until they are loaded.

@@ -1,4 +1,5 @@
-//! The loop on every manager. Without autoscalers it sends no request; with them it acts only while its machine leads.
+//! The autoscaling loop, which runs on every manager but acts only on the leader. It sends no requests if there are no
+//! autoscalers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

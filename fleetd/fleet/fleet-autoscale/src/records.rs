@@ -1,4 +1,4 @@
-//! The autoscalers in the store, and what users do with them.
+//! Stores the autoscalers, and lets users list, set and remove them.
 
 use std::collections::BTreeMap;
 

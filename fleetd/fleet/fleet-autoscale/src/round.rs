@@ -1,4 +1,5 @@
-//! One round of one autoscaler: measure, decide, and commit the step together with its record.
+//! Runs one round of an autoscaler. A round measures the load, decides on a step, and commits the step together with
+//! its record.
 
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -58,7 +58,7 @@ impl<'a> Template<'a> {
         .collect()
     }
 
-    /// The transaction that leaves this many instances.
+    /// Builds the transaction that scales the template to `count` instances.
     pub(crate) fn rescale(&self, keys: &Keys, count: u32) -> Txn {
         let (added, removed) = self.plan(count as usize);
         let unit = StoredUnit { options: self.unit.options.clone(), target: TargetState::Launched };

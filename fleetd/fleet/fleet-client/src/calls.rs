@@ -52,12 +52,12 @@ impl Client {
         self.call(Request::new(Method::DELETE, &format!("/units/{name}"))).await.map(drop)
     }
 
-    /// Why a unit is where it is.
+    /// Explains a unit's placement.
     pub async fn why(&self, name: &str) -> Result<Why, Error> {
         self.get(&format!("/why/{name}")).await
     }
 
-    /// A unit as it was before it was replaced.
+    /// Returns the version of a unit from before it was last replaced.
     pub async fn previous(&self, name: &str) -> Result<Unit, Error> {
         self.get(&format!("/previous/{name}")).await
     }

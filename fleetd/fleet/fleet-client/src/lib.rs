@@ -1,7 +1,8 @@
-//! A client of fleet's HTTP API, whose shapes are in `fleet-api`.
+//! A client for fleet's HTTP API. The request and response types are in `fleet-api`.
 //!
-//! [`Client`] has one method for each call to one fleetd. A caller that chooses among several, or passes responses on,
-//! sends a [`Request`] itself. A machine that is not a member yet uses `fleet-join`. The tests are fleetctl's.
+//! [`Client`] talks to a single fleetd and has a method for each API call. A caller that chooses among several daemons,
+//! or forwards responses, sends a [`Request`] itself. A machine that is not yet a member uses `fleet-join`. fleetctl's
+//! tests cover this crate.
 
 mod calls;
 mod client;

@@ -1,4 +1,5 @@
-//! The cluster as an index: machines, units, who runs where, and what changed since the last pass.
+//! The scheduler's index of the cluster. It tracks machines, units, their assignments, and the changes since the last
+//! pass.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -62,7 +63,7 @@ pub struct Cluster {
     pub(crate) dirty: BTreeSet<UnitName>,
     /// Units that found no machine: any change of the cluster may help them.
     pub(crate) unschedulable: BTreeSet<UnitName>,
-    /// What swarm tasks and plain containers hold on each machine.
+    /// The resources that swarm tasks and plain containers reserve on each machine.
     pub(crate) reserved_by_tasks: BTreeMap<MachineId, Resources>,
     free_slots: Vec<Slot>,
 }
@@ -91,13 +92,14 @@ impl Cluster {
         self.by_id.get(id).into_iter().flat_map(|&slot| &self.entry(slot).units)
     }
 
-    /// What units reserve, on each machine where they reserve anything.
+    /// Returns the resources that units reserve on each machine, omitting machines without reservations.
     pub fn reservations(&self) -> impl Iterator<Item = (&MachineId, Resources)> {
         let entries = self.slots.iter().flatten().filter(|entry| entry.reserved != Resources::default());
         entries.map(|entry| (&entry.machine.id, entry.reserved))
     }
 
-    /// Sets what swarm tasks and plain containers hold. It keeps further units off a machine, and never moves one away.
+    /// Sets the resources that swarm tasks and plain containers reserve. These reservations can keep new units off a
+    /// machine, but never evict a unit.
     pub fn set_reserved_by_tasks(&mut self, reserved: BTreeMap<MachineId, Resources>) {
         if self.reserved_by_tasks != reserved {
             self.reserved_by_tasks = reserved;

@@ -8,7 +8,7 @@ use fleet_unit::glob_matches;
 /// An internal number of a machine.
 pub(crate) type Slot = usize;
 
-/// The declarers and the matches of one glob, counted by machine.
+/// The units that declare one glob and the units that match it, counted per machine.
 #[derive(Debug, Default)]
 struct Glob {
     declared_by: usize,

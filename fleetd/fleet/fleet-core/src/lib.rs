@@ -1,8 +1,8 @@
-//! Which unit runs on which machine, and why: an index of the cluster, [`schedule`] for one unit,
-//! [`reconcile`] for all that changed, [`Explanation`] for users.
+//! Decides which unit runs on which machine, using an index of the cluster. [`schedule`] places one unit, [`reconcile`]
+//! handles everything that has changed, and an [`Explanation`] gives users the reasons.
 //!
-//! Pure: no clock, no randomness, no store. The shell around it (fleetd) feeds what it sees in kv
-//! into [`Cluster`] and writes the [`Action`]s back; the same inputs always give the same actions.
+//! This crate uses no clock, randomness or store, so the same inputs always produce the same actions. fleetd feeds the
+//! changes that it sees in kv into [`Cluster`], and writes the resulting [`Action`]s back.
 //!
 //! The index is incremental. A change marks the units it may concern, and only these are looked at,
 //! so a pass over a cluster in which nothing changed costs nothing.

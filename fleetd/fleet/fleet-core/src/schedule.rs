@@ -1,7 +1,7 @@
 //! Finds the eligible machines for one unit, and chooses one of them.
 //!
-//! Machines are tried in the strategy's order, among those with the unit's rarest metadata, up to the first
-//! eligible one.
+//! The candidates are the machines that meet the unit's most selective metadata requirement. They are tried in the
+//! strategy's order until one is eligible.
 
 use std::collections::BTreeSet;
 
@@ -69,7 +69,7 @@ pub fn runs_global(cluster: &Cluster, unit: &UnitSpec, machine: &MachineId) -> R
     }
 }
 
-/// A reason that concerns no single machine.
+/// Returns an obstacle that applies to the whole cluster rather than to a particular machine.
 fn cluster_wide_obstacle(cluster: &Cluster, unit: &UnitSpec) -> Option<Obstacle> {
     let placement = &unit.placement;
     if let Some(wanted) = &placement.machine_id
@@ -121,7 +121,8 @@ fn choose(cluster: &Cluster, unit: &UnitSpec) -> Option<MachineId> {
     best_of(cluster, unit, candidates.into_iter())
 }
 
-/// The machines that have the unit's rarest metadata, a group for each value that it accepts; or all machines.
+/// Returns the machines that meet the unit's most selective metadata requirement, with one group per accepted value.
+/// Without such a requirement, returns all machines.
 fn groups_of<'a>(cluster: &'a Cluster, placement: &Placement) -> Vec<&'a ByLoad> {
     let with = |(key, values): (&String, &BTreeSet<String>)| -> Vec<&'a ByLoad> {
         values.iter().filter_map(|value| cluster.by_pair.get(&(key.clone(), value.clone()))).collect()
@@ -284,7 +285,7 @@ fn lacking(cluster: &Cluster, unit: &UnitSpec, slot: Slot) -> Option<Obstacle> {
     (wanted.milli_cpus > free.milli_cpus).then_some(Obstacle::Cpu)
 }
 
-/// FNV-1a: the same on every machine and in every version.
+/// Hashes a name with FNV-1a, which gives the same result on every machine and in every release.
 fn name_hash(text: &str) -> u64 {
     text.bytes()
         .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))

@@ -1,5 +1,5 @@
-//! The version of all that fleetd keeps in the store, swarm mode included: the key `format` below the prefix.
-//! Where it is missing, the version is 1.
+//! Checks the format version of everything that fleetd keeps in the store, including swarm mode's data. The version is
+//! in the key `format` under the prefix, and is 1 if that key is missing.
 
 use kv_client::{Txn, compare, op};
 

@@ -1,4 +1,4 @@
-//! The names of keys, written and read in one place.
+//! Formats and parses the names of the registry's keys.
 //!
 //! A schedule entry holds all that its machine must know, so an agent watches only its own prefix and the global
 //! units.

@@ -1,5 +1,5 @@
-//! The cluster's units, machines, schedule and states in a store that speaks etcd's v3 API: ours or a
-//! real etcd. Nothing of a cluster is kept anywhere else.
+//! Keeps the cluster's units, machines, schedule and unit states in a store with etcd's v3 API, which may be kvd or
+//! etcd itself. No cluster state is kept anywhere else.
 //!
 //! Keys below the prefix (`/_coreos.com/fleet` by default):
 //!

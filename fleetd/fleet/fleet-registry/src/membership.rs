@@ -1,4 +1,4 @@
-//! Who may join, who has joined, who was removed.
+//! Records which machines may join, which have joined and which were removed.
 
 use fleet_join::{Invitation, Issued, Member, MemberRole, Secret, TokenRecord};
 use kv_client::{ErrorKind, Txn, compare, op};
@@ -13,7 +13,7 @@ impl Registry {
     /// Returns a role's current token and its revision, which is 0 if there is no token.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn token(&self, role: MemberRole) -> Result<(Option<TokenRecord>, i64), RegistryError> {
         let pair = self.client.get(self.keys.text(&Key::Token(role.to_string()))).await?;
         Ok((pair.as_ref().and_then(read), pair.as_ref().map_or(0, |pair| pair.mod_revision)))
@@ -22,7 +22,7 @@ impl Registry {
     /// Replaces a token that is still at the given revision. Returns false if another writer was faster.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn put_token(
         &self,
         role: MemberRole,
@@ -37,7 +37,7 @@ impl Registry {
     /// Invites a machine, and deletes its earlier invitations and all expired ones. `now` is in seconds since 1970.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn invite(
         &self,
         secret: &Secret,
@@ -57,7 +57,7 @@ impl Registry {
     /// Returns the invitation for a secret, and its revision.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn invitation(&self, secret: &Secret) -> Result<Option<(Invitation, i64)>, RegistryError> {
         let pair = self.client.get(self.keys.text(&Key::Invitation(secret.digest()))).await?;
         Ok(pair.and_then(|pair| Some((read(&pair)?, pair.mod_revision))))
@@ -66,7 +66,7 @@ impl Registry {
     /// Uses an invitation up; returns false if another writer was faster.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn use_invitation(&self, secret: &Secret, revision: i64) -> Result<bool, RegistryError> {
         let key = self.keys.text(&Key::Invitation(secret.digest()));
         let txn = Txn::new().when([compare::modified_at(key.clone(), revision)]).then([op::delete(key)]);
@@ -76,7 +76,7 @@ impl Registry {
     /// All machines that have joined.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn members(&self) -> Result<Vec<Member>, RegistryError> {
         let answer = self.client.get_prefix(self.keys.members()).await?;
         Ok(answer.kvs.iter().filter_map(read).collect())
@@ -86,7 +86,7 @@ impl Registry {
     /// Returns whether the machine is a member.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn put_member(&self, member: &Member, again: bool) -> Result<bool, RegistryError> {
         let removed = self.keys.text(&Key::Removed(member.machine_id.clone()));
         let put = op::put(self.keys.text(&Key::Member(member.machine_id.clone())), json(member));
@@ -106,7 +106,7 @@ impl Registry {
     /// Returns whether a machine was removed from the cluster.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn is_removed(&self, id: &str) -> Result<bool, RegistryError> {
         Ok(self.client.get(self.keys.text(&Key::Removed(id.to_owned()))).await?.is_some())
     }

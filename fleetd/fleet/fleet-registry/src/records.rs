@@ -1,4 +1,4 @@
-//! The values behind the keys: JSON, so that `etcdctl get` shows a person what is there.
+//! The values that the registry stores. They are JSON, so that the output of `etcdctl get` is readable.
 //!
 //! Two machines with one id are told apart by their boot id; the second runs nothing.
 
@@ -18,7 +18,7 @@ pub struct StoredUnit {
     pub target: TargetState,
 }
 
-/// A unit that a machine is to have.
+/// A unit that a machine should load.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
     /// The unit's content.

@@ -102,7 +102,7 @@ impl Registry {
         self.client.client()
     }
 
-    /// The requests to the store so far.
+    /// Returns statistics on the requests sent to the store so far.
     #[must_use]
     pub fn operations(&self) -> Vec<Operations> {
         self.client.operations()
@@ -111,7 +111,7 @@ impl Registry {
     /// Reads one unit.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn unit(&self, name: &UnitName) -> Result<Option<StoredUnit>, RegistryError> {
         let pair = self.client.get(self.keys.text(&Key::Unit(name.clone()))).await?;
         Ok(pair.as_ref().and_then(read))
@@ -121,7 +121,7 @@ impl Registry {
     /// of their template.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn previous(&self, name: &UnitName) -> Result<Option<UnitOptions>, RegistryError> {
         let pair = self.client.get(self.keys.text(&Key::Previous(name.clone()))).await?;
         Ok(pair.as_ref().and_then(read))
@@ -130,7 +130,7 @@ impl Registry {
     /// Creates a unit, or replaces its content.
     ///
     /// # Errors
-    /// The store does not answer, or others keep changing the same unit.
+    /// Fails if the store does not answer, or others keep changing the same unit.
     pub async fn put_unit(&self, name: &UnitName, unit: &StoredUnit) -> Result<CreateOutcome, RegistryError> {
         let mut outcome = CreateOutcome::Created;
         self.change_unit(name, Expects::Nothing, |old| {
@@ -156,7 +156,7 @@ impl Registry {
     /// Sets the target state of a unit.
     ///
     /// # Errors
-    /// There is no such unit, or the store does not answer.
+    /// Fails if there is no such unit, or the store does not answer.
     pub async fn set_target(&self, name: &UnitName, target: TargetState) -> Result<(), RegistryError> {
         self.change_unit(name, Expects::Something, |old| {
             let old = old.ok_or(RegistryError::NoUnit)?;
@@ -168,7 +168,7 @@ impl Registry {
     /// Deletes a unit. The scheduler then removes it from its machine.
     ///
     /// # Errors
-    /// There is no such unit, or the store does not answer.
+    /// Fails if there is no such unit, or the store does not answer.
     pub async fn destroy_unit(&self, name: &UnitName) -> Result<(), RegistryError> {
         self.change_unit(name, Expects::Something, |old| old.map(|_| None).ok_or(RegistryError::NoUnit)).await
     }
@@ -236,7 +236,7 @@ impl Registry {
     /// Grants the lease to which all of a machine's keys are attached.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn machine_lease(&self, ttl: Duration) -> Result<LeaseKeeper, RegistryError> {
         Ok(self.client.lease(ttl).await?)
     }
@@ -244,7 +244,7 @@ impl Registry {
     /// Registers a machine for the lifetime of its lease.
     ///
     /// # Errors
-    /// The store does not answer, the lease is gone, the machine was removed, or another has its id.
+    /// Fails if the store does not answer, the lease is gone, the machine was removed, or another has its id.
     pub async fn register_machine(
         &self,
         id: &str,
@@ -282,7 +282,7 @@ impl Registry {
     /// Whether the store has this record of a machine, under this lease.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn is_registered(
         &self,
         id: &str,
@@ -296,7 +296,7 @@ impl Registry {
     /// Deregisters a machine, and deletes the unit states that it reported.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn sign_off(&self, id: &str) -> Result<(), RegistryError> {
         let machine = op::delete(self.keys.text(&Key::Machine(id.to_owned())));
         self.client.txn(Txn::new().then([machine, op::delete_prefix(self.keys.states_of(id))])).await?;
@@ -306,7 +306,7 @@ impl Registry {
     /// Publishes the states of a machine's units in as few writes as the store allows. A state of `None` is deleted.
     ///
     /// # Errors
-    /// The store does not answer, or the lease is gone.
+    /// Fails if the store does not answer, or the lease is gone.
     pub async fn publish_states(
         &self,
         machine: &str,
@@ -329,7 +329,7 @@ impl Registry {
         Ok(())
     }
 
-    /// The states that the store has of a machine's units under this lease.
+    /// Returns the unit states that a machine has published under this lease.
     ///
     /// # Errors
     /// The store does not answer.

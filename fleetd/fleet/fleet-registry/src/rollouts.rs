@@ -18,7 +18,7 @@ impl Registry {
     /// A rollout and its revision, which is 0 if there is none.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn rollout<T: DeserializeOwned>(&self, name: &str) -> Result<(Option<T>, i64), RegistryError> {
         let pair = self.client.get(self.rollout_key(name)).await?;
         Ok((pair.as_ref().and_then(read), pair.map_or(0, |pair| pair.mod_revision)))
@@ -29,7 +29,7 @@ impl Registry {
     /// content.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn put_rollout(
         &self,
         name: &str,
@@ -57,7 +57,7 @@ impl Registry {
     /// Forgets the rollout of a unit that was destroyed.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn remove_rollout(&self, name: &str) -> Result<(), RegistryError> {
         self.client.delete(self.rollout_key(name)).await?;
         Ok(())

@@ -1,4 +1,4 @@
-//! What the scheduler writes: moves of units, in transactions that fail when it no longer leads.
+//! Writes the scheduler's unit moves, in transactions that fail if the scheduler is no longer the leader.
 //!
 //! All moves to one machine go into one transaction, so that it wakes once. A thousand machines with ten units each
 //! cost the store a third of what single writes do.
@@ -36,7 +36,7 @@ impl Lead {
         &self.ownership
     }
 
-    /// Returns when the lead is lost.
+    /// Waits until leadership is lost.
     pub async fn lost(&self) {
         self.lease.lost().await;
     }
@@ -64,7 +64,7 @@ impl Registry {
     /// Waits until this process is the cluster's scheduler. `who` is a display name.
     ///
     /// # Errors
-    /// The store does not answer, or the lease ran out while waiting.
+    /// Fails if the store does not answer, or the lease ran out while waiting.
     pub async fn lead(&self, who: &str, ttl: Duration) -> Result<Lead, RegistryError> {
         let lease = self.client.lease(ttl).await?;
         let ownership = self.client.campaign(&self.keys.scheduler(), &lease, who.to_owned()).await?;
@@ -74,7 +74,7 @@ impl Registry {
     /// Returns the display name of the current leader.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn leader(&self) -> Result<Option<String>, RegistryError> {
         let pair = self.client.leader(&self.keys.scheduler()).await?;
         Ok(pair.as_ref().map(crate::registry::text))
@@ -84,7 +84,8 @@ impl Registry {
     /// machine come first and free its resources. Moves for the same machine are grouped, so that its agent wakes once.
     ///
     /// # Errors
-    /// [`RegistryError::Deposed`] when another leads; then nothing of the failing transaction is written.
+    /// Returns [`RegistryError::Deposed`] if another scheduler is the leader. No part of the failed transaction is
+    /// written.
     pub async fn apply_moves(&self, moves: &[Move], lead: &Lead) -> Result<(), RegistryError> {
         let mut moves: Vec<&Move> = moves.iter().collect();
         moves.sort_by_key(|it| (it.from.is_none(), it.to.as_ref().map(|(machine, _)| machine)));

@@ -1,4 +1,4 @@
-//! The cluster as the store has it at one revision.
+//! Reads a consistent snapshot of the cluster at one revision of the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +41,7 @@ impl Registry {
     /// Reads units, machines, schedule, states and settings at one revision.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn snapshot(&self) -> Result<Snapshot, RegistryError> {
         let (first, end) = self.keys.fleet();
         self.snapshot_of_range(first, end).await
@@ -50,7 +50,7 @@ impl Registry {
     /// Reads only the machines' own records, which is cheap however many units there are.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn snapshot_of_machines(&self) -> Result<Snapshot, RegistryError> {
         // `0` follows the slash.
         self.snapshot_of_range(self.keys.machines(), format!("{}machine0", self.keys.all())).await
@@ -59,7 +59,7 @@ impl Registry {
     /// Reads the machines with their settings, and nothing of units.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn snapshot_without_units(&self) -> Result<Snapshot, RegistryError> {
         let reads = [self.keys.machines(), self.keys.settings()].map(op::get_prefix);
         let answer = self.client.txn(Txn::new().then(reads)).await?;
@@ -70,7 +70,7 @@ impl Registry {
     /// reads only the keys of their assignments.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn snapshot_of_unit(&self, name: &UnitName, machine: &str) -> Result<Snapshot, RegistryError> {
         let mut places = op::get_prefix(self.keys.schedule());
         if let Some(Request::RequestRange(range)) = &mut places.request {

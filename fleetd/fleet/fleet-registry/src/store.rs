@@ -1,4 +1,4 @@
-//! The store's client with counters of its requests, for Prometheus.
+//! Wraps the store's client and counts its requests for Prometheus.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

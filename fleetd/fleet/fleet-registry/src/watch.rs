@@ -1,4 +1,4 @@
-//! Changes of the registry as they happen, in the store's order.
+//! Watches the registry, and reports changes in the order in which the store applied them.
 
 use fleet_unit::UnitName;
 use kv_client::{Event, EventType, WatchOptions, Watcher};
@@ -13,13 +13,14 @@ pub enum Change {
     Unit(UnitName, Option<StoredUnit>),
     /// A global unit was put or destroyed.
     Global(UnitName, Option<Assignment>),
-    /// A unit came to a machine or left it.
+    /// A unit was assigned to a machine or unassigned from it.
     Schedule(String, UnitName, Option<Assignment>),
     /// A machine registered, changed or was lost.
     Machine(String, Option<MachineRecord>),
     /// A unit's state on a machine.
     State(String, UnitName, Option<StateRecord>),
-    /// Metadata at run time: machine, key, value (empty removes a configured one).
+    /// A machine's metadata was changed at run time. The fields are the machine, the key and the value. An empty value
+    /// removes a configured entry.
     Metadata(String, String, Option<String>),
     /// A machine's drain began or ended.
     Drain(String, bool),
@@ -48,7 +49,7 @@ impl Registry {
     /// keeps run-time metadata separate from the machine records, which later changes replace.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn contents(&self) -> Result<Changes, RegistryError> {
         let (first, end) = self.keys.fleet();
         let answer = self.client.get_range(first, end).await?;
@@ -128,7 +129,7 @@ impl ChangeWatch {
     /// Waits for the next changes, without a timeout.
     ///
     /// # Errors
-    /// The watch cannot go on: take a new snapshot.
+    /// Fails if the watch cannot continue. The caller must then take a new snapshot.
     pub async fn next(&mut self) -> Result<Changes, RegistryError> {
         loop {
             let watched = self.watcher.next().await?;

@@ -1,12 +1,12 @@
-//! The scheduler alone: no store, no agents.
+//! Measures the scheduler in isolation, without a store or agents.
 
 use std::time::Instant;
 
 use fleet_core::{Action, Cluster, Machine, MachineId, UnitSpec, reconcile};
 use fleet_unit::{Placement, Resources, TargetState, UnitName, UnitOptions};
 
-/// How many units the scheduler places in a second: on machines in three zones, each unit with a zone
-/// and a reservation of memory.
+/// Measures how many units the scheduler places per second. The machines are in three zones, and each unit requires a
+/// zone and reserves memory.
 ///
 /// # Panics
 /// A unit is not placed, although the fleet has room for all units.

@@ -1,4 +1,4 @@
-//! The simulated machines, and what the store says of their units.
+//! Runs the simulated machines, and observes their units through the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 use crate::manager::{Account, SimManager};
 
-/// Machines that share one connection to the store.
+/// The number of machines that share one connection to the store.
 const PER_CONNECTION: usize = 32;
 /// The lease TTL, which equals the daemon's default.
 pub(crate) const TTL: Duration = Duration::from_secs(5);

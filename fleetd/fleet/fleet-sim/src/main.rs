@@ -1,4 +1,4 @@
-//! The program `fleet-sim`; all of it is in the library.
+//! The entry point of `fleet-sim`. The implementation is in the library.
 
 fn main() -> std::process::ExitCode {
     fleet_sim::run(std::env::args_os().collect())

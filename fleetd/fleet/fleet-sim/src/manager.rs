@@ -9,7 +9,7 @@ use fleet_agent::{ManagerError, UnitManager, UnitStatus};
 use fleet_unit::UnitName;
 use tokio::sync::Notify;
 
-/// Which units run, over all machines: a unit that runs twice is seen at once.
+/// Tracks the running units of all machines, so that a unit that runs twice is detected immediately.
 #[derive(Default)]
 pub(crate) struct Account {
     running: Mutex<BTreeMap<UnitName, usize>>,
@@ -20,12 +20,12 @@ pub(crate) struct Account {
 }
 
 impl Account {
-    /// How often a unit was started that ran elsewhere.
+    /// Returns how often a unit was started while it was running on another machine.
     pub(crate) fn doubles(&self) -> usize {
         self.doubles.load(Ordering::Relaxed)
     }
 
-    /// How often a unit was started by a machine that had lost it already.
+    /// Returns how often a machine started a unit that was no longer assigned to it.
     pub(crate) fn stale_starts(&self) -> usize {
         self.stale.load(Ordering::Relaxed)
     }

@@ -1,4 +1,4 @@
-//! What is done to the fleet, and what is measured.
+//! Runs the steps of the simulation against the fleet, and takes the measurements.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ use crate::fleet::{Fleet, Observer, TTL};
 
 /// Longest time for one step.
 const LIMIT: Duration = Duration::from_secs(300);
-/// Units that are submitted at the same time.
+/// The number of units that are submitted concurrently.
 const SUBMITTERS: usize = 64;
 
 /// The results of a simulation.
@@ -70,8 +70,8 @@ impl std::fmt::Display for Figures {
 /// Builds the fleet, fills it with units, injects failures, and measures each step.
 ///
 /// # Errors
-/// The store does not answer or is not empty, a step takes too long, a unit was started by a machine
-/// that had lost it, or moved without need.
+/// Fails if the store does not respond or is not empty, if a step takes too long, if a machine starts a unit that is no
+/// longer assigned to it, or if a unit moves unnecessarily.
 pub async fn simulate(options: &Options) -> Result<Figures> {
     simulate_with(options, TTL).await
 }

@@ -1,4 +1,5 @@
-//! A store of three members on loopback, for one simulation: `kvd`, or a real etcd by the same flags.
+//! Starts a three-member store on loopback for one simulation. It can run `kvd` or a real etcd, which take the same
+//! flags.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

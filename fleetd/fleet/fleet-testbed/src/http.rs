@@ -1,4 +1,4 @@
-//! One request on one connection: enough to see what a server really writes.
+//! A minimal HTTP client that sends one request per connection, so that tests can see exactly what a server writes.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -36,7 +36,7 @@ impl Answer {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {:?}", self.body))
     }
 
-    /// The message of an error in fleet's shape.
+    /// Returns the message of an error response in fleet's format.
     #[must_use]
     pub fn message(&self) -> String {
         self.json()["error"]["message"].as_str().unwrap_or_default().to_owned()
@@ -46,7 +46,7 @@ impl Answer {
 /// Sends one request. Headers are whole lines (`Content-Type: application/json`).
 ///
 /// # Panics
-/// When the server cannot be reached or does not speak HTTP.
+/// Panics if the server cannot be reached or does not speak HTTP.
 #[must_use]
 pub fn call(socket: &Path, method: &str, path: &str, headers: &[&str], body: &str) -> Answer {
     let mut stream =

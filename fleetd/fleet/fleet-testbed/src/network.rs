@@ -1,4 +1,5 @@
-//! Machines in network namespaces of their own, joined by a bridge in another: each can be cut off.
+//! A test network in which each machine has its own network namespace and can be disconnected. A bridge in a further
+//! namespace connects the machines.
 //!
 //! Nothing outside the namespaces is changed, and they are deleted on drop. `ip netns exec` replaces itself with the
 //! program, so a signal to the command reaches the daemon.

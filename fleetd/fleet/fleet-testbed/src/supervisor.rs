@@ -69,7 +69,7 @@ impl Supervisor {
     /// Listens on a socket.
     ///
     /// # Panics
-    /// When the socket cannot be made.
+    /// Panics if the socket cannot be made.
     #[must_use]
     pub fn start(socket: &Path) -> Self {
         let listener =

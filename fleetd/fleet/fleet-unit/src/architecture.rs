@@ -1,14 +1,14 @@
 //! The CPU architecture of a machine, and the one that a unit's conditions require.
 //!
-//! It is the metadata `arch`. Only arm64 machines publish it, because the machines of earlier releases, which are all
-//! amd64, do not.
+//! The architecture is published as the metadata key `arch`. Only arm64 machines publish it, because machines of
+//! earlier releases are all amd64 and do not publish it either.
 
 use crate::UnitOptions;
 
 /// The key of a machine's metadata that names its architecture. Without it a machine is `amd64`.
 pub const ARCH_KEY: &str = "arch";
 pub(crate) const DEFAULT: &str = "amd64";
-/// Our names and systemd's.
+/// Pairs of our name and systemd's name for each architecture.
 const NAMES: [(&str, &str); 2] = [(DEFAULT, "x86-64"), ("arm64", "arm64")];
 
 /// Normalizes a value of the `arch` metadata, which users may have spelled in their own way.

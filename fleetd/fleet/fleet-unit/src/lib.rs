@@ -1,9 +1,9 @@
-//! Units as a cluster knows them: names, option lists and their hash, desired states, and what the
-//! `[X-Fleet]` section asks of a machine. Pure: it reads no file, no clock and no network.
+//! Defines fleet's units: their names, option lists, hashes and target states, and the requirements in their
+//! `[X-Fleet]` section. This crate uses no files, clock or network.
 //!
-//! The contract is fleet's, with one deliberate difference: a `MachineMetadata` that cannot be
-//! understood is an error here, where fleet dropped it and ran the unit anywhere. An item without a value
-//! (`ip=`) demands nothing, as in fleet; [`lint`] names it.
+//! The behaviour matches fleet's, with one deliberate difference: an invalid `MachineMetadata` is an error here,
+//! whereas fleet ignored it and ran the unit anywhere. As in fleet, an item without a value (`ip=`) imposes no
+//! requirement, but [`lint`] reports it.
 
 mod architecture;
 mod confinement;

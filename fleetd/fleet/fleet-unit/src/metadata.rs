@@ -110,7 +110,7 @@ impl Metadata {
         self.missing(machine).is_none()
     }
 
-    /// The first thing that a machine lacks, as `key=value|value` or `key>=value`.
+    /// Returns the first requirement that a machine does not meet, formatted as `key=value|value` or `key>=value`.
     #[must_use]
     pub fn missing(&self, machine: &BTreeMap<String, String>) -> Option<String> {
         let value = |key: &str| {

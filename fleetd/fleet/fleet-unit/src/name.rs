@@ -1,4 +1,4 @@
-//! Unit names: `prefix[@instance].type`.
+//! Parses and validates unit names, which have the form `prefix[@instance].type`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -98,7 +98,7 @@ impl UnitName {
         (!instance.is_empty()).then(|| UnitName { text: format!("{}@.{}", self.prefix(), self.unit_type()) })
     }
 
-    /// The instance of this template with that name.
+    /// Returns the name of the given instance of this template.
     ///
     /// # Errors
     /// The instance contains a character that is not allowed in a name.

@@ -1,4 +1,4 @@
-//! The `[X-Fleet]` section: where a unit may run.
+//! Parses the `[X-Fleet]` section, which restricts where a unit may run.
 
 use std::str::FromStr;
 
@@ -93,10 +93,10 @@ pub enum PlacementError {
 }
 
 impl Placement {
-    /// Reads the section of a unit.
+    /// Parses a unit's `[X-Fleet]` section.
     ///
     /// # Errors
-    /// An unknown key, a value that cannot be understood, or options that exclude each other.
+    /// Fails if a key is unknown, a value is invalid, or two options are mutually exclusive.
     pub fn of(name: &UnitName, options: &UnitOptions) -> Result<Self, PlacementError> {
         if let Some(unknown) = options.section(SECTION).find(|option| !KEYS.contains(&option.name.as_str())) {
             return Err(PlacementError::UnknownKey(unknown.name.clone()));

@@ -1,4 +1,4 @@
-//! What a unit reserves of a machine: memory and CPU.
+//! The memory and CPU that a unit reserves on its machine.
 //!
 //! `[X-Fleet] Memory=` and `CPU=` set the reservation. Without them, the unit reserves its own limits (`[Service]
 //! MemoryMax=` and `CPUQuota=`).
@@ -37,7 +37,7 @@ impl Resources {
     /// Returns a unit's reservation. An unspecified resource is zero.
     ///
     /// # Errors
-    /// A value that is not a valid amount.
+    /// Fails if a value is not a valid amount.
     pub fn of(options: &UnitOptions) -> Result<Self, ResourcesError> {
         let last =
             |section, name| options.values(section, name).next_back().filter(|value| !value.is_empty());

@@ -17,7 +17,7 @@ pub enum TargetState {
     Launched,
 }
 
-/// A text that names no state.
+/// The error for a string that is not a valid target state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid value \"{0}\" for JobState; use inactive, loaded or launched")]
 pub struct StateError(pub String);

@@ -19,7 +19,7 @@ const RECOVERY: Duration = Duration::from_secs(10);
 /// into a transaction.
 const MAX_NEIGHBOURS: usize = 1000;
 
-/// What ran before a unit was changed.
+/// A record of what was running before a unit was changed, against which the result of the change is checked.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]

@@ -1,5 +1,5 @@
-//! Rolling updates of units, as functions from what the cluster reports to the next write. It reads no clock, disk or
-//! network.
+//! Implements rolling updates of units as functions that take the cluster's reported state and return the next write.
+//! This crate uses no clock, disk or network.
 //!
 //! A [`Rollout`] is stored in one transaction with each unit that it replaces, and holds a [`Check`] with what ran before
 //! that change. So any manager can continue it, and a repeated update judges a failed unit as the first one did. Only the

@@ -1,4 +1,4 @@
-//! The stored rollout of one template or unit: how it begins, and its next step.
+//! The stored rollout of one template or unit, with the logic that starts it and chooses its next step.
 
 use std::task::Poll;
 use std::time::Duration;
@@ -58,7 +58,7 @@ impl Rollout {
     /// Begins a rollout. It continues the `earlier` rollout if that has the same content, and otherwise replaces it.
     ///
     /// # Errors
-    /// A message for the user, if the name cannot be updated or the content is not valid.
+    /// Returns a message for the user if the named unit cannot be updated or the content is not valid.
     pub fn begin(
         cluster: &Cluster,
         name: &UnitName,

@@ -1,4 +1,4 @@
-//! `cat`: the content of a submitted unit.
+//! Implements `cat`, which prints the content of a submitted unit.
 
 use fleet_unit::UnitOptions;
 

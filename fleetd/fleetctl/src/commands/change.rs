@@ -1,4 +1,5 @@
-//! `submit`, `load`, `start`, `stop`, `unload`, `destroy`, `restart`: requests, and waiting for them.
+//! Implements `submit`, `load`, `start`, `stop`, `unload`, `destroy` and `restart`, which request a change and wait for
+//! it to take effect.
 
 use std::time::{Duration, Instant};
 
@@ -21,12 +22,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const ATTEMPT: Duration = Duration::from_millis(500);
 /// The time after which a waiting start reports why it waits.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
-/// A service that ends within this time did not start.
+/// A service that exits within this time is considered to have failed to start.
 const STEADY: Duration = Duration::from_millis(500);
 /// How long to wait for a unit's first result, which equals systemd's start timeout. A unit without a timeout may take
 /// longer, and then counts as launched, as in fleet.
 const RESULT_LIMIT: Duration = Duration::from_secs(90);
-/// A machine that does not respond keeps a restarting global unit down on all others for this long.
+/// How long a restart waits for all machines to stop a global unit. An unresponsive machine keeps the unit down on all
+/// other machines for this long.
 const GLOBAL_STOP_LIMIT: Duration = Duration::from_secs(15);
 
 const BUSY: &str = "a filesystem stays mounted while a process uses it";

@@ -1,4 +1,4 @@
-//! `drain` and `undrain`.
+//! Implements the `drain` and `undrain` commands.
 
 use crate::client::Client;
 use crate::error::CliError;

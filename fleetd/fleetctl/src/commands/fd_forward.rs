@@ -1,4 +1,4 @@
-//! `fd-forward`: the far end of a tunnel.
+//! Implements `fd-forward`, which runs at the remote end of a tunnel.
 
 use tokio::net::UnixStream;
 

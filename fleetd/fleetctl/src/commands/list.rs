@@ -1,4 +1,4 @@
-//! `list-machines`, `list-unit-files`, `list-units`: columns chosen by name.
+//! Implements `list-machines`, `list-unit-files` and `list-units`, whose columns the user can select by name.
 
 use std::io::IsTerminal as _;
 
@@ -12,7 +12,7 @@ use crate::machines::Machines;
 use crate::table::{or_dash, print, short};
 use crate::unit_args::is_global;
 
-/// A column: its name and how a cell is made of an item.
+/// A column's name, and the function that renders its cell for an item.
 type Column<T> = (&'static str, fn(&T, &Context) -> String);
 
 struct Context {

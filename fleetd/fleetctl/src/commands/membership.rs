@@ -1,4 +1,4 @@
-//! `init`, `token`, `join`, `discover`, `leave`, `remove`, `list-members`: who is in the cluster.
+//! Implements the membership commands `init`, `token`, `join`, `discover`, `leave`, `remove` and `list-members`.
 
 use std::time::{Duration, Instant};
 
@@ -150,7 +150,7 @@ fn machine_id(given: Option<&str>) -> Result<String, CliError> {
     Ok(text.trim().to_owned())
 }
 
-/// Moves this machine's units away, takes it out of the cluster, forgets its certificate.
+/// Moves this machine's units away, removes the machine from the cluster, and deletes its certificate.
 pub(crate) async fn leave(client: &Client, args: &LeaveArgs) -> Result<u8, CliError> {
     let identity = Identity::at(&args.dir);
     let id = match &args.id {

@@ -1,4 +1,4 @@
-//! The commands, a file for each or for a few of a kind. Each returns the exit code.
+//! The commands, with one file per command or group of related commands. Each command returns its exit code.
 
 pub(crate) mod autoscale;
 pub(crate) mod cat;

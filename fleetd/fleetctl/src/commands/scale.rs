@@ -1,4 +1,4 @@
-//! `scale`: as many instances of a template as are requested, numbered from 1.
+//! Implements `scale`, which runs the requested number of instances of a template, numbered from 1.
 
 use std::collections::BTreeSet;
 

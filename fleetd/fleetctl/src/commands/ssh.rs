@@ -1,4 +1,5 @@
-//! `ssh`: a shell or a command on a machine, or on the machine of a unit.
+//! Implements `ssh`, which opens a shell or runs a command on a given machine, or on the machine that runs a given
+//! unit.
 
 use std::process::Command;
 

@@ -51,7 +51,7 @@ fn batches_are_made_undone_and_made_again() {
     }
 }
 
-/// TestUnitSubmitReplace, TestUnitLoadReplace, TestUnitStartReplace.
+/// Corresponds to fleet's TestUnitSubmitReplace, TestUnitLoadReplace and TestUnitStartReplace.
 #[test]
 fn each_verb_replaces_what_it_made() {
     let Some(world) = World::start() else { return };
@@ -88,7 +88,7 @@ fn each_verb_replaces_what_it_made() {
     assert_eq!(world.run(&["submit", "--replace", "alone"]).code, Some(1));
 }
 
-/// TestUnitCat, and TestListUnitFilesOrder.
+/// Corresponds to fleet's TestUnitCat and TestListUnitFilesOrder.
 #[test]
 fn contents_come_back_and_lists_are_in_order() {
     let Some(world) = World::start() else { return };
@@ -123,7 +123,7 @@ fn some_of_the_named_units_may_not_be_there() {
     assert_eq!(world.count("list-unit-files", ""), 0);
 }
 
-/// TestScheduleOneWayConflict, and conflicts with several names in one line.
+/// Corresponds to fleet's TestScheduleOneWayConflict, and also covers conflicts with several names on one line.
 #[test]
 fn a_conflict_that_one_side_declares_binds_both() {
     let Some(world) = World::start() else { return };
@@ -141,7 +141,7 @@ fn a_conflict_that_one_side_declares_binds_both() {
     eventually("the other may run now", LIMIT, || equal!(running(), ["hello.service"]));
 }
 
-/// TestScheduleGlobalUnits with conflicts among globals: of two on one machine, one runs.
+/// Extends fleet's TestScheduleGlobalUnits with conflicts. Only one of two conflicting global units runs on a machine.
 #[test]
 fn globals_that_conflict_share_no_machine() {
     let Some(world) = World::start() else { return };
@@ -157,7 +157,7 @@ fn globals_that_conflict_share_no_machine() {
     assert_eq!(world.supervisor.running().len(), 1);
 }
 
-/// TestScheduleCircularReplace: only one of them becomes active.
+/// Corresponds to fleet's TestScheduleCircularReplace. Only one of the two units becomes active.
 #[test]
 fn of_two_that_replace_each_other_one_runs() {
     let Some(world) = World::start() else { return };
@@ -173,7 +173,7 @@ fn of_two_that_replace_each_other_one_runs() {
     eventually("the other may run now", LIMIT, || equal!(running(), ["q.service"]));
 }
 
-/// TestMetadataOperator, on a machine with `ram=1024`.
+/// Corresponds to fleet's TestMetadataOperator, and uses a machine with `ram=1024`.
 #[test]
 fn metadata_is_compared_by_operators() {
     let Some(world) = World::start() else { return };
@@ -201,7 +201,7 @@ fn metadata_is_compared_by_operators() {
     }
 }
 
-/// TestTemplatesWithSpecifiersInMetadata.
+/// Corresponds to fleet's TestTemplatesWithSpecifiersInMetadata.
 #[test]
 fn an_instance_says_where_its_template_runs() {
     let Some(world) = World::start() else { return };

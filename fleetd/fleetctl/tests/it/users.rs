@@ -1,5 +1,5 @@
-//! Thirty units in the style of fleet's users go through submit, start, journal, why and destroy: fleetctl,
-//! fleetd, the host's own supervisor and a real etcd, on two machines, one of which joined the other.
+//! Runs submit, start, journal, why and destroy on thirty units like those that fleet's users write. The test uses
+//! fleetctl, fleetd, the host OS's own supervisor and a real etcd on two machines, one of which has joined the other.
 //!
 //! Only `docker` and `etcdctl` are fakes, which keep their state in the machine's directory. Each supervisor has a
 //! mount namespace that puts them at their usual paths.

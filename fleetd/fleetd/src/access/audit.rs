@@ -1,4 +1,4 @@
-//! Writes the audit log, which begins with the cluster's first user.
+//! Writes the audit log. Logging starts when the cluster gets its first user.
 //!
 //! A request only adds its entry to a queue and to the journal, so it neither waits for the store nor needs a quorum.
 //! Managers write their queues to the store, and workers send theirs to a manager.

@@ -93,7 +93,8 @@ impl Person {
         Ok(None)
     }
 
-    /// Refuses access to a host. Names become ids, so that the request acts on the objects that were checked.
+    /// Rejects a request that would give access to a host. It also replaces names with ids, so that the request acts on
+    /// the objects that were checked.
     async fn confine(&self, request: &mut Request) -> Result<(), ApiError> {
         let path = request.path.clone();
         let method = request.method.clone();

@@ -1,4 +1,4 @@
-//! Kubernetes' API for users, below `/kubernetes` on a manager's port.
+//! Serves the Kubernetes API to users, under `/kubernetes` on a manager's port.
 //!
 //! Kubernetes can neither revoke a certificate nor end a watch, so users get none of its certificates. fleetd passes their
 //! requests to this machine's API server as its authenticating proxy, and RBAC and Pod Security decide them.
@@ -78,7 +78,7 @@ pub(crate) async fn serve(
     reply
 }
 
-/// An error as kubectl reads it.
+/// Builds an error response in the format that kubectl expects.
 pub(crate) fn status(code: StatusCode, message: &str) -> Reply {
     let mut reply = reply::json(&serde_json::json!({
         "apiVersion": "v1", "kind": "Status", "status": "Failure", "code": code.as_u16(), "message": message,

@@ -1,4 +1,5 @@
-//! The cluster's users as this machine knows them. `access-core` has the decisions, and `api::users` the routes.
+//! Maintains this machine's copy of the cluster's users. `access-core` makes the access decisions, and `api::users`
+//! serves the routes.
 //!
 //! Requests are decided from a copy in memory, which is also on disk. So they cost no call to the store, and without a
 //! quorum an administrator still gets in, while a removed one does not.
@@ -143,7 +144,7 @@ impl Api {
         }
     }
 
-    /// Returns when the access of the user on this connection has ended; never for any other client.
+    /// Waits until the user on this connection loses access. Never returns if the client is not a user.
     pub(crate) async fn until_user_ends(&self) {
         if self.caller.is_none() {
             return std::future::pending().await;

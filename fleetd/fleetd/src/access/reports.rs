@@ -1,4 +1,4 @@
-//! Adds to the audit log what users do on the ports of other programs: ssh logins, and requests to the store.
+//! Adds the users' ssh logins and store requests, which other programs serve, to the audit log.
 //!
 //! kvd and our ssh server send a datagram of four lines: user, address, action and refusal. OpenSSH's logins are read from
 //! systemd's journal. Neither waits for fleetd, so what happens while it is down is only in the journal.

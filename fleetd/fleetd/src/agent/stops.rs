@@ -1,4 +1,4 @@
-//! Units that stop: waiting for them without blocking the agent, and remembering what stops with them.
+//! Waits for units to stop without blocking the agent, and records which other units stop with them.
 //!
 //! The agent must keep publishing states meanwhile, because a unit's next machine starts it as soon as its state is gone.
 

@@ -13,7 +13,7 @@ use super::reply::{Reply, error, with_causes};
 /// The time limit for discarding the rest of an oversized body.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A status and a message.
+/// An API error, consisting of an HTTP status and a message.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub(crate) struct ApiError {
@@ -40,7 +40,7 @@ impl From<FormatError> for ApiError {
     }
 }
 
-/// A store that does not answer is 503.
+/// Maps registry errors to API errors. An unresponsive store results in status 503.
 impl From<RegistryError> for ApiError {
     fn from(failure: RegistryError) -> Self {
         match failure {

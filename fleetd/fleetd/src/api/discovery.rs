@@ -147,7 +147,7 @@ fn of_unit(id: &str, description: &str, method: &str, body: (&str, &str)) -> Val
 mod tests {
     use super::*;
 
-    /// Every `$ref` of a value.
+    /// Collects every `$ref` in a JSON value.
     fn references(value: &Value, found: &mut Vec<String>) {
         match value {
             Value::Object(map) => map.iter().for_each(|(key, value)| match value.as_str() {

@@ -1,4 +1,5 @@
-//! `/health` for load balancers and service managers, and `health` for clients, which may name another machine.
+//! Serves `/health` for load balancers and service managers, and `health` for API clients, which can also query another
+//! machine.
 
 use fleet_api::health::Health;
 use http::{Request, StatusCode};

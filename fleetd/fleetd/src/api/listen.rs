@@ -1,4 +1,4 @@
-//! Listening: unix sockets for this machine, mutual TLS for others.
+//! Opens the API's listeners. Local clients use unix sockets, and remote clients use mutual TLS.
 
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,4 @@
-//! `machines`: list, and set metadata at run time; `drain`.
+//! Serves the `machines` routes, which list machines and set their metadata at run time, and the `drain` routes.
 
 use fleet_api::{Machine, MachinePage, MetadataPatch, PatchValue};
 use fleet_registry::{RegistryError, Snapshot};

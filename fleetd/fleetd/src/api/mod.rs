@@ -168,7 +168,8 @@ impl Api {
         self.signer.borrow().clone()
     }
 
-    /// Returns when the store lets this machine schedule. Another certificate may make a worker a manager.
+    /// Waits until the store allows this machine to schedule. A worker can become a manager by receiving a new
+    /// certificate.
     pub(crate) async fn until_not_a_worker(&self) {
         self.until_signer(|signer| !signer.is_worker()).await;
     }
@@ -182,7 +183,7 @@ impl Api {
     /// Notes in the store which certificate this machine holds, so that it can be revoked.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub(crate) async fn note_certificate(
         &self,
         member: Member,

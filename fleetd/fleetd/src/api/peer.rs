@@ -1,4 +1,4 @@
-//! Calling another machine's daemon, over mutual TLS.
+//! Calls another machine's daemon over mutual TLS.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Answers: JSON, text, an error in fleet's shape, or a stream.
+//! Builds responses with JSON, text, an error in fleet's format, or a stream as the body.
 
 use std::convert::Infallible;
 

@@ -1,4 +1,4 @@
-//! `units`: submit, change, list, destroy.
+//! Serves the `units` routes, which submit, change, list and destroy units.
 
 use fleet_api::{Unit, UnitPage};
 use fleet_registry::{CreateOutcome, Snapshot, StoredUnit};

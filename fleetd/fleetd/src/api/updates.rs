@@ -1,4 +1,4 @@
-//! `updates`: the restart lock and the update state of machines. `fleet-lock` has the logic.
+//! Serves the `updates` routes for the restart lock and the machines' update state. The logic is in `fleet-lock`.
 
 use std::time::UNIX_EPOCH;
 

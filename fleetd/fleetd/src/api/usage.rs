@@ -1,5 +1,5 @@
-//! `/metrics`, `metrics/history` and `metrics/readings`: what this machine uses, or the one that `machineID` names.
-//! `metrics-recorder` measures.
+//! Serves `/metrics`, `metrics/history` and `metrics/readings`, which report the resource usage of this machine or of
+//! the machine given by `machineID`. `metrics-recorder` takes the measurements.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! `access/`: users, their logins and renewals, and the audit log. Managers answer all but `removed/ID`.
+//! Serves the `access/` routes for users, logins, renewals and the audit log. All routes except `removed/ID` require a
+//! manager.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

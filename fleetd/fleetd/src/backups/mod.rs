@@ -1,4 +1,5 @@
-//! A manager's scheduled backups. `backup-core` decides, and `upload` is the leader's part.
+//! Runs a manager's scheduled backups. `backup-core` makes the decisions, and `upload` contains the work that only the
+//! leader does.
 //!
 //! Backup problems are not part of `/health`: a bucket that is down must not take a machine out of a load balancer, or
 //! move a floating address.

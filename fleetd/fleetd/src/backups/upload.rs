@@ -1,4 +1,5 @@
-//! The leader's uploads. A new leader learns from the bucket when the next one is due.
+//! Uploads backups while this manager is the leader. A new leader works out from the bucket's contents when the next
+//! upload is due.
 
 use std::io::ErrorKind;
 

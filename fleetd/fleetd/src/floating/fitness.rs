@@ -1,4 +1,5 @@
-//! How well this machine would serve a floating address: its health, its engine, and whether it is drained.
+//! Rates how suitable this machine is to hold a floating address, based on its health, its engine and whether it is
+//! drained.
 
 use std::time::Duration;
 

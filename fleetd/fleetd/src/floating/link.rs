@@ -1,4 +1,4 @@
-//! The card whose network contains a floating address, and packet sockets on it.
+//! Finds the network interface whose subnet contains a floating address, and opens packet sockets on it.
 
 use std::net::Ipv4Addr;
 use std::num::NonZeroU32;

@@ -1,4 +1,5 @@
-//! The last list of addresses, in a file below `/run`, so that a daemon which starts again without a quorum serves them.
+//! Caches the list of floating addresses in a file under `/run`, so that a daemon that restarts without a quorum can
+//! still serve them.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

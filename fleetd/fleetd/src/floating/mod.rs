@@ -1,4 +1,4 @@
-//! A manager's part in its cluster's floating addresses. `floating-core` decides.
+//! Runs the cluster's floating addresses on a manager. `floating-core` makes the decisions.
 //!
 //! | module | job |
 //! | --- | --- |

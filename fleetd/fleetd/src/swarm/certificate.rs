@@ -1,4 +1,5 @@
-//! A node's next certificate, after a change of its role, its address or the root, or before the present one expires.
+//! Obtains a node's next certificate when its role, its address or the root CA changes, or before the current
+//! certificate expires.
 
 use anyhow::ensure;
 use cluster_core::pass::Observation;

@@ -1,4 +1,5 @@
-//! The cluster's one Docker endpoint (`swarm-endpoint`) on fleet's port: who may use it, and how it reaches the nodes.
+//! Serves the cluster-wide Docker endpoint (`swarm-endpoint`) on fleet's port. This module authorizes its clients and
+//! connects it to the nodes.
 //!
 //! | connection | from | to |
 //! | --- | --- | --- |
@@ -34,7 +35,8 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a manager that was demoted or removed keeps its connections.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Serves a TLS connection that is for the endpoint or the engine, and returns any other.
+/// Serves a TLS connection if it is meant for the cluster endpoint or the engine. Any other connection is returned to
+/// the caller.
 pub(crate) async fn intercept(api: &Api, role: &Role, stream: Stream) -> Option<Stream> {
     let (purpose, stream) = port::classify(stream).await.ok()?;
     if purpose == Purpose::Other {

@@ -1,4 +1,4 @@
-//! The node's state for `docker info`. It answers in time also without a quorum.
+//! Reports the node's state for `docker info`. The response arrives in time even without a quorum.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! What `docker swarm leave` does on any node before its files are erased. A manager gives up its vote, so that the
-//! others keep their quorum.
+//! Performs the steps of `docker swarm leave` that every node takes before its files are erased. A manager gives up its
+//! vote, so that the other managers keep their quorum.
 
 use std::path::Path;
 use std::time::Duration;

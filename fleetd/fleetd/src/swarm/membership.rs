@@ -1,4 +1,4 @@
-//! Who the managers are, and what else the control API needs of the cluster: its key, and consent to changes of nodes.
+//! Provides the control API with the list of managers and the cluster's key, and approves or rejects changes to nodes.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

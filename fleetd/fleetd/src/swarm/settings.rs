@@ -1,4 +1,5 @@
-//! `GET /swarm`, `POST /swarm/update` and `GET /swarm/unlockkey`. The join tokens are those of `fleetctl`.
+//! Serves `GET /swarm`, `POST /swarm/update` and `GET /swarm/unlockkey`. The join tokens are the same ones that
+//! `fleetctl` uses.
 
 use std::sync::Arc;
 use std::time::SystemTime;

@@ -1,5 +1,5 @@
-//! The socket on which the engine passes on Docker's swarm calls: paths without their version, which is in the
-//! header `api-minor`. `/_ping` and `/_info` are the engine's own.
+//! Serves the socket to which the engine forwards Docker's swarm calls. Paths have no version prefix, because the
+//! version is sent in the `api-minor` header. The engine itself calls `/_ping` and `/_info`.
 
 use std::convert::Infallible;
 use std::sync::Arc;

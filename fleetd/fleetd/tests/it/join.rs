@@ -1,4 +1,4 @@
-//! Becoming a member with a token, staying one, and being removed.
+//! Tests joining a cluster with a token, remaining a member, and being removed.
 
 use std::path::Path;
 use std::time::Duration;

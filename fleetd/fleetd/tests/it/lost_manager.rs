@@ -1,4 +1,4 @@
-//! A machine whose unit manager, here the real supervisor, is killed and started again.
+//! Tests a machine whose unit manager is killed and restarted, using the real supervisor.
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Machines in network namespaces: one is cut off, one stands still, one is lost, and the store is gone
-//! longer than all leases.
+//! Tests failures with machines in network namespaces. A machine is disconnected, frozen or lost, and the store is down
+//! for longer than all leases last.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! What goes wrong: a machine is lost and returns, the store is gone, daemons are replaced.
+//! Tests outages in which a machine is lost and returns, the store is down, or daemons are replaced.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

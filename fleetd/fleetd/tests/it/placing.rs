@@ -1,4 +1,4 @@
-//! Where units run, while nothing goes wrong.
+//! Tests where units are placed when there are no failures.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! Machines follow a store that was restored from a backup, and `/health` says when and why one does not.
+//! Tests that machines resynchronize with a store that was restored from a backup, and that `/health` explains why a
+//! machine fails to.
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Mutual TLS: who may do what, and machines that ask each other.
+//! Tests authorization over mutual TLS, and requests between machines.
 
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;

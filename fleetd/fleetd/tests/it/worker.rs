@@ -1,4 +1,4 @@
-//! A worker in a cluster whose store is closed to workers by the rules of rmachine's clusters.
+//! Tests a worker whose access to the store is restricted by the rules that rmachine sets up for its clusters.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The status of LoadBalancer Services: the addresses of the ready nodes, which open the Service's ports.
+//! Sets the status of each LoadBalancer Service to the addresses of the ready nodes, which open the Service's ports.
 //!
 //! All Services share those addresses, so only one Service can have a given port. Other Services that request it stay
 //! pending, and an event says why. A node where another program uses the port is left out, also with an event.

@@ -1,4 +1,4 @@
-//! The objects that a new cluster gets once. From then on they are the user's, to change or to delete.
+//! Creates the default objects of a new cluster. This happens only once, so the user is free to change or delete them.
 //!
 //! The ConfigMap `kube-system/rmachine-addons` records what was created. Removing a key creates its object again, and
 //! `load-balancer: "off"` leaves Services of that type to another implementation.

@@ -1,4 +1,5 @@
-//! The endpoints of the Service `kube-dns`: kubed on every node, until the user gives the Service a selector.
+//! Maintains the endpoints of the `kube-dns` Service. They point to kubed on every node, unless the user gives the
+//! Service a selector.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! What users expect of a Kubernetes cluster beyond its four programs, as tasks of kubed.
+//! The add-ons that users expect of a Kubernetes cluster in addition to its four programs. They run as tasks inside
+//! kubed.
 //!
 //! Every manager runs all these tasks, without a leader: pure functions turn the caches into idempotent writes, and all
 //! managers compute the same writes. A worker writes only an annotation of its own Node.

@@ -47,7 +47,7 @@ impl Client {
     /// restart.
     ///
     /// # Errors
-    /// When a file is unusable now.
+    /// Fails if one of the files is unusable at the time of this call.
     pub fn from_files(endpoint: &str, ca: &Path, cert: &Path, key: &Path) -> Result<Self, ConfigError> {
         Ok(Self::new(endpoint, Some(Tls::reloading(Trust::Ca(ca), Some((cert, key)))?), None))
     }

@@ -73,7 +73,7 @@ impl Object for Untyped {
     }
 }
 
-/// Removes nulls, which Go writes for empty lists, and kubectl's copy of the whole object.
+/// Removes null values, which Go writes for empty lists. Also removes the copy of the whole object that kubectl stores.
 fn prune(value: &mut Value) {
     match value {
         Value::Object(fields) => fields.retain(|name, field| {

@@ -1,4 +1,4 @@
-//! The client against a server that follows a script.
+//! Tests the client against a scripted server.
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
 //! The annotations through which each kubed reports on its node's network. A worker can annotate only its own Node.
 
-/// [`ENFORCED`], or why policies could not be applied. Absent on a node of an older release, or with CNI plugins.
+/// The annotation whose value is [`ENFORCED`], or else the reason why policies could not be applied. It is absent on
+/// nodes that run an older release or use CNI plugins.
 pub const POLICY: &str = "rmachine.io/network-policy";
 /// The value of [`POLICY`] while all is well.
 pub const ENFORCED: &str = "enforced";

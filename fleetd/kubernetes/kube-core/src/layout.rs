@@ -1,4 +1,4 @@
-//! Where Kubernetes is on a machine: directories, ports, programs and units.
+//! The directories, ports, programs and units that Kubernetes uses on a machine.
 //!
 //! ```text
 //! /var/lib/kubernetes/

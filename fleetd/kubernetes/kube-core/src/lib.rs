@@ -1,4 +1,4 @@
-//! What a machine needs to know to be a Kubernetes node, as plain values.
+//! The settings and state that a machine needs in order to run as a Kubernetes node, expressed as plain values.
 //!
 //! rmachine sends an [`Installation`] to `kubed install` and reads a [`Status`] from `kubed status`.
 //! A [`pass`] decides what a node does next, and kubed does the I/O.

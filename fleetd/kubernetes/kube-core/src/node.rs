@@ -24,7 +24,7 @@ impl Node {
     /// the host name and the address that fleet publishes.
     ///
     /// # Errors
-    /// The certificate has no usable address or name.
+    /// Fails if the certificate has no usable address or name.
     pub fn choose(id: &str, certified: &[String], host_name: &str, public_ip: &str) -> Result<Self, String> {
         let (names, addresses) = allowed(id, certified);
         let name = names.iter().find(|it| **it == normalise(host_name)).or(names.first());
@@ -39,7 +39,7 @@ impl Node {
     /// Checks that the machine `id`, whose certificate has the names `certified`, may be this node.
     ///
     /// # Errors
-    /// Name or address is not the machine's, or the address belongs to Kubernetes.
+    /// Fails if the name or the address is not the machine's, or if the address belongs to Kubernetes.
     pub fn check(&self, id: &str, certified: &[String], settings: &Settings) -> Result<(), String> {
         let Self { name, address } = self;
         let (names, addresses) = allowed(id, certified);

@@ -1,4 +1,4 @@
-//! When a node's programs change their version, and when they must forget what they have cached.
+//! Decides when a node's programs switch to a new version, and when they must discard their caches.
 //!
 //! API servers restart first, one at a time. All other programs follow once every API server has been ready at the new
 //! version, so none is ever newer than an API server that it may reach.

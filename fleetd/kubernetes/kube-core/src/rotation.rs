@@ -64,7 +64,7 @@ impl Cluster {
     /// The cluster after a stage of the rotation from `present` to `next`.
     ///
     /// # Errors
-    /// An earlier stage is missing.
+    /// Fails if an earlier stage is missing.
     pub fn rotated(&self, stage: Stage, present: Trusted, next: &Trusted) -> Result<Self, String> {
         let mut cluster = self.clone();
         let is_trusted = self.roots().contains(&next.ca);

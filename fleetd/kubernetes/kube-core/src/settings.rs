@@ -1,4 +1,4 @@
-//! What all nodes of a cluster agree on, and what only its managers know.
+//! The settings that all nodes of a cluster share, and the secrets that only its managers hold.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -1,4 +1,4 @@
-//! Versions of Kubernetes, and which may follow which.
+//! Parses Kubernetes versions, and decides which version changes are allowed.
 
 use std::str::FromStr;
 
@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Version {
-    /// The 34 of v1.34.3.
+    /// The minor version, such as 34 in v1.34.3.
     pub minor: u16,
-    /// The 3 of v1.34.3.
+    /// The patch version, such as 3 in v1.34.3.
     pub patch: u16,
 }
 
@@ -33,7 +33,7 @@ impl Version {
     /// Accepts any patch of the same minor version, and of the next one.
     ///
     /// # Errors
-    /// `next` skips a minor version or goes back to an earlier one.
+    /// Fails if `next` skips a minor version or goes back to an earlier one.
     pub fn check_change_to(self, next: Self) -> Result<(), String> {
         match next.minor.checked_sub(self.minor) {
             Some(0 | 1) => Ok(()),

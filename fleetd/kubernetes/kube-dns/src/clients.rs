@@ -1,4 +1,4 @@
-//! Who may query: pods and nodes. A node's address may be public, and must not be an open resolver.
+//! Restricts DNS queries to pods and nodes. A node may have a public address, and must not act as an open resolver.
 
 use std::net::Ipv4Addr;
 use std::sync::{Mutex, PoisonError};

@@ -1,4 +1,4 @@
-//! The specification's records for a small cluster, and who may query them.
+//! Tests the records that the specification requires for a small cluster, and which clients may query them.
 
 use std::cell::RefCell;
 use std::net::SocketAddrV4;

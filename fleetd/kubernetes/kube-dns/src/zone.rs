@@ -1,4 +1,4 @@
-//! The records of Kubernetes' DNS specification 1.1, from Services and EndpointSlices. Pure.
+//! Derives the records of Kubernetes' DNS specification 1.1 from Services and EndpointSlices. This module does no I/O.
 //!
 //! ```text
 //! SERVICE.NS.svc.cluster.local              A      its cluster IP, or if it is headless, its ready endpoints

@@ -1,4 +1,4 @@
-//! All of a node's network, as kubed runs it.
+//! Runs all parts of a node's network on behalf of kubed.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};

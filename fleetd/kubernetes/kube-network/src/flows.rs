@@ -1,4 +1,4 @@
-//! Which UDP flows must be forgotten. Pure.
+//! Decides which tracked UDP flows must be deleted. This module does no I/O.
 //!
 //! A flow keeps its translation while packets come. So a client that keeps sending would stay with an endpoint that is
 //! gone, or with the node itself if it began before the Service. A TCP client gets an error and connects again.

@@ -1,4 +1,4 @@
-//! Applies the decisions to the kernel. Blocking.
+//! Applies the network configuration to the kernel. These calls block.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

@@ -1,4 +1,4 @@
-//! A Kubernetes node's network beyond its own pods: what flannel and kube-proxy do elsewhere.
+//! Connects a Kubernetes node to other nodes' pods and to Services, in place of flannel and kube-proxy.
 //!
 //! ```text
 //! Nodes ───────────────────── nodes ───────────────▶ routes, VXLAN or WireGuard, the table `kube-nodes`

@@ -1,4 +1,4 @@
-//! The table `kube-services`. Pure.
+//! Builds the nftables table `kube-services`. This module does no I/O.
 //!
 //! ```text
 //! services         address and port, or a port of the node  ──▶  one of the chains below

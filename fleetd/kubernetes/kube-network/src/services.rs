@@ -1,4 +1,4 @@
-//! What Services and their endpoints mean for this node. Pure.
+//! Works out what this node must proxy, given the Services and their endpoints. This module does no I/O.
 
 #[cfg(test)]
 pub(crate) mod tests;

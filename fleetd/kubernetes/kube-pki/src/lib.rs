@@ -23,7 +23,7 @@ pub const ADMIN_LIFE: Duration = Duration::days(365);
 /// Generates the keys of a new cluster.
 ///
 /// # Errors
-/// The kernel gives no random bytes.
+/// Fails if the kernel gives no random bytes.
 pub fn create_secrets(cluster: &str) -> Result<Secrets, PkiError> {
     let ca = create_ca(&format!("kubernetes {cluster}"))?;
     let front_proxy = create_ca(&format!("kubernetes {cluster} front proxy"))?;
@@ -52,7 +52,7 @@ fn create_ca(name: &str) -> Result<Pair, PkiError> {
 /// A certificate with which `user` may do everything, valid for [`ADMIN_LIFE`].
 ///
 /// # Errors
-/// The secrets are damaged.
+/// Fails if the secrets are damaged.
 pub fn admin(secrets: &Secrets, user: &str, now: OffsetDateTime) -> Result<Pair, PkiError> {
     Ca::load(&secrets.ca, &secrets.ca_key)?
         .issue(&Subject::client(user, Some("system:masters")), now + ADMIN_LIFE)
@@ -62,7 +62,7 @@ pub fn admin(secrets: &Secrets, user: &str, now: OffsetDateTime) -> Result<Pair,
 /// PKCS #8.
 ///
 /// # Errors
-/// The key is unreadable.
+/// Fails if the key is unreadable.
 pub fn public_key(key: &str) -> Result<String, PkiError> {
     Ok(KeyPair::from_pem(key).map_err(PkiError::ReadKey)?.public_key_pem())
 }
@@ -120,7 +120,7 @@ impl Ca {
     /// Issues a certificate with a new key.
     ///
     /// # Errors
-    /// A name cannot be used in a certificate.
+    /// Fails if a name cannot be used in a certificate.
     pub fn issue(&self, subject: &Subject, until: OffsetDateTime) -> Result<Pair, PkiError> {
         let fleet_join::SigningRequest { request, key } = fleet_join::SigningRequest::create(&subject.user)?;
         Ok(Pair { cert: self.sign(&request, subject, until)?, key })
@@ -129,7 +129,7 @@ impl Ca {
     /// Issues a certificate for the key in a signing request. The rest of the request is ignored.
     ///
     /// # Errors
-    /// The request is not valid, or a name cannot be used in a certificate.
+    /// Fails if the request is not valid, or a name cannot be used in a certificate.
     pub fn sign(&self, request: &str, subject: &Subject, until: OffsetDateTime) -> Result<String, PkiError> {
         let request = CertificateSigningRequestParams::from_pem(request).map_err(PkiError::Request)?;
         let mut params = params(&subject.user, subject.group.as_deref());

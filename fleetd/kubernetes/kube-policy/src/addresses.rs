@@ -1,4 +1,4 @@
-//! Which pod has which address.
+//! Determines which pod has which address.
 //!
 //! The API lags: a new pod has no address there, and an old pod may show an address that has been reassigned. So for
 //! this node's pods, the runtime's addresses take precedence.

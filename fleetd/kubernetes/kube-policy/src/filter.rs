@@ -1,4 +1,5 @@
-//! The result: chains, sets and maps as nftables has them. They judge the first packet of a connection.
+//! The compiler's output, which consists of nftables-style chains, sets and maps. They filter the first packet of each
+//! connection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

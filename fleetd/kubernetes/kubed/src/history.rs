@@ -1,5 +1,5 @@
-//! The files behind a [`History`]. It is kept in [`RUN`], like the programs' units, so a restore is noticed even if kubed
-//! did not run during it.
+//! Stores a [`History`] in files. Like the programs' units, the files are in [`RUN`], so kubed notices a restore even
+//! if it was not running at the time.
 
 use std::net::Ipv4Addr;
 use std::os::unix::fs::MetadataExt as _;

@@ -1,4 +1,5 @@
-//! `kubed install`, `join` and `remove`. Each can be repeated, and `install` checks everything before it writes.
+//! Implements `kubed install`, `join` and `remove`. Each command is safe to repeat, and `install` checks everything
+//! before it writes.
 
 use std::io::Read as _;
 use std::path::Path;

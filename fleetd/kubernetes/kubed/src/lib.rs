@@ -1,4 +1,5 @@
-//! The daemon that makes a machine of a cluster a Kubernetes node, and a manager part of the control plane.
+//! The daemon that turns each machine of a cluster into a Kubernetes node. On a manager, it also runs the control
+//! plane.
 //!
 //! Kubernetes' programs are units of the host, and outlive kubed. kubed issues their certificates, starts them, and
 //! upgrades them in order (`daemon`). Nodes agree through kv (`store`); what is secret or large comes from a manager's

@@ -1,5 +1,5 @@
-//! This machine as a member of its cluster, read from the files that fleetd keeps. They change with a renewal, a
-//! rotation of the CA, a promotion and a demotion, so nothing of them is cached.
+//! Reads this machine's cluster membership from the files that fleetd maintains. Nothing is cached, because the files
+//! change with each renewal, CA rotation, promotion and demotion.
 
 use std::path::Path;
 

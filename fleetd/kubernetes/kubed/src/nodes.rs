@@ -1,5 +1,6 @@
-//! A manager's duty to make Nodes follow their machines: cordoned and drained while fleet drains the machine, labelled as
-//! control plane while it is a manager, and deleted once it is removed.
+//! Keeps each Node object in sync with its machine, which is a task of the managers. A Node is cordoned and drained
+//! while fleet drains the machine, labelled as control plane while the machine is a manager, and deleted once the
+//! machine is removed.
 //!
 //! Every step can be repeated, so all managers do this and need no leader. `fleet-lock` waits for the key `drained/ID`.
 

@@ -1,4 +1,4 @@
-//! `kubed rotate`: one stage of [`kube_core::rotation`], for `rmachine cluster rotate`.
+//! Implements `kubed rotate`, which performs one stage of [`kube_core::rotation`] for `rmachine cluster rotate`.
 
 use std::io::{Read as _, Write as _};
 

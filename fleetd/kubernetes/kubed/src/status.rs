@@ -1,4 +1,5 @@
-//! `kubed status`. It probes the programs itself, so an idle daemon does no work for it and a dead one hides nothing.
+//! Implements `kubed status`. The command probes the programs directly, so it adds no work to an idle daemon and still
+//! reports problems when the daemon is down.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -147,7 +148,7 @@ async fn unit_problem(part: &str, unit: &str) -> Option<Problem> {
     Some(problem(part, &reason, restarts >= RESTARTS || state == "failed"))
 }
 
-/// The last line of a log that is an error of Go's or ours.
+/// Returns the last line of a log that is an error message from a Go program or from one of ours.
 fn last_error(log: &str) -> &str {
     let is_error = |line: &&str| {
         line.strip_prefix(['E', 'F']).is_some_and(|rest| rest.starts_with(|it: char| it.is_ascii_digit()))

@@ -1,4 +1,5 @@
-//! What runs in kubed beside its passes: the forwarder, the network, DNS and the add-ons, on shared watches.
+//! Starts kubed's background tasks, which are the forwarder, the network, DNS and the add-ons. They share their
+//! watches.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The units of Kubernetes' programs, through `systemctl`, which both our supervisor and systemd have.
+//! Manages the units of the Kubernetes programs through `systemctl`, which both our supervisor and systemd provide.
 //!
 //! The units are below `/run`, so nothing starts at boot before kubed has checked its certificates. A file in [`RUN`]
 //! records what each unit was started with, so restarting kubed does not restart them. The exception is a worker's

@@ -30,7 +30,7 @@ const LEASE_MARGIN: Duration = Duration::from_secs(30);
 /// replacement starts then and no sooner. The node does not count as lost meanwhile, even if this process is killed.
 ///
 /// # Errors
-/// Tasks may still run.
+/// After an error, some tasks may still be running.
 pub async fn stop_tasks(engine_socket: &Path, machine: &str, client: &Client) -> Result<()> {
     let engine = Engine::new(engine_socket);
     let mut containers = BTreeMap::new();

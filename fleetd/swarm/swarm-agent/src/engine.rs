@@ -1,4 +1,4 @@
-//! Calls to this machine's engine, and whether a failed one is worth repeating.
+//! Calls this machine's engine, and decides whether a failed call is worth retrying.
 
 use std::fmt::Display;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Describes the node to the cluster, on the lease that makes it count as ready.
+//! Publishes the node's description to the cluster, under the lease that marks the node as ready.
 //!
 //! The lease does not depend on the engine: containers run on without it and must not be replaced. What `docker info`
 //! reports as wrong with the node is published beside the description, for `docker node inspect`, and so is what

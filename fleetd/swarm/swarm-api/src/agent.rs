@@ -1,4 +1,4 @@
-//! What the leader and one machine exchange through the store. These are our records, not Docker's.
+//! The records that the leader and a machine exchange through the store. They are not part of Docker's API.
 
 use std::net::Ipv4Addr;
 

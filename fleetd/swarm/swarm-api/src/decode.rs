@@ -1,4 +1,4 @@
-//! Reads JSON as Go does: field names in any case, `null` for anything that is absent.
+//! Decodes JSON as leniently as Go does. Field names are case-insensitive, and `null` is treated as an absent value.
 
 use engine_api::lenient::{self, Unreadable};
 use serde::de::DeserializeOwned;
@@ -8,7 +8,7 @@ use crate::ApiError;
 /// Reads a request body.
 ///
 /// # Errors
-/// 400 when it is not JSON or a field has the wrong type.
+/// Fails with status 400 if the body is not JSON or a field has the wrong type.
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     if body.trim_ascii().is_empty() {
         return Err(ApiError::bad_request("got EOF while reading request body"));

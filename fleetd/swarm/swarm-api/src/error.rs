@@ -35,27 +35,27 @@ impl ApiError {
         Self::new(status, format!("rpc error: code = {code} desc = {message}"))
     }
 
-    /// 400: the request is wrong in itself.
+    /// Creates a 400 error for an invalid request.
     pub fn invalid(message: impl Display) -> Self {
         Self::rpc(400, "InvalidArgument", message)
     }
 
-    /// 400: the state of the cluster does not allow the request.
+    /// Creates a 400 error for a request that the cluster's state does not allow.
     pub fn precondition(message: impl Display) -> Self {
         Self::rpc(400, "FailedPrecondition", message)
     }
 
-    /// 409: the name is taken.
+    /// Creates a 409 error for a name that is already taken.
     pub fn exists(message: impl Display) -> Self {
         Self::rpc(409, "AlreadyExists", message)
     }
 
-    /// 501: no update can make this change.
+    /// Creates a 501 error for a change that updates do not support.
     pub fn unsupported(message: impl Display) -> Self {
         Self::rpc(501, "Unimplemented", message)
     }
 
-    /// 500: the object has changed since the client read it.
+    /// Creates a 500 error for an object that has changed since the client read it.
     pub fn out_of_sequence() -> Self {
         Self::rpc(500, "Unknown", "update out of sequence")
     }

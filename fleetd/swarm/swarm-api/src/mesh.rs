@@ -1,4 +1,5 @@
-//! What every machine may read to route packets and resolve names. These are our records, not Docker's.
+//! The records that every machine may read in order to route packets and resolve names. They are not part of Docker's
+//! API.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -1,4 +1,4 @@
-//! Secrets and configs, which have one shape, and how a container refers to them.
+//! The types for secrets and configs, which have the same structure, and for a container's references to them.
 
 use serde::{Deserialize, Serialize};
 

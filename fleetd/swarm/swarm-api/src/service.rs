@@ -1,4 +1,4 @@
-//! Services: what to run, how often, and how to update it.
+//! The types for services. A service defines what to run, how many copies to run, and how to update them.
 
 use serde::{Deserialize, Serialize};
 
@@ -62,11 +62,11 @@ pub struct ServiceMode {
     pub global_job: Option<Empty>,
 }
 
-/// `{}`: only its presence matters.
+/// An empty JSON object, for fields that matter only by being present.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Empty {}
 
-/// A number of tasks that keep running.
+/// The service mode that keeps a given number of tasks running.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Replicated {
@@ -74,7 +74,7 @@ pub struct Replicated {
     pub replicas: Option<u64>,
 }
 
-/// A number of tasks that run to completion.
+/// The service mode that runs a given number of tasks to completion.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ReplicatedJob {

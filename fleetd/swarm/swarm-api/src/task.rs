@@ -1,4 +1,4 @@
-//! Tasks: one attempt to run one container of a service.
+//! The types for tasks. A task is one attempt to run one container of a service.
 
 use serde::{Deserialize, Serialize};
 
@@ -127,7 +127,7 @@ pub struct Spread {
 }
 
 keyword! {
-    /// The life of a task, in order: a state never goes back.
+    /// The states of a task, in order. A task never returns to an earlier state.
     TaskState, "invalid task state: {:?}": New = "new", Pending = "pending", Assigned = "assigned",
     Accepted = "accepted", Preparing = "preparing", Ready = "ready", Starting = "starting", Running = "running",
     Complete = "complete", Shutdown = "shutdown", Failed = "failed", Rejected = "rejected", Remove = "remove",

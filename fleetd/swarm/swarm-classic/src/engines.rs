@@ -1,4 +1,4 @@
-//! The engines of a discovery list as the endpoint's cluster.
+//! Presents the engines of a discovery list to the endpoint as its cluster.
 
 use anyhow::Result;
 use net_transport::dial;

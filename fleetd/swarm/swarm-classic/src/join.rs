@@ -1,4 +1,4 @@
-//! `swarm join`: keeps an engine listed.
+//! Implements `swarm join`, which keeps an engine registered in the discovery list.
 
 use std::time::Duration;
 

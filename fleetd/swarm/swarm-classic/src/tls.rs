@@ -1,4 +1,5 @@
-//! The TLS of `swarm manage`, towards its clients and towards the engines. It is mutual or absent.
+//! Sets up TLS for `swarm manage`, both towards its clients and towards the engines. If TLS is enabled, it is always
+//! mutual.
 
 use std::path::PathBuf;
 use std::sync::Arc;

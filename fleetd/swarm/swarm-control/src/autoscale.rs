@@ -1,4 +1,4 @@
-//! What the autoscaler needs of a manager: the services that carry its labels, and a change of their replicas.
+//! Lets the autoscaler list the services that have autoscaling labels and change their number of replicas.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The content of secrets and configs: sealed in the store, and opened only for a machine whose task uses it.
+//! Handles the content of secrets and configs. The content is encrypted in the store, and decrypted only for a machine
+//! whose task uses it.
 //!
 //! Workers fetch it from a manager, because rules on keys cannot express "has a task that uses it". A unit could
 //! read any secret, so workers also submit units through a manager, which refuses once a secret exists.
@@ -17,7 +18,7 @@ impl Control {
     /// The content of a secret or config, with templates expanded. `machine` must be authenticated by the caller.
     ///
     /// # Errors
-    /// 403 unless the task is meant to run on that machine and uses the file.
+    /// Fails with status 403 unless the task is meant to run on that machine and uses the file.
     pub async fn secret_for(&self, machine: &str, task: &str, id: &str) -> Result<Bytes> {
         // The machine may have seen its assignment before this manager has.
         self.synchronise(keys::PASS).await?;

@@ -1,4 +1,4 @@
-//! The leader's side: runs the orchestrator's passes and writes their plans.
+//! Runs the orchestrator's passes on the leader, and writes the resulting plans to the store.
 //!
 //! A transaction succeeds only while this process is the leader, and only directly after its previous transaction. So
 //! neither a deposed leader nor a delayed request can change anything.

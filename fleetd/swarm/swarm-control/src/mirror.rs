@@ -26,7 +26,7 @@ pub(crate) struct Mirror {
 }
 
 impl Mirror {
-    /// A ledger with the account of plain containers.
+    /// Returns a ledger that contains the reservations of plain containers.
     pub(crate) fn ledger(&self) -> Ledger<'_> {
         Ledger::default().with(Holder::Containers, &self.containers)
     }

@@ -11,7 +11,7 @@ const RESTART_DELAY: Nanos = 5 * SECOND;
 pub(crate) const HISTORY_LIMIT: i64 = 5;
 const MONITOR: Nanos = 5 * SECOND;
 
-/// Fills a spec in, for `?insertDefaults=true`.
+/// Fills in a spec's default values, as `?insertDefaults=true` requests.
 pub fn insert(spec: &mut ServiceSpec) {
     insert_in_template(&mut spec.task_template);
     if !Mode::of(spec).is_job() {

@@ -1,4 +1,4 @@
-//! Why the tasks of a service run or do not, machine by machine: the text of `fleetctl why`.
+//! Produces the text of `fleetctl why` for a service, which explains for each machine why tasks do or do not run there.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Where the data of each replica is, and what it has left behind.
+//! Tracks which node holds each replica's data, and which data the replica has left on other nodes.
 //!
 //! A replica's home is the node on which it last ran with a local volume. Homes are separate records, named after the
 //! slot, because volumes outlive the task history, scaling to zero, and `stack rm`. Homes only record what has

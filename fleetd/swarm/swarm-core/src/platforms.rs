@@ -1,4 +1,4 @@
-//! Which nodes can run a service's image.
+//! Determines which nodes can run a service's image.
 //!
 //! A client that reaches the registry lists the image's platforms in the spec. Otherwise only a node finds out, by
 //! trying, and its failed task is the record of that: it is kept for as long as the service has the same image and
@@ -17,7 +17,7 @@ pub const UNSUPPORTED_PLATFORM: &str = "unsupported platform";
 /// releases.
 const NOT_IN_INDEX: &str = "no matching manifest for";
 
-/// The name that images use for an architecture. Nodes use the kernel's.
+/// Converts the kernel's name for an architecture, which nodes report, to the name that images use.
 pub fn image_architecture(name: &str) -> &str {
     match name {
         "x86_64" => "amd64",

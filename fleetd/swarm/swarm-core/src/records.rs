@@ -1,4 +1,5 @@
-//! What managers store. A `version` is the store's revision of the record and is not part of it.
+//! The records that managers store. A record's `version` is its revision in the store, and is not part of the stored
+//! value.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

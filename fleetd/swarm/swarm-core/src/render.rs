@@ -1,4 +1,4 @@
-//! Presents stored records in the shapes that clients and machines read.
+//! Converts stored records to the formats that clients and machines read.
 
 use std::collections::BTreeMap;
 
@@ -76,7 +76,8 @@ pub fn service_statuses(state: &State) -> BTreeMap<&str, ServiceStatus> {
     statuses
 }
 
-/// What machines need to balance and resolve a service; none if it has no network.
+/// Returns the data that machines need to load-balance a service and resolve its name, or `None` if the service has no
+/// network.
 pub fn frontend(service: &ServiceRecord) -> Option<Frontend> {
     let mut networks = BTreeMap::<_, FrontendNetwork>::new();
     for attachment in networks_of(&service.spec) {

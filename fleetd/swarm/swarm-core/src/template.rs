@@ -1,4 +1,4 @@
-//! Go templates in a container's environment, host name and mounts, and in secrets and configs.
+//! Expands Go templates in a container's environment, host name and mounts, and in secrets and configs.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;

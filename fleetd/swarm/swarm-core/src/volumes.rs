@@ -1,4 +1,4 @@
-//! Which mounts tie the replicas of a service to their nodes, and the label that changes this.
+//! Decides which mounts tie a service's replicas to their nodes. A label on the service can change this policy.
 
 use swarm_api::{Mount, MountType, ServiceSpec, TaskSpec, UpdateOrder};
 

@@ -1,4 +1,5 @@
-//! What an endpoint needs of the program around it: the machines, and a way to their engines.
+//! The interface through which the host program gives an endpoint the list of machines and connections to their
+//! engines.
 
 use std::pin::Pin;
 

@@ -1,4 +1,4 @@
-//! Which container is on which machine, and what it holds there.
+//! Tracks which container is on which machine, and which resources it uses there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

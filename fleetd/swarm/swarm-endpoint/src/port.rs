@@ -1,4 +1,5 @@
-//! Sharing a port with another HTTP API. The first request of a connection decides who serves all of it.
+//! Lets the endpoint share a port with another HTTP API. The first request on a connection decides which API serves the
+//! whole connection.
 //!
 //! A manager reaches another node's engine through that node's port. It sends `CONNECT engine:0`, and after a 200
 //! response the connection is a tunnel to the engine's socket.
@@ -39,7 +40,7 @@ pub enum Purpose {
 /// Reads the first line, and returns the connection as if nothing had been read.
 ///
 /// # Errors
-/// The connection broke or stayed silent.
+/// Fails if the connection broke or stayed silent.
 pub async fn classify(stream: Stream) -> io::Result<(Purpose, Stream)> {
     let (reader, writer) = tokio::io::split(stream);
     let mut reader = BufReader::new(reader);

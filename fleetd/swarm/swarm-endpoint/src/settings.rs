@@ -1,4 +1,4 @@
-//! What an administrator can set.
+//! The endpoint settings that an administrator can change.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ impl Settings {
     /// Sets `strategy`, `overcommit` or `timeout`.
     ///
     /// # Errors
-    /// The name is unknown, or the value is not valid for it.
+    /// Fails if the name is unknown, or the value is not valid for it.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         match name {
             "strategy" => self.strategy = value.parse()?,

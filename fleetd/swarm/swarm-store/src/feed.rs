@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 const RETRY: Duration = Duration::from_millis(250);
 
-/// The content of a prefix, then its changes.
+/// A stream that delivers the current contents of a prefix, followed by the changes to it.
 pub struct Feed {
     client: Client,
     prefix: String,
@@ -22,7 +22,7 @@ pub struct Feed {
 
 /// One or more whole revisions.
 pub struct Batch {
-    /// The entries are the whole content: forget what came before.
+    /// Whether the entries are the complete contents of the prefix, and so replace all earlier batches.
     pub is_snapshot: bool,
     /// Everything up to this revision has been delivered.
     pub revision: i64,

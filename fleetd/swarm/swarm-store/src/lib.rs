@@ -1,5 +1,5 @@
-//! Swarm mode's data in kv: the [`keys`], a [`Feed`] that follows a prefix, and [`MachineStore`], which is all
-//! that a worker's certificate allows. The managers' side is in `swarm-control`.
+//! Provides access to swarm mode's data in kv. [`keys`] defines the layout, a [`Feed`] watches a prefix, and
+//! [`MachineStore`] offers the operations that a worker's certificate allows. The managers' code is in `swarm-control`.
 
 mod feed;
 pub mod keys;

@@ -1,5 +1,5 @@
-//! Stories and random histories in a simulated swarm. After every step the quorum is checked, and at the end that
-//! every node has its desired role, and a worker neither the CA's key nor a copy of the store.
+//! Runs scripted scenarios and random histories in a simulated swarm. The quorum is checked after every step. At the
+//! end, every node must have its desired role, and no worker may hold the CA's key or a copy of the store.
 
 mod node;
 mod user;

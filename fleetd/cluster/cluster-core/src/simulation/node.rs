@@ -1,4 +1,4 @@
-//! A node as fleetd runs it: it repeats its pass, or leaves.
+//! Simulates fleetd on one node, which either repeats its pass or leaves the swarm.
 //!
 //! One assumption about time is made: what a manager has begun is finished, or has failed, before a new member of the
 //! store has started and caught up.

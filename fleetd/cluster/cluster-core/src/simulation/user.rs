@@ -1,4 +1,4 @@
-//! What a user requests, and outages. A request that the swarm would refuse has no effect.
+//! Simulates user requests and outages. A request that the swarm would reject has no effect.
 //!
 //! The user does not force what is documented to end a swarm: a manager leaves only while another stays, and no
 //! machine is off. Nor is a node removed, or made to leave, between its demotion and the end of an attempt to add its

@@ -1,4 +1,5 @@
-//! The store with kvd's own checks, the managers' work, and the invariants. Each step is atomic.
+//! Simulates the store, including kvd's own checks, and the managers' work, and checks the invariants. Each step is
+//! atomic.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -230,7 +231,7 @@ impl World {
         assert_eq!(self.difference(), None);
     }
 
-    /// The first thing that is not as desired.
+    /// Describes the first difference from the desired state, if there is any.
     fn difference(&self) -> Option<String> {
         let mut managers = 0;
         for (at, node) in self.nodes.iter().enumerate().filter(|(_, it)| !it.is_gone) {

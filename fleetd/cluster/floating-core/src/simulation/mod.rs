@@ -1,4 +1,4 @@
-//! Managers, their kernels and a router on one link, with stalls, crashes, partitions and lost frames.
+//! Simulates managers, their kernels and a router on one link, with stalls, crashes, partitions and lost frames.
 
 use rand::prelude::*;
 

@@ -1,6 +1,5 @@
-//! The files and services of a machine that rmachine made a member of a cluster, at the paths that it gives them.
-//! fleetd changes them when the swarm changes the machine's role, root or lock, or the network its address.
-//! Errors name the file.
+//! Manages the files and services that rmachine sets up on a cluster member. fleetd updates them when the machine's
+//! role, root certificate, lock or network address changes. Errors include the file's name.
 //!
 //! Only hosts that rmachine configured are changed. Such a node reports its roots, and that report permits a role
 //! change, a rotation or autolock. Its keys stay PEM files, which kvd and `etcdctl` read; with autolock they are

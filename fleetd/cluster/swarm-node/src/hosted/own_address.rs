@@ -1,4 +1,5 @@
-//! Notices that a machine has lost its address in the cluster, and puts its new one into its settings and certificate.
+//! Detects that a machine has lost its cluster address, and writes the new address into the machine's settings and
+//! certificate.
 //!
 //! This requires a record of the interface that had the address: behind NAT no interface ever has it, and an address on
 //! another network would be useless. Nothing here needs the store.
@@ -25,7 +26,7 @@ struct Note {
     interface: String,
     /// The broadcast address, which identifies the subnet of `address`.
     broadcast: Option<Ipv4Addr>,
-    /// The successor that was chosen last, which the host may lose before it is seen again.
+    /// The most recently chosen replacement address. The host may lose it before the next check.
     next: Option<Ipv4Addr>,
     /// Addresses that the machine has left, the latest first. Its next certificate drops them.
     former: Vec<Ipv4Addr>,
@@ -80,7 +81,8 @@ pub fn lacks_certificate(address: IpAddr) -> bool {
     keys.path("ca-key.pem").exists() && names_after_move(&fleet_join::names_of(&chain[0]), address).is_some()
 }
 
-/// Lets a manager that has moved sign itself a certificate, without which no member of the store would call it.
+/// Signs a new certificate for a manager whose address has changed. Without it, no member of the store would connect to
+/// that manager.
 pub fn certify(machine: &str, address: IpAddr) -> Result<()> {
     if !lacks_certificate(address) {
         return Ok(());

@@ -1,4 +1,4 @@
-//! `kv.service` and `fleet.service`, through `systemctl`, which both our supervisor and systemd have.
+//! Controls `kv.service` and `fleet.service` through `systemctl`, which both our supervisor and systemd provide.
 
 use std::path::Path;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub async fn start_store() -> Result<()> {
     systemctl("enable --now kv.service").await
 }
 
-/// Lets the member read its settings again, if it runs.
+/// Restarts the store member if it is running, so that it rereads its settings.
 pub(crate) async fn restart_store() -> Result<()> {
     systemctl("try-restart kv.service").await
 }

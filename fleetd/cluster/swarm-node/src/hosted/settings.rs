@@ -1,4 +1,4 @@
-//! The lines in `/etc` that say where the store is and how this machine's member starts. Other lines stay.
+//! Edits the settings in `/etc` that locate the store and configure this machine's member. Other lines are preserved.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;

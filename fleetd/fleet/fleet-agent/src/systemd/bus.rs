@@ -2,8 +2,9 @@
 //! without a bus, but only systemd's own user may use it. A connection lasts for one operation, because systemd sends
 //! signals to every client of that socket and they must not pile up unread.
 //!
-//! The D-Bus messages are our own: only ten methods are called, with strings, lists and flags, and zbus would add
-//! ten crates and features of syn and serde that rebuild the whole workspace.
+//! We encode the D-Bus messages ourselves, because only ten methods are called, with strings, lists and flags as
+//! arguments. zbus would add ten crates, and enable features of syn and serde that force a rebuild of the whole
+//! workspace.
 
 use std::collections::VecDeque;
 use std::io;
@@ -146,7 +147,7 @@ pub(super) struct Connection {
     serial: u32,
     /// Received bytes that have not been parsed yet.
     received: Vec<u8>,
-    /// Signals that came before an answer.
+    /// Signals that arrived while a call was waiting for its reply.
     signals: VecDeque<Message>,
     listens: bool,
 }

@@ -183,7 +183,7 @@ impl UnitManager for SystemdManager {
         Ok(count.reader("v").and_then(|mut it| it.variant("u")?.number()).map_err(CallError::from)?)
     }
 
-    /// The time of systemd's start, which it keeps when it executes itself again.
+    /// Returns systemd's start time, which does not change when systemd re-executes itself.
     async fn instance(&mut self) -> Result<Option<u64>, ManagerError> {
         let mut systemd = self.ways.open().await?;
         let start = systemd.property(SYSTEMD.path, SYSTEMD.interface, "UserspaceTimestampMonotonic").await?;

@@ -53,7 +53,7 @@ fn ended(signal: &Message) -> Result<Ended, super::wire::Malformed> {
     Ok(Ended { job: reader.text()?, unit: reader.text()?, result: reader.text()? })
 }
 
-/// A unit's name from the last part of its object's path: `_` and two digits stand for other bytes.
+/// Decodes a unit's name from the last segment of its object path, in which `_` and two digits encode one byte.
 fn unescape(path: &str) -> String {
     let mut bytes = Vec::with_capacity(path.len());
     let mut rest = path.as_bytes();

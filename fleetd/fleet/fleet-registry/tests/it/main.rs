@@ -1,4 +1,4 @@
-//! The registry against a real etcd, started here on loopback ports of its own.
+//! Tests the registry against a real etcd, which the tests start on loopback ports of its own.
 
 mod store_rules;
 

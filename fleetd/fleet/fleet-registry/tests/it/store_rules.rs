@@ -24,7 +24,7 @@ fn may(unit: &str, key: &str) -> (bool, bool) {
     (may(&rule["read"]), may(&rule["write"]))
 }
 
-/// What a worker needs of a key: (read, write).
+/// Returns whether a worker needs to read a key, and whether it needs to write it.
 fn should(key: &Key) -> (bool, bool) {
     match key {
         // A unit runs as root anywhere: managers decide whether a worker may submit one.

@@ -1,4 +1,4 @@
-//! A small simulation on a real etcd: every step is reached, nothing runs twice.
+//! Runs a small simulation on a real etcd, and checks that it reaches every step and that no unit runs twice.
 
 mod simulated;
 

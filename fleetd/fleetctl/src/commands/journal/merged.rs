@@ -1,4 +1,4 @@
-//! One journal for all instances of a template, or all units that match a pattern, in the order of their timestamps.
+//! Merges the journals of all instances of a template, or of all units that match a pattern, in timestamp order.
 //!
 //! With `--follow` the list of instances is polled, so those that start or move later are included.
 

@@ -1,4 +1,4 @@
-//! `docker swarm init` and `docker swarm join`. Both return when the node is ready.
+//! Implements `docker swarm init` and `docker swarm join`. Both return when the node is ready.
 
 use std::time::Duration;
 

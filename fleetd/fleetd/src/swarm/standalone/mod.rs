@@ -1,4 +1,5 @@
-//! fleetd as the engine starts it for `docker swarm init` or `join`: configured by its state directory alone.
+//! Runs fleetd in standalone mode, in which the engine starts it for `docker swarm init` or `join`. Its only
+//! configuration is its state directory.
 //!
 //! `enter` serves `init` and `join`, `running` starts and stops a node's parts, and `follow` keeps
 //! its role, certificate and lock as the swarm wants them. One lock orders all of that; other calls do not take it.

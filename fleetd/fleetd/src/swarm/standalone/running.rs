@@ -1,4 +1,5 @@
-//! The parts of a standalone node in one role: fleet's session, the swarm's port, and on a manager kvd.
+//! Starts and stops the parts of a standalone node for its current role. These are fleet's session, the swarm's port
+//! and, on a manager, kvd.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

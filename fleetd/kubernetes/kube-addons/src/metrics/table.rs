@@ -1,4 +1,5 @@
-//! Metrics as the Table that `kubectl get` asks for, with metrics-server's columns. Pure.
+//! Formats metrics as the Table that `kubectl get` requests, with the same columns as metrics-server. This module does
+//! no I/O.
 
 use serde_json::{Value, json};
 

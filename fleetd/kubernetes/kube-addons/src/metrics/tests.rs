@@ -1,4 +1,4 @@
-//! Who may call the metrics API.
+//! Tests which clients may call the metrics API.
 
 use test_kit::Authority;
 

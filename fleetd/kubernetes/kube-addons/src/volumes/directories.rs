@@ -1,4 +1,4 @@
-//! A node's part: creates the directories of its volumes, and deletes those that are discarded.
+//! Runs on each node, where it creates the directories of the node's volumes and deletes those of discarded volumes.
 //!
 //! A directory is deleted only if its volume is marked as discarded. A directory without a volume stays, since it may
 //! be retained or newer than a restored backup.

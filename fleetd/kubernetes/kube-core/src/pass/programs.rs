@@ -1,4 +1,4 @@
-//! When Kubernetes' programs start and restart.
+//! Decides when to start and restart the Kubernetes programs.
 //!
 //! A manager starts its API server only while it has the *turn*, a key in kv, and keeps that until the server is ready. So
 //! an upgrade takes one server at a time. It also lets a slow computer succeed: an API server exits if the hooks of its

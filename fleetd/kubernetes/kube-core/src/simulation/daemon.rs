@@ -1,4 +1,4 @@
-//! A simulated kubed: the effects of each step, and what must hold when it is taken.
+//! Simulates kubed by applying the effects of each step and checking the step's preconditions.
 
 use std::time::Duration;
 

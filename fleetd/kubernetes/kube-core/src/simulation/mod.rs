@@ -1,4 +1,5 @@
-//! Stories and random histories of a simulated cluster, whose nodes take single steps of their passes in any order.
+//! Runs scripted scenarios and random histories in a simulated cluster. The steps of different nodes are interleaved in
+//! any order.
 //!
 //! `daemon` checks each step: no restart takes the last ready API server while another could be ready, no program is newer
 //! than an API server, and no version goes back. `World::converge` checks the end: every node runs the newest settings,

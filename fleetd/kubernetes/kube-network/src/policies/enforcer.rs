@@ -1,4 +1,4 @@
-//! Compiles the policies and writes them to the kernel. Blocking.
+//! Compiles the policies and writes them to the kernel. These calls block.
 
 use std::net::{IpAddr, SocketAddrV4};
 

@@ -1,4 +1,4 @@
-//! A compiled filter as the table `kube-policy`. Pure.
+//! Translates a compiled filter into the nftables table `kube-policy`. This module does no I/O.
 //!
 //! Egress and ingress have separate hooks, so that accepting a packet in one does not skip the other. The node's own
 //! packets pass through neither, so kubelet's probes always arrive.

@@ -1,4 +1,4 @@
-//! The compiler's objects in the client's caches.
+//! Wraps the policy compiler's object types so that the Kubernetes client can cache them.
 
 use kube_client::objects::{Metadata, Object};
 use kube_policy::{Namespace, Pod, Policy};

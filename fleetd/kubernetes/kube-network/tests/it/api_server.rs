@@ -1,5 +1,5 @@
-//! As much of an API server as kube-proxy and policies need: lists and watches over plain HTTP, without selectors,
-//! and annotations of Nodes.
+//! A minimal API server for testing kube-proxy and network policies. It supports lists and watches over plain HTTP,
+//! without selectors, and annotating Nodes.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Write};

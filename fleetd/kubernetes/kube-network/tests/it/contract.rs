@@ -1,4 +1,4 @@
-//! What Kubernetes promises of Services, as traffic that any proxy must handle alike.
+//! Checks Kubernetes' guarantees for Services by sending traffic that every proxy must handle in the same way.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

@@ -1,4 +1,5 @@
-//! Real packets between three nodes in namespaces. The checks of [`contract`] run against our proxy and against kube-proxy.
+//! Sends real packets between three nodes in network namespaces. The checks in [`contract`] run against both our proxy
+//! and kube-proxy.
 //!
 //! Needs root. Each test moves its thread into new network and mount namespaces.
 

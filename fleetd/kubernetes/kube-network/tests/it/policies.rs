@@ -1,4 +1,4 @@
-//! NetworkPolicy with real packets.
+//! Tests NetworkPolicy with real packets.
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, UdpSocket};

@@ -1,4 +1,5 @@
-//! Runs compiled filters as nftables would: against a naive model, and where the API lags or has no answer.
+//! Evaluates compiled filters as nftables would. The tests compare the results with a naive model, and cover cases in
+//! which the API's data is late or missing.
 
 mod model;
 

@@ -1,4 +1,4 @@
-//! Random clusters in the API's JSON, and what Kubernetes' documentation says of each connection in them.
+//! Generates random clusters as API JSON, and works out which connections Kubernetes' documentation allows in them.
 //!
 //! It shares no code with the compiler. The tests of `kube-network` compare it with real packets too.
 

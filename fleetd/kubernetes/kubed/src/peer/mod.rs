@@ -1,4 +1,5 @@
-//! What a manager's kubed gives other members, over mutual TLS with their cluster certificates.
+//! The protocol by which a manager's kubed serves the other members. It uses mutual TLS with their cluster
+//! certificates.
 //!
 //! A connection carries one [`Request`] and one [`Reply`], each a line of JSON. Files follow their list as raw bytes.
 

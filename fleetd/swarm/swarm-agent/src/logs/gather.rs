@@ -1,4 +1,4 @@
-//! A manager's side: merges the logs of tasks from all machines into one response.
+//! Runs on a manager, where it merges the task logs from all machines into one response.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

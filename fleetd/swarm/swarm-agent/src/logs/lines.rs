@@ -1,4 +1,4 @@
-//! Cuts a container's log into lines and marks each with its task. Pure.
+//! Splits a container's log into lines, and labels each line with its task. This module does no I/O.
 //!
 //! A line is `[TIMESTAMP ][DETAILS ]TEXT`. Unless the task has a terminal, it is a frame whose eight-byte header holds
 //! the stream and the length.

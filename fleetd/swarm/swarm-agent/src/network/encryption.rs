@@ -1,4 +1,4 @@
-//! The agent's part in encrypted networks: whether this node can have them, and the exchange of public keys.
+//! Checks whether this node supports encrypted networks, and takes part in the exchange of public keys.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The part of the cluster's networks that one machine's engine needs. Pure.
+//! Selects the part of the cluster's network state that one machine's engine needs. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

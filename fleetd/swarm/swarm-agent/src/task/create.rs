@@ -1,4 +1,4 @@
-//! Translates an assignment into the body of `POST /containers/create`. Pure.
+//! Translates an assignment into the body of `POST /containers/create`. This module does no I/O.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The next step for one task. Pure.
+//! Decides the next step for one task. This module does no I/O.
 
 use engine_api::container::State;
 use swarm_api::TaskState;

@@ -1,4 +1,4 @@
-//! Drives one task: inspects its container, takes the next step, reports.
+//! Drives one task by inspecting its container, taking the next step and reporting the result.
 //!
 //! A task with an overlay address is stopped two seconds after it left the load balancers, because other machines
 //! learn of that by their own watches and do not acknowledge it.

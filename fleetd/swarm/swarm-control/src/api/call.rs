@@ -1,4 +1,4 @@
-//! The parts of a request, read as Docker reads them.
+//! Parses the parts of a request in the same way as Docker.
 
 use bytes::Bytes;
 use engine_api::query::Query;

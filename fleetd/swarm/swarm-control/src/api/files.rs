@@ -1,4 +1,4 @@
-//! `/secrets` and `/configs`.
+//! Serves the `/secrets` and `/configs` routes.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,4 @@
-//! `/networks`, for the scope `swarm`. The engine adds its local networks and its own containers.
+//! Serves the `/networks` routes for swarm-scoped networks. The engine adds its local networks and its own containers.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Real managers on a real store, with machines that only report.
+//! Tests real managers on a real store, with fake machines that only report task states.
 
 mod managers;
 mod races;

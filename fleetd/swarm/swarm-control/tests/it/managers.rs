@@ -1,4 +1,4 @@
-//! Several managers at once, deposed leaders, and who gets a secret.
+//! Tests concurrent managers, deposed leaders and access to secrets.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

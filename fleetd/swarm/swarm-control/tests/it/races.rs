@@ -1,4 +1,4 @@
-//! Requests that exclude each other, sent to two managers at once: exactly one of them succeeds.
+//! Sends conflicting requests to two managers at once, and checks that exactly one request succeeds.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

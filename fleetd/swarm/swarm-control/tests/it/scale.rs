@@ -1,4 +1,5 @@
-//! 1,000 tasks in an overlay network on 50 machines. With `--release --no-capture` it is the benchmark.
+//! Runs 1,000 tasks in an overlay network on 50 machines. With `--release --no-capture`, this test serves as the
+//! benchmark.
 
 use std::time::{Duration, Instant};
 

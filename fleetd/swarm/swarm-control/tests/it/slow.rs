@@ -1,4 +1,4 @@
-//! A store that stalls for longer than a request to it may take.
+//! Tests a store that stalls for longer than the request timeout.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What makes a service spec valid in itself, whatever else the swarm holds.
+//! Validates a service spec on its own, without regard to the swarm's other objects.
 
 use std::collections::BTreeSet;
 

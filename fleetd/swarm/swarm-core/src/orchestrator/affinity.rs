@@ -1,4 +1,4 @@
-//! Whether a replica is bound to the node that has its data, or may start elsewhere with empty volumes.
+//! Decides whether a replica must stay on the node that has its data, or may start on another node with empty volumes.
 //!
 //! A restarting node looks lost until it is back, so replicas with data wait much longer for their node than other
 //! tasks do.

@@ -1,4 +1,4 @@
-//! Which slots a service has, in each of the four modes.
+//! Decides which slots a service has in each of the four service modes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

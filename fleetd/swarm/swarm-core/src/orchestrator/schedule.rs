@@ -1,4 +1,4 @@
-//! Gives pending tasks a machine and addresses, or the reason why there is none.
+//! Assigns a machine and addresses to each pending task, or records why that is not possible.
 
 use std::collections::{BTreeMap, BTreeSet};
 

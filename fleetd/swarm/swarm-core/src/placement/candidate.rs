@@ -1,4 +1,4 @@
-//! A machine with what is still free on it.
+//! Describes a candidate machine and the resources that are still free on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! `KEY==VALUE` and `KEY!=VALUE` on the attributes of a node.
+//! Evaluates the constraints `KEY==VALUE` and `KEY!=VALUE` against a node's attributes.
 
 use std::fmt;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Who holds how much of each machine's memory and CPUs.
+//! Tracks how much of each machine's memory and CPU each kind of workload has reserved.
 //!
 //! Three schedulers share the same machines. Each counts what it has placed itself, because it knows that first and
 //! best, and takes the rest from a [`Ledger`]. So nothing is overlooked, and nothing is counted twice.

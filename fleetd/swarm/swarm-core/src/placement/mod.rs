@@ -75,7 +75,8 @@ impl<'s, 'a> Search<'s, 'a> {
         search
     }
 
-    /// Reserves the best machine: in the emptiest branch, the one with the fewest copies, then the fewest containers.
+    /// Reserves room on the best machine. Within the emptiest branch, that is the machine with the fewest copies. Ties
+    /// go to the machine with the fewest containers.
     ///
     /// # Errors
     /// No machine is eligible. The error lists each machine's obstacle.

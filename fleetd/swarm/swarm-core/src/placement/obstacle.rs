@@ -1,4 +1,4 @@
-//! Why a container cannot go to a machine: in detail for one machine, in Docker's words for all.
+//! Explains why a container cannot be placed, either in detail for one machine or as Docker's summary for all machines.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

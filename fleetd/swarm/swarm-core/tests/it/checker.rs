@@ -1,4 +1,4 @@
-//! What must hold at every moment, even between two writes of one plan.
+//! Checks the invariants that must always hold, even between two writes of the same plan.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Waits last as long as they are configured, whatever the wall clock does.
+//! Tests that waits last for their configured duration, even if the wall clock jumps.
 
 use serde_json::json;
 use swarm_api::TaskState::{Failed, Running};

@@ -1,4 +1,4 @@
-//! A drain follows each service's update order and parallelism, and always ends.
+//! Tests that a drain follows each service's update order and parallelism, and always finishes.
 
 use serde_json::{Value, json};
 use swarm_api::TaskState::{Failed, Running, Starting};

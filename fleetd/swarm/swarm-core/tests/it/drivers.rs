@@ -1,4 +1,4 @@
-//! What only some nodes can do, or none: encrypted networks, and drivers of logs, volumes and networks.
+//! Tests features that not every node supports, namely encrypted networks and log, volume and network drivers.
 
 use serde_json::{Value, json};
 use swarm_api::agent::AttachRequest;

@@ -1,4 +1,5 @@
-//! The failure matrix: random faults and requests, then healing, after which nothing is lost, doubled or left over.
+//! Injects random faults and requests, then lets the swarm recover and checks that nothing is lost, duplicated or left
+//! over.
 //!
 //! `SWARM_SEEDS=n` runs more seeds, `SWARM_SEED=n` starts at that one.
 

@@ -1,4 +1,4 @@
-//! Scaling, restarts, jobs and lost machines.
+//! Tests scaling, restarts, jobs and lost machines.
 
 use serde_json::json;
 use swarm_api::SECOND;

@@ -1,4 +1,4 @@
-//! The orchestrator in a simulated swarm with a virtual clock. The checker runs after every write of every test.
+//! Tests the orchestrator in a simulated swarm with a virtual clock. The checker runs after every write of every test.
 
 mod checker;
 mod clocks;

@@ -1,4 +1,4 @@
-//! Where tasks go, and the reasons when they go nowhere.
+//! Tests where tasks are placed, and the reasons reported when they cannot be placed.
 
 use serde_json::json;
 use swarm_api::TaskState::Pending;

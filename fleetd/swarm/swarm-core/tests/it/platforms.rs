@@ -1,4 +1,4 @@
-//! Swarms whose nodes differ in their architecture.
+//! Tests swarms whose nodes have different architectures.
 
 use serde_json::{Value, json};
 use swarm_api::TaskState::{Pending, Rejected, Running};

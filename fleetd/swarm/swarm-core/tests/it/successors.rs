@@ -1,4 +1,4 @@
-//! A task that holds data has stopped before another takes its place.
+//! Tests that a task with data has stopped before its replacement starts.
 
 use serde_json::json;
 use swarm_api::TaskState::{Failed, Shutdown};

@@ -1,4 +1,4 @@
-//! Rolling updates and rollbacks.
+//! Tests rolling updates and rollbacks.
 
 use serde_json::{Value, json};
 use swarm_api::TaskState::Running;

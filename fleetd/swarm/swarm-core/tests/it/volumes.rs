@@ -1,4 +1,4 @@
-//! A replica stays with its data, and a move is reported.
+//! Tests that a replica stays on the node with its data, and that any move is reported.
 
 use rand::prelude::*;
 use serde_json::{Value, json};
@@ -11,7 +11,7 @@ use crate::world::{GIB, World, image, patched, replicas, seeds, volume};
 
 const STAYED: &str = "db.1: data stayed on m0 (volume data)";
 
-/// `db` on `m0`, which is busier than `m1`. No history of tasks is kept.
+/// Creates a swarm in which `db` runs on `m0`, which is busier than `m1`. No task history is kept.
 fn database(more: Value) -> World {
     let mut world = World::new(1);
     let mut swarm = Swarm::default();

@@ -1,4 +1,5 @@
-//! `docker build`: on one machine, which `--build-arg constraint:...` and `affinity:...` can choose.
+//! Serves `docker build` on a single machine, which the user can select with `--build-arg constraint:...` and
+//! `affinity:...`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

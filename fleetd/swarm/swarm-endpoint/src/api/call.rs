@@ -1,4 +1,4 @@
-//! A client's request, and the ways to answer it: with a document, or with whatever one engine answers.
+//! Wraps a client's request, which can be answered with a document or with the response of one engine.
 
 use std::io;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Requests about one container or exec, which go to its machine.
+//! Forwards requests about a single container or exec to the machine that has it.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Serves a client whose every request a [`Guard`] sees first, for the whole cluster or for one machine's engine.
+//! Serves the API of the whole cluster or of one machine's engine, and has a [`Guard`] check each request first.
 //!
 //! The guard judges the decoded request, and exactly that is encoded again and passed on. So the guard and the engine
 //! cannot read the client's bytes in two ways.
@@ -54,7 +54,7 @@ impl Endpoint {
     /// The names of the volumes that mount a device, a share or a directory of their host, on the machines that are up.
     ///
     /// # Errors
-    /// No engine answers.
+    /// Fails if no engine answers.
     pub async fn mounting_volumes(&self) -> Result<Vec<String>, ApiError> {
         let lists = query_all(&self.engines.up().await?, &Request::get("/volumes")).await?;
         let volumes = lists.into_iter().flat_map(|(_, mut list)| objects(field(&mut list, "Volumes").take()));

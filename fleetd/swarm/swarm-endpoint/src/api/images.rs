@@ -1,4 +1,5 @@
-//! Images: listed once however many machines have them, read from one machine, tagged and removed on all.
+//! Serves the image routes. An image is listed once no matter how many machines have it. It is read from one machine,
+//! but tagged and removed on all of them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! `docker ps`: the containers of all machines, named `MACHINE/NAME`.
+//! Serves `docker ps`, which lists the containers of all machines as `MACHINE/NAME`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

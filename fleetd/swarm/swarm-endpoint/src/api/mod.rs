@@ -109,7 +109,7 @@ fn route<'a>(mut call: Call<'a>, method: &str, path: &'a str) -> Result<BoxFutur
     })
 }
 
-/// Whether a path is of the Docker API.
+/// Returns whether a path belongs to the Docker API.
 pub(crate) fn is_docker_path(path: &str) -> bool {
     let (resource, _) = split_resource(path);
     !split_version(path).0.is_empty()

@@ -1,4 +1,5 @@
-//! Networks: overlays are swarm mode's and span the machines; any other is on one machine, as `MACHINE/NAME`.
+//! Serves the network routes. Overlay networks belong to swarm mode and span all machines. Any other network exists on
+//! one machine and is named `MACHINE/NAME`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

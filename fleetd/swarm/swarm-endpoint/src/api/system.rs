@@ -1,4 +1,4 @@
-//! The cluster as one engine: ping, version, info, disk usage and pruning.
+//! Serves ping, version, info, disk usage and pruning as if the cluster were a single engine.
 
 use engine_api::{API_VERSION, ApiVersion, MIN_API_VERSION, size};
 use http::StatusCode;

@@ -1,4 +1,4 @@
-//! `docker pull`, `load` and `import`, on all machines at once. An archive is passed on as it arrives.
+//! Runs `docker pull`, `load` and `import` on all machines at once. An archive is forwarded as it arrives.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Volumes: `MACHINE/NAME` is one machine's, a plain name means that volume on every machine.
+//! Serves the volume routes. `MACHINE/NAME` refers to a volume on one machine, and a plain name refers to that volume
+//! on every machine.
 
 use http::StatusCode;
 use serde::Deserialize;

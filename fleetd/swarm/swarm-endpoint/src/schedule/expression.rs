@@ -1,5 +1,5 @@
-//! `constraint:KEY==VALUE` and `affinity:KEY!=~VALUE`: the value is a pattern with `*`, or `/a regular expression/`;
-//! `~` makes it a preference.
+//! Parses expressions such as `constraint:KEY==VALUE` and `affinity:KEY!=~VALUE`. The value is a pattern with `*` or a
+//! regular expression between slashes. A `~` turns the requirement into a preference.
 
 use std::fmt;
 

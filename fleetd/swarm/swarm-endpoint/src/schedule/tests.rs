@@ -1,4 +1,5 @@
-//! Placement on three machines with 1,000 bytes each: `a` has two containers, `b` one that holds 600 bytes, `c` none.
+//! Tests placement on three machines with 1,000 bytes of memory each. `a` has two containers, `b` has one container
+//! that reserves 600 bytes, and `c` is empty.
 
 use swarm_api::Labels;
 

@@ -1,4 +1,4 @@
-//! The store as a server on the simulated network.
+//! Serves the store on the simulated network.
 
 use std::io;
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! The machines of the simulation: what runs on them outlives their daemons, and every start is checked.
+//! The simulated machines. Their units keep running when their daemons crash, and every unit start is checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -152,7 +152,7 @@ impl World {
         Registry::new(client, DEFAULT_PREFIX)
     }
 
-    /// The daemon of a machine, until it crashes.
+    /// Runs a machine's daemon until it crashes.
     pub(crate) async fn daemon(self, machine: String) -> turmoil::Result {
         let registry = Self::registry();
         let boot = self.inner().boots.get(&machine).copied().unwrap_or(0).to_string();
