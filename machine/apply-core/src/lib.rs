@@ -1,7 +1,8 @@
-//! The decisions of `rmachine apply`. [`mod@file`] reads a cluster's file, and [`plan()`] compares it with the cluster.
+//! Decides what `rmachine apply` does. [`mod@file`] reads a cluster file, and [`plan()`] compares the file with the
+//! cluster.
 //!
-//! Nothing is remembered between runs: every state in which a step can be interrupted can be observed, and has a plan.
-//! rmachine observes the cluster and performs the steps.
+//! No state is stored between runs: whatever an interrupted step leaves behind can be observed, and the next plan
+//! continues from there. rmachine observes the cluster and performs the steps.
 
 pub mod file;
 mod model;

@@ -10,7 +10,7 @@ use machine_types::MachineName;
 /// The labels of a swarm node.
 pub type Labels = BTreeMap<String, String>;
 
-/// What the file describes.
+/// The desired state of the cluster, as the cluster file describes it.
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct Desired {
@@ -18,7 +18,7 @@ pub struct Desired {
     pub machines: Vec<DesiredMachine>,
     /// The desired objects. Objects of the same kind are stored in this order.
     pub objects: Vec<Object>,
-    /// The kinds of which the file lists all objects, so that any other is surplus.
+    /// The kinds of object that the file lists completely. An unlisted object of such a kind is surplus.
     pub listed: BTreeSet<Kind>,
 }
 
@@ -122,7 +122,7 @@ pub enum Change {
     Reinstall,
     /// The machine is removed and created again.
     Replace,
-    /// Only new machines get the value.
+    /// The new value applies only to machines that are created later.
     Never,
     /// Only the workstation that created the machine can change it.
     Elsewhere,
@@ -150,7 +150,7 @@ pub struct Object {
     pub kind: Kind,
     /// The object's name, which is empty if a cluster can have only one object of this kind.
     pub name: String,
-    /// Any text that differs exactly if the object must be stored again.
+    /// A text that changes if and only if the object must be stored again.
     pub content: String,
 }
 

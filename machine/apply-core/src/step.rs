@@ -7,7 +7,7 @@ use machine_types::MachineName;
 
 use crate::{Kind, Labels};
 
-/// One change, which a command of its own could also make. `keys` are the options that differ.
+/// One change in a plan, which the user could also make with a separate command. `keys` are the options that differ.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step {

@@ -1,4 +1,5 @@
-//! The floating addresses of a cluster. Its managers check and hold them; nothing of them is kept on the workstation.
+//! Manages the floating addresses of a cluster. The managers validate and hold the addresses; nothing is stored on the
+//! workstation.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -12,7 +13,8 @@ use machine_types::MachineName;
 use crate::kv::{Kv, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Managers that do not hear each other claim an address within this time of the first.
+/// If managers cannot reach each other, their competing claims to an address appear within this time of the first
+/// claim.
 const RIVAL_DELAY: Duration = Duration::from_secs(1);
 
 /// Returns the floating addresses that the `chosen` machines report. It needs no quorum.

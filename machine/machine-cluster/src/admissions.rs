@@ -32,7 +32,7 @@ const HARDENING: [&str; 2] = [swarm_node::rules::CONFINED_WORKERS, crate::harden
 /// The maximum number of operations in one transaction. etcd allows 128.
 const OPS_PER_TXN: usize = 100;
 
-/// The keys about membership, with their values.
+/// The store keys that describe membership, with their values.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Admissions {

@@ -1,4 +1,5 @@
-//! Follows what `docker node demote` and `docker swarm ca --rotate` do to a cluster without rmachine.
+//! Updates the workstation after `docker node demote` or `docker swarm ca --rotate` has changed a cluster outside
+//! rmachine.
 //!
 //! A new CA is copied over ssh, whose host keys are pinned. More than half of the cluster's machines must have
 //! it, so that a former manager cannot pass off its own. A recovery trusts the one machine that the user names.

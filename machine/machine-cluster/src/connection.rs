@@ -118,7 +118,7 @@ async fn connect(endpoint: &str, tls: &Tls, limit: Duration) -> Result<(Client, 
     ))
 }
 
-/// Returns only if the endpoint neither accepts nor refuses a connection.
+/// Completes if the endpoint neither accepts nor refuses a connection, and otherwise waits forever.
 async fn until_silent(endpoint: &str) {
     tokio::time::sleep(PROBE_DELAY).await;
     let (host, port) = engine::host_and_port(endpoint).unwrap_or_default();

@@ -1,7 +1,8 @@
-//! Discovery URLs as commands use them: where a token is served, which addresses a list names.
+//! Interprets discovery URLs for commands: finds the service that hosts a token, or the addresses in a list.
 //!
-//! On a switch, kvd itself bootstraps through the URL. Elsewhere, [`routed`] applies it to `create`, and machines that
-//! rmachine does not create boot with a [`shared_config`], after which the workstation can [`adopt`] their cluster.
+//! On a switch, kvd itself bootstraps through the URL. On other networks, [`routed`] applies the URL during `create`.
+//! Machines that rmachine does not create boot with a [`shared_config`], and the workstation can then [`adopt`] their
+//! cluster.
 
 mod adoption;
 mod config;

@@ -60,7 +60,8 @@ pub fn update_around(context: &Context, machine: &Machine) {
     machine.record.host_options.cluster.iter().for_each(|cluster| update(context, cluster));
 }
 
-/// Brings every member's firewall in line with the cluster's record and this workstation's address. Only warns.
+/// Updates every member's firewall to match the cluster's record and this workstation's address. Failures are printed
+/// as warnings.
 pub fn update(context: &Context, cluster: &MachineName) {
     update_all(context, cluster, None).unwrap_or_else(|failure| warn(cluster, &failure));
 }

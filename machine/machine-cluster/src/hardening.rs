@@ -19,7 +19,7 @@ pub(crate) const CLOSED_PREFIXES: &str = "/_rmachine/closed/";
 /// A command that succeeds only on a release that supports these rules, because both were added together.
 const CHECK_RELEASE: &str = "PATH=/opt/rmachine/bin:$PATH; fleetctl create-key --help";
 
-/// Keeps the units of a new cluster's workers off its managers. Only warns.
+/// Prevents units that a new cluster's workers submit from running on its managers. Failures are printed as warnings.
 pub fn confine_workers(context: &Context, cluster: &MachineName) {
     let confine = || {
         Connection::open(context, cluster, TIMEOUT)?

@@ -1,5 +1,6 @@
-//! `rmachine cluster join`: a running machine becomes a member. It gets over ssh what machines on a switch find in their
-//! Ignition config. New machines of a routed cluster join in this way too.
+//! Implements `rmachine cluster join`, which makes a running machine a member. The machine receives over ssh the
+//! settings that machines on a switch get in their Ignition config. New machines of a routed cluster join in the same
+//! way.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -30,7 +31,7 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(1800);
 /// to a timeout.
 pub type Start = fn(&Context, &mut Machine, &dyn Observer, Duration) -> Result<(), Failure>;
 
-/// How a machine is to join.
+/// The options with which a machine joins a cluster.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Terms {

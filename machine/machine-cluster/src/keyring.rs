@@ -31,7 +31,7 @@ pub(crate) enum Secrets {
     InPresentRecord,
     /// The backup's record, sealed under the present CA.
     Resealed(Box<Record>),
-    /// No CA of this cluster opens the backup.
+    /// None of this cluster's CAs can decrypt the backup's secrets.
     Unreadable,
 }
 

@@ -66,7 +66,7 @@ pub fn is_login(directory: &Path) -> bool {
     machine_control::credential::user(directory).is_some()
 }
 
-/// Fails for a login that could create machines, but not add them to its cluster.
+/// Fails if the logged-in user could create machines but could not add them to the cluster.
 pub fn check_can_admit(context: &Context, name: &MachineName) -> Result<(), Failure> {
     match users::role(&context.store.cluster(name)) {
         Some(Role::Admin) if !cluster::load(context, name)?.is_bootstrapped() => Err(Failure::new(format!(

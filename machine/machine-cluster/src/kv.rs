@@ -1,5 +1,5 @@
-//! rmachine's own requests to a cluster's members: over etcd's JSON gateway and fleet's API,
-//! with the cluster's client certificate.
+//! Sends rmachine's requests to cluster members through etcd's JSON gateway and fleet's API, using the cluster's client
+//! certificate.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -139,7 +139,7 @@ impl Kv {
         Ok(members.iter().map(member).collect())
     }
 
-    /// Changes the members, as `plan` decides from their list.
+    /// Applies the membership changes that `plan` computes from the current member list.
     pub(crate) fn change_members(
         &self,
         plan: impl FnOnce(&[KvMember]) -> Vec<Change>,

@@ -1,5 +1,5 @@
-//! Clusters as the workstation manages them. The rules are in `machine_core::cluster` and `cluster-core`; here they are
-//! applied to machines.
+//! Manages clusters from the workstation. This crate applies the rules in `machine_core::cluster` and `cluster-core` to
+//! machines.
 //!
 //! | subject | modules |
 //! | --- | --- |

@@ -19,7 +19,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The timeout for the state of a machine that accepted no connection.
 const SHORT_STATE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What is known of a machine without its daemons.
+/// The state of a machine, as far as it can be determined without querying its daemons.
 #[non_exhaustive]
 pub struct Liveness {
     pub machine: Machine,

@@ -1,8 +1,10 @@
-//! Makes a machine a member of its cluster, as planned: known to the others, then voting, then seen by the fleet.
+//! Adds a machine to its cluster according to the plan: announces it to the other members, waits until it votes, and
+//! waits until the fleet lists it.
 //!
-//! Every machine gets the config of its final role from here. One on a switch has its address before it boots, and finds
-//! that config in its firmware, so that the user's units see the cluster from their first start. All others get it over
-//! ssh, and create their key themselves: nothing of the cluster is in a provider's user data or crosses the LAN unencrypted.
+//! This module gives every machine the config for its final role. A machine on a switch has its address before it boots
+//! and reads the config from its firmware, so the user's units see the cluster from their first start. Other machines
+//! receive the config over ssh and generate their own key, so no cluster data is put in a provider's user data or
+//! crosses the LAN unencrypted.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -56,8 +58,8 @@ pub fn register(context: &Context, plan: &Plan, machine: &Machine, printer: &Pri
     Ok(machine_store::write_unsynced(&path, part.to_string().as_bytes(), 0o600)?)
 }
 
-/// Takes the cluster's private keys out of the boot config of a finished machine, which has them on its disk. It can read
-/// that config at every boot, and may be demoted or removed by then.
+/// Removes the cluster's private keys from the boot config of a fully created machine, which now has them on its disk.
+/// The machine can read the config at every boot, even after it has been demoted or removed.
 pub fn remove_keys_from_boot_config(machine: &Machine) -> Result<(), Failure> {
     if !machine.record.is_complete() || !machine.place.dir.join(MEMBER_CONFIG).exists() {
         return Ok(());

@@ -63,7 +63,8 @@ pub fn follow(context: &Context, machine: &Machine) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Makes a cluster's members reachable from here again, and syncs its list of machines. The caller holds no lock. Only warns.
+/// Makes a cluster's members reachable from this workstation again, and syncs the list of machines. The caller must
+/// hold no lock. Failures are printed as warnings.
 pub fn follow_cluster(context: &Context, name: &MachineName) {
     find_members(context, name);
     let machines = cluster::all_machines(context, name).unwrap_or_default();

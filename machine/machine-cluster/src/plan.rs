@@ -1,4 +1,4 @@
-//! Which machines of a `create` bootstrap their cluster, and which join it. `member` applies the plan.
+//! Decides which machines of a `create` bootstrap their cluster and which join it. `member` applies the plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -1,6 +1,6 @@
-//! The ports that users open in a cluster's firewalls, and the published ports that are still closed there.
+//! Opens ports in a cluster's firewalls for the user, and warns about published ports that the firewalls still block.
 //!
-//! The rules are stored only at the provider, and changing them needs no machine that answers.
+//! The rules are stored only at the provider, so they can be changed even if no machine is reachable.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

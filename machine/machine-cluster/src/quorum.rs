@@ -1,5 +1,5 @@
-//! Finds out whether the store of a cluster has a majority, and asks before a command takes it away. The rules are
-//! in `machine_core::quorum`.
+//! Checks whether a cluster's store has a quorum, and asks for confirmation before a command would break it. The rules
+//! are in `machine_core::quorum`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! `rmachine cluster recover`: most members of a store are lost, so it cannot even remove them. A new
-//! store begins with the data that one machine still has; the others leave the cluster and may join again.
-//! That data is copied to the workstation first, so that an interruption loses nothing.
+//! Implements `rmachine cluster recover`, for a store that has lost most members and so cannot even remove them. A new
+//! store is started from the data of one surviving machine; the other machines leave the cluster and may join again.
+//! The data is copied to the workstation first, so an interruption loses nothing.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub(crate) const SET_ASIDE: &str = "systemctl stop kv.service && mkdir -p /var/l
 pub(crate) const SNAPSHOT: &str = "/var/lib/kv-recovery/snapshot.db";
 pub(crate) const CLEAN_UP: &str = "sed -i -e /^ETCD_INITIAL_SNAPSHOT=/d -e /^ETCD_BUMP_REVISION=/d /etc/kv.env && rm -rf /var/lib/kv-recovery && sync";
 
-/// Continues the cluster `name` with the data of the machine `from`. It can be repeated.
+/// Recovers the cluster `name` from the data of the machine `from`. It is safe to repeat the call.
 pub fn recover(
     context: &Context,
     name: &MachineName,

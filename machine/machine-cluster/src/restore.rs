@@ -276,7 +276,7 @@ fn settings(record: &Cluster, machines: &[Machine], token: &str) -> String {
     )
 }
 
-/// Makes the restored store fit the present machines.
+/// Updates the restored store to match the cluster's current machines.
 fn correct(
     context: &Context,
     record: &Cluster,

@@ -87,7 +87,7 @@ pub fn ensure(context: &Context, cluster: Option<&MachineName>) -> Result<(), Fa
     Ok(())
 }
 
-/// Ends the switches whose last machine was removed. One that misses this ends after [`IDLE`].
+/// Stops the switches whose last machine was removed. A switch that is missed exits by itself after [`IDLE`].
 pub fn end_unused(context: &Context) {
     let clusters = cluster::all(context).unwrap_or_default();
     for cluster in clusters.iter().map(|it| Some(&it.name)).chain([None]) {

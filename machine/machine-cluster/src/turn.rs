@@ -139,7 +139,8 @@ struct Holder {
     workstation: String,
     command: String,
     since: String,
-    /// The id of the store that the lock was taken in. In any other, the key comes from a backup.
+    /// The id of the store in which the lock was taken. If the key is found in a different store, it was restored from
+    /// a backup.
     store: String,
 }
 
@@ -330,7 +331,7 @@ struct Waiting<'a> {
 }
 
 impl Waiting<'_> {
-    /// Reports a new reason, and sleeps until the next attempt.
+    /// Reports the reason for waiting if it has changed, and sleeps until the next attempt.
     fn pause(&mut self, reason: Option<String>) -> Result<(), Failure> {
         let cluster = &self.cluster;
         if let Some(reason) = reason.filter(|reason| self.reason.as_ref() != Some(reason)) {

@@ -78,7 +78,7 @@ pub fn is_displaced(machine: &Machine) -> bool {
             .is_ok_and(|at| Some(at) == machine.driver.address())
 }
 
-/// Records what [`is_displaced`] reads.
+/// Stores the flag that [`is_displaced`] returns.
 pub fn set_displaced(machine: &Machine, is_displaced: bool) -> Result<(), Failure> {
     let path = machine.place.dir.join(DISPLACED);
     if is_displaced {

@@ -1,5 +1,5 @@
-//! Starts what must run beside a local machine's QEMU from its first moment: the watcher and the file server. Both are
-//! hidden commands of this program; their code, and the reason for [`Shield`], are in `machine-workstation`.
+//! Starts the watcher and the file server, which must run from the moment that a local machine's QEMU starts. Both are
+//! hidden commands of this program. `machine-workstation` has their code and explains why [`Shield`] is needed.
 
 use std::ffi::OsString;
 use std::fs::{self, File, TryLockError};

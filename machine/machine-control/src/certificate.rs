@@ -1,5 +1,5 @@
-//! The certificate of a machine's engine: when it must be replaced, and how it gets to a running machine. That is over
-//! ssh, so it works with an expired certificate too.
+//! Decides when an engine's certificate must be replaced, and copies the new certificate to the running machine. The
+//! copy uses ssh, so it works even if the old certificate has expired.
 
 use std::time::Duration;
 

@@ -23,7 +23,7 @@ pub fn ask(question: &str) -> Result<bool, Failure> {
     Ok(answer.to_lowercase().starts_with('y'))
 }
 
-/// Continues if flags or the user at the terminal say so. Otherwise `refusal` is the error, whose hint names the flag.
+/// Succeeds if a flag or the user at the terminal confirms. Otherwise returns `refusal`, whose hint names the flag.
 pub fn or_refuse(answer: Answer, refusal: Failure) -> Result<(), Failure> {
     if answer == Answer::Yes {
         eprintln!("warning: {}", refusal.message);

@@ -1,4 +1,4 @@
-//! What every command needs: the store, where the keys are, and the cancellation flag.
+//! The context that every command needs: the store, the paths of the keys, and the cancellation flag.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

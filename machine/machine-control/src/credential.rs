@@ -1,7 +1,8 @@
-//! A user's credential in a cluster's directory, as `rmachine cluster login` leaves it, and when it is renewed.
+//! Handles the user credential that `rmachine cluster login` stores in a cluster's directory, and decides when to renew
+//! it.
 //!
-//! `ca.pem`, `cert.pem` and `key.pem` have the names that the cluster's creator has too, so every client uses them in the
-//! same way. `login.json` marks the directory as a user's.
+//! `ca.pem`, `cert.pem` and `key.pem` have the same names as on the workstation that created the cluster, so every
+//! client uses them in the same way. `login.json` marks the directory as a user login.
 
 use std::path::Path;
 
@@ -50,7 +51,8 @@ pub fn store(directory: &Path, grant: Grant) -> Result<(), Failure> {
     schedule(directory, grant.user, RENEWAL_SECONDS)
 }
 
-/// Gives a machine's directory the user's ssh key. Returns false, and does nothing, if `cluster` is not a user's.
+/// Copies the user's ssh key into a machine's directory. Returns false and does nothing if `cluster` does not hold a
+/// user login.
 pub(crate) fn copy_ssh_key(cluster: &Path, machine: &Path) -> Result<bool, Failure> {
     let Some(user) = user(cluster) else { return Ok(false) };
     if user.role != access_core::Role::Admin {

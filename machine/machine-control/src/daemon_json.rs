@@ -1,5 +1,5 @@
-//! `/etc/docker/daemon.json` of a user's Ignition config. The machine's own config has the same file, and only one can
-//! be written; so the user's settings are taken out and merged into ours.
+//! Extracts `/etc/docker/daemon.json` from a user's Ignition config. The machine's own config has the same file, and
+//! only one can be written, so the user's settings are merged into ours.
 
 use std::path::Path;
 

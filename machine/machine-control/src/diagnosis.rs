@@ -1,4 +1,4 @@
-//! What is wrong with a machine although its state looks ordinary: one message for `ls`, `status` and `start`.
+//! Diagnoses problems that a machine's state does not show. `ls`, `status` and `start` all print the same message.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! The table of drivers. No other module names one: commands query a driver's capabilities.
+//! The table of drivers. No other module refers to a driver by name; commands query a driver's capabilities instead.
 
 use std::path::Path;
 

@@ -1,6 +1,6 @@
-//! `--emulate` of `create` and `set`: images of the other architecture run on the machine.
+//! Implements `--emulate` for `create` and `set`, which lets a machine run images built for the other architecture.
 //!
-//! The setting is on the machine's disk alone, so clones, exports and snapshots have it as their source had.
+//! The setting is stored only on the machine's disk, so clones, exports and snapshots inherit it.
 
 use machine_provision::{Emulators, remove_emulators};
 use machine_types::State;

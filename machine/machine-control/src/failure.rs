@@ -246,7 +246,7 @@ impl From<ImageError> for Failure {
     }
 }
 
-/// Prints the failure of a step that the command can do without.
+/// Prints a warning if an optional step has failed.
 pub fn warn(result: Result<(), Failure>) {
     if let Err(failure) = result {
         eprintln!("warning: {}", one_line(&failure));

@@ -1,5 +1,5 @@
-//! A machine's identity, applied to a disk that was another machine's, or had another name: on its next boot the machine takes
-//! name, id, keys and certificates from a second config in its firmware.
+//! Applies a new identity to a disk that came from another machine or whose machine was renamed. At its next boot, the
+//! machine reads its name, id, keys and certificates from a second config in its firmware.
 
 use hostos_api::manifest::NEW_IDENTITY;
 use hostos_config::Config;
@@ -41,8 +41,8 @@ pub fn require(context: &Context, machine: &Machine) -> Result<(), Failure> {
     .hint(format!("change it to a newer one first: `rmachine upgrade {name}`")))
 }
 
-/// Writes the machine's configs with its present name and keys, which are made if they are missing; `extra` is the user's
-/// part. With `new` the disk was another machine's, and the engine on it gets an id of its own as well.
+/// Writes the machine's configs with its current name and keys, creating any missing keys. `extra` is the user's
+/// config. `new` means that the disk came from another machine, so the engine also gets a new id.
 pub fn write(context: &Context, machine: &Machine, extra: Option<&Config>, new: bool) -> Result<(), Failure> {
     let keys = own_keys(context, machine)?;
     let config = ignition::render(machine, &keys, extra)?;

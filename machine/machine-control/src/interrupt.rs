@@ -1,5 +1,5 @@
-//! Ctrl-C and SIGTERM as a cancellation: the first one asks commands to clean up and end, the second ends
-//! the program at once.
+//! Turns Ctrl-C and SIGTERM into cancellation. The first signal asks the command to clean up and exit, and the second
+//! terminates the program immediately.
 
 use std::thread;
 

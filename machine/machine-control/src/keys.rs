@@ -1,5 +1,5 @@
-//! Keys and certificates: the store's CA and client, each machine's own. Valid files stay; missing or
-//! invalid ones are created.
+//! Manages the keys and certificates of the store's CA, its client and each machine. Valid files are kept, and missing
+//! or invalid files are generated.
 
 use std::path::Path;
 use std::time::Duration;
@@ -95,8 +95,8 @@ pub(crate) fn sync_store_keys(context: &Context) -> Result<(), Failure> {
     Ok(machine_store::sync_paths(&[ca, ca_key, client, client_key])?)
 }
 
-/// Gives a machine's directory the current client certificate when less than a third of the life of its copy is left.
-/// Old or not, the copy may still work: errors are ignored.
+/// Copies the current client certificate into a machine's directory if the existing copy has less than a third of its
+/// lifetime left. Errors are ignored, because the old copy may still work.
 pub fn renew_client_copy(context: &Context, dir: &Path) {
     let copy = (text(&dir.join("cert.pem")), text(&dir.join("ca.pem")));
     let (Ok(cert), Ok(ca)) = copy else { return };

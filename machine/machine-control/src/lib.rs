@@ -1,6 +1,6 @@
-//! One stored machine, as every command sees it. Begin with [`context::Context`], the storage path;
-//! [`machine::Machine`], a record with its driver; and [`failure::Failure`], the error that a user reads.
-//! [`drivers`] is the table of drivers. Clusters, and a machine's ports and shares, are in the crates above this one.
+//! Loads and controls a single stored machine on behalf of every command. Start reading at [`context::Context`] (the
+//! storage path), [`machine::Machine`] (a record with its driver) and [`failure::Failure`] (the error shown to users).
+//! [`drivers`] is the table of drivers. Clusters, ports and shares are handled by higher-level crates.
 //!
 //! This crate is part of the program `rmachine`: it reports to the user on stderr, and starts that program's hidden
 //! commands.

@@ -1,4 +1,4 @@
-//! rmachine's own ssh sessions with a machine: its address, its keys, and commands as root.
+//! Opens rmachine's own ssh sessions to a machine, using the machine's address and keys, and runs commands as root.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

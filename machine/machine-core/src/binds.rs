@@ -1,4 +1,4 @@
-//! The bind mounts in requests of the Docker API: which requests have them, and which shares are still needed.
+//! Finds the bind mounts in Docker API requests, and determines which shares are still needed.
 //!
 //! [`place`] decides what a bind's source means. A body that is malformed has no binds here; the engine rejects it.
 
@@ -18,7 +18,8 @@ pub enum Call {
     CreateContainer,
     /// `POST /volumes/create`
     CreateVolume,
-    /// `POST /services/create`. An update is not among them: its body is mostly what the engine sent to the client.
+    /// `POST /services/create`. Service updates are excluded, because their body mostly repeats what the engine sent to
+    /// the client.
     CreateService,
     /// A start or restart of the container with this name or id.
     Start(String),

@@ -1,5 +1,5 @@
-//! How a boot is going, derived from the lines a machine reports. A machine that restarts reports from
-//! the beginning again; only the last boot counts.
+//! Derives boot progress from the lines that a machine reports. After a restart the reports begin again, and only the
+//! last boot counts.
 
 use std::net::IpAddr;
 

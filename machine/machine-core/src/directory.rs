@@ -1,4 +1,4 @@
-//! Directories of this workstation that a machine sees: how they are written, and which are refused.
+//! Parses and validates the workstation directories that are shared with a machine.
 
 use std::path::{Component, Path, PathBuf};
 

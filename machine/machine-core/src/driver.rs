@@ -1,4 +1,4 @@
-//! The one trait behind every kind of machine, and the types of its calls.
+//! The trait that every machine driver implements, and the types that its methods use.
 //!
 //! Calls block: a driver waits for processes and sockets, and `rmachine` runs one thread per
 //! machine. Every call gets a [`Session`] with a cancellation flag and returns soon after that is set.

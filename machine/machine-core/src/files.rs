@@ -1,10 +1,10 @@
 //! Files in a machine's directory that both commands and drivers use.
 
-/// The Ignition config. Secret.
+/// The Ignition config, which contains secrets.
 pub const CONFIG: &str = "config.ign";
-/// A second config with the new identity of a cloned, imported or renamed machine. Secret.
+/// A second config with the new identity of a cloned, imported or renamed machine. It contains secrets.
 pub const IDENTITY: &str = "identity.ign";
-/// The settings of this workstation, for the next boot of a local machine. Secret.
+/// The workstation's settings for the next boot of a local machine. The file contains secrets.
 pub const WORKSTATION: &str = "workstation.json";
 /// The state disk of a local machine.
 pub const DISK: &str = "disk.qcow2";

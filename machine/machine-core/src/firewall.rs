@@ -1,7 +1,7 @@
 //! The inbound rules of a cluster's firewall at a provider, and which of them a command adds or removes.
 //!
-//! ssh and the engine need keys, and are open to every address. So a workstation whose address has changed can still
-//! log in, learn its new address there, and admit that to the store and to fleet's API.
+//! ssh and the engine require keys, so their ports are open to every address. A workstation whose address has changed
+//! can therefore still log in, find out its new address, and allow that address to reach the store and fleet's API.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,8 +1,8 @@
-//! The decisions of rmachine as plain values: what a driver is, how a boot is going, what a new
-//! machine is configured with.
+//! The pure logic of rmachine: the driver interface, the tracking of boot progress, and the configuration of new
+//! machines.
 //!
-//! Deliberately not here: disk, network, clock, processes. Those live in the drivers, in
-//! `machine-store` and in `rmachine`.
+//! This crate does not use the disk, the network, the clock or processes. The drivers, `machine-store` and `rmachine`
+//! do that.
 
 pub mod binds;
 pub mod boot;

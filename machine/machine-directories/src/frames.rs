@@ -15,7 +15,7 @@ pub(crate) enum Frame {
     Hello([u8; 16]),
     /// A message; its bytes are in the buffer that was handed over.
     Message,
-    /// Messages of a session that this server did not begin.
+    /// Messages that belong to a session that this server did not start.
     Unknown,
 }
 
@@ -142,7 +142,7 @@ mod tests {
         [vec![0; PADDING], MAGIC.to_vec(), vec![name; 16]].concat()
     }
 
-    /// Gives the stream out in small pieces.
+    /// A reader that returns its data in small pieces.
     struct Pieces<'a> {
         rest: &'a [u8],
         piece_size: usize,

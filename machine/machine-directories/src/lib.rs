@@ -5,7 +5,7 @@
 //! The server runs as an ordinary user. It mirrors the names that the machine's kernel has cached (`nodes`), finds the
 //! files behind them (`tree`), and turns inotify's events into changes that the machine replays (`session::changes`).
 //!
-//! Deliberately not here: how a connection comes about, who may share what, and when a server starts and ends.
+//! The caller sets up connections, decides what may be shared, and starts and stops the server.
 //!
 //! A round trip costs far more than the work it requests, so a machine caches names and attributes until inotify
 //! invalidates them. Every `open` still comes here, so content is never stale. virtiofs has no notifications: the

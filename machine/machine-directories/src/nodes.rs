@@ -1,5 +1,5 @@
-//! A mirror of what the machine's kernel has cached: a node for each file it knows, and the names it knows them by. After
-//! a change on the workstation the mirror is as outdated as the kernel, until that is notified.
+//! Mirrors the cache of the machine's kernel, with a node for each known file and the names of that file. After a
+//! change on the workstation, the mirror stays as stale as the kernel's cache until the kernel is notified.
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsString;
@@ -29,7 +29,7 @@ pub(crate) enum Scope {
 pub(crate) enum Role {
     #[default]
     File,
-    /// The top of a share. It stands for a path, whichever file is there.
+    /// The root of a share. It refers to a path, even if the file at that path is replaced.
     Source,
     /// The root above the shares, or the file from which the machine reads changes.
     Virtual,
@@ -121,7 +121,7 @@ impl Nodes {
         self.find(name).and_then(|id| Some((id, self.get(id)?)))
     }
 
-    /// A node's name, then its parent's, and so on.
+    /// Iterates over the names of a node and its ancestors, starting with the node.
     pub(crate) fn ancestry(&self, id: u64) -> impl Iterator<Item = &Name> {
         let name = |id: u64| self.get(id)?.names.first();
         std::iter::successors(name(id), move |(parent, _)| name(*parent))

@@ -1,6 +1,6 @@
-//! Owners and modes on the machine. On the workstation every file belongs to the user who runs the server, who may not
-//! give it away, and none may become set-uid. What a container sets beyond that is recorded in an extended attribute, so
-//! that a database finds its directory as it left it.
+//! Emulates file owners and modes for the machine. On the workstation, every file belongs to the user who runs the
+//! server, cannot be given another owner, and must not become set-uid. Any other owner or mode that a container sets is
+//! recorded in an extended attribute, so that a database, for example, finds its directory unchanged.
 //!
 //! Symbolic links, sockets and pipes cannot have such attributes; their directory lists their owners. Where neither
 //! works, a record lasts as long as the server.

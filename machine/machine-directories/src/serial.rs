@@ -1,4 +1,4 @@
-//! One share over a byte stream, for images without virtiofs.
+//! Serves a single share over a byte stream, for images without virtiofs.
 
 use std::io::{self, IoSlice, IoSliceMut, Write as _};
 use std::os::unix::net::UnixStream;

@@ -1,4 +1,4 @@
-//! The server as a transport sees it, and the thread that notices changes while no request arrives.
+//! The server interface that transports use, and the thread that watches for file changes between requests.
 
 use std::io::{self, IoSlice, IoSliceMut, Read as _};
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -37,8 +37,8 @@ pub enum Handled {
 }
 
 impl Server {
-    /// A server without shares. `ring` is called from another thread when changes wait to be replayed, and again every
-    /// second until the machine fetches them.
+    /// Creates a server without shares. `ring` is called from another thread when changes are waiting to be replayed,
+    /// and again every second until the machine fetches them.
     ///
     /// # Errors
     /// The thread cannot be started.
@@ -75,7 +75,7 @@ impl Server {
         Ok(session.tree.add(Export::new(number, source, read_only, hidden))?)
     }
 
-    /// Ends a share, also for the files that are open in it.
+    /// Removes a share and revokes access to the files that are still open in it.
     pub fn remove(&self, number: u32) {
         self.session().tree.remove(number);
     }

@@ -124,7 +124,7 @@ impl Tree {
         }
     }
 
-    /// Forgets what an earlier boot of the machine knew.
+    /// Discards the state left from the machine's previous boot.
     pub(crate) fn reset(&mut self) {
         self.handles.clear();
         for id in self.nodes.select(|node| matches!(node.role, Role::File | Role::Phantom)) {

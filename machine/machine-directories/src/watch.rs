@@ -1,4 +1,4 @@
-//! inotify watches on the directories that the machine knows.
+//! Maintains inotify watches on the directories that the machine's kernel has cached.
 
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
@@ -14,7 +14,7 @@ use crate::object::link;
 
 /// The maximum number of watched directories. The system limits each user's watches, and editors need some too.
 const MAX_WATCHES: usize = 32 * 1024;
-/// Events that are read at once, so that a busy writer cannot hold up requests.
+/// The number of events after which reading stops, so that a busy writer cannot delay requests.
 const BATCH: usize = 32 * 1024;
 
 /// `statfs` types of filesystems that only this kernel writes: ext4, XFS, btrfs, ZFS, F2FS, tmpfs, overlayfs.

@@ -187,7 +187,7 @@ impl Reply {
         self.finish_before(0, code, unique)
     }
 
-    /// The beginning of a message whose last `rest` bytes are in place already.
+    /// Finishes the first part of a message whose last `rest` bytes have already been written to the reply buffer.
     pub(crate) fn finish_before(mut self, rest: usize, code: i32, unique: u64) -> Vec<u8> {
         let length =
             u32::try_from(self.buffer.len() + rest).expect("a reply is as short as the request wants");

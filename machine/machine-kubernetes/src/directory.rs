@@ -1,4 +1,4 @@
-//! What the workstation stores of a cluster's Kubernetes, in `kubernetes/` of the cluster's directory.
+//! Manages the workstation's Kubernetes files for a cluster, which are in `kubernetes/` in the cluster's directory.
 //!
 //! ```text
 //! record.json    settings, the local port, and the kubeconfig files that have its context

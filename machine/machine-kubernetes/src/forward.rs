@@ -1,7 +1,8 @@
-//! One port that leads to an API server that is ready, since a kubeconfig names only one server.
+//! Forwards one local port to whichever API server is ready, because a kubeconfig can name only one server.
 //!
-//! That a port accepts connections proves nothing: QEMU does so for a machine that hangs. So servers are asked for
-//! `/readyz`, but only when a client comes, and the last one stays in use while it is ready. TLS passes through.
+//! An accepted connection does not prove that a server works, because QEMU accepts connections even for a hung machine.
+//! The forwarder therefore queries `/readyz`, but only when a client connects, and keeps using the same server while it
+//! is ready. TLS is passed through unchanged.
 
 use std::io;
 use std::net::SocketAddr;

@@ -28,7 +28,7 @@ pub struct Health {
     pub nodes: Vec<NodeState>,
     /// The nodes and pods that need attention, nodes first.
     pub findings: Vec<Finding>,
-    /// What the user should know, although nothing is wrong.
+    /// Informational messages for the user that do not indicate a problem.
     pub notes: Vec<String>,
 }
 

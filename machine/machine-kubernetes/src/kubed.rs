@@ -1,4 +1,4 @@
-//! Calls of kubed on a manager, over ssh, and the upload of the programs.
+//! Runs kubed on a manager over ssh, and uploads the Kubernetes programs.
 //!
 //! Files are sent uncompressed. An emulated machine would take longer to unpack or hash them than to receive them, and
 //! they come over ssh or the workstation's loopback, so the machine checks only their lengths.

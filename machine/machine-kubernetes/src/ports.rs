@@ -1,7 +1,8 @@
-//! The ports of LoadBalancer and NodePort Services, for the companion of a local machine to open on this workstation.
+//! Collects the ports of LoadBalancer and NodePort Services, so that a local machine's companion process can open them
+//! on this workstation.
 //!
-//! Every node serves every such port, and a port here can be opened only once. So one companion of the cluster holds a
-//! lock and opens them all. It loses the lock with its machine, and gives it up when its API server hangs.
+//! Every node serves all these ports, but a workstation port can be opened only once. One companion per cluster
+//! therefore holds a lock and opens them all. It releases the lock when its machine stops or its API server hangs.
 
 use std::fs::File;
 use std::net::{IpAddr, SocketAddr};

@@ -1,5 +1,5 @@
-//! A Prometheus configuration and a Grafana dashboard for a cluster, as text. `rmachine monitoring` writes them, and
-//! `metrics-tests` runs Prometheus on them.
+//! Generates a Prometheus configuration and a Grafana dashboard for a cluster. `rmachine monitoring` writes them to
+//! files, and `metrics-tests` checks them with Prometheus.
 
 mod grafana;
 mod prometheus;

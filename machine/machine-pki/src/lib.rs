@@ -1,5 +1,5 @@
-//! The certificate authority of a store, and the certificates of its machines' engines: P-256 keys, PEM in,
-//! PEM out. A cluster's authority is the crate `fleet-join`'s.
+//! Creates a store's CA and issues the certificates of its machines' engines. Keys are P-256, and all input and output
+//! is PEM. A cluster's CA is handled by the `fleet-join` crate.
 //!
 //! This crate does no file I/O and reads no clock. Callers pass in `now`.
 

@@ -56,7 +56,7 @@ enum Status {
     },
 }
 
-/// Waits up to `timeout` on the host, where `run` runs a command.
+/// Waits up to `timeout` for cloud-init to finish. `run` executes a command on the host.
 fn poll(run: impl Fn(&str) -> Result<String, DriverError>, timeout: Duration) -> Result<Status, DriverError> {
     let output =
         run(&format!("timeout {} cloud-init status --wait >/dev/null 2>&1; echo $?", timeout.as_secs()))?;

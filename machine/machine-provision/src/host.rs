@@ -1,5 +1,5 @@
-//! Makes a host look like a machine to its users: its name, and the clients on `PATH`. The engine works without these, so
-//! a failure is a warning.
+//! Sets a host's name and puts the client programs on its `PATH`, so that it looks like any other machine. The engine
+//! works without these, so a failure is only a warning.
 
 use machine_core::driver::{Event, Session};
 
@@ -20,7 +20,8 @@ pub(crate) fn set_name(shell: &Shell, session: &Session<'_>) {
     run(shell, session, &script, "the host name is unchanged");
 }
 
-/// Links the clients that the host lacks, and lets the login use the engine without `sudo`, which it may run anyway.
+/// Links the client programs that the host lacks, and lets the login user access the engine without `sudo`. That user
+/// may already run `sudo`, so this grants no new rights.
 pub(crate) fn add_clients(shell: &Shell, session: &Session<'_>) {
     // Units name /usr/bin/docker, and some distributions keep /usr/local/bin from sudo's PATH.
     let script = format!(

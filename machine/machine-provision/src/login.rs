@@ -1,4 +1,4 @@
-//! The key to log in with, and the first login on a host that is still booting.
+//! Manages a machine's login key, and waits for the first login to a host that is still booting.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

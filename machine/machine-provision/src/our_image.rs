@@ -25,7 +25,7 @@ pub fn runs_our_image(machine: &MachineDir) -> bool {
     machine.dir.join(MARK).exists()
 }
 
-/// Records what [`runs_our_image`] reads.
+/// Stores the marker that [`runs_our_image`] checks.
 pub fn mark_our_image(machine: &MachineDir) -> Result<(), DriverError> {
     machine_store::write_atomic(&machine.dir.join(MARK), b"", 0o600).map_err(|error| {
         DriverError::failed("could not record that the machine runs our image").source(error)

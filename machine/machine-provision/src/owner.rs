@@ -53,7 +53,7 @@ struct Installation {
     is_cluster_member: bool,
 }
 
-/// Why a new machine may not have a host.
+/// The reason why a host cannot be adopted as a new machine.
 #[derive(Debug, PartialEq, Eq)]
 enum Conflict {
     OtherMachine(String),

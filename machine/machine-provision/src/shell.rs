@@ -1,4 +1,4 @@
-//! One ssh session to a host, for short commands, as the user or as root.
+//! An ssh session that runs short commands on a host, as the login user or as root.
 
 use std::fs;
 use std::net::SocketAddr;

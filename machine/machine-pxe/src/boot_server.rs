@@ -1,4 +1,4 @@
-//! What machines receive: DHCP answers, scripts, configs, files. No sockets here.
+//! Builds the DHCP replies, scripts, configs and files that booting machines receive. This module does no network I/O.
 
 mod installed;
 mod lan;
@@ -150,7 +150,8 @@ impl BootServer {
         self.config.server
     }
 
-    /// The answer to a DHCP message on port 67; nothing for machines that may not boot, and for other servers' clients.
+    /// Returns the reply to a DHCP message on port 67, or `None` if the machine may not boot or is another server's
+    /// client.
     #[must_use]
     pub fn dhcp(&self, message: &[u8]) -> Option<Vec<u8>> {
         self.dhcp_on(67, message)

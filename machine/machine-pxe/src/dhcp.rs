@@ -100,7 +100,8 @@ impl Question {
         })
     }
 
-    /// The question as a proxy answers it on this port. A request on port 67 is meant for the network's own server.
+    /// Returns the request if a DHCP proxy should answer it on this port. A DHCPREQUEST on port 67 is meant for the
+    /// network's own server.
     pub(crate) fn for_proxy(self, port: u16) -> Option<Self> {
         match (port, self.kind) {
             (4011, _) => Some(Self { kind: Kind::Request, ..self }),
@@ -168,7 +169,7 @@ impl Question {
         }
     }
 
-    /// The answer of a full server.
+    /// Builds the reply of a full DHCP server, which includes an address.
     #[must_use]
     pub fn lease(&self, server: Ipv4Addr, address: Ipv4Addr, loader: &Loader) -> Vec<u8> {
         let settings = [
@@ -196,7 +197,7 @@ impl Question {
         self.finish(answer, server, loader)
     }
 
-    /// The answer of a proxy: boot data only.
+    /// Builds the reply of a DHCP proxy, which contains only boot data.
     #[must_use]
     pub fn proxy(&self, server: Ipv4Addr, loader: &Loader) -> Vec<u8> {
         let mut answer = self.begin(server, loader);

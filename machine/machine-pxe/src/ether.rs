@@ -20,7 +20,7 @@ pub(crate) struct Datagram<'a> {
     pub(crate) payload: &'a [u8],
 }
 
-/// The UDP datagram in a frame; nothing for other frames and for fragments.
+/// Extracts the UDP datagram from a frame. Returns `None` for other protocols and for fragments.
 pub(crate) fn datagram(frame: &[u8]) -> Option<Datagram<'_>> {
     let packet = frame.get(ETHERNET..)?;
     if frame[12..14] != IPV4 || packet.first()? >> 4 != 4 || *packet.get(9)? != UDP {

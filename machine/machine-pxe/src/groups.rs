@@ -229,8 +229,9 @@ impl Groups {
         profiles.peek().is_some() && profiles.all(is_standalone)
     }
 
-    /// Whether the machine with this `mac` and `uuid` may be in a group that depends on iPXE: by labels that only iPXE
-    /// reports, or by a kernel of its own, whose URLs and arguments are written for iPXE.
+    /// Returns whether the machine with this `mac` and `uuid` could match a group that requires iPXE. A group requires
+    /// iPXE if it selects on labels that only iPXE reports, or has its own kernel, whose URLs and arguments are written
+    /// for iPXE.
     pub(crate) fn needs_ipxe(&self, labels: &Labels) -> bool {
         let may_match = |group: &&Group| group.selector.iter().filter(is_identity).all(|it| has(labels, it));
         self.groups.iter().find(may_match).is_some_and(|group| {
@@ -258,7 +259,7 @@ fn selectors(group: &Group) -> String {
     pairs.join(",")
 }
 
-/// The files of a directory by their names without `.json`. Unusable ones become problems.
+/// Reads the files of a directory, keyed by their names without `.json`. Unusable files are recorded as problems.
 fn read_all<T: DeserializeOwned>(
     dir: &Path,
     problems: &mut Vec<String>,

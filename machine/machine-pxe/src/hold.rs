@@ -1,5 +1,5 @@
-//! Addresses for machines that wait for their approval, so that iPXE can run a script that asks again. An address is
-//! free again when its machine was silent for a minute.
+//! Assigns temporary addresses to machines that await approval, so that iPXE can run a script that retries. An address
+//! is released after its machine has been silent for a minute.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -26,7 +26,7 @@ impl Hold {
         self.held.get(&mac).map(|(address, _)| *address)
     }
 
-    /// The address of a machine; nothing when all are taken.
+    /// Returns the machine's temporary address, or `None` if all addresses are in use.
     pub(crate) fn address(&mut self, mac: Mac, now: u64) -> Option<Ipv4Addr> {
         self.held.retain(|held, (_, seen)| *held == mac || *seen + SILENCE > now);
         let known = self.assigned(mac);

@@ -1,4 +1,4 @@
-//! Installation to disk, as a group requests it with its metadata.
+//! Builds the kernel arguments for an installation to disk, which a group requests in its metadata.
 
 use serde_json::Value;
 

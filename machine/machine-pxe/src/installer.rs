@@ -1,7 +1,8 @@
 //! Boots picked computers into the installer, beside the network's own DHCP server. The driver `metal` embeds this server.
 //!
-//! Every computer that requests a network boot is listed, but only picked ones get an answer. An installed computer gets
-//! none again, so its firmware continues with the disk. All that is served is public, and nothing is stored.
+//! Every computer that requests a network boot is listed, but only picked computers get an answer. Once a computer is
+//! installed it is ignored again, so its firmware boots from the disk. Everything served is public, and nothing is
+//! stored.
 
 mod computer;
 mod service;
@@ -57,7 +58,7 @@ impl Server {
     /// Opens the ports as [`Sockets::open`] does, and serves on threads of its own.
     ///
     /// # Errors
-    /// A message for the user: the interface, the release or a port is unusable.
+    /// Returns a message for the user if the interface, the release or a port is unusable.
     pub fn start(options: Options) -> Result<Self, String> {
         let address = Interface::named(&options.interface).map_err(|error| error.to_string())?.address;
         let installer = Arc::new(Installer::new(options, address)?);

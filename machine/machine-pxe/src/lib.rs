@@ -1,9 +1,10 @@
 //! Boots bare machines over the network, into a cluster.
 //!
-//! A machine asks by DHCP. One that is not approved gets no answer, or a script that asks again ([`BootServer::holding`]). iPXE
-//! is sent to a script, any other firmware to iPXE first, by TFTP. The script names kernel and initramfs of a release, both over HTTP,
-//! and the URL of an Ignition config that is given out once: with a one-time secret that is bound to
-//! the machine and lives for minutes. [`Inventory`] remembers how far each machine came.
+//! A machine starts with a DHCP request. An unapproved machine gets no answer, or a script that retries
+//! ([`BootServer::holding`]). iPXE is directed to a boot script, and other firmware first loads iPXE over TFTP. The
+//! script has the HTTP URLs of a release's kernel and initramfs, and the URL of an Ignition config. That config is
+//! served only once, for a secret that is bound to the machine and expires within minutes. [`Inventory`] records each
+//! machine's progress.
 //!
 //! On a real network, UEFI starts shim and GRUB in place of iPXE, for Secure Boot. [`installer`] is a second, smaller server
 //! on the same sockets, which boots computers into the installer and knows no cluster.

@@ -24,7 +24,7 @@ pub struct Release {
 pub(crate) const KERNEL: &str = "vmlinuz";
 pub(crate) const INITRAMFS: &str = "initramfs";
 
-/// What a server offers.
+/// The releases that a server offers, by architecture.
 pub(crate) struct Releases {
     pub(crate) by_arch: BTreeMap<Arch, Release>,
     /// The directories of the releases, for `hostos install`.
@@ -41,7 +41,8 @@ impl Releases {
         )
     }
 
-    /// The architecture that a request has as its label `arch`; without the label, the first one that is served.
+    /// Returns the architecture in the request's `arch` label, or the first served architecture if there is no such
+    /// label.
     pub(crate) fn arch_of(&self, request: &Request) -> Result<Arch, String> {
         match request.labels.get("arch").map(String::as_str) {
             None | Some("") => Ok(self.by_arch.keys().next().copied().unwrap_or_default()),

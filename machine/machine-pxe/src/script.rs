@@ -4,7 +4,7 @@ use hostos_api::Arch;
 
 use crate::Mac;
 
-/// What a machine loads.
+/// The kernel, initramfs images and command line with which a machine boots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Boot {
     /// URL of the kernel.

@@ -1,5 +1,6 @@
-//! The boot server on a network of this workstation: DHCP on 67 (and 68 and 4011 for a proxy), TFTP on 69, HTTP. Ports below 1024 need
-//! privileges. One thread for each socket and each HTTP connection.
+//! Runs the boot server on one of the workstation's networks. It serves DHCP on port 67 (a proxy also uses 68 and
+//! 4011), TFTP on port 69, and HTTP. Ports below 1024 need privileges. Each socket and each HTTP connection has its own
+//! thread.
 //!
 //! The DHCP sockets are bound to the interface that has the server's address. So requests from other networks are not
 //! received, broadcasts leave on that interface regardless of the default route, and other networks may have a server
@@ -51,7 +52,7 @@ pub(crate) trait Service: Sync {
     /// Whether a client that is answered is to start shim and GRUB.
     fn starts_shim(&self, question: &Question) -> bool;
 
-    /// A file for TFTP, or the message for the client.
+    /// Returns a file to serve over TFTP, or an error message for the client.
     fn loader(&self, file: &str, peer: Ipv4Addr) -> Result<Arc<[u8]>, String>;
 
     /// The answer to `GET target`.

@@ -1,4 +1,5 @@
-//! Lets GRUB find a proxy, by passing the router's lease on to the firmware as our own. No sockets here.
+//! Lets GRUB find our DHCP proxy, by offering the router's lease to the firmware as our own. This module does no
+//! network I/O.
 //!
 //! Debian's signed GRUB loads its script from the server that the lease names, and ignores proxies. So for a computer that
 //! is to start GRUB, we repeat the router's broadcast offer with our boot data added. Firmware prefers such a complete offer.
@@ -49,7 +50,7 @@ impl Subleases {
         self.exchanges.insert(discover.mac, Exchange { discover, offer: None });
     }
 
-    /// Our offer, if this message is the first offer of an address in an exchange.
+    /// Returns our own offer if `message` is the first address offer in a DHCP exchange.
     pub(crate) fn offer(&mut self, message: &[u8]) -> Option<Vec<u8>> {
         let offer = Packet::decode(message)?;
         let exchange = self.exchanges.get_mut(&Mac(offer.mac))?;
@@ -62,7 +63,7 @@ impl Subleases {
         Some(lease(&exchange.discover, self.server, exchange.offer.insert(offer)))
     }
 
-    /// What to send if this request accepts our offer.
+    /// Returns the messages to send if this request accepts our offer.
     pub(crate) fn grant(&self, request: &Question) -> Option<Grant> {
         let offer = self.exchanges.get(&request.mac)?.offer.as_ref()?;
         let is_for_us = request.kind == Kind::Request && request.server == Some(self.server);

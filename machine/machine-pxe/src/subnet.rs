@@ -29,7 +29,7 @@ impl Subnet {
     /// The network in which the workstation has this address, with the workstation's own gateway and name servers.
     ///
     /// # Errors
-    /// A message that lists the workstation's addresses.
+    /// Returns a message that lists the workstation's addresses if `address` is not among them.
     pub fn of_workstation(address: Ipv4Addr) -> Result<Self, String> {
         let interface = Interface::with_address(address)
             .map_err(|error| format!("cannot listen at {address}: {error}"))?;

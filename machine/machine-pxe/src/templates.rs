@@ -1,4 +1,4 @@
-//! What matchbox's profiles serve to a machine: Ignition configs, generic templates, and the variables for both.
+//! Renders the Ignition configs and generic templates of matchbox profiles, and provides their variables.
 
 use std::fs;
 use std::path::Path;
@@ -142,7 +142,7 @@ pub fn variables(group: &Group, request: &Request) -> Map<String, Value> {
     variables
 }
 
-/// Variables as lines `KEY=VALUE`, with the keys of inner maps joined by `_`. Lists have no such form.
+/// Formats variables as `KEY=VALUE` lines, joining the keys of nested maps with `_`. Lists cannot be represented.
 #[must_use]
 pub fn environment(variables: &Map<String, Value>) -> String {
     fn add(lines: &mut Vec<String>, prefix: &str, variables: &Map<String, Value>) {

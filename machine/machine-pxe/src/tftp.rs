@@ -60,7 +60,7 @@ pub fn refusal(text: &str) -> Vec<u8> {
     datagram
 }
 
-/// One file on its way to one client.
+/// The transfer of one file to one client.
 #[derive(Debug)]
 pub struct Transfer {
     content: Arc<[u8]>,

@@ -1,5 +1,5 @@
-//! The boot server as a port of a cluster's switch: frames in, frames out, no root. DHCP and TFTP are answered
-//! frame by frame; HTTP runs over a TCP of our own (smoltcp), which also answers ARP.
+//! Connects the boot server to a cluster's switch, where it exchanges raw Ethernet frames and so needs no root. DHCP
+//! and TFTP are answered frame by frame. HTTP runs on a user-space TCP stack (smoltcp), which also answers ARP.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufReader, Read, Write};
@@ -340,7 +340,7 @@ fn write(socket: &mut tcp::Socket<'_>, connection: &mut Connection) {
     }
 }
 
-/// Frames between the switch and smoltcp.
+/// The device that passes frames between the switch and smoltcp.
 #[derive(Default)]
 struct Port {
     incoming: VecDeque<Vec<u8>>,

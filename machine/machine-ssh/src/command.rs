@@ -1,4 +1,4 @@
-//! Running a command or a shell, with the caller's streams and the remote exit code.
+//! Runs a remote command or shell with the caller's streams, and returns its exit code.
 
 use russh::{ChannelMsg, Sig};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};

@@ -1,4 +1,4 @@
-//! Copying files over SFTP, alone or whole directories, with their permission bits.
+//! Copies files or whole directories over SFTP, preserving their permission bits.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};

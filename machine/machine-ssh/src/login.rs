@@ -1,5 +1,5 @@
-//! Logging in with a private key in any format that OpenSSH, OpenSSL and cloud providers write: OpenSSH's own, PKCS #1,
-//! PKCS #8 and SEC 1. A key with a passphrase is used through ssh-agent, which has it unlocked.
+//! Logs in with a private key in any format that OpenSSH, OpenSSL and cloud providers write: OpenSSH's own, PKCS #1,
+//! PKCS #8 and SEC 1. A key with a passphrase is used through ssh-agent, which holds it unlocked.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Connections from the machine to this workstation: ssh's `-R` and `-A`. The server gets only what was requested here.
+//! Forwards connections from the machine to this workstation, like ssh's `-R` and `-A`. The server can use only the
+//! forwards that this client requested.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -41,8 +42,8 @@ impl fmt::Display for Endpoint {
 }
 
 impl Session {
-    /// Has the server listen at `remote`, and connects what arrives there to `local`, until the session ends. Returns
-    /// where it listens, which differs for port 0.
+    /// Asks the server to listen at `remote`, and forwards incoming connections to `local` until the session ends.
+    /// Returns the actual endpoint, which differs from `remote` for port 0.
     pub async fn listen(&self, remote: &Endpoint, local: Endpoint) -> Result<Endpoint, SshError> {
         match remote {
             Endpoint::Port(address, port) => {

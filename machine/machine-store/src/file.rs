@@ -10,7 +10,7 @@ use replace_file::{Durability, directory_of, unique_temporary};
 
 use crate::StoreError;
 
-/// Replaces a file: temporary file beside it, `fsync`, rename, `fsync` of the directory.
+/// Replaces a file atomically: writes and syncs a temporary file beside it, renames that file, and syncs the directory.
 ///
 /// A reader at any time, and after a crash, sees the old or the new contents.
 pub fn write_atomic(path: &Path, contents: &[u8], mode: u32) -> Result<(), StoreError> {

@@ -1,4 +1,5 @@
-//! What `rmachine gc` needs: the store's id, and machines whose removal at their provider failed.
+//! Stores the data that `rmachine gc` needs: the store's id, and the machines that could not be removed at their
+//! provider.
 //!
 //! Each leftover is a store with one machine, so that its driver finds every file where it expects it.
 

@@ -1,4 +1,4 @@
-//! Where machines are kept: the layout of the store, its locks, its atomic writes, its images.
+//! The on-disk store of machines, with its layout, locks, atomic writes and images.
 //!
 //! ```text
 //! certs/           ca.pem ca-key.pem cert.pem key.pem
@@ -11,8 +11,8 @@
 //! renamed/NAME     what a machine that had this name is called now
 //! ```
 //!
-//! Nothing in a file of the store is an absolute path, so a store can be moved. Nothing here knows
-//! what a driver keeps or what a certificate is.
+//! The store's files contain no absolute paths, so a store can be moved. This crate treats driver data and certificates
+//! as opaque.
 
 mod archive;
 mod copy;

@@ -1,8 +1,8 @@
 //! Locks between rmachine processes: `flock` on files in `locks/`, freed by the kernel when their holder dies. They are
 //! outside the machines' directories, so that removing a machine keeps its lock.
 //!
-//! A `create` announces its machines by locks before they have records. Otherwise another `create` of the same
-//! cluster would take them for abandoned ones.
+//! `create` locks its machines before they have records. Otherwise another `create` for the same cluster would treat
+//! those machines as abandoned.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::path::Path;

@@ -272,8 +272,8 @@ impl Store {
 
     /// Writes the record of a machine. The caller holds the machine's lock.
     ///
-    /// The record of a machine that is not finished need not survive a crash of this computer: what
-    /// runs here does not survive it either.
+    /// The record of an unfinished machine need not survive a crash of the workstation, because the local processes do
+    /// not survive it either.
     pub fn save(&self, record: &Record) -> Result<(), StoreError> {
         // This name refers to this machine from now on.
         let _ = fs::remove_file(self.root.join(RENAMED).join(record.name.as_str()));

@@ -1,5 +1,5 @@
-//! Answers to DHCP, as whole Ethernet frames (RFC 2131): DISCOVER gets an OFFER, REQUEST an ACK, or a
-//! NAK when it asks for another address than its own.
+//! Builds DHCP replies (RFC 2131) as complete Ethernet frames. A DISCOVER gets an OFFER. A REQUEST gets an ACK, or a
+//! NAK if the client requests an address other than its own.
 
 use std::net::Ipv4Addr;
 

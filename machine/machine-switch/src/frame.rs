@@ -25,7 +25,7 @@ impl fmt::Display for Mac {
     }
 }
 
-/// Destination and source of a frame; nothing if it is too short to be one.
+/// Returns a frame's destination and source addresses, or `None` if the frame is too short.
 pub(crate) fn addresses(frame: &[u8]) -> Option<(Mac, Mac)> {
     if frame.len() < HEADER {
         return None;

@@ -1,5 +1,4 @@
-//! Which address a machine gets: always the same for the same hardware address, as long as the file
-//! of leases lives.
+//! Assigns IP addresses to machines. A hardware address keeps its IP address for as long as the lease file exists.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -1,12 +1,12 @@
-//! A rootless Ethernet between the machines of a cluster: a learning switch on a Unix socket.
+//! A learning Ethernet switch that connects a cluster's machines through a Unix socket, without root.
 //!
-//! Each QEMU connects with `-netdev stream`; a frame on that stream is its length as four bytes, the
-//! highest first, then its bytes. [`Forwarding`] decides where a frame goes and knows no socket;
-//! [`serve`] moves the bytes. On the same wire sits a small DHCP server ([`Leases`]), so that a guest
-//! needs no settings to get an address of the cluster's network. It gives no route and no name
-//! server: the way out is each machine's other interface.
+//! Each QEMU connects with `-netdev stream`, where each frame is preceded by its length as four big-endian bytes.
+//! [`Forwarding`] decides where a frame goes, and [`serve`] does the I/O. The switch includes a small DHCP server
+//! ([`Leases`]), so a guest gets an address on the cluster's network without configuration. It offers no route or name
+//! server, because outside traffic uses each machine's other interface.
 //!
-//! Deliberately not here: root, other networks of this workstation, TCP/IP beyond DHCP.
+//! The switch does not need root, does not connect to the workstation's other networks, and implements no TCP/IP beyond
+//! DHCP.
 
 mod dhcp;
 mod forwarding;

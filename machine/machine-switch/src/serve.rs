@@ -80,7 +80,7 @@ struct Switch {
     is_dismissed: AtomicBool,
 }
 
-/// Serves until no machine was connected for [`Options::idle`]. The socket is gone then.
+/// Serves until no machine has been connected for [`Options::idle`], and then removes the socket.
 pub async fn serve(options: Options) -> Result<(), ServeError> {
     let listener = listen(&options).await?;
     let leases = Leases::parse(&std::fs::read_to_string(&options.leases).unwrap_or_default());

@@ -1,5 +1,5 @@
-//! The configs of the installer and of the installed system. Both have the same network and logins, so an installer that
-//! answers shows that the installed system will.
+//! Builds the configs of the installer and of the installed system. Both have the same network settings and logins, so
+//! if the installer is reachable, the installed system will be too.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,8 +4,8 @@
 //! Only that login makes it write the disk. The result is a computer that runs our image, with the same address, ssh port
 //! and user, so every driver adopts it as it would any other.
 //!
-//! Which system answers is shown by its ssh host key. Each step follows from that and from a record in the machine's
-//! directory, so the command may be killed anywhere.
+//! The ssh host key shows which system is running. The next step is derived from that key and from a record in the
+//! machine's directory, so the command can safely be killed at any point.
 
 mod config;
 mod install;
@@ -49,7 +49,7 @@ pub trait Request {
     /// Receives the old system's uptime. It is called before any check can fail.
     fn note_uptime(&self, uptime: std::time::Duration) -> Result<(), DriverError>;
 
-    /// Fails unless the user accepts this loss, or the server is too new to hold anything.
+    /// Fails unless the user confirms this data loss or the server is too new to hold any data.
     fn confirm(&self, loss: &str) -> Result<(), DriverError>;
 }
 

@@ -15,7 +15,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// The length of a wait in timeouts. It must cover a shutdown, the installer's deadline, and the firmware's next boot.
 const TIMEOUTS: u32 = 5;
 
-/// What the server runs.
+/// The system that the server is currently running.
 pub(crate) enum Running {
     /// The old system, after a restart.
     Old,

@@ -1,6 +1,6 @@
 //! The types that describe a machine: what `config.json` holds and what commands print.
 //!
-//! Plain values only. Nothing here touches a disk, a clock or a network.
+//! This crate has only plain data types. It does not use the disk, the clock or the network.
 
 mod legacy;
 mod name;

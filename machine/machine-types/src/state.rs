@@ -1,11 +1,11 @@
-//! What a machine is doing, in docker-machine's terms.
+//! The states of a machine, with docker-machine's names.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// What a machine is doing.
+/// The state of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum State {
     /// The machine runs and has reported that it is ready.

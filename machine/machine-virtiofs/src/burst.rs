@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 /// How long to poll: longer than an emulated guest needs between two requests.
 const WINDOW: Duration = Duration::from_micros(750);
-/// Requests in quick succession that begin a burst. Reading one file takes fewer.
+/// The number of requests in quick succession that start a burst. Reading a single file takes fewer requests.
 const THRESHOLD: u32 = 8;
 /// After losing the CPU, polling is suspended for this multiple of the lost time.
 const PENALTY: u32 = 50;

@@ -1,4 +1,4 @@
-//! The event loop of the device: QEMU's messages, the guest's requests, and replies that took long.
+//! The device's event loop, which handles QEMU's messages, the guest's requests and deferred replies.
 
 use std::io::{self, IoSlice, IoSliceMut, Read as _};
 use std::os::fd::AsFd as _;
@@ -30,7 +30,7 @@ const FORGETS: usize = 0;
 /// How long `FORGET` requests accumulate without kicks or interrupts. Each removed file causes one, and no program
 /// waits for it.
 const FORGET_DELAY: Duration = Duration::from_millis(20);
-/// Requests of one ring that are served before the others get a turn.
+/// The number of requests served from one ring before the other rings get a turn.
 const BATCH: usize = 64;
 /// The maximum number of threads for deferred replies. Further work runs in the event loop.
 const MAX_DEFERRED: usize = 64;

@@ -1,8 +1,8 @@
 //! The back end of QEMU's `vhost-user-fs` device. QEMU shares the guest's memory and hands over the device's queues;
 //! from then on FUSE requests come straight from the guest's kernel, and file data is never copied on the way.
 //!
-//! One thread does everything, so that a request costs one wake-up and QEMU never finds a queue half served.
-//! Deliberately not here: what the requests mean.
+//! A single thread does everything, so a request costs one wake-up and QEMU never sees a half-served queue. This crate
+//! does not interpret the requests.
 //!
 //! One device carries all shares, as entries of a virtual root, because a PCI device for each could not be added on
 //! demand. virtiofsd is not used, because it needs root to show owners.

@@ -1,4 +1,4 @@
-//! The device against a stand-in for QEMU and its guest, whose memory is a file.
+//! Tests the device against a fake QEMU and guest, whose memory is a file.
 
 use std::fs::File;
 use std::io::{IoSlice, Read as _, Write as _};
@@ -23,7 +23,7 @@ const USED: u64 = 0x3000;
 const REQUESTS: u64 = 0x4000;
 const REPLIES: u64 = 0x5000;
 
-/// A back end that replies in upper case, and late to requests that begin with `slow`.
+/// A back end that echoes requests in upper case, and defers the reply to requests that begin with `slow`.
 struct Backend {
     socket: UnixStream,
     /// Stands in for both event descriptors.

@@ -1,5 +1,5 @@
-//! Threads for slow work. A database syncs for each transaction, and starting a thread can take as long as the disk
-//! does, so a few are kept.
+//! A thread pool for slow operations. A database syncs on every transaction, and starting a thread can take as long as
+//! the sync itself, so a few threads are kept alive.
 
 use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
 use std::os::fd::{AsFd, BorrowedFd};

@@ -229,7 +229,7 @@ pub fn attach(
     Ok(if is_on { Attached::Mounted } else { Attached::AtNextStart })
 }
 
-/// Takes a share away, from running containers too. The caller holds the machine's lock.
+/// Removes a share, even if running containers use it. The caller holds the machine's lock.
 pub fn detach(
     context: &Context,
     machine: &mut Machine,

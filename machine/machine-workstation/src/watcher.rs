@@ -1,4 +1,5 @@
-//! The process that looks after a local machine while the workstation changes around it. It ends with the machine.
+//! The background process that reacts to workstation events on behalf of a local machine. It exits when the machine
+//! stops.
 //!
 //! At logout and shutdown every process gets SIGTERM, which QEMU takes for a power cut. So QEMU, the file server and
 //! the watcher start with that signal blocked. It stays pending, the watcher sees it and shuts the machine down, and

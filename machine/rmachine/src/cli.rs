@@ -1,4 +1,4 @@
-//! The command line: the flags before the command. The commands are the table in `commands`.
+//! Defines the global flags, which precede the command. The commands themselves are listed in `commands`.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! Which image a new machine boots, and where images come from.
+//! Chooses the image that a new machine boots, and finds that image.
 
 pub(crate) mod from_source;
 

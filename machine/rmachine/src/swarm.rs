@@ -1,4 +1,4 @@
-//! The one Docker endpoint of a cluster: where it is, and what docker-machine's `--swarm-*` flags mean for it.
+//! Locates a cluster's single Docker endpoint, and applies docker-machine's `--swarm-*` flags to it.
 
 use std::time::Duration;
 

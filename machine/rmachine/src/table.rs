@@ -1,5 +1,5 @@
-//! Columns as docker-machine prints them: each as wide as its widest cell, three spaces apart, and
-//! at least five wide.
+//! Formats tables as docker-machine does. Each column is as wide as its widest cell and at least five characters, with
+//! three spaces between columns.
 
 const MINIMUM: usize = 5;
 const PADDING: usize = 3;

@@ -1,4 +1,4 @@
-//! What must hold before the old system is stopped, and which flavor suits a server.
+//! Checks the preconditions for stopping the old system, and chooses the image flavor for a server.
 
 use hostos_api::Arch;
 use hostos_api::manifest::{Flavor, Manifest};

@@ -1,4 +1,5 @@
-//! Which disk holds the old system, below partitions, LVM, RAID and encryption, and how our kernel finds it again.
+//! Finds the disk that holds the old system, beneath any partitions, LVM, RAID and encryption, and determines how our
+//! kernel can identify that disk.
 //!
 //! Two kernels may number disks differently, so a device name does not identify a disk across the kexec.
 
@@ -37,7 +38,7 @@ pub struct Choice {
     pub others: Vec<String>,
 }
 
-/// The `named` disk, such as `/dev/sda`, or else the only one that holds the old system.
+/// Chooses the `named` disk, such as `/dev/sda`, or else the only disk that holds the old system.
 pub fn choose(facts: &Facts, named: Option<&str>) -> Result<Choice, Obstacle> {
     let all = all(facts);
     let mounts_on = |disk: &Disk| -> Vec<String> {

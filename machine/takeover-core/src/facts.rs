@@ -1,10 +1,10 @@
-//! What a server reports about itself.
+//! Parses the facts that the survey script collects on a server.
 
 use std::time::Duration;
 
 use crate::Obstacle;
 
-/// The script, for any POSIX shell and for root, whose output [`Facts::parse`] reads.
+/// The POSIX shell script whose output [`Facts::parse`] reads. It must run as root.
 pub const SURVEY: &str = include_str!("survey.sh");
 
 /// The lines that [`SURVEY`] has printed, each as its key and its fields.

@@ -1,6 +1,7 @@
 //! Decides whether and how our image can replace the Linux of a server: the flavor, the disk, and the network to keep.
 //!
-//! All decisions follow from the output of [`SURVEY`], so a bug report is that text. `machine-takeover` performs them.
+//! All decisions depend only on the output of [`SURVEY`], so that output is enough to reproduce a bug.
+//! `machine-takeover` acts on the decisions.
 
 pub mod checks;
 pub mod disk;

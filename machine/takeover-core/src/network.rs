@@ -1,7 +1,7 @@
 //! Turns the running network of the old system into networkd's files.
 //!
-//! The kernel's state is the same whichever tool has set it, so no distribution's files are read. What a server has leased
-//! or advertised is requested again instead of copied.
+//! The kernel's network state is the same whichever tool configured it, so no distribution-specific files are read.
+//! Settings from DHCP or router advertisements are requested again instead of copied.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -275,7 +275,7 @@ fn netdev(link: &Value) -> String {
     )
 }
 
-/// networkd's word for a kind of link that can be kept, or an empty text.
+/// Returns networkd's name for the link's kind, or an empty string if that kind cannot be preserved.
 fn section(link: &Value) -> &'static str {
     match text(&link["linkinfo"]["info_kind"]) {
         "bond" => "Bond",
@@ -327,7 +327,7 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// `Key=value` with its line end, or nothing for a missing value.
+/// Formats a `Key=value` line, or returns an empty string if the value is missing.
 fn line(key: &str, value: &Value) -> String {
     match value {
         Value::String(text) => format!("{key}={text}\n"),

@@ -1,4 +1,4 @@
-//! How far a takeover has come, and so what an interruption leaves the server with.
+//! The progress of a takeover, which determines the server's state after an interruption.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Servers as their surveys describe them. `|` stands for a tab.
+//! Tests the takeover decisions on sample survey outputs, in which `|` stands for a tab.
 
 use hostos_api::Arch;
 use hostos_api::manifest::Flavor;

@@ -1,9 +1,9 @@
-//! What rmachine needs of the workstation's operating system beyond POSIX, in one file for each system. Only Linux
-//! has one. Another system needs a file with the same items, and must pass the tests below.
+//! Wraps the non-POSIX features that rmachine needs from the workstation's operating system, with one file per system.
+//! Only Linux is implemented. A port to another system needs a file with the same items, and must pass the tests below.
 //!
-//! Code whose whole job is Linux stays in its own crate: the FUSE server (`machine-directories`), the virtiofs device
-//! (`machine-virtiofs`), `kvm-probe`, and the DHCP sockets of `machine-pxe`. So do flags and options of sockets that
-//! other systems only name differently.
+//! Inherently Linux-specific code stays in its own crate: the FUSE server (`machine-directories`), the virtiofs device
+//! (`machine-virtiofs`), `kvm-probe`, and the DHCP sockets of `machine-pxe`. Socket flags and options that merely have
+//! other names on other systems are not wrapped either.
 
 #[cfg(target_os = "linux")]
 mod linux;

@@ -1,4 +1,4 @@
-//! Linux: `/proc`, pidfd, inotify and reflinks.
+//! The Linux implementation, which uses `/proc`, pidfd, inotify and reflinks.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -134,7 +134,7 @@ impl WriteWatch {
         Ok(Self { inotify })
     }
 
-    /// Forgets the writes so far. Never blocks.
+    /// Discards the pending write notifications without blocking.
     pub fn clear(&self) {
         while self.inotify.read_events().is_ok_and(|events| !events.is_empty()) {}
     }

@@ -1,4 +1,4 @@
-//! The keys that stand for flags. Each flag's own parser checks its values.
+//! Reads the keys of a cluster file that correspond to command-line flags. Each flag's own parser checks its values.
 
 use std::error::Error as _;
 

@@ -1,7 +1,7 @@
 //! Parses a cluster file. Parsed values keep their position, so that later checks can report a line number too.
 //!
-//! Most keys are flags of rmachine's commands. The [`Host`] provides their definitions, from which both the parser and
-//! the [`schema()`] follow: a new flag of a driver is a key without any change here.
+//! Most keys are flags of rmachine's commands. The [`Host`] provides the flag definitions, and both the parser and the
+//! [`schema()`] are derived from them, so a driver's new flag becomes a key without any change here.
 
 pub mod flags;
 mod schema;

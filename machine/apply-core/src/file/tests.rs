@@ -1,4 +1,4 @@
-//! Good and bad files, for a workstation with the one driver `cloud`.
+//! Tests parsing of valid and invalid cluster files, on a workstation whose only driver is `cloud`.
 
 use clap::{Arg, ArgAction, value_parser};
 

@@ -1,5 +1,6 @@
-//! The steps for machines. A cluster grows before it changes, and changes before it shrinks, so that it has the most
-//! voters while some are away. The planner counts the voters along its steps, and leaves out a step that has too few.
+//! Plans the steps for machines. Machines are first added, then changed, then removed, so that the cluster has as many
+//! voters as possible while some are down. The planner tracks the number of voters and omits any step that would leave
+//! too few.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! Compares a file with a cluster.
+//! Compares a cluster file with the observed cluster and plans the steps that make them match.
 //!
 //! Stopped machines and interrupted changes of membership hide what the cluster has, so they get a partial plan of their
 //! own. Otherwise the machines change first, and then what runs on them. Hash maps keep the time linear; they are never
@@ -21,7 +21,7 @@ pub struct Plan {
     /// The steps in order. Each step relies on the success of the earlier steps.
     pub steps: Vec<Step>,
     pub notes: Vec<Note>,
-    /// Whether the rest can be planned only after these steps.
+    /// Whether these steps must be performed before the remaining changes can be planned.
     pub is_partial: bool,
 }
 

@@ -1,5 +1,5 @@
-//! Plans as users see them. A machine is a word: its name, in capitals for a manager, `!` if it is down, and `?` if
-//! that is unknown.
+//! Tests plans as they are shown to users. Each machine is written as its name, in capitals for a manager, with `!` if
+//! the machine is down or `?` if its state is unknown.
 
 use super::plan;
 use crate::{Change, Desired, DesiredMachine, Kind, Object, Observed, ObservedMachine, Role, State};

@@ -24,8 +24,8 @@ const EFI_IMAGE: &str = "boot/efi.img";
 const BIOS: u8 = 0;
 const EFI: u8 = 0xef;
 
-/// The image with this label and these files, which must not be below `boot/`. `efi` is a FAT filesystem of less than
-/// 32 MiB. `bios` is GRUB's `boot_hybrid.img`, followed by an image in its format `i386-pc-eltorito`.
+/// Builds a bootable image with this label and these files, which must not be below `boot/`. `efi` is a FAT filesystem
+/// of less than 32 MiB. `bios` is GRUB's `boot_hybrid.img`, followed by an image in GRUB's `i386-pc-eltorito` format.
 pub fn bootable(
     label: &str,
     files: &BTreeMap<String, Vec<u8>>,

@@ -1,4 +1,4 @@
-//! ISO 9660 images: a config drive with one file, as a cloud attaches it, and a bootable medium.
+//! Builds two kinds of ISO 9660 image: a cloud config drive that holds one file, and a bootable medium.
 
 mod bootable;
 mod tree;

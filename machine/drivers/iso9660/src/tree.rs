@@ -12,7 +12,7 @@ const EXTENSION: &[u8] = b"ER\x12\x01\x0a\0\0\x01RRIP_1991A";
 
 /// Where each directory and file is. The root's path is empty.
 pub(crate) struct Tree<'a> {
-    /// In the order of a path table: by depth, then by parent and name.
+    /// The directories in path table order: by depth, then by parent and name.
     directories: Vec<&'a str>,
     /// The first sector and the size in bytes of each directory and file.
     extents: BTreeMap<&'a str, (usize, usize)>,
@@ -52,7 +52,7 @@ impl<'a> Tree<'a> {
         record(&[0], sector, size, DIRECTORY)
     }
 
-    /// Each directory with its content.
+    /// Returns the path and the encoded listing of each directory.
     pub(crate) fn listings(&self) -> impl Iterator<Item = (&'a str, Vec<u8>)> {
         self.directories.iter().map(|path| (*path, self.listing(path)))
     }

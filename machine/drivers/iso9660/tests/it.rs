@@ -1,11 +1,11 @@
-//! xorriso reads the bootable images of this crate.
+//! Tests that xorriso can read the bootable images that this crate builds.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// What xorriso prints about the image in `dir`, with single spaces. Any warning fails the test.
+/// Returns xorriso's output for the image in `dir`, with whitespace collapsed. Any warning fails the test.
 fn xorriso(dir: &Path, commands: &str) -> String {
     let mut xorriso = Command::new("xorriso");
     xorriso.args(["-return_with", "WARNING", "32", "-indev", "image.iso"]).args(commands.split(' '));

@@ -15,7 +15,7 @@ pub(crate) const fn request(direction: c_ulong, number: c_ulong, size: usize) ->
     direction << 30 | (size as c_ulong) << 16 | 0xAE << 8 | number
 }
 
-/// Opens the device, if it has the API that we know.
+/// Opens the KVM device and checks that its API version is supported.
 pub(crate) fn open(device: &Path) -> Result<File, String> {
     let kvm = OpenOptions::new().read(true).write(true).open(device).map_err(|error| match error.kind() {
         io::ErrorKind::PermissionDenied => {

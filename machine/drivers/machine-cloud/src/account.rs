@@ -1,5 +1,5 @@
-//! Guards against acting in another account than the machine's. Secrets from variables are read again by each command,
-//! and another account lists nothing of a machine, exactly as if it had been deleted.
+//! Prevents commands from acting in a cloud account that does not own the machine. Each command reads secrets from the
+//! environment again, and in the wrong account a machine looks exactly as if it had been deleted.
 
 use machine_core::driver::{DriverError, MachineDir};
 

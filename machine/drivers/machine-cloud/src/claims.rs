@@ -1,4 +1,4 @@
-//! Resources that several machines use: an uploaded image, or the network of a cluster.
+//! Tracks which machines use a shared resource, such as an uploaded image or the network of a cluster.
 //!
 //! Shared resources are tagged like a machine's own, but with an id derived from their name instead of the machine's
 //! id. Before a machine creates or uses such a resource, it *claims* that id with a file in its directory. `gc` spares

@@ -1,4 +1,4 @@
-//! Creating a resource exactly once, and removing all of a machine's resources.
+//! Creates each resource exactly once, and removes all resources of a machine.
 //!
 //! The cleanup list records which kinds of resource were requested, and when. Providers list new resources late, so for a
 //! while after a request an empty list proves nothing.

@@ -1,7 +1,8 @@
-//! What the machines of one cluster share at one provider: a firewall, a private network, perhaps a placement group.
+//! Manages the resources that a cluster's machines share at one provider: a firewall, a private network and optionally
+//! a placement group.
 //!
-//! The first machine creates them, and the last one removes them. Both happen under one lock, and the claims of
-//! [`crate::claims`] decide which machine is the last: a provider may not list a new server yet.
+//! The first machine creates the shared resources, and the last machine removes them, both under the same lock. The
+//! claims of [`crate::claims`] decide which machine is the last, because a provider may not list a new server yet.
 
 use machine_core::driver::{DriverError, MachineDir, Protocol};
 use machine_core::firewall::{Ports, Rules, Source, admitting, is_open};

@@ -1,5 +1,5 @@
-//! Secrets that later commands need. They are stored beside `config.json`, for the owner only, so `inspect` never prints
-//! them. A secret that came from a variable is not stored: later commands read the variable again.
+//! Stores the secrets that later commands need. They are in an owner-only file beside `config.json`, so `inspect` never
+//! prints them. A secret from an environment variable is not stored: later commands read the variable again.
 
 use std::path::PathBuf;
 
@@ -41,7 +41,7 @@ pub fn load(machine: &MachineDir) -> Result<Secrets, DriverError> {
     serde_json::from_str(&text).map_err(|error| failed().source(error))
 }
 
-/// The given secret, or that of the first variable that is set.
+/// Returns the given secret, or else the value of the first of `variables` that is set.
 pub fn or_from_env(given: Option<&String>, what: &str, variables: &[&str]) -> Result<String, DriverError> {
     let from_env = variables.iter().filter_map(|name| std::env::var(name).ok());
     let secret =
@@ -51,7 +51,7 @@ pub fn or_from_env(given: Option<&String>, what: &str, variables: &[&str]) -> Re
     })
 }
 
-/// A variable that is set and not empty.
+/// Returns the value of an environment variable, unless it is unset or empty.
 #[must_use]
 pub fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())

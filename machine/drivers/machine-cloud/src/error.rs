@@ -16,7 +16,7 @@ pub enum ApiError {
     Exists(String),
     /// The request had no effect and may be repeated: a rate limit, or a locked resource.
     Busy {
-        /// What the provider returned.
+        /// The provider's error message.
         message: String,
         /// The delay that the provider requested.
         retry_after: Option<Duration>,

@@ -1,7 +1,7 @@
 //! Keeps a cluster's firewall open to its members and its workstation, and leaves the user's rules alone.
 //!
-//! Not every provider lets a rule carry a comment. So the rules that were added for the cluster are listed in a file
-//! in its directory, before they are requested, and only listed rules are ever removed unasked.
+//! Not every provider supports comments on rules. The rules added for the cluster are therefore recorded in a file in
+//! the cluster's directory before they are requested, and only recorded rules are ever removed automatically.
 
 use std::net::IpAddr;
 use std::path::PathBuf;

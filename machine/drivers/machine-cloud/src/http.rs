@@ -206,7 +206,7 @@ impl Response {
         self.headers.get(name)?.to_str().ok()
     }
 
-    /// The body as JSON. An unreadable response counts as lost.
+    /// Parses the body as JSON. A response that cannot be parsed is treated as lost.
     pub fn json<T: DeserializeOwned>(&self) -> ApiResult<T> {
         serde_json::from_str(if self.status == 204 { "null" } else { &self.body })
             .map_err(|error| ApiError::Lost(self.describe(&format!("invalid response: {error}"))))
@@ -231,7 +231,7 @@ impl Response {
         ApiError::Busy { message: self.describe(reason), retry_after: self.retry_after }
     }
 
-    /// The error that the status code alone implies. `reason` may be empty; `hint` is for a final rejection.
+    /// Builds an error from the status code alone. `reason` may be empty. `hint` is used if the rejection is permanent.
     #[must_use]
     pub fn error(&self, reason: &str, hint: &str) -> ApiError {
         let reason = format!("{} ({})", if reason.is_empty() { &self.reason } else { reason }, self.status);

@@ -1,4 +1,4 @@
-//! Turns the flags of a built-in cloud, which are also its stored settings, into a row of rmachine's table of drivers.
+//! Adapts a built-in cloud to rmachine's table of drivers. A cloud's flags are also its stored settings.
 
 use std::marker::PhantomData;
 
@@ -21,7 +21,7 @@ pub trait Cloud: Provider + Args + Serialize + DeserializeOwned + 'static {
     /// The flag id and the field name of each secret. These fields must not be serialized.
     const SECRETS: &'static [(&'static str, &'static str)];
 
-    /// Fills in what the provider's own tools take from their variables and files. Called on parsed flags.
+    /// Completes the parsed flags from the environment variables and files that the provider's own tools use.
     fn complete(&mut self, _flags: &ArgMatches) -> Result<(), DriverError> {
         Ok(())
     }

@@ -1,5 +1,6 @@
-//! What drivers of remote servers share. A driver implements [`Provider`], a few idempotent calls, and [`ServerDriver`]
-//! turns that into a machine. A built-in cloud also implements [`Cloud`], and exports a [`CloudKind`].
+//! Shared code for the drivers of remote servers. A driver implements the few idempotent calls of [`Provider`], and
+//! [`ServerDriver`] builds a machine's life cycle on them. A built-in cloud also implements [`Cloud`] and exports a
+//! [`CloudKind`].
 //!
 //! Responses get lost and processes get killed. So every resource is tagged with its [`Owner`], is looked up before it is
 //! created, and is entered in the machine's cleanup list before the request is sent.

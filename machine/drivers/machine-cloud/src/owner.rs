@@ -1,5 +1,5 @@
-//! The tags that tie a resource to a machine and its store.
-//! The store's tag lets `gc` in a shared account spare a colleague's machines.
+//! The tags that tie a resource to a machine and its store. The store's tag keeps `gc` from deleting a colleague's
+//! machines in a shared account.
 
 use machine_core::driver::{DriverError, MachineDir};
 use machine_driver::Resource;
@@ -20,7 +20,7 @@ impl Owner {
     pub const MACHINE_LABEL: &'static str = "rmachine";
     const STORE_LABEL: &'static str = "rmachine-store";
 
-    /// The owner of what is created for this machine.
+    /// Returns the owner with which this machine's resources are tagged.
     pub fn of(machine: &MachineDir) -> Result<Self, DriverError> {
         let store = Store::at(&machine.store).and_then(|store| store.id());
         let store = store.map_err(|error| DriverError::failed("the store has no id").source(error))?;
@@ -46,13 +46,13 @@ impl Owner {
         format!("{}-{}", Self::MACHINE_LABEL, self.machine)
     }
 
-    /// Reads [`Self::labels`].
+    /// Parses an owner from the labels that [`Self::labels`] produces.
     pub fn from_labels<'a>(value: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
         let id = |key| value(key)?.parse().ok();
         Some(Self { machine: id(Self::MACHINE_LABEL)?, store: id(Self::STORE_LABEL) })
     }
 
-    /// Reads [`Self::tags`] from a list or a name, joined by any punctuation but `-`.
+    /// Parses an owner from a list or name that contains its [`Self::tags`], separated by any punctuation except `-`.
     #[must_use]
     pub fn from_tags(text: &str) -> Option<Self> {
         Self::from_labels(|key| {

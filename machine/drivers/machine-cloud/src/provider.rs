@@ -12,7 +12,7 @@ use crate::{ApiResult, Call, ClusterNetwork, Firewall, Owner};
 
 /// Creates and controls the server of one machine. Waiting, ssh and the engine are [`crate::ServerDriver`]'s job.
 pub trait Provider: Send {
-    /// What the server boots.
+    /// Returns the operating system that the server boots.
     fn system(&self) -> System;
 
     /// The user to log in as on a [`System::Hostos`].

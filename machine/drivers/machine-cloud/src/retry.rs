@@ -1,8 +1,8 @@
-//! When to retry: exponential backoff with jitter, or the delay that the server requests.
+//! Computes retry delays, using exponential backoff with jitter or the delay that the server requests.
 
 use std::time::{Duration, SystemTime};
 
-/// Pauses between tries.
+/// The range of delays between attempts.
 #[derive(Clone, Copy, Debug)]
 pub struct Backoff {
     /// The first delay.

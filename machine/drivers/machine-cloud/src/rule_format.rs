@@ -23,7 +23,7 @@ pub trait RuleFormat {
         false
     }
 
-    /// The rules in a list.
+    /// Parses the firewall rules in a provider's list.
     fn read(entries: &[Value]) -> Rules {
         let mut rules = Rules::new();
         for entry in entries {

@@ -27,7 +27,8 @@ pub fn user_data(text: Option<&str>, file: Option<&Path>, limit: usize) -> Resul
     Ok(data)
 }
 
-/// As [`user_data`], for a provider that takes any bytes: a file that is not text, such as gzip, is sent as it is.
+/// Returns the user data like [`user_data`], for a provider that accepts arbitrary bytes. A binary file, such as gzip,
+/// is sent unchanged.
 pub fn binary_user_data(
     text: Option<&str>,
     file: Option<&Path>,

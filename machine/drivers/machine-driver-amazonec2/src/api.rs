@@ -1,4 +1,4 @@
-//! Signed requests to AWS, and the query APIs of EC2 and STS: parameters, errors and pages.
+//! Sends signed requests to AWS, and handles the parameters, errors and pagination of the EC2 and STS query APIs.
 
 use aws_signature::{Signed, authorization};
 use machine_cloud::{ApiError, ApiResult, Call, Http, Owner, Request, Response, check_endpoint, form};
@@ -208,7 +208,7 @@ impl<'a> Api<'a> {
         sent.map_or_else(|| self.send(query), Ok)
     }
 
-    /// The items of `set` on all pages. An empty page may have a successor.
+    /// Collects the items of `set` from all pages. More pages may follow an empty page.
     pub(crate) fn list<T: DeserializeOwned>(&self, query: &Query, set: &str) -> ApiResult<Vec<T>> {
         self.list_unless_rejected(query, set, |_| false).map(Option::unwrap_or_default)
     }

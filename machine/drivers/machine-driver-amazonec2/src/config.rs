@@ -80,7 +80,7 @@ pub(crate) fn is_true(value: Option<String>) -> bool {
     value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
-/// Heading, key and value of each setting that is not empty.
+/// Returns the section heading, key and value of each non-empty setting.
 fn entries(text: &str) -> Vec<(&str, String, String)> {
     let mut entries = Vec::new();
     let mut heading = "";

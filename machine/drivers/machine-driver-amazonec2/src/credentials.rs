@@ -1,5 +1,5 @@
-//! Finds credentials in the order of the AWS CLI: flags, variables, the profile, a web identity, the container's role,
-//! the instance's role. What had to be fetched is kept until shortly before it expires.
+//! Looks for credentials in the same order as the AWS CLI: flags, environment variables, the profile, a web identity,
+//! the container's role, the instance's role. Fetched credentials are cached until shortly before they expire.
 
 mod metadata;
 mod process;

@@ -1,7 +1,8 @@
 //! Writes a snapshot through the EBS direct API, which needs neither a bucket nor a role.
 //!
-//! A snapshot is started, gets its blocks with their digests, and is completed with the digest of those digests. On an
-//! encrypted volume, a block that was left out reads as noise, so blocks that the installer has zeroed are sent too.
+//! The driver starts a snapshot, uploads each block with its digest, and completes the snapshot with a digest of all
+//! block digests. On an encrypted volume an omitted block reads as random data, so blocks that the installer has zeroed
+//! are uploaded too.
 
 use std::thread;
 use std::time::{Duration, Instant};

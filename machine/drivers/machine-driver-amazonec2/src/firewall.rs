@@ -1,5 +1,5 @@
-//! The security groups of an instance. A group of the user's is never changed: ports that it has no rule for are opened
-//! in a second group, which belongs to the machine alone.
+//! Manages the security groups of an instance. The user's own groups are never changed: ports for which they have no
+//! rule are opened in a second group that belongs only to the machine.
 //!
 //! The cluster's rules also go into the machine's own group, because a shared group would apply them to other
 //! instances.

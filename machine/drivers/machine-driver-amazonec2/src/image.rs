@@ -20,7 +20,7 @@ pub(crate) struct Image {
     pub(crate) tag_set: Tags,
 }
 
-/// The image that the flags name, or the newest Ubuntu. It fits the instance type.
+/// Finds the image that the flags name, or else the newest Ubuntu. The result is compatible with the instance type.
 pub(crate) fn find(api: &Api<'_>) -> ApiResult<Image> {
     let settings = api.settings;
     let arch = architecture(api)?;
@@ -47,7 +47,8 @@ pub(crate) fn find(api: &Api<'_>) -> ApiResult<Image> {
     })
 }
 
-/// Canonical's account in the region's partition. Anyone can publish an image of the same name.
+/// Returns Canonical's account id in the region's partition. The owner matters because anyone can publish an image with
+/// the same name.
 fn ubuntu_owner(region: &str) -> &'static str {
     if region.starts_with("us-gov-") {
         "513442679011"

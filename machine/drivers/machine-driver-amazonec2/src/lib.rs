@@ -1,4 +1,4 @@
-//! Machines as instances of Amazon EC2, with docker-machine's flags.
+//! A driver that creates machines as Amazon EC2 instances. It takes docker-machine's flags.
 //!
 //! By default the daemons are installed on Canonical's newest Ubuntu 24.04. With `--hostos`, instances boot our own image.
 

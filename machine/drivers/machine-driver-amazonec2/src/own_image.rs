@@ -1,5 +1,5 @@
-//! Our host image as an AMI, uploaded once for each release and region. `rm` keeps it for the next machine, and `gc`
-//! removes it once no machine of the store was created from it.
+//! Uploads our host image as an AMI, once per release and region. `rm` keeps the AMI for the next machine, and `gc`
+//! removes it when no machine created from it is left in the store.
 
 use boot_disk::{InstallOptions, Installation, MINIMUM_SIZE, MemoryDisk, Release};
 use machine_cloud::{ApiResult, claims, optional};
@@ -77,7 +77,7 @@ impl OwnImage {
         format!("rmachine-{release}-{}", self.arch)
     }
 
-    /// The id of a completed snapshot, which may be that of an interrupted create.
+    /// Returns the id of a completed snapshot, which may be reused from an interrupted `create`.
     fn snapshot(&self, api: &Api<'_>, machine: &MachineDir, tags: &[(String, String)]) -> ApiResult<String> {
         let query = tags
             .iter()

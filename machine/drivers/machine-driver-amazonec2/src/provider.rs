@@ -1,4 +1,5 @@
-//! EC2 as a provider of servers and of tagged resources. Volumes and interfaces are deleted with their instance.
+//! Implements the provider calls for EC2's servers and tagged resources. Volumes and interfaces are deleted with their
+//! instance.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

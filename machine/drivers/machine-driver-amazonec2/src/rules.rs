@@ -11,7 +11,7 @@ const INTERNET: &str = "0.0.0.0/0";
 const MEMBER: &str = "rmachine: cluster member";
 const WORKSTATION: &str = "rmachine: workstation";
 
-/// One rule with one source.
+/// A security group rule with a single source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rule {
     /// `tcp`, `udp`, or `-1` for all.

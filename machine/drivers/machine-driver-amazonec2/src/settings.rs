@@ -34,7 +34,7 @@ pub struct AmazonEc2 {
     /// Profile in ~/.aws
     #[arg(id = "amazonec2-profile", long, env = "AWS_PROFILE", value_name = "NAME")]
     pub(crate) profile: Option<String>,
-    /// The profile was a flag, and so counts more than keys in variables.
+    /// Whether the profile was given as a flag, in which case it takes precedence over keys in environment variables.
     #[arg(skip)]
     pub(crate) prefers_profile: bool,
     /// The machine is created for a cluster.

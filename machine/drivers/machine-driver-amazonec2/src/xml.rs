@@ -1,4 +1,5 @@
-//! EC2's XML as a JSON value, so that serde can read it: `item` elements become arrays, and empty elements are dropped.
+//! Converts EC2's XML to a JSON value so that serde can read it. `item` elements become arrays, and empty elements are
+//! dropped.
 
 use roxmltree::{Document, Node};
 use serde_json::Value;

@@ -18,7 +18,7 @@ pub enum ApiError {
     /// The request was rejected.
     #[error("DigitalOcean refuses to {what}: {said} ({status})")]
     Refused {
-        /// The operation.
+        /// The operation that failed.
         what: String,
         /// The response's status code.
         status: u16,
@@ -31,7 +31,7 @@ pub enum ApiError {
     /// The response was missing or invalid, so the request may or may not have had an effect.
     #[error("DigitalOcean did not respond to the request to {what}: {reason}")]
     Lost {
-        /// The operation.
+        /// The operation that failed.
         what: String,
         /// Why there is no valid response.
         reason: String,
@@ -136,7 +136,7 @@ impl Api {
         self.run(&what, move |client| client.call.retry(|| client.act(id, &action))).await
     }
 
-    /// The id of this key, which is added under this name if it is missing.
+    /// Returns the id of the public key, after adding the key under `name` if the account does not have it.
     pub async fn key(&self, name: &str, public: &str) -> Result<u64, ApiError> {
         let name = name.to_owned();
         let public = public.to_owned();

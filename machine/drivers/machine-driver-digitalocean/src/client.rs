@@ -1,4 +1,4 @@
-//! Requests to DigitalOcean's API (v2), and what its errors mean.
+//! Sends requests to DigitalOcean's API (v2) and classifies its errors.
 
 use machine_cloud::{ApiError, ApiResult, Call, Http, Request, Response, optional};
 use machine_core::driver::DriverError;
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 const MAX_PAGES: u32 = 1000;
 
-/// The client of one operation.
+/// An API client that is used for a single operation.
 pub(crate) struct Client<'a> {
     pub(crate) call: &'a Call<'a>,
     http: Http,
@@ -50,7 +50,7 @@ impl<'a> Client<'a> {
         self.call.retry(|| self.send("GET", path, &Value::Null)?.field(field))
     }
 
-    /// All pages of a collection. `path` ends in `?` or `&`.
+    /// Fetches all pages of a collection. `path` must end in `?` or `&`.
     pub(crate) fn list<T: DeserializeOwned>(&self, path: &str, field: &str) -> ApiResult<Vec<T>> {
         let mut all = Vec::new();
         for page in 1..=MAX_PAGES {
@@ -77,7 +77,7 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// Deletes what is at `path`, if anything is.
+    /// Deletes the resource at `path`, if it exists.
     pub(crate) fn delete(&self, path: &str) -> ApiResult<()> {
         self.call.retry(|| optional(self.send("DELETE", path, &Value::Null)).map(drop))
     }

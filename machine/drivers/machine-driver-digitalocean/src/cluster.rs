@@ -70,7 +70,7 @@ impl Client<'_> {
         Ok(vpc.map_or_else(|| network.check_is_new(machine), |vpc| vpc.check_region(&config.region))?)
     }
 
-    /// Creates what the cluster lacks, gives the droplet the cluster's tag, and returns the id of the VPC.
+    /// Creates the cluster's missing resources, adds the cluster's tag to the droplet, and returns the id of the VPC.
     pub(crate) fn prepare_cluster(
         &self,
         machine: &MachineDir,

@@ -10,7 +10,7 @@ pub const DEFAULT_ENDPOINT: &str = "https://api.digitalocean.com";
 /// The environment variable that holds the API token.
 pub const TOKEN_VARIABLE: &str = "DIGITALOCEAN_ACCESS_TOKEN";
 
-/// What `config.json` keeps for a droplet.
+/// The settings of a droplet that are stored in `config.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct DropletConfig {
@@ -44,7 +44,7 @@ pub struct DropletConfig {
     pub backups: bool,
     /// Whether DigitalOcean monitors the droplet.
     pub monitoring: bool,
-    /// Further tags.
+    /// Additional tags for the droplet.
     pub tags: Vec<String>,
     /// The URL of the API, if it is not DigitalOcean's own.
     #[serde(default, skip_serializing_if = "String::is_empty")]

@@ -148,7 +148,7 @@ impl DigitalOcean {
         }
     }
 
-    /// A provider with the endpoint and the token of these flags.
+    /// Builds a provider that uses the endpoint and the token from these flags.
     pub(crate) fn in_account(&self, config: DropletConfig) -> Result<DropletProvider, DriverError> {
         let config = DropletConfig { endpoint: self.digitalocean_endpoint.clone(), ..config };
         check_endpoint(config.endpoint())?;

@@ -1,5 +1,5 @@
-//! Imports our disk image as a custom image, once for each URL and region. All machines share it, so `rm` keeps it,
-//! and `gc` removes it once no machine of the store was created from it.
+//! Imports our disk image as a custom image, once per URL and region. All machines share the image, so `rm` keeps it,
+//! and `gc` removes it when no machine created from it is left in the store.
 
 use std::time::Duration;
 

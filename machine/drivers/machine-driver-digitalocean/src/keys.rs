@@ -1,5 +1,5 @@
-//! Ssh keys of the account. A key is looked up by its fingerprint: DigitalOcean answers only ten lists of keys a
-//! minute.
+//! Manages the account's ssh keys. A key is looked up by its fingerprint, because DigitalOcean allows only ten key
+//! listings a minute.
 
 use std::fmt::Display;
 

@@ -1,4 +1,4 @@
-//! The driver's row in rmachine's table.
+//! Defines the entry for `digitalocean` in rmachine's table of drivers.
 
 use clap::{ArgMatches, Args, Command};
 use machine_cloud::{Timing, credentials};
@@ -14,7 +14,7 @@ use crate::{DigitalOceanDriver, DropletConfig};
 /// The driver `digitalocean`.
 pub const DRIVER: &dyn DriverKind = &DigitalOceanKind(Timing::DEFAULT);
 
-/// The driver with these timeouts.
+/// The `digitalocean` driver with configurable timeouts.
 pub struct DigitalOceanKind(pub Timing);
 
 impl DriverKind for DigitalOceanKind {

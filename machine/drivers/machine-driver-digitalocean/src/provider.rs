@@ -1,4 +1,4 @@
-//! DigitalOcean as a provider of one droplet.
+//! Implements the provider calls for a single DigitalOcean droplet.
 
 use std::cell::Cell;
 use std::fs;

@@ -1,4 +1,4 @@
-//! Finds the API token: the flag, the variables, then the current context of `doctl`.
+//! Looks for the API token in the flag, then in environment variables, then in the current context of `doctl`.
 
 use machine_cloud::credentials::{or_from_env, tool_config, variable};
 use machine_core::driver::DriverError;

@@ -39,7 +39,8 @@ pub(crate) fn add(command: Command, driver: &str, flags: &[Flag]) -> Result<Comm
     Ok(command.args(flags.iter().map(|flag| flag.to_arg(driver).help_heading(heading))))
 }
 
-/// The value of every flag: from the command line, else its variable, else its default.
+/// Returns the value of every flag, taken from the command line, the flag's environment variable or its default, in
+/// that order.
 pub(crate) fn values(matches: &ArgMatches, driver: &str, flags: &[Flag]) -> FlagValues {
     let value = |flag: &Flag| flag.value(matches, driver).unwrap_or_else(|| flag.default.clone());
     flags.iter().map(|flag| (flag.name.clone(), value(flag))).collect()

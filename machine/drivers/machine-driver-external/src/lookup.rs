@@ -45,7 +45,7 @@ impl Program {
         DriverInfo { name: self.name, summary: self.path, scope: Scope::Machine, sizing }
     }
 
-    /// The name that the program knows itself by.
+    /// Returns the driver name that the program itself uses.
     pub(crate) fn own_name(self) -> &'static str {
         self.name.trim_start_matches(FORCE_PLUGIN)
     }

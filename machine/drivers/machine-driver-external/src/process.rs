@@ -1,4 +1,5 @@
-//! A driver's process: its output as lines, its deadlines, and the message when it exits or hangs.
+//! Runs a driver process, reads its output line by line, enforces deadlines, and builds the error if the process exits
+//! or hangs.
 
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -116,7 +117,7 @@ impl Process {
         DriverError { kind: ErrorKind::TimedOut, ..error }
     }
 
-    /// An error of the program itself, with the end of its stderr.
+    /// Builds an error for a failure of the driver program, including the end of its stderr.
     pub(crate) fn error(&self, what: &str) -> DriverError {
         let stderr = self.stderr.lock().unwrap_or_else(PoisonError::into_inner).clone();
         DriverError::failed(format!("the driver `{}` {what}", self.program.name))

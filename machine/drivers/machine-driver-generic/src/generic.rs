@@ -1,5 +1,5 @@
-//! `generic`: a Linux host that exists already, reached over ssh. It is checked, gets our engine as a
-//! systemd unit, and is secured; turning it on and off is its owner's business.
+//! The `generic` driver adopts an existing Linux host over ssh. It checks the host, installs our engine as a systemd
+//! unit and secures it. Powering the host on and off is left to its owner.
 
 use std::cell::Cell;
 use std::net::{IpAddr, SocketAddr, TcpStream};
@@ -29,7 +29,7 @@ pub struct GenericDriver {
     pub ip_address: IpAddr,
     /// The machine's name in the store.
     pub machine_name: String,
-    /// User to log in as; root, or one who may `sudo` without a password.
+    /// The user to log in as, who must be root or be allowed to run `sudo` without a password.
     #[serde(rename = "SSHUser")]
     pub ssh_user: String,
     /// The host's ssh port.

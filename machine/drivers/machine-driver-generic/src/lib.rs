@@ -1,6 +1,6 @@
-//! Machines that exist already: `none` knows only a URL, `generic` is reached over ssh.
+//! Drivers for existing machines. `none` only stores an engine's URL, and `generic` manages a host over ssh.
 //!
-//! Deliberately not here: creating or deleting hosts.
+//! These drivers never create or delete hosts.
 
 mod flags;
 mod generic;

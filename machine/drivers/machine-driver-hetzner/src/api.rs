@@ -1,4 +1,4 @@
-//! Requests to the Hetzner Cloud API: errors, pages and actions.
+//! Sends requests to the Hetzner Cloud API, and handles its errors, pagination and actions.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -18,7 +18,7 @@ pub(crate) struct Api<'a> {
     headers: [(&'static str, String); 2],
 }
 
-/// Any resource, with the fields of a server if it is one.
+/// A Hetzner resource of any kind. The server fields are set only for servers.
 #[derive(Deserialize)]
 pub(crate) struct Object {
     pub(crate) id: u64,
@@ -127,7 +127,7 @@ impl<'a> Api<'a> {
         Ok(all)
     }
 
-    /// The objects of one machine, or of all.
+    /// Lists the objects that belong to `machine`, or to any machine if it is `None`.
     pub(crate) fn owned(&self, collection: &str, machine: Option<Uuid>) -> ApiResult<Vec<Object>> {
         let value = machine.map(|id| format!("={id}")).unwrap_or_default();
         self.list(collection, ("label_selector", &format!("{}{value}", Owner::MACHINE_LABEL)))

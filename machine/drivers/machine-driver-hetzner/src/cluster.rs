@@ -18,7 +18,7 @@ const NETWORK: &str = "network";
 const GROUP: &str = "placement_group";
 pub(crate) const KINDS: [&str; 3] = [FIREWALL, NETWORK, GROUP];
 
-/// The one private /16 from which neither bridges, overlays nor Kubernetes take addresses by default.
+/// The only private /16 that bridges, overlays and Kubernetes do not use by default.
 const RANGE: Ipv4Addr = Ipv4Addr::new(172, 16, 0, 0);
 /// Hetzner's limit on the servers of a placement group.
 const MAX_SPREAD: usize = 10;
@@ -58,7 +58,7 @@ pub(crate) fn check(
     location(settings, api, owner).map(drop)
 }
 
-/// Creates what the cluster lacks, and adds it to the request for a server.
+/// Creates the cluster's missing resources, and adds the cluster's resources to the request for a new server.
 pub(crate) fn prepare(
     settings: &Hetzner,
     api: &Api<'_>,

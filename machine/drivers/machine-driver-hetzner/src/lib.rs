@@ -1,4 +1,4 @@
-//! Machines as servers of Hetzner Cloud, with the flags of docker-machine's Hetzner plugin.
+//! A driver that creates machines as Hetzner Cloud servers. It takes the flags of docker-machine's Hetzner plugin.
 //!
 //! Hetzner has no image upload, so by default the daemons are installed on one of its system images.
 

@@ -1,4 +1,4 @@
-//! Hetzner as a provider of servers and of tagged resources.
+//! Implements the provider calls for Hetzner's servers and tagged resources.
 
 use machine_cloud::{
     ApiResult, Call, Cloud, ClusterNetwork, Firewall, Launch, Power, Provider, Server, System, cleanup,

@@ -55,7 +55,7 @@ fn by_name<'a>(disks: &'a [Disk], name: &str) -> Result<&'a Disk, String> {
     }
 }
 
-/// The only empty disk, or else the only disk. A USB disk is used only by name.
+/// Selects the only empty disk, or else the only disk. A USB disk is used only if the user names it.
 fn only_fitting(disks: &[Disk]) -> Result<&Disk, String> {
     let fixed: Vec<&Disk> = disks.iter().filter(|disk| disk.is_candidate() && !disk.removable).collect();
     let empty: Vec<&Disk> = fixed.iter().copied().filter(|disk| disk.content == Content::Empty).collect();

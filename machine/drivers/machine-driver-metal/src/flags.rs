@@ -1,4 +1,5 @@
-//! The driver's flags. A list has a value for each machine, in the order of the names.
+//! The flags of the `metal` driver. A flag that takes a list has one value per machine, in the order of the machine
+//! names.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -66,7 +67,7 @@ pub(crate) struct Options {
 }
 
 impl Metal {
-    /// Enters the flags into the record of a new or unfinished machine, and returns the rest.
+    /// Stores the flags in the record of a new or unfinished machine, and returns the settings that are not stored.
     pub(crate) fn apply(
         self,
         request: &CreateRequest<'_>,
@@ -133,7 +134,7 @@ struct Position {
 }
 
 impl Position {
-    /// The machine's value of a flag whose values must all differ.
+    /// Returns this machine's value of a flag that needs a different value for each machine.
     fn own<T: Clone + PartialEq>(self, flag: &str, values: &[T]) -> Result<Option<T>, DriverError> {
         if values.iter().enumerate().any(|(index, value)| values[..index].contains(value)) {
             return Err(DriverError::check(format!("`{flag}` has the same value twice")));
@@ -141,7 +142,7 @@ impl Position {
         self.select(flag, values)
     }
 
-    /// The machine's value of a flag that may have one value for all.
+    /// Returns this machine's value of a flag for which all machines may share a single value.
     fn shared<T: Clone>(self, flag: &str, values: &[T]) -> Result<Option<T>, DriverError> {
         match values {
             [value] => Ok(Some(value.clone())),

@@ -1,4 +1,5 @@
-//! The driver's row in rmachine's table, and what only real computers need: erasing and installing again.
+//! Defines the entry for `metal` in rmachine's table of drivers, and the operations that only physical computers need:
+//! erasing and reinstalling.
 
 use clap::{Args as _, Command};
 use machine_core::driver::{Driver, DriverError, MachineDir};

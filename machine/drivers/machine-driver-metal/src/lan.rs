@@ -1,4 +1,5 @@
-//! The network on which one command looks for computers: its PXE server, if it has one, and the search for installers.
+//! Finds computers on the local network for one command, by searching for installers and optionally running a PXE
+//! server.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};

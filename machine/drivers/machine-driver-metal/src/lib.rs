@@ -1,10 +1,11 @@
 //! The driver `metal`: real computers, on whose disks it installs our image.
 //!
-//! A computer boots the installer, from this workstation's PXE server or from a medium. The driver finds the installer by
-//! a search, and tells it over ssh which disk to write. So no secret is in what the network or the medium offers to everyone.
+//! A computer boots the installer from this workstation's PXE server or from a boot medium. The driver searches the
+//! network for the installer and tells it over ssh which disk to write. The boot files, which anyone can read,
+//! therefore contain no secrets.
 //!
-//! An installation takes minutes and often a person, so a failed one is not undone: its stage is in the machine's record,
-//! and the same command continues from there.
+//! An installation takes minutes and often needs manual steps, so it is not rolled back on failure. Its stage is stored
+//! in the machine's record, and repeating the command continues from that stage.
 
 mod controller;
 mod disk;

@@ -28,11 +28,11 @@ pub(crate) enum Stage {
     /// Nothing has been written for this machine.
     #[default]
     Untouched,
-    /// The machine as it was before `reinstall`.
+    /// The disk still holds the system from before `reinstall`.
     Former,
-    /// A part of the installation, or all of it. The ssh host key is pinned.
+    /// The disk may be partly or completely written. The ssh host key is pinned.
     Writing,
-    /// The whole installation, which may not have booted yet.
+    /// The disk is completely written, but may not have booted yet.
     Installed,
 }
 

@@ -32,7 +32,7 @@ pub(crate) struct Setup {
     pub(crate) arch: Option<Arch>,
 }
 
-/// What a computer runs.
+/// The system that a computer is currently running.
 enum Running {
     Installer(Found),
     /// The machine, with its present id.
@@ -320,7 +320,7 @@ impl Setup {
     }
 }
 
-/// Which system accepts the machine's key.
+/// Finds out which system is running, by logging in with the machine's key.
 fn system(computer: &Computer, session: &Session<'_>) -> Result<Running, DriverError> {
     let shell = computer.login(session.place)?;
     let id = shell.run("cat /etc/machine-id")?;

@@ -1,4 +1,4 @@
-//! Questions on the terminal. Unlike a plain read, they end when the user presses Ctrl-C.
+//! Prompts the user on the terminal. Unlike a plain read, a prompt ends when the user presses Ctrl-C.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::os::fd::AsFd as _;

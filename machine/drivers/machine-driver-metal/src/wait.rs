@@ -1,4 +1,4 @@
-//! Waits that end at a deadline, or when the user interrupts the command.
+//! Helpers for waiting until a deadline passes or the user interrupts the command.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! Wake-on-LAN. A card that is off answers no ARP request, so its packet is broadcast on the network of its last address.
+//! Sends Wake-on-LAN packets. A powered-off computer does not answer ARP requests, so the packet is broadcast on the
+//! network of its last known address.
 
 use std::net::{Ipv4Addr, UdpSocket};
 

@@ -1,4 +1,4 @@
-//! Requests to the Proxmox VE API: errors, tasks and uploads.
+//! Sends requests to the Proxmox VE API, and handles its errors, tasks and uploads.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Machines as virtual machines of Proxmox VE 8.4 or newer that boot our own disk image.
+//! A driver that creates virtual machines from our disk image on Proxmox VE 8.4 or newer.
 //!
 //! An API token may neither pass firmware files nor upload snippets, so the Ignition config is a second, tiny disk. An
 //! address is static, or comes by DHCP and is reported by the guest agent.

@@ -1,4 +1,4 @@
-//! Proxmox as a provider of servers and of tagged resources.
+//! Implements the provider calls for Proxmox's servers and tagged resources.
 
 use machine_cloud::{
     ApiResult, Call, Cloud, Launch, Owner, Power, Provider, Server, System, cleanup, optional,

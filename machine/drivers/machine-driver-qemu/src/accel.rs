@@ -16,12 +16,12 @@ const DEVICE: &str = "/dev/kvm";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Accel {
-    /// KVM where it really works, else TCG.
+    /// Use KVM if it works, and TCG otherwise.
     #[default]
     Auto,
-    /// KVM, or fail.
+    /// Use KVM, and fail if it is unavailable.
     Kvm,
-    /// QEMU's translator.
+    /// Use TCG, QEMU's software emulation.
     Tcg,
 }
 
@@ -55,7 +55,7 @@ impl Verdict {
     }
 }
 
-/// Whether the requested accelerator can run a machine of `arch` at all.
+/// Checks that the requested accelerator can run a machine of architecture `arch`.
 pub(crate) fn check(wanted: Accel, arch: Arch) -> Result<(), DriverError> {
     match wanted {
         Accel::Kvm if arch != Arch::NATIVE => Err(DriverError::check(foreign(arch))

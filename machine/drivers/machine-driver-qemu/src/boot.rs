@@ -64,7 +64,7 @@ pub(crate) fn has_power_key(options: &QemuOptions) -> bool {
     options.arch == Arch::Arm64 && options.boot.is_direct()
 }
 
-/// Whether a machine can boot as configured.
+/// Checks that a machine can boot with this configuration.
 pub(crate) fn check(config: &QemuConfig, options: &QemuOptions) -> Result<(), DriverError> {
     let minimum = MINIMUM_SIZE.div_ceil(1_000_000);
     if !options.boot.is_direct() && config.disk_size < minimum {

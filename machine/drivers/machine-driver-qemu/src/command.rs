@@ -1,5 +1,5 @@
-//! QEMU's command line. Every name in it is relative to the machine's directory, so that the store can
-//! move, and none can hold a comma, which QEMU would split at.
+//! Builds QEMU's command line. Every path is relative to the machine's directory, so the store can be moved and no path
+//! contains a comma, which QEMU treats as a separator.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! What `config.json` keeps for a QEMU machine. The first keys are docker-machine's.
+//! The settings of a QEMU machine that are stored in `config.json`. The first keys match docker-machine's.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
@@ -77,7 +77,7 @@ impl From<PortRange> for String {
     }
 }
 
-/// What `config.json` keeps for a QEMU machine, beside its [`QemuOptions`].
+/// The settings of a QEMU machine that are stored in `config.json`, in addition to its [`QemuOptions`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct QemuConfig {

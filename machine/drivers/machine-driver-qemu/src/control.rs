@@ -73,7 +73,7 @@ pub(crate) fn check_identity(
     }
 }
 
-/// The error for another machine's QEMU.
+/// Builds the error for a QEMU process that turns out to belong to another machine.
 pub(crate) fn foreign(machine: &MachineDir, uuid: &str) -> DriverError {
     DriverError::failed(format!(
         "the QEMU that listens in {} is another machine: it has UUID {uuid}, not {}",

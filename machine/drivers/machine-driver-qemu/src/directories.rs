@@ -1,6 +1,6 @@
-//! How a machine reaches directories of this workstation: through one virtiofs device for all of them (see
-//! [`crate::file_server`]), or else through a virtio-serial port for each, with a socket in the machine's directory
-//! where a file server connects. Ports are plugged in and out while the machine runs.
+//! Connects a machine to the workstation's shared directories. Either one virtiofs device serves all directories (see
+//! [`crate::file_server`]), or each directory has a virtio-serial port, with a socket in the machine's directory to
+//! which a file server connects. Ports are hot-plugged while the machine runs.
 
 use std::fs;
 use std::thread;
@@ -50,7 +50,7 @@ pub(crate) fn has_virtiofs(image: &Image) -> bool {
     image.manifest.features.iter().any(|name| name == shares::FEATURE)
 }
 
-/// Whether a new machine of this image can mount these directories.
+/// Checks that a new machine with this image can mount these directories.
 pub(crate) fn check(directories: &[Directory], image: &Image) -> Result<(), DriverError> {
     if has_virtiofs(image) {
         return Ok(());

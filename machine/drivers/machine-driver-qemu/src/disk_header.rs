@@ -1,4 +1,4 @@
-//! What the header of a qcow2 disk says: how large the disk is, and whether it needs other files.
+//! Reads the header of a qcow2 disk to find the disk's size and whether it depends on other files.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -9,10 +9,10 @@ const LENGTH: usize = 80;
 /// The incompatible-feature bit for a disk that was not closed cleanly. QEMU repairs such a disk.
 const DIRTY: u64 = 1;
 
-/// What the header of a qcow2 disk says.
+/// The information in the header of a qcow2 disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskHeader {
-    /// Bytes of the disk as the machine sees it.
+    /// The virtual size of the disk in bytes.
     pub size: u64,
     /// Whether the file holds the whole disk, unencrypted. An untrusted disk could otherwise include any file of this
     /// workstation.

@@ -1,4 +1,4 @@
-//! The flags of the driver qemu: ours, and the third-party driver's where they make sense.
+//! The flags of the `qemu` driver. They include the applicable flags of the third-party QEMU driver.
 
 use std::path::PathBuf;
 

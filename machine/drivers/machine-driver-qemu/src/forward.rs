@@ -2,7 +2,8 @@
 //! binding. QEMU cannot listen on IPv6: such a forward is only checked here, and served by the machine's companion
 //! process.
 //!
-//! A recorded port that has been taken moves with a warning; one that the user chose never moves.
+//! If a recorded port is in use, another port is chosen and a warning is printed. A port that the user chose is never
+//! changed.
 
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::time::Duration;
@@ -76,7 +77,7 @@ pub(crate) fn table(qmp: &mut Qmp) -> Result<String, DriverError> {
         .map_err(|error| DriverError::failed("could not list the machine's ports").source(error))
 }
 
-/// A line of `info usernet`: `TCP[HOST_FORWARD]  12  127.0.0.1 20022  10.0.2.15  22  0  0`.
+/// Parses a line of `info usernet`, such as `TCP[HOST_FORWARD]  12  127.0.0.1 20022  10.0.2.15  22  0  0`.
 fn parse_usernet(line: &str) -> Option<Forward> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let [kind, _, host_address, host_port, _, guest_port, ..] = words[..] else { return None };

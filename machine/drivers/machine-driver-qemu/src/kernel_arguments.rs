@@ -1,4 +1,4 @@
-//! Kernel arguments that a machine's config wants.
+//! Handles the kernel arguments that a machine's config requests.
 //!
 //! Only QEMU's `-append` can set these arguments, and a reset of the machine does not read it again. So a machine that
 //! lacks them on its first boot reports them and shuts down (see `hostos-init`). The driver stores them, and passes

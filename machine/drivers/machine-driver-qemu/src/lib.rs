@@ -1,10 +1,11 @@
-//! Machines as QEMU processes of this user: no daemon, no root, nothing listening but on loopback.
+//! A driver that runs machines as QEMU processes of the current user. It needs neither a daemon nor root, and listens
+//! only on loopback.
 //!
-//! A machine is a directory: a disk, a config, sockets, logs. QEMU is started detached in it, with
-//! relative names only, so the directory can move. QEMU itself reports whether it runs: it answers on the
-//! machine's socket with the machine's UUID. A pid alone proves nothing.
+//! Each machine has a directory with its disk, config, sockets and logs. QEMU is started detached in that directory and
+//! uses only relative paths, so the directory can be moved. A machine counts as running if QEMU answers on its socket
+//! with the machine's UUID; a pid alone is not enough.
 //!
-//! Deliberately not here: keys, certificates, ssh, the store's records.
+//! Keys, certificates, ssh and the store's records are handled by other crates.
 
 mod accel;
 mod backlog;

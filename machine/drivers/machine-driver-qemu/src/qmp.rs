@@ -1,7 +1,7 @@
 //! A client for QMP, QEMU's control protocol of one JSON object per line. It matches replies to commands and queues
 //! events for the caller. Every call has a timeout.
 //!
-//! A socket's path may be longer than the kernel takes, so it is reached through its directory.
+//! A socket's path may exceed the kernel's length limit, so the socket is opened relative to its directory.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};

@@ -1,7 +1,7 @@
-//! Waiting for a machine to say that it is ready.
+//! Waits for a machine to report that it is ready.
 //!
-//! Nothing is polled but cancellation: the kernel signals when the report or the console
-//! grows, and QEMU's socket closes when it ends.
+//! Only cancellation is polled. The kernel signals when the report file or the console log grows, and QEMU's socket
+//! closes when QEMU exits.
 //!
 //! Reports go to a file, not to a socket: the guest never blocks, and a resumed `create`, `inspect` and `logs` read
 //! them from the start.

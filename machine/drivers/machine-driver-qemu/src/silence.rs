@@ -1,4 +1,5 @@
-//! A machine that neither prints nor reports anything: when to try it without KVM, and what to tell the user.
+//! Handles a machine that produces no console output and no reports. Decides when to retry without KVM and what to tell
+//! the user.
 
 use std::time::Duration;
 

@@ -35,7 +35,7 @@ pub(crate) fn check(program: &Path, config: &QemuConfig) -> Result<(), DriverErr
     }
 }
 
-/// Whether this QEMU can emulate the CPU of an arm64 machine.
+/// Checks that this QEMU can emulate the CPU of an arm64 machine.
 pub(crate) fn check_arm_emulation(program: &Path) -> Result<(), DriverError> {
     let Some((major, minor)) = installed(program)?.filter(|found| *found < FOR_ARM_EMULATION) else {
         return Ok(());

@@ -1,7 +1,7 @@
 //! Tests the driver contract and boot failures on real virtual machines.
 //!
-//! They need qemu-system-x86_64 and an image: `RMACHINE_IMAGE`, or the one that `cargo xtask image`
-//! left in the target directory.
+//! These tests need qemu-system-x86_64 and an image, either from `RMACHINE_IMAGE` or built into the target directory by
+//! `cargo xtask image`.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

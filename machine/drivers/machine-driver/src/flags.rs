@@ -1,4 +1,4 @@
-//! Reading a driver's flags from the parsed command line.
+//! Reads a driver's flags from the parsed command line.
 
 use clap::{ArgMatches, FromArgMatches};
 use machine_core::driver::DriverError;

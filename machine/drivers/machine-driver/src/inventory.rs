@@ -4,7 +4,7 @@ use machine_core::driver::{Cancel, DriverError};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// Something at a provider that was created for one machine.
+/// A resource that was created at a provider for one machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resource {
     /// The provider's term, such as `server` or `ssh-key`.

@@ -1,6 +1,8 @@
-//! What a driver's crate exports: one [`DriverKind`], which is one row in rmachine's table of drivers.
+//! The interface between rmachine and its drivers. Each driver crate exports a [`DriverKind`], which is an entry in
+//! rmachine's table of drivers.
 //!
-//! A kind builds the [`Driver`] of each machine. Commands query its capabilities and never compare its name.
+//! A [`DriverKind`] builds the [`Driver`] of each machine. Commands query its capabilities instead of comparing its
+//! name.
 
 mod bare_metal;
 pub mod flags;
@@ -17,7 +19,7 @@ use machine_core::driver::{Driver, DriverError, MachineDir};
 pub use request::{CreateRequest, Workstation};
 use serde_json::Value;
 
-/// One value of `create --driver`.
+/// A kind of driver that `create --driver` can select.
 pub trait DriverKind: Sync {
     /// Returns the driver's name and capabilities.
     fn info(&self) -> DriverInfo;

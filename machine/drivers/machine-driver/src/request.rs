@@ -8,7 +8,7 @@ use machine_core::directory::Directory;
 use machine_core::driver::{DriverError, MachineDir};
 use machine_core::resources::Change;
 
-/// One machine of a `create` command.
+/// The request to create one of the machines that a `create` command names.
 pub struct CreateRequest<'a> {
     /// The machine's name, id and future directory.
     pub machine: &'a MachineDir,
@@ -43,7 +43,8 @@ pub trait Workstation {
         None
     }
 
-    /// Whether `--hostos` asks for our image. A driver that cannot boot it creates a Linux, which `create` then replaces.
+    /// Returns whether `--hostos` requests our image. A driver that cannot boot the image starts a Linux distribution,
+    /// which `create` then replaces.
     fn wants_hostos(&self) -> bool {
         false
     }

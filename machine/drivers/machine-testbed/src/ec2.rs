@@ -33,7 +33,7 @@ const FILTERS: [(&str, &str); 7] = [
 /// The XML of a result, or an error code.
 type Outcome = Result<String, &'static str>;
 
-/// One account in one region.
+/// A mock of one EC2 account in one region.
 #[derive(Default)]
 pub struct Ec2Mock {
     /// The parameters of the last `RunInstances`.

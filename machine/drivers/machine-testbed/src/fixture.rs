@@ -38,7 +38,7 @@ pub struct Fixture {
     pub hostos: bool,
     /// The value of `--cluster`.
     pub cluster: Option<&'static str>,
-    /// Whether `--managers` leaves the machine out.
+    /// Whether the machine is a worker because it is not among the `--managers`.
     pub is_worker: bool,
     cancel: Cancel,
     store: Arc<TempDir>,

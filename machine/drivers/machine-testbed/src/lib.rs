@@ -1,5 +1,6 @@
-//! What tests of drivers share: mocks of providers that follow their documentation, a docker-machine plugin, and a fake
-//! host to install on. Everything listens on loopback. This is test code, and panics on a request that it cannot read.
+//! Shared code for driver tests: provider mocks that follow the providers' documentation, a docker-machine plugin, and
+//! a fake host to install on. Everything listens on loopback. As test code, it panics on a request that it cannot
+//! parse.
 
 mod digitalocean;
 mod ec2;

@@ -12,7 +12,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::server::{Listener, acceptor};
 
-/// The API of a provider. Time passes with each request.
+/// A mock of a provider's API. Its simulated time advances with each request.
 pub trait Service: Default + Send + 'static {
     /// The flags that point its driver to `url`.
     fn flags(url: &str) -> Vec<String>;
@@ -22,7 +22,7 @@ pub trait Service: Default + Send + 'static {
     fn resources(&self) -> Vec<&'static str>;
 }
 
-/// What happens to a request.
+/// A fault that can be injected into a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// The request has no effect, and a proxy returns an HTML page.

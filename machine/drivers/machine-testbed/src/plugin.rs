@@ -26,10 +26,10 @@ pub struct Plugin {
     account: Arc<Mutex<Account>>,
 }
 
-/// What the plugin's provider knows.
+/// The state of the fake provider behind the plugin.
 #[derive(Default)]
 pub struct Account {
-    /// Each server by its id, with its state in Go's numbers.
+    /// The servers by id, each with the number that the Go code uses for its state.
     pub servers: BTreeMap<String, (Host, i64)>,
     /// The last argument of `SetConfigFromFlags`.
     pub flags: Option<Value>,

@@ -1,5 +1,6 @@
-//! Proxmox VE with one node: errors in the status line, tasks, uploads with checksums, and a virtual machine that is
-//! locked until it is created. The token has its rights on a pool, so it cannot tag a machine that is not in it yet.
+//! Mocks a single-node Proxmox VE, including errors in the status line, tasks, uploads with checksums, and virtual
+//! machines that stay locked until they are created. The token's permissions apply to a pool, so it cannot tag a
+//! machine that is not yet in the pool.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ type Outcome = Result<Value, String>;
 pub struct ProxmoxMock {
     /// How often a disk image was uploaded.
     pub image_uploads: u32,
-    /// The HA manager has every virtual machine, and takes its time to stop one.
+    /// Whether all virtual machines are managed by the HA manager, which stops them only after a delay.
     pub has_ha: bool,
     /// Only root may add an RNG, as before Proxmox VE 8.4.
     pub refuses_rng: bool,
@@ -108,7 +109,7 @@ impl Service for ProxmoxMock {
 }
 
 impl ProxmoxMock {
-    /// One setting of each virtual machine.
+    /// Returns the value of the setting `name` for each virtual machine.
     #[must_use]
     pub fn settings(&self, name: &str) -> Vec<String> {
         self.vms.values().filter_map(|vm| vm.config.get(name).cloned()).collect()

@@ -1,4 +1,4 @@
-//! The backups that a cluster's managers take by themselves. Nothing of them is kept on the workstation.
+//! Manages the automatic backups that a cluster's managers take. Nothing about them is stored on the workstation.
 
 pub mod data_key;
 pub mod source;

@@ -37,8 +37,8 @@ pub fn adopt_formed(context: &Context, only: Option<&MachineName>) {
     }
 }
 
-/// Adopts a cluster, and returns false if it has no config that waits for that. `addresses` replace the config's list or
-/// token. With a `fingerprint`, only the members with that CA count.
+/// Adopts a cluster. Returns false if the cluster has no config that awaits adoption. `addresses` replace the config's
+/// list or token. With a `fingerprint`, only members that have the matching CA are considered.
 pub fn adopt(
     context: &Context,
     name: &MachineName,

@@ -1,4 +1,4 @@
-//! The Ignition config that any number of machines share. `fleet-discover` says what they do with it.
+//! Builds an Ignition config that any number of machines can share. `fleet-discover` describes how the machines use it.
 //!
 //! For a new cluster, its settings wait in `clusters/NAME/discovery/` until `adoption` has found the cluster.
 

@@ -1,4 +1,5 @@
-//! A discovery URL for machines that have addresses of their own: a list of those, or a token that collects them.
+//! Handles discovery URLs for machines that have their own addresses. The URL is either a list of addresses or a token
+//! under which addresses are collected.
 
 use std::net::Ipv4Addr;
 

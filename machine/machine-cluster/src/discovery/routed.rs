@@ -1,5 +1,6 @@
-//! `create --discovery` for machines that are not on a switch. They join over ssh like all others. A list decides which
-//! machines may, and at which of their addresses. A token is claimed for the cluster, and lists its members.
+//! Implements `create --discovery` for machines that are not on a switch. They join over ssh as usual. An address list
+//! determines which machines may join and which address each uses. A token is claimed for the cluster and lists its
+//! members.
 
 use std::net::Ipv4Addr;
 

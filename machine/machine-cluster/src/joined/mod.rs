@@ -1,4 +1,4 @@
-//! Gives records to the machines that joined a cluster by themselves; `machine_control::joined` is their driver.
+//! Creates local records for machines that joined a cluster by themselves. Their driver is `machine_control::joined`.
 //!
 //! A record is a cache of what the cluster knows. A refresh adds records and follows addresses and roles, but removes
 //! nothing: the fleet does not list a machine that is off. Removals come through the [`roster`].
@@ -58,8 +58,8 @@ pub fn refresh_all(context: &Context, limit: Duration) -> Vec<MachineName> {
     })
 }
 
-/// Brings the records of a cluster's machines up to date, and returns those that are new or changed. The cluster has
-/// `limit` to answer; with zero it is not queried. The caller holds no lock. Only warns.
+/// Updates the records of a cluster's machines, and returns the machines that are new or changed. `limit` is the
+/// timeout for the query; zero skips the query. The caller must hold no lock. Failures are printed as warnings.
 pub fn refresh_cluster(context: &Context, name: &MachineName, limit: Duration) -> Vec<MachineName> {
     refresh(context, name, limit).unwrap_or_else(|failure| {
         eprintln!("warning: machines that joined cluster `{name}` may be missing: {}", failure.message);
@@ -82,8 +82,8 @@ pub fn add_manager(
     apply(context, record, &[listed]).map(drop)
 }
 
-/// Logs in once to each manager that joined by itself. After a rotation of the CA only ssh leads to the new one, and by
-/// then no host key could be confirmed any more.
+/// Pins the ssh host key of each manager that joined by itself, by logging in once. After a CA rotation the new CA can
+/// be fetched only over ssh, and it is then too late to verify a host key.
 pub fn pin_managers(context: &Context, name: &MachineName) {
     let Ok(Some(record)) = cluster::find(context, name) else { return };
     let is_due = |name: &MachineName| {

@@ -1,8 +1,9 @@
-//! Kubernetes' keys and settings in a backup. Its objects are in kv's snapshot, whose format is fixed, so these are a
-//! second file beside it. Without them its Secrets cannot be read, and its tokens and certificates are void.
+//! Backs up Kubernetes' keys and settings. Kubernetes' objects are in kv's snapshot, whose format is fixed, so the keys
+//! and settings go into a second file. Without that file, Secrets cannot be read, and tokens and certificates are
+//! invalid.
 //!
-//! A cluster that runs another Kubernetes than the backup's loses its own: it is removed from the machines before their store is
-//! replaced, and the backup's is installed afterwards.
+//! If the cluster runs a different Kubernetes installation than the backup has, the current installation is removed
+//! before the store is replaced, and the backup's is installed afterwards.
 
 use std::path::{Path, PathBuf};
 

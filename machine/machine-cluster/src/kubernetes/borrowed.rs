@@ -1,6 +1,7 @@
-//! Kubernetes' settings and keys for a workstation that did not install it. They come from a manager, over ssh.
+//! Fetches Kubernetes' settings and keys from a manager over ssh, for a workstation that did not install Kubernetes.
 //!
-//! A storage path that has only logged in keeps them no longer than a command needs them, since they would outlive its user.
+//! A storage path that only has a login keeps the keys just as long as a command needs them, because they would stay
+//! valid after the user is removed.
 
 use std::fs::File;
 

@@ -1,4 +1,5 @@
-//! Whether this workstation is large enough for the nodes that are to run on it. It only warns: they may be merely slow.
+//! Checks that this workstation is large enough for the nodes that will run on it. A shortage causes only a warning,
+//! because the nodes may just be slow.
 
 /// Returns the number of this workstation's CPUs, if it has fewer CPUs than control planes.
 pub(crate) fn scarce_cpus(managers: usize) -> Option<usize> {

@@ -1,7 +1,8 @@
-//! The process behind the port in a cluster's kubeconfig. It ends when the cluster is stopped or removed.
+//! The background process that forwards the port in a cluster's kubeconfig. It exits when the cluster is stopped or
+//! removed.
 //!
-//! The command that starts it takes the lock and opens the port, and hands both on as standard streams: the port is
-//! thus open when that command continues, and no second forwarder starts meanwhile.
+//! The command that starts the forwarder takes the lock, opens the port, and passes both to it as standard streams. The
+//! port is therefore already open when the command continues, and no second forwarder can start in between.
 
 use std::fs::{File, TryLockError};
 use std::io;

@@ -1,4 +1,4 @@
-//! Points this user's kubectl to a cluster, and away from it again.
+//! Adds a cluster to the user's kubectl configuration, and removes it again.
 
 use std::env::{current_exe, split_paths, var_os};
 use std::path::PathBuf;

@@ -96,7 +96,7 @@ fn manager(machine: &Machine) -> Result<Manager, Failure> {
     })
 }
 
-/// Removes the secrets and kubectl's context of a cluster whose machines are gone. Only warns.
+/// Removes the secrets and the kubectl context of a cluster whose machines are gone. Failures are printed as warnings.
 pub fn forget(context: &Context, cluster: &MachineName) {
     if user::is_logged_in(context, cluster) {
         user::forget(context, cluster);

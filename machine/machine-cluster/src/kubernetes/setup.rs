@@ -1,6 +1,7 @@
 //! Installs Kubernetes on a cluster, changes its version, and extends it to machines that join later.
 //!
-//! A failure undoes nothing: the machines are of use without Kubernetes, and the next try continues.
+//! A failed setup is not rolled back, because the machines are usable without Kubernetes and the next attempt resumes
+//! the setup.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -37,7 +38,7 @@ pub struct Plan {
     pub survey: Survey,
 }
 
-/// Checks a request against a cluster as it is, which need not exist yet.
+/// Validates a request against the current state of a cluster. The cluster need not exist yet.
 pub fn plan(context: &Context, name: &MachineName, request: &Request) -> Result<Plan, Failure> {
     let current = installed(context, name)?.map(|record| record.settings);
     let mut settings = request.software.settings(name.as_str(), current.as_ref())?;
@@ -237,7 +238,8 @@ pub fn add_nodes(context: &Context, name: &MachineName, added: &[MachineName]) -
     Ok(setup::wait_for_nodes(&managers, &record.settings, STEP_TIMEOUT, context.cancel())?)
 }
 
-/// Waits until the programs have restarted on kv's new data; until then API servers answer from the old. Only warns.
+/// Waits until Kubernetes has restarted with kv's restored data. Until then, the API servers serve the old data.
+/// Failures are printed as warnings.
 pub(crate) fn await_restored(context: &Context, name: &MachineName) {
     let wait = || {
         let Some(record) = installed(context, name)? else { return Ok(()) };

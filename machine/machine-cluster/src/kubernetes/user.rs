@@ -1,4 +1,4 @@
-//! Points the kubectl of a user who has logged in to a manager's fleetd, which takes the user's one credential.
+//! Configures a logged-in user's kubectl to connect to a manager's fleetd, which accepts the user's cluster credential.
 
 use std::path::{Path, PathBuf};
 

@@ -22,7 +22,8 @@ const MAX_CANDIDATES: usize = 8;
 /// How long to wait for a machine's lock. A busy machine is left to the next command.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Looks for these machines, and returns those whose address or state it has corrected. Only warns.
+/// Searches for these machines, and returns the ones whose recorded address or state was corrected. Failures are
+/// printed as warnings.
 pub fn find(context: &Context, names: &[MachineName]) -> Vec<MachineName> {
     let place = |name| {
         let machine = Machine::load(context, name).ok()?;

@@ -1,4 +1,4 @@
-//! The list of machines as the store and the cache hold it, and how a workstation's changes get into it.
+//! Defines the machine list that the store and the cache hold, and merges a workstation's changes into it.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub(super) struct List {
     pub(super) machines: Entries,
 }
 
-/// What another workstation needs to know of a machine. Workers can read it, so it holds no secret.
+/// The information that other workstations need about a machine. Workers can read it, so it contains no secrets.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub(super) name: MachineName,

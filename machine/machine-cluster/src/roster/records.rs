@@ -1,8 +1,8 @@
 //! Translates between the entries of the list and the records in the storage path.
 //!
-//! A machine that another workstation created gets a record of the driver `joined`, which is only a cache. The record of a machine
-//! that was created here has keys and may lead to a server that costs money, so the list never deletes it, and sets it
-//! aside only when a rotation has made its keys useless.
+//! A machine that another workstation created gets a record with the `joined` driver, which is only a cache. The record
+//! of a machine created here holds keys and may refer to a server that costs money. A sync therefore never deletes such
+//! a record, and moves it aside only after a rotation has invalidated its keys.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

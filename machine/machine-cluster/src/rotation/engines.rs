@@ -1,7 +1,7 @@
 //! Replaces the CA that an engine trusts on port 2376, which is that of the storage path that created its machine.
 //!
-//! The machines of this storage path get its new CA. All others are reached through fleetd, so they get one whose key is discarded.
-//! Containers keep running while an engine restarts.
+//! The machines of this storage path get the storage path's new CA. All other machines are reached through fleetd, so
+//! they get a CA whose key is discarded. Containers keep running while an engine restarts.
 
 use machine_control::failure::Failure;
 use machine_control::joined::{JOINED, Membership, PXE};

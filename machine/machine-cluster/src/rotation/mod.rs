@@ -7,8 +7,9 @@
 //! | `root` | the cluster's CA, and with it the join tokens and all certificates |
 //! | `kubernetes` | its CAs and its service accounts' key |
 //!
-//! Each of these keys leads to root, and so to all others. An old storage path even fetches a new CA over ssh by itself, and
-//! authorises its ssh key by its certificate. So the old ssh keys are removed both before and after the cluster's CA changes.
+//! Each of these keys gives root access, and with it access to all other keys. An old storage path even fetches a new
+//! CA over ssh automatically, and uses its certificate to authorise its ssh key. The old ssh keys are therefore removed
+//! both before and after the cluster's CA changes.
 
 mod authorized_keys;
 mod engines;

@@ -80,7 +80,7 @@ fn begin(rotation: &Rotation<'_>, new: &Authority) -> Result<(), Failure> {
     }
 }
 
-/// Fails until every machine trusts this root alone.
+/// Returns an error unless every machine trusts only this root CA.
 fn check_followed(rotation: &Rotation<'_>, store: &Connection, root: &str) -> Result<(), Failure> {
     let roots = store.call(async |client| Swarm(client.clone()).roots().await)?;
     let reports = store.call(async |client| Swarm(client.clone()).reports().await)?;

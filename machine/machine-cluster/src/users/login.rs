@@ -1,7 +1,7 @@
-//! Trades a token for a credential, whose keys are created here.
+//! Exchanges a login token for a user credential. The credential's keys are generated on this workstation.
 //!
-//! The token's secret goes only to a server that shows a manager's certificate of the CA which the token names. A worker
-//! could otherwise log in with it.
+//! The token's secret is sent only to a server that presents a manager certificate from the CA that the token names.
+//! Otherwise a worker could obtain the secret and log in with it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -37,8 +37,8 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(8);
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 const LONGEST_ANSWER: usize = 1 << 20;
 
-/// Gives the storage path the cluster `name`, with a credential and its machines. With `force` it replaces the login of
-/// another user, or one under another CA.
+/// Logs in to the cluster `name`, and saves the credential and the cluster's machines in the storage path. With
+/// `force`, replaces an existing login of another user or under another CA.
 pub fn log_in(context: &Context, name: &MachineName, token: &Token, force: bool) -> Result<NewUser, Failure> {
     let lock = cluster::lock(context, name)?;
     let directory = context.store.cluster(name);

@@ -1,4 +1,4 @@
-//! A cluster's users and its audit log, through the fleetd of a manager. `access-core` has the decisions.
+//! Manages a cluster's users and audit log through a manager's fleetd. The access rules are in `access-core`.
 
 mod login;
 

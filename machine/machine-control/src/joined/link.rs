@@ -1,4 +1,4 @@
-//! Connections to a member: to any port, and through its fleetd to its engine.
+//! Connects to any port of a cluster member, or to the member's engine through its fleetd.
 //!
 //! Addresses change hands, and every member's certificate is signed by the same CA. Only the id in the certificate
 //! proves which machine has answered.

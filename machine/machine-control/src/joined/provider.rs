@@ -13,7 +13,7 @@ use crate::drivers;
 use crate::failure::Failure;
 use crate::machine::Machine;
 
-/// The drivers whose data holds no secret, with the variables that name another endpoint than the provider's own.
+/// The drivers whose data holds no secrets, each with the environment variables that override its API endpoint.
 const CLOUDS: [(&str, &[&str]); 3] = [
     ("amazonec2", &["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_EC2", "AWS_ENDPOINT"]),
     ("digitalocean", &["DIGITALOCEAN_ENDPOINT"]),

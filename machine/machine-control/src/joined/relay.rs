@@ -1,4 +1,4 @@
-//! Loopback ports that lead to members' engines, and to the ssh servers of those on a switch.
+//! Relays loopback ports to the members' engines, and to the ssh servers of members on a switch.
 //!
 //! A Docker client can neither check a member's id nor ask fleetd for a tunnel. It therefore talks to this relay, with
 //! the same files as to any other machine. One process serves a whole storage path. A command sends a machine's name
@@ -92,7 +92,7 @@ fn request(directory: &Path, name: &MachineName) -> io::Result<String> {
     Ok(line.trim().to_owned())
 }
 
-/// Starts the relay unless one holds the lock, which it inherits as its standard input.
+/// Starts the relay unless another relay holds the lock. The new process inherits the lock as its standard input.
 fn spawn(store: &Path) -> io::Result<()> {
     let directory = store.join(DIRECTORY);
     let lock = File::create(directory.join(LOCK))?;

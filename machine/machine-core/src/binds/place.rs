@@ -1,4 +1,4 @@
-//! What the source of a bind means: a path of the machine, or one of the workstation that is to be shared.
+//! Decides whether the source of a bind mount is a path on the machine or a workstation path that must be shared.
 //!
 //! Symbolic links are resolved here, because a container can create them in any directory that it could once write to.
 //! Such a link is followed only to what the machine could reach already.
@@ -45,7 +45,7 @@ const USER_TREES: &[&str] = &["/run/media", "/run/user"];
 /// exists there or belongs to the user.
 const SYSTEM: &[&str] = &["/etc", "/lib", "/usr", "/var", "/var/lib", "/var/log"];
 
-/// What is at a path of the workstation.
+/// The type of file at a workstation path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entry {
     /// The path does not exist.
@@ -75,7 +75,7 @@ pub trait Files {
     }
 }
 
-/// Directories that a machine could ever write to, and since when.
+/// The directories to which a machine has ever had write access, each with the time when that access began.
 pub type Exposed = BTreeMap<PathBuf, SystemTime>;
 
 /// The state of the workstation that decides what a bind mounts. Its paths are free of symbolic links.
@@ -94,7 +94,7 @@ pub struct Workstation<'a> {
     pub on_demand: &'a [Directory],
 }
 
-/// What to mount.
+/// The resolved source of a bind mount.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
     /// This path of the machine.

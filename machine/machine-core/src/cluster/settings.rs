@@ -139,8 +139,8 @@ pub fn remove_private_keys(config: &mut Value) -> bool {
     files.len() < count
 }
 
-/// What workers may not do in the store: kvd's rules by the organisational unit of a client's certificate. The keys
-/// are those of fleet's registry, whose tests hold these rules to them.
+/// The kvd rules that restrict workers in the store, selected by the organisational unit of a client's certificate. The
+/// rules name keys of fleet's registry, whose tests check that the two stay consistent.
 const STORE_RULES: &str = include_str!("../store-rules.json");
 const STORE_RULES_FILE: &str = "/etc/kv-client-cert-rules.json";
 

@@ -25,7 +25,7 @@ pub struct DriverError {
     pub kind: ErrorKind,
     /// A one-sentence message that does not repeat the cause.
     pub message: String,
-    /// What to do next, or empty.
+    /// A hint on what the user can do next. May be empty.
     pub hint: String,
     /// Diagnostic lines, such as the end of a serial log or a program's output.
     pub evidence: Vec<String>,

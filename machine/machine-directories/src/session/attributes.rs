@@ -1,4 +1,4 @@
-//! Requests that read and change size, mode, owner and times.
+//! Handles the requests that read and change a file's size, mode, owner and times.
 
 use hostos_api::directories::NOTICE_TIME;
 use rustix::fs::{

@@ -1,5 +1,6 @@
-//! Turns inotify's events into a queue of changes for the machine. What the machine changes itself is left out: its
-//! kernel knows. When events are lost or too many wait, the mirror is compared with the files instead.
+//! Turns inotify events into a queue of changes for the machine. The machine's own changes are omitted, because its
+//! kernel already knows them. If events are lost or the queue grows too long, the mirror is compared with the real
+//! files instead.
 
 use std::collections::VecDeque;
 use std::io::Write as _;
@@ -118,7 +119,8 @@ impl Queue {
         self.waiting.push_back(Pending { what, name, is_dir, since: Instant::now() });
     }
 
-    /// Whether a waiting change of the same file covers this one too. A change of names ends the search.
+    /// Returns whether a queued change to the same file already covers this change. The search stops at a change to
+    /// file names.
     fn merge(&mut self, what: &What, name: &Name) -> bool {
         let keeps_names =
             |what: &What| !matches!(what, What::Create | What::Remove | What::MoveAway(_) | What::Rename(_));
@@ -137,7 +139,7 @@ impl Queue {
 }
 
 impl Session {
-    /// Queues what has happened, except for what the current request did.
+    /// Queues the pending inotify events, except those that the current request caused.
     pub(super) fn read_events(&mut self) {
         let own = std::mem::take(&mut self.own);
         for event in self.tree.nodes.watch.read() {

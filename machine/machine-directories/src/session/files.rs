@@ -1,4 +1,4 @@
-//! Requests about open files and their contents.
+//! Handles the requests for open files and their contents.
 
 use std::io::{IoSlice, IoSliceMut};
 use std::os::fd::OwnedFd;
@@ -120,7 +120,7 @@ impl Session {
         Ok(Done::Answered)
     }
 
-    /// `O_TMPFILE`: the file is found by its handle until a link gives it a name.
+    /// Handles `O_TMPFILE`. The file is accessed through its handle until a link gives it a name.
     pub(super) fn tmpfile(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
         let mut body = request.body;
         let _flags = body.u32()?;

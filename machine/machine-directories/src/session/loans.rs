@@ -38,7 +38,7 @@ impl Loan {
     }
 }
 
-/// The loans, by node.
+/// The temporary owners of files, by node.
 #[derive(Debug, Default)]
 pub(super) struct Loans {
     by_node: HashMap<u64, Loan>,

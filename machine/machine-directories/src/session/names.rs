@@ -1,4 +1,4 @@
-//! Requests that look up, list, create, remove and move names.
+//! Handles the requests that look up, list, create, remove and rename directory entries.
 
 use std::ffi::OsStr;
 use std::mem::MaybeUninit;

@@ -1,4 +1,4 @@
-//! What the machine sees of changes on the workstation: contents, events, bursts.
+//! Tests how changes on the workstation appear on the machine, including file contents, events and bursts of changes.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;

@@ -1,4 +1,4 @@
-//! What containers do with files, and what the workstation sees of it.
+//! Tests the file operations that containers perform, and their effects on the workstation.
 
 use std::fs::{self, File, FileTimes, Permissions};
 use std::io::{ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};

@@ -1,5 +1,5 @@
-//! The server as a program sees it: run by an ordinary user, and mounted by this computer's own kernel in a private mount
-//! namespace.
+//! Tests the server through a real mount. An ordinary user runs the server, and this computer's kernel mounts it in a
+//! private mount namespace.
 
 mod changes;
 mod files;

@@ -1,4 +1,5 @@
-//! Random operations from both sides. `SHARE_SEEDS=n` runs more histories; a failure prints its seed and steps.
+//! Tests random operations from both the workstation and the machine. `SHARE_SEEDS=n` runs more histories. A failure
+//! prints its seed and steps.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};

@@ -1,5 +1,5 @@
-//! A directory that is served by an ordinary user and mounted here. A few lines carry the messages, as the transports
-//! do; changes are replayed by the machine's own code.
+//! A test fixture that serves a directory as an ordinary user and mounts it locally. A small loop passes the messages
+//! in place of the real transports, and the machine's real code replays the changes.
 //!
 //! Credentials are per thread. After the mount a test runs as that user too, until it asks for another.
 
@@ -41,7 +41,7 @@ pub(crate) struct Mounted {
     pub(crate) here: PathBuf,
     /// The directory as a container sees it.
     pub(crate) there: PathBuf,
-    /// Over virtiofs: the root above the shares. `here` is number 1.
+    /// The virtiofs root directory, which contains the shares. `here` is share number 1.
     pub(crate) root: PathBuf,
     pub(crate) server: Option<Server>,
     /// The changed paths that the machine is notified of over a serial port, relative to the directory.

@@ -1,4 +1,4 @@
-//! Modes and owners, with a server that has only its user's rights.
+//! Tests modes and owners with an unprivileged server.
 
 use std::fs::{self, File};
 use std::thread;

@@ -1,4 +1,4 @@
-//! Shares that come and go, single files, and sources that are replaced.
+//! Tests adding and removing shares, sharing single files, and replacing a share's source.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};

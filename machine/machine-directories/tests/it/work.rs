@@ -1,4 +1,5 @@
-//! Real programs, as the user and as root. `cargo xtask test --long` installs what the ignored ones need, and runs them.
+//! Runs real programs on a share, as the user and as root. `cargo xtask test --long` installs the dependencies of the
+//! ignored tests and runs them.
 
 use crate::mounted::{Mounted, USER, as_user, sh};
 

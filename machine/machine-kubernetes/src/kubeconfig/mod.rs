@@ -1,8 +1,8 @@
 //! Adds a cluster's context to the user's kubeconfig, selects it, and removes it again. Other entries stay as they are.
 //!
-//! The context holds no key. Its user is rmachine as a credential plugin, which at each call renews the certificate and
-//! starts the forwarder if need be, so that kubectl works a year later and after this workstation restarted. An
-//! extension marks the context as ours, and names the one that was selected before.
+//! The context contains no key. It runs rmachine as a credential plugin, which renews the certificate and starts the
+//! forwarder when needed, so kubectl still works a year later or after a reboot. An extension field marks the context
+//! as ours and names the previously selected context.
 
 #[cfg(test)]
 mod tests;
@@ -35,7 +35,7 @@ const EXTENSION: &str = "rmachine";
 const MAX_SIZE: u64 = 16 << 20;
 const LOCK_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 10 });
 
-/// A cluster as kubectl reaches it.
+/// The details that kubectl needs to connect to a cluster.
 pub struct Entry<'a> {
     /// The cluster's name.
     pub cluster: &'a str,

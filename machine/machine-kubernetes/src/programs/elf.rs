@@ -1,4 +1,4 @@
-//! What a Linux program needs to start: its architecture, its loader and its libraries. Only 64-bit little-endian ELF.
+//! Reads the architecture, loader and libraries that a Linux program needs. Only 64-bit little-endian ELF is supported.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;

@@ -1,7 +1,8 @@
 //! Finds the programs of one version, in the user's directory or by a download, and the libraries that they need.
 //!
-//! A machine has no loader. A program that names one travels with it and with its libraries: all from `lib/` beside the
-//! programs if a loader is there, otherwise all from this workstation, because a loader fits only its own C library.
+//! Machines have no dynamic loader, so a dynamically linked program is copied together with its loader and libraries.
+//! They all come from `lib/` beside the programs if that has a loader, and otherwise all from this workstation, because
+//! a loader works only with its own C library.
 
 mod download;
 mod elf;

@@ -1,4 +1,5 @@
-//! Directories and a mirror, with a small dynamic program of this system in the place of Kubernetes' own.
+//! Tests finding the programs in directories and on a mirror. A small dynamically linked system program stands in for
+//! the Kubernetes programs.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;

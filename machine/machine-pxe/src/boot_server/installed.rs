@@ -1,7 +1,7 @@
-//! Leaves installed machines to their disks, so that the network may be first in their boot order.
+//! Lets installed machines boot from their disks, even if the network comes first in their boot order.
 //!
-//! `hostos install` reports a finished installation with the secret of its boot. From then on the machine's firmware gets no
-//! answer, which every firmware handles, unlike a boot loader that exits.
+//! `hostos install` reports a finished installation with the secret of its boot. From then on the server ignores the
+//! machine's firmware. All firmware copes with getting no answer, but not all copes with a boot loader that exits.
 
 use super::{BootServer, UNREADABLE, now};
 use crate::{Answer, Known, install};

@@ -1,4 +1,5 @@
-//! What a boot server does only on a real network: addresses that are not the cluster's, and the signed boot loaders.
+//! The boot server's features for physical networks: addresses that the cluster does not assign, and signed boot
+//! loaders.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ impl BootServer {
     /// Makes UEFI on x86-64 start the release's shim and GRUB, which Secure Boot accepts.
     ///
     /// # Errors
-    /// A message that names the release's unreadable file.
+    /// Returns a message that names the release file that could not be read.
     pub fn with_signed_loaders(mut self) -> Result<Self, String> {
         if let Some(dir) = self.releases.dirs.get(&Arch::Amd64) {
             self.signed = SignedLoaders::of_release(dir, &self.config.base)?;
@@ -55,7 +56,7 @@ impl BootServer {
         placed.ok_or(UNREADABLE)?
     }
 
-    /// The answer to the operating system of a machine that has an address from us.
+    /// Returns the DHCP reply for the operating system of a machine whose address this server has leased.
     pub(super) fn system_lease(&self, message: &[u8]) -> Option<Vec<u8>> {
         let subnet = self.subnet.as_ref()?;
         let request = Packet::decode(message)?;

@@ -1,4 +1,4 @@
-//! What a boot server answers, without a network.
+//! Tests the boot server's responses without a network.
 
 use super::*;
 use crate::dhcp::tests::ask;

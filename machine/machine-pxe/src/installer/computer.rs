@@ -1,4 +1,4 @@
-//! What the installer's server knows of the computers on its network.
+//! Tracks the computers that the installer's boot server has seen on its network.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -112,7 +112,7 @@ impl Computers {
         self.set_stage(mac, Stage::Installed);
     }
 
-    /// Notes a DHCP message of firmware.
+    /// Records a DHCP message from a computer's firmware.
     pub(super) fn hear(&mut self, question: &Question, failure: Option<String>) {
         let address = question.address();
         if address.is_some() {

@@ -1,4 +1,4 @@
-//! What the installer's server answers. No sockets here.
+//! Builds the responses of the installer's boot server. This module does no network I/O.
 
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

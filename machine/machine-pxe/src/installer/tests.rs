@@ -1,4 +1,4 @@
-//! What the installer's server answers, without a network.
+//! Tests the responses of the installer's boot server without a network.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! 200 computers are switched on together: threads with an address each, on the loopback of a private network.
+//! Tests 200 computers that boot at the same time. Each is a thread with its own loopback address in a private network.
 //!
 //! They never repeat a request, so one dropped datagram or connection fails the test.
 

@@ -1,4 +1,4 @@
-//! The boot server on a real network: two cables and a default route, in a network namespace of its own.
+//! Tests the boot server with real sockets, in a network namespace that has two links and a default route.
 
 mod crowd;
 

@@ -1,4 +1,5 @@
-//! The file that makes a login start a store's machines: a systemd user unit, or without systemd an XDG autostart entry.
+//! Writes the file that starts a store's machines at login. It is a systemd user unit, or an XDG autostart entry if
+//! there is no systemd.
 //!
 //! A unit is enabled by its symbolic link, as `systemctl --user enable` would: that needs no running user manager.
 

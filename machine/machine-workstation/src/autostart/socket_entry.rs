@@ -1,5 +1,6 @@
-//! The files that make a login serve the socket of the machine in use: a socket unit with its service, or without
-//! systemd an XDG autostart entry. A user has one set, as Docker has one current context.
+//! Writes the files that serve the selected machine's socket at login: a socket unit with its service, or an XDG
+//! autostart entry if there is no systemd. Each user has one set of these files, because Docker has one current
+//! context.
 
 use std::fs;
 use std::path::{Path, PathBuf};

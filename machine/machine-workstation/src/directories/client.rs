@@ -1,4 +1,5 @@
-//! How commands reach the file server of a machine's virtiofs device: one JSON line each way, on its socket.
+//! The client with which commands talk to the file server of a machine's virtiofs device. Each request and each reply
+//! is one line of JSON on the server's socket.
 
 use std::io::{self, BufReader, Write as _};
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
-//! Directories of a machine without virtiofs: each has a serial port and a file server of its own, a detached process
-//! of this program that lives as long as the machine runs.
+//! Shares directories with a machine that lacks virtiofs. Each directory has its own serial port and file server, which
+//! is a detached rmachine process that runs as long as the machine does.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Seek as _, Write as _};

@@ -1,4 +1,5 @@
-//! The user's ssh agent for containers, at `/run/host-services/ssh-auth.sock`, on machines where the user asked for it.
+//! Makes the user's ssh agent available to containers at `/run/host-services/ssh-auth.sock`, on machines where the user
+//! has enabled it.
 //!
 //! That socket is the machine's own, so that it exists before containers start and outlives our ssh session. The
 //! machine relays its connections to a second socket, which the companion forwards to the agent.

@@ -1,4 +1,5 @@
-//! `--lan-ports`: what containers publish on all addresses is open to other computers, as with a local Docker.
+//! Implements `--lan-ports`, which lets other computers reach the ports that containers publish on all addresses, as a
+//! local Docker does.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
-//! Ports that containers publish are open on this workstation too, for as long as the containers run. A companion
-//! process of each machine does it: it listens to the machine's engine and ends with the machine.
+//! Opens the ports that containers publish on this workstation too, for as long as the containers run. Each machine has
+//! a companion process for this, which watches the machine's engine and exits when the machine stops.
 //!
 //! This module is the interface for commands. The companion itself is in `companion`.
 

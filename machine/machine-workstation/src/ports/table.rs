@@ -1,4 +1,4 @@
-//! The ports that a companion keeps open, and how each gets into the machine.
+//! Tracks the ports that a companion keeps open, and how each port is forwarded to the machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -25,7 +25,7 @@ pub(super) struct Table {
     pub(super) closed: BTreeSet<MachinePort>,
     /// The forwards that a former companion opened, which are kept until the published ports are known.
     left: Vec<Forward>,
-    /// Whether what is published on all addresses of the machine is open on all addresses here.
+    /// Whether ports published on all of the machine's addresses are also opened on all of the workstation's addresses.
     pub(super) is_on_lan: bool,
 }
 

@@ -1,5 +1,5 @@
-//! Ports that a container publishes on one address of its machine only, as `-p 127.0.0.1:8080:80`. QEMU does not
-//! reach them, so connections go through the machine's ssh server.
+//! Forwards ports that a container publishes on only one address of its machine, as in `-p 127.0.0.1:8080:80`. QEMU
+//! cannot reach these ports, so connections go through the machine's ssh server.
 
 use std::io;
 use std::net::SocketAddr;

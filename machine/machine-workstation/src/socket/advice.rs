@@ -1,4 +1,5 @@
-//! What the socket adds to a response of the engine, which does not know that it runs in a machine on a workstation.
+//! Adds hints and warnings to the engine's responses. The engine cannot give this advice, because it does not know that
+//! it runs in a machine on a workstation.
 
 use serde_json::Value;
 

@@ -1,4 +1,5 @@
-//! What the socket's server does between requests. Each chore follows a use, so an unused machine is left alone.
+//! Background tasks of the socket server. Each task is triggered by use of the socket, so an unused machine is not
+//! disturbed.
 
 use std::future::pending;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The store's record of the directories that machines could write to. It outlasts shares and machines, as the symbolic
-//! links that containers leave behind do.
+//! Records in the store which directories machines have had write access to. The record outlives shares and machines,
+//! because symbolic links that containers leave behind do too.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;

@@ -1,5 +1,5 @@
-//! Admits a container to the engine's socket by the group that its user saw on the workstation, as in
-//! `--group-add $(stat -c %g SOCKET)`. On the machine the socket has another group.
+//! Lets a container access the engine's socket when the user passes the socket's group on the workstation, as in
+//! `--group-add $(stat -c %g SOCKET)`. On the machine, the socket belongs to a different group.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! A machine's engine on a unix socket of this workstation, and the Docker context that points to it.
+//! Exposes a machine's engine on a unix socket of this workstation, and manages the Docker context that points to the
+//! socket.
 //!
 //! This module is the interface for commands: selecting a machine, and following its start, rename and removal. The
 //! socket's `server` passes requests on to the engine and first shares what they bind.
@@ -162,7 +163,7 @@ pub fn restart(context: &Context, machine: &Machine) -> Result<(), Failure> {
     ensure(context, machine)
 }
 
-/// Moves the context of a machine whose directory has just been renamed. Only warns.
+/// Moves the Docker context of a machine whose directory has just been renamed. Failures are printed as warnings.
 pub fn follow_rename(context: &Context, old: &MachineName, machine: &Machine) {
     let new = &machine.record.name;
     let dir = &machine.place.dir;
@@ -192,7 +193,8 @@ pub fn follow_rename(context: &Context, old: &MachineName, machine: &Machine) {
     warn(restart(context, machine));
 }
 
-/// Removes the context and ends the server of a machine that is being removed. Only warns.
+/// Removes the Docker context and stops the socket server of a machine that is being removed. Failures are printed as
+/// warnings.
 pub fn forget(context: &Context, name: &MachineName) {
     let dir = context.store.machine(name);
     let Some(usage) = Usage::read(&dir) else { return };

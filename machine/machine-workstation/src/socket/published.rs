@@ -1,5 +1,6 @@
-//! Checks the ports that a container publishes against this workstation. The companion would move one that is taken,
-//! and `localhost` would lead to the other program; so the start fails, as it does with dockerd.
+//! Checks that the ports that a container publishes are free on this workstation. If a port is in use, the start fails
+//! as it does with dockerd. Otherwise the companion would choose a different port, and `localhost` would reach the
+//! other program.
 //!
 //! The engine makes the same check for every start, except in a cluster and with an image of 0.4.0 or earlier. That
 //! check admits a port that another machine publishes.
@@ -82,7 +83,7 @@ fn leaves_a_choice(host_config: &Value) -> bool {
         || port_bindings(host_config).any(|binding| !binding["HostPort"].as_str().is_some_and(is_fixed))
 }
 
-/// Tells the engine which numbers not to choose.
+/// Sends the engine the port numbers that are in use on the workstation, so that it does not choose them.
 fn send_taken_ports(server: &Server) -> Result<(), Failure> {
     /// The lock that serialises these commands, which share a temporary file.
     static SENDING: Mutex<()> = Mutex::new(());

@@ -1,5 +1,5 @@
-//! One client's connection: each request goes to the engine as it came, except for the sources of its binds.
-//! The responses to a create and a start may get `advice`.
+//! Relays one client's connection to the engine. Requests are passed on unchanged, except for the sources of bind
+//! mounts. Responses to create and start requests may have `advice` added.
 //!
 //! Bodies are streamed in both directions at once. A response without a length turns the connection into a raw stream,
 //! which is how attach, exec, `/grpc` and `/session` work; either side may then close its half.
@@ -54,7 +54,8 @@ enum Outcome {
 /// An error of our own for the client.
 type Rejection = (StatusCode, String);
 
-/// Serves a connection to its end. Errors of either side end it, and are for that side to report.
+/// Serves a connection until it closes. An error on either side closes the connection, and that side is left to report
+/// it.
 pub(super) async fn serve(server: Arc<Server>, stream: UnixStream) {
     let (reader, writer) = stream.into_split();
     let mut client = Client { reader: Reader::new(reader), writer };

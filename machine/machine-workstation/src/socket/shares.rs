@@ -1,6 +1,6 @@
-//! Shares on demand: applies what `machine_core::binds` decides, and removes shares that nothing uses any longer.
+//! Creates shares on demand, as `machine_core::binds` decides, and removes shares that are no longer used.
 //!
-//! Only a request's body adds a share. What the engine reports can keep or repair one that exists.
+//! Only a client's request body can add a share. Data from the engine can only keep or repair an existing share.
 //!
 //! A link that a container may have planted is never followed.
 

@@ -1,7 +1,8 @@
-//! Programs that do not read Docker's contexts. act and most testcontainers libraries try `~/.docker/run/docker.sock`
-//! if there is no `/var/run/docker.sock`; testcontainers also reads `~/.testcontainers.properties`.
+//! Configures programs that do not read Docker's contexts. act and most testcontainers libraries try
+//! `~/.docker/run/docker.sock` if there is no `/var/run/docker.sock`; testcontainers also reads
+//! `~/.testcontainers.properties`.
 //!
-//! What the user or another product has put in these places stays.
+//! Files and settings that the user or another product has put in these locations are preserved.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,7 @@ const PROPERTIES: &str = ".testcontainers.properties";
 /// socket only in the second.
 const KEYS: [&str; 2] = ["tc.host", "docker.host"];
 
-/// Points the programs to `socket`, or with `None` away from rmachine. Returns warnings.
+/// Points the programs to `socket`, or removes rmachine's settings if `socket` is `None`. Returns warnings.
 pub(super) fn point(home: &Path, socket: Option<&Path>) -> Vec<String> {
     let results = [link(&home.join(LINK), socket), properties(&home.join(PROPERTIES), socket)];
     results.into_iter().filter_map(|result| Some(result.err()?.message)).collect()

@@ -1,4 +1,4 @@
-//! Warnings for the binds and devices of a new container that are not what they would be with a local Docker.
+//! Warns about a new container's bind mounts and devices if they behave differently than with a local Docker.
 
 use std::fs;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};

@@ -1,4 +1,4 @@
-//! `rmachine active`: the machine that DOCKER_HOST or the Docker context points to.
+//! `rmachine active`: prints the machine that DOCKER_HOST or the Docker context points to.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -11,32 +11,32 @@ pub(crate) struct Autostart {
     pub(super) stop: bool,
 }
 
-/// Arguments of the hidden command that is the forwarder.
+/// Arguments of the hidden command that runs the Kubernetes API forwarder.
 #[derive(Debug, Args)]
 pub(crate) struct Forwarder {
     /// Name of the cluster
     pub(super) name: MachineName,
 }
 
-/// The hidden command that is the relay has no arguments.
+/// The hidden command that runs the member relay takes no arguments.
 #[derive(Debug, Args)]
 pub(crate) struct Relay {}
 
-/// Arguments of the hidden command that is the switch.
+/// Arguments of the hidden command that runs the network switch.
 #[derive(Debug, Args)]
 pub(crate) struct Switch {
     /// Name of the cluster [default: the shared network]
     pub(super) cluster: Option<MachineName>,
 }
 
-/// Arguments of the hidden command that is the companion.
+/// Arguments of the hidden command that runs the port companion.
 #[derive(Debug, Args)]
 pub(crate) struct Companion {
     /// Name of the machine
     pub(super) name: MachineName,
 }
 
-/// Arguments of the hidden command that is a file server.
+/// Arguments of the hidden command that runs a file server.
 #[derive(Debug, Args)]
 pub(crate) struct ServeDirectory {
     /// Name of the machine
@@ -45,7 +45,7 @@ pub(crate) struct ServeDirectory {
     pub(super) number: Option<u32>,
 }
 
-/// Arguments of the hidden command that is the server.
+/// Arguments of the hidden command that runs the socket server.
 #[derive(Debug, Args)]
 pub(crate) struct ServeSocket {
     /// Name of the machine
@@ -55,7 +55,7 @@ pub(crate) struct ServeSocket {
     pub(super) at_login: bool,
 }
 
-/// Arguments of the hidden command that is the watcher.
+/// Arguments of the hidden command that runs the machine watcher.
 #[derive(Debug, Args)]
 pub(crate) struct Watch {
     /// Name of the machine

@@ -1,4 +1,4 @@
-//! `rmachine clone`: another machine with the same data, and an identity of its own.
+//! `rmachine clone`: creates a machine with a copy of another machine's data and a new identity.
 
 use std::process::ExitCode;
 
@@ -18,7 +18,7 @@ use crate::commands::power::start_all;
 use crate::commands::rename::{in_directory_of, refuse_taken};
 use crate::commands::snapshot::{copy_disk, now, refuse_member, shares};
 
-/// Words of `clone`.
+/// Arguments of `clone`.
 #[derive(Debug, Args)]
 pub(crate) struct Clone {
     /// Name of the machine

@@ -29,7 +29,7 @@ use crate::kubernetes_flags;
 use crate::start::bring_up;
 use crate::table::align;
 
-/// Words of `cluster`.
+/// Arguments of `cluster`.
 #[derive(Debug, Args)]
 pub(crate) struct ClusterArgs {
     #[command(subcommand)]

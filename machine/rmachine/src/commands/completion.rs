@@ -1,5 +1,5 @@
-//! `rmachine completion`: the script that makes a shell complete commands, flags and names; and the hidden command that
-//! the script calls at each Tab.
+//! `rmachine completion`: prints a shell script that completes commands, flags and names. This module also has the
+//! hidden command that the script calls when Tab is pressed.
 
 mod names;
 

@@ -1,4 +1,4 @@
-//! `rmachine config`: flags for a docker client.
+//! `rmachine config`: prints the flags that connect a Docker client to a machine.
 
 use std::process::{Command, ExitCode};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `rmachine console`: this terminal as the serial console of a local machine.
+//! `rmachine console`: attaches this terminal to the serial console of a local machine.
 //!
 //! The hypervisor writes the serial log itself, whether or not a client is attached.
 

@@ -1,4 +1,4 @@
-//! `rmachine df`: what the store takes of this workstation's disk, and what fills the disks of running machines.
+//! `rmachine df`: shows the disk usage of the store on this workstation and inside running machines.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;

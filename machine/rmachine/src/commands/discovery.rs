@@ -1,4 +1,5 @@
-//! `rmachine discovery`: tokens and their service, and the config by which machines form a cluster by themselves.
+//! `rmachine discovery`: manages discovery tokens and their service, and generates the config with which machines form
+//! a cluster by themselves.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -15,7 +16,7 @@ use machine_control::ignition;
 use machine_control::tasks::runtime;
 use machine_types::MachineName;
 
-/// Words of `discovery`.
+/// Arguments of `discovery`.
 #[derive(Debug, Args)]
 pub(crate) struct Discovery {
     #[command(subcommand)]

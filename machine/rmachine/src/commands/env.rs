@@ -1,4 +1,4 @@
-//! `rmachine env`: shell commands that point docker clients to a machine.
+//! `rmachine env`: prints shell commands that point Docker clients to a machine.
 
 use std::process::ExitCode;
 use std::time::Duration;

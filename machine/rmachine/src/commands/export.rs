@@ -1,4 +1,4 @@
-//! `rmachine export`: a machine as one file, for another workstation.
+//! `rmachine export`: writes a machine to a single file that another workstation can import.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -22,14 +22,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::commands::snapshot::{copy_disk, now, refuse_member};
 
-/// The newest layout that this version reads. Format 1 is the same, but for amd64 only: release 0.2.0 reads that.
+/// The newest export format that this version reads. Format 1, which release 0.2.0 reads, is identical but supports
+/// only amd64.
 pub(crate) const FORMAT: u32 = 2;
 /// The first file of an export.
 pub(crate) const DESCRIPTION: &str = "machine.json";
 /// The directory of the image's files in an export.
 pub(crate) const IMAGE: &str = "image/";
 
-/// Words of `export`.
+/// Arguments of `export`.
 #[derive(Debug, Args)]
 pub(crate) struct Export {
     /// Name of the machine

@@ -1,4 +1,4 @@
-//! `-f` and `-y` of the commands that would prompt.
+//! The `-f` and `-y` flags of commands that ask for confirmation.
 
 use machine_control::confirm::Answer;
 

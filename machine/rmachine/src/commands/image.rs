@@ -1,4 +1,4 @@
-//! `rmachine image`: the images in the store.
+//! `rmachine image`: manages the images in the store.
 
 pub(crate) mod disk;
 mod installer;
@@ -20,7 +20,7 @@ use machine_store::Image;
 use crate::image;
 use crate::table::align;
 
-/// What to do with images.
+/// Arguments of `image`.
 #[derive(Debug, Args)]
 pub(crate) struct ImageArgs {
     #[command(subcommand)]

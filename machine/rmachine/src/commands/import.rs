@@ -1,5 +1,5 @@
-//! `rmachine import`: a machine that another workstation exported. Its data is as it was; its identity, keys and
-//! certificates are this store's.
+//! `rmachine import`: imports a machine that another workstation exported. The machine keeps its data, and gets a new
+//! identity, keys and certificates from this store.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -24,7 +24,7 @@ use crate::commands::power::start_all;
 use crate::commands::rename::refuse_taken;
 use crate::commands::snapshot::{now, shares};
 
-/// Words of `import`.
+/// Arguments of `import`.
 #[derive(Debug, Args)]
 pub(crate) struct Import {
     /// File that `rmachine export` wrote, or - for the standard input

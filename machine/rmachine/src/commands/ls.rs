@@ -1,4 +1,4 @@
-//! `rmachine ls`: every machine as it is now, within the time-out.
+//! `rmachine ls`: lists every machine with its current state, waiting no longer than the timeout.
 
 mod filter;
 

@@ -1,5 +1,5 @@
-//! The table of commands. Adding one is a row here and a function in a file of its own; help, man pages and
-//! completion follow from the row.
+//! The table of commands. A new command needs a row here and a function in its own file. Help, man pages and completion
+//! are generated from the row.
 
 pub(crate) mod active;
 mod apply;

@@ -1,4 +1,4 @@
-//! `rmachine mount`: directories of this workstation that a machine sees, also while it runs.
+//! `rmachine mount`: shares directories of this workstation with a machine, even while the machine runs.
 
 mod in_use;
 

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use crate::table::align;
 
-/// What to do with ports.
+/// Arguments of `port`.
 #[derive(Debug, Args)]
 pub(crate) struct Port {
     #[command(subcommand)]

@@ -1,4 +1,4 @@
-//! Turning machines on and off: start, stop, restart, kill.
+//! The commands that turn machines on and off: `start`, `stop`, `restart` and `kill`.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -119,7 +119,7 @@ pub(crate) fn restart(context: &Context, args: &Restart) -> Result<ExitCode, Fai
     restart_all(context, &names, args.force.answer(), Duration::from_secs(args.power.timeout))
 }
 
-/// Restarts these machines, members of one cluster one after another.
+/// Restarts these machines. Members of the same cluster are restarted one at a time.
 pub(crate) fn restart_all(
     context: &Context,
     names: &[MachineName],

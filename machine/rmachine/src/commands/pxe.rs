@@ -23,7 +23,7 @@ use progress::sentence;
 
 use crate::commands::tools::only_cluster;
 
-/// Words of `pxe`.
+/// Arguments of `pxe`.
 #[derive(Debug, Args)]
 pub(crate) struct Pxe {
     #[command(subcommand)]

@@ -1,4 +1,4 @@
-//! `rmachine relocate`: takes the new addresses of machines that are not found by a search.
+//! `rmachine relocate`: lets the user enter the new addresses of machines that a search cannot find.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -10,7 +10,7 @@ use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_types::MachineName;
 
-/// Words of `relocate`.
+/// Arguments of `relocate`.
 #[derive(Debug, Args)]
 pub(crate) struct Relocate {
     /// Machines and the IPv4 addresses that they have now

@@ -1,4 +1,4 @@
-//! `rmachine rename`: another name for a machine, here and on the machine itself.
+//! `rmachine rename`: renames a machine, both in the store and on the machine itself.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use machine_control::{identity, ignition};
 use machine_types::{MachineName, Record, State};
 use machine_workstation::socket;
 
-/// Words of `rename`.
+/// Arguments of `rename`.
 #[derive(Debug, Args)]
 pub(crate) struct Rename {
     /// Current name

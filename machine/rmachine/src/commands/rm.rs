@@ -1,4 +1,4 @@
-//! `rmachine rm`: removes machines, with `-f` whatever is left of them.
+//! `rmachine rm`: removes machines. With `-f`, it also removes the remains of broken machines.
 
 use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError};

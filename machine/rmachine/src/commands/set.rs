@@ -1,4 +1,5 @@
-//! `rmachine set`: changes a machine that exists already. Each topic has its flags and its work in a file below.
+//! `rmachine set`: changes the settings of an existing machine. Each group of settings has a submodule with its flags
+//! and implementation.
 
 pub(super) mod engine;
 mod engine_files;

@@ -15,21 +15,21 @@ use machine_types::{MachineName, State};
 
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// One machine.
+/// Arguments of a command that takes one machine.
 #[derive(Debug, Args)]
 pub(crate) struct One {
     /// Name of the machine [default: default]
     pub(crate) name: Option<String>,
 }
 
-/// One machine, or none at all.
+/// Arguments of a command that takes an optional machine.
 #[derive(Debug, Args)]
 pub(crate) struct Optional {
     /// Machine whose engine version to print
     name: Option<String>,
 }
 
-/// Several machines.
+/// Arguments of a command that takes several machines.
 #[derive(Debug, Args)]
 pub(crate) struct Many {
     /// Names of machines [default: default]

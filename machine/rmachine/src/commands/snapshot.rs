@@ -28,7 +28,7 @@ const STATE_LIMIT: Duration = Duration::from_secs(10);
 /// How long to wait for a machine to flush its pending writes.
 const SYNC_LIMIT: Duration = Duration::from_secs(20);
 
-/// Words of `snapshot`.
+/// Arguments of `snapshot`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct SnapshotArgs {

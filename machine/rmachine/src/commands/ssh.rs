@@ -1,4 +1,4 @@
-//! `rmachine ssh`: a shell or a command on a machine. Its exit code is ours.
+//! `rmachine ssh`: runs a shell or a command on a machine, and exits with the remote exit code.
 
 use std::io::IsTerminal;
 use std::process::ExitCode;

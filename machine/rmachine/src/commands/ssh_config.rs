@@ -1,4 +1,5 @@
-//! `rmachine ssh-config`: entries for `~/.ssh/config`, so that OpenSSH and editors reach machines by name.
+//! `rmachine ssh-config`: generates entries for `~/.ssh/config`, so that OpenSSH and editors can reach machines by
+//! name.
 //!
 //! An entry names no port, since ports and addresses change: its `ProxyCommand` looks them up for each connection.
 
@@ -23,7 +24,7 @@ pub(crate) struct SshConfig {
     names: Vec<String>,
 }
 
-/// Words of the hidden command that is the `ProxyCommand`.
+/// Arguments of the hidden command that OpenSSH runs as its `ProxyCommand`.
 #[derive(Debug, Args)]
 pub(crate) struct Proxy {
     /// Name of the machine

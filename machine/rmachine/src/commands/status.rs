@@ -1,4 +1,4 @@
-//! `rmachine status`: one machine's state as one word, or a cluster at a glance.
+//! `rmachine status`: prints a machine's state as one word, or an overview of a cluster.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! `rmachine swarm`: the program `swarm`, with this store's token service and machines.
+//! `rmachine swarm`: runs the `swarm` program with this store's token service and machines.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::ExitCode;

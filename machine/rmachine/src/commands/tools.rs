@@ -1,5 +1,5 @@
-//! `rmachine fleetctl`, `kvctl`, `etcdctl`: the cluster's own clients, pointed to it. The program is
-//! the one beside this one, or in hostbox beside it, or the first in PATH; its exit code is ours.
+//! `rmachine fleetctl`, `kvctl` and `etcdctl`: run the client of that name against a cluster, and exit with its exit
+//! code. The client is looked for beside rmachine, then in a hostbox beside rmachine, then in PATH.
 //!
 //! Members know each other by addresses of the cluster's own network. From here they are reached by forwarded ports
 //! only, so arguments that would make a client dial those addresses are handled here.
@@ -21,7 +21,7 @@ use machine_types::MachineName;
 
 use crate::commands::env::cluster_variables;
 
-/// Words of these commands.
+/// Arguments of `fleetctl`, `kvctl` and `etcdctl`.
 #[derive(Debug, Args)]
 pub(crate) struct Tool {
     /// Cluster to talk to [default: the only one]

@@ -1,4 +1,4 @@
-//! Completion as bash asks for it: the printed script, with the variables that bash sets at a Tab.
+//! Tests bash completion by running the generated script with the variables that bash sets when Tab is pressed.
 
 use std::path::Path;
 use std::process::Command;

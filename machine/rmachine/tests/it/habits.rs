@@ -1,4 +1,5 @@
-//! `doctor`, start at login and the help of `create`. Machines are records, and other programs are scripts.
+//! Tests `doctor`, starting at login, and the help of `create`. The machines exist only as records, and scripts replace
+//! external programs.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,4 +1,4 @@
-//! `image build`, `image disk`, `image installer`, `image publish` and `image keys`.
+//! Tests `image build`, `image disk`, `image installer`, `image publish` and `image keys`.
 
 use std::fs;
 

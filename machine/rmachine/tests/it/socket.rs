@@ -1,4 +1,5 @@
-//! `rmachine use`: the Docker context, and the socket in front of an engine that uses every way to end a message.
+//! Tests the Docker context and the socket of `rmachine use`, against a fake engine that uses every kind of HTTP
+//! message framing.
 
 use std::fs;
 use std::io::{self, BufReader, Read as _, Write as _};
@@ -23,7 +24,7 @@ const CHUNKED: &str = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\
 struct User {
     here: Workstation,
     home: tempfile::TempDir,
-    /// A message for each stream of events that its client has left.
+    /// Receives a message whenever a client disconnects from an event stream.
     hangups: Receiver<()>,
 }
 

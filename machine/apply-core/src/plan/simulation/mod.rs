@@ -1,4 +1,4 @@
-//! Random edits of a file, outages, and runs that are killed after or inside a step.
+//! Tests the planner in a simulation with random file edits, outages, and runs that are killed during or after a step.
 //!
 //! The simulated commands refuse nothing, so only the plan protects the quorum. It is checked after each part of a step.
 

@@ -1,4 +1,4 @@
-//! One JSON-RPC 2.0 request to a new process of the driver. Each message is one line.
+//! Starts a new driver process and sends it a single JSON-RPC 2.0 request. Each message is one line.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! Drivers in any language: `rmachine-driver-NAME`. The protocol is described in `docs/guides/writing-drivers.md`.
+//! Supports drivers written in any language, as programs named `rmachine-driver-NAME`. The protocol is described in
+//! `docs/guides/writing-drivers.md`.
 
 mod client;
 
@@ -20,7 +21,8 @@ use crate::lookup::Program;
 use crate::process::{change_timeout, quiet};
 
 const PROTOCOL: u32 = 1;
-/// The key of the flags in the credentials file: any flag may be a secret.
+/// The key under which the flags are stored in the credentials file. They are stored there because any flag may be a
+/// secret.
 const FLAGS: &str = "Flags";
 
 pub(crate) struct JsonRpcKind {

@@ -1,4 +1,4 @@
-//! Go's net/rpc to a plugin process.
+//! A client for Go's net/rpc protocol, connected to a plugin process.
 //!
 //! The plugin prints a loopback address. After an HTTP `CONNECT`, each request and response is a header and a body in gob.
 //! Calls may overlap, and the plugin exits unless it receives a heartbeat every ten seconds.
@@ -110,7 +110,7 @@ impl<'a> Connection<'a> {
         .evidence(lines.take(8).map(str::to_owned).collect())
     }
 
-    /// Sends a request whose reply is to be taken later.
+    /// Sends a request without waiting for the reply, and returns its sequence number.
     pub(super) fn begin(&mut self, method: &str, argument: &Value) -> u64 {
         self.send(method, argument);
         self.pending.insert(self.sequence, None);

@@ -1,4 +1,4 @@
-//! A plugin as a provider of one server. Each operation starts its own process.
+//! Implements the provider calls for one server by calling a plugin. Each operation starts a new plugin process.
 //!
 //! If a plugin exited during `Create`, its `Remove` is trusted only once it has found its server. Without the server's
 //! id, `Remove` succeeds and does nothing.
@@ -56,8 +56,8 @@ impl Plugin {
         state.map(|state| PluginSession::open(self.program, call, machine, state)).transpose()
     }
 
-    /// Whether `Remove` covers all that `Create` made. After an interrupted `Create` it does if the plugin finds its server,
-    /// by a saved id or by the machine's name.
+    /// Returns whether `Remove` would delete everything that `Create` created. After an interrupted `Create`, this is
+    /// true if the plugin can find its server by a saved id or by the machine's name.
     fn knows_its_server(&self, call: &Call<'_>, machine: &MachineDir) -> Result<bool, DriverError> {
         let Some(state) = PluginState::load(machine)?.filter(|state| state.is_uncertain) else {
             return Ok(true);

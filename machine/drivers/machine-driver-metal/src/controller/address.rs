@@ -21,11 +21,11 @@ pub(crate) struct Address {
     /// The controller's host name or address. An IPv6 address is in brackets.
     pub(super) host: String,
     pub(super) port: u16,
-    /// Redfish: the path of the computer, or empty for the controller's only one.
+    /// The Redfish path of the computer. It may be empty if the controller manages only one computer.
     pub(super) system: String,
     /// Whether to boot by BIOS instead of UEFI. IPMI's request for a boot device must choose one.
     pub(super) boots_by_bios: bool,
-    /// IPMI: the cipher suite, where ipmitool's choice does not work.
+    /// The IPMI cipher suite to use if ipmitool's default does not work.
     pub(super) cipher: Option<u8>,
 }
 

@@ -1,4 +1,5 @@
-//! IPMI 2.0 through the workstation's `ipmitool`. The password goes into its environment, which other users cannot read.
+//! Speaks IPMI 2.0 by running the workstation's `ipmitool`. The password is passed in the environment, which other
+//! users cannot read.
 
 use std::process::Stdio;
 

@@ -33,7 +33,7 @@ pub(crate) enum BootDevice {
     Disk,
 }
 
-/// What Redfish and IPMI have in common.
+/// The operations that both Redfish and IPMI support.
 trait Protocol {
     fn is_on(&self) -> Result<bool, DriverError>;
     fn request(&self, action: Action) -> Result<(), DriverError>;

@@ -1,4 +1,5 @@
-//! Redfish: a computer is a JSON resource with its power state, its next boot device and the path of its reset action.
+//! A Redfish client. Redfish represents a computer as a JSON resource with its power state, its next boot device and
+//! the path of its reset action.
 //!
 //! Each request carries the password, so no session is left open. A controller supports only a few sessions.
 

@@ -1,5 +1,6 @@
-//! DigitalOcean's firewalls and VPCs: a firewall takes only tags that exist and can be deleted while in use, an update
-//! resets what it leaves out, a region's first VPC is its default, and a VPC loses its members late.
+//! Mocks DigitalOcean's firewalls and VPCs. A firewall accepts only existing tags and can be deleted while in use. An
+//! update resets the fields that it omits. A region's first VPC becomes its default, and members leave a VPC after a
+//! delay.
 
 use serde_json::{Value, json};
 use uuid::Uuid;

@@ -1,5 +1,5 @@
-//! The EBS direct API and `RegisterImage`: a new snapshot that is unknown at first, checksums, and a wrong count that
-//! shows only in the snapshot's later state.
+//! Mocks the EBS direct API and `RegisterImage`. A new snapshot is not found at first, checksums are verified, and a
+//! wrong block count shows only later, in the snapshot's state.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

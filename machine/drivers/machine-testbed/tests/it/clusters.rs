@@ -1,4 +1,4 @@
-//! The firewall, the network and the placement group of a cluster.
+//! Tests the firewall, the network and the placement group of a cluster.
 
 use std::net::IpAddr;
 use std::sync::Mutex;

@@ -1,4 +1,4 @@
-//! What is particular to DigitalOcean: images, actions, older records, and the library's asynchronous client.
+//! Tests behaviour specific to DigitalOcean: images, actions, older records, and the library's asynchronous client.
 
 use std::time::Duration;
 

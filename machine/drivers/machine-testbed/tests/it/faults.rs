@@ -1,4 +1,5 @@
-//! Every kind of fault at every request of a machine's life: no resource is created twice, and none is left.
+//! Injects faults into the requests of a machine's life cycle, and checks that no resource is created twice or left
+//! behind.
 //!
 //! Each request that creates something gets every fault. The others get a sample, or all with `ALL_FAULTS=1`.
 
@@ -97,7 +98,8 @@ fn aborted_creates<K: DriverKind, S: Service>(kind: fn(Timing) -> K) {
     }
 }
 
-/// A second mock stands for another account, in which a finished or an interrupted create is neither removed nor resumed.
+/// Checks that a finished or interrupted `create` is neither removed nor resumed in another account, which a second
+/// mock represents.
 fn another_account<K: DriverKind, S: Service>(kind: fn(Timing) -> K) {
     let kind = kind(QUICK);
     let mock = Mock::<S>::start();

@@ -1,4 +1,4 @@
-//! The built-in cloud drivers against their mocks.
+//! Tests the built-in cloud drivers against their mocks.
 
 mod clusters;
 mod droplets;

@@ -1,4 +1,4 @@
-//! What is particular to each provider, and errors that no retry overcomes.
+//! Tests provider-specific behaviour and permanent errors.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Faults at every request of a machine with `--hostos --cluster`, which also creates what machines share: an image at
-//! EC2, and elsewhere a firewall and a network. Each request gets one transient fault, or all with `ALL_FAULTS=1`.
+//! Injects faults into every request for a machine with `--hostos --cluster`, which also creates shared resources: an
+//! image at EC2, and a firewall and a network at other providers. Each request gets one transient fault, or every fault
+//! with `ALL_FAULTS=1`.
 
 use machine_cloud::CloudKind;
 use machine_core::driver::{Driver, DriverError, Protocol};
@@ -61,7 +62,8 @@ fn transient_faults<S: Service>(kind: &dyn DriverKind) {
     }
 }
 
-/// Creates and removes a machine until request `at`, and continues with the command `next`. Returns the requests before.
+/// Creates and removes a machine, aborts at request `at`, and then runs the command `next`. Returns the requests sent
+/// before that command.
 fn aborted<S: Service>(kind: &dyn DriverKind, at: usize, next: &str) -> Vec<bool> {
     println!("{next} after request {at}");
     let mock = Mock::<S>::start();

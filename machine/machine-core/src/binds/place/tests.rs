@@ -1,10 +1,10 @@
-//! Sources of binds on a workstation whose project `/home/me/p` has been shared since second 100.
+//! Tests how bind sources are resolved on a workstation whose project `/home/me/p` has been shared since second 100.
 
 use std::time::Duration;
 
 use super::*;
 
-/// Path, what it is (`>` begins a link), and when it was changed.
+/// The fake file system. Each entry has a path, a type (`>` starts a link target) and a change time.
 const TREE: &[(&str, &str, u64)] = &[
     ("/etc/passwd", "", 1),
     ("/home/me/.docker/run/docker.sock", ">../../.rmachine/machines/dev/docker.sock", 1),

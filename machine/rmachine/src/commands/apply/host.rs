@@ -1,4 +1,4 @@
-//! What the parser of a cluster's file needs of this workstation: the commands' flags, variables and files.
+//! Provides the cluster file parser with the commands' flags and this workstation's environment variables and files.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};

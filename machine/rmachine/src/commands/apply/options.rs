@@ -29,7 +29,7 @@ pub(super) const SIZES: [&str; 3] = ["memory", "cpus", "disk"];
 /// The flags, without the driver's prefix, that choose a server's size or location and are stored unchanged.
 const DEFINING: [&str; 8] =
     ["server-type", "server-location", "instance-type", "root-size", "volume-type", "size", "region", "zone"];
-/// Flags that steer the command `create`, and describe nothing of its machine.
+/// Flags that control how `create` runs and do not describe the machine.
 const TRANSIENT: [&str; 7] = [
     "timeout",
     "files-dir",

@@ -1,8 +1,8 @@
 //! The stacks of a cluster's file, deployed by the code of the machines' `docker stack deploy`.
 //!
-//! A swarm completes the specs that it gets, and never returns a secret, so they cannot be compared with the files.
-//! Once a stack runs, a digest of its files, pushed images and services is stored. Any change alters it, and a
-//! deploy that has failed or was interrupted has none.
+//! A swarm fills in the specs that it receives and never returns secrets, so its state cannot be compared with the
+//! files. Instead, a digest of a stack's files, pushed images and services is stored once the stack runs. Any change
+//! alters the digest, and a failed or interrupted deploy has no digest.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Performs a plan, each step with the code of the command that does the same. None of them is forced, so their own
-//! guards of the quorum apply too.
+//! Performs a plan by calling the code of the equivalent command for each step. No command is forced, so the commands'
+//! own quorum checks still apply.
 
 use std::process::ExitCode;
 use std::slice;

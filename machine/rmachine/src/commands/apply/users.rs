@@ -1,5 +1,5 @@
-//! The users of a cluster's file. A user whose credential has ended still counts as present: a new token needs a person
-//! who hands it over, so no run issues one unless the file has changed.
+//! Applies the users of a cluster file. A user whose credential has expired still counts as present. A new token must
+//! be handed over by a person, so one is issued only if the file has changed.
 
 use apply_core::file::User;
 use apply_core::{Kind, Object};

@@ -1,4 +1,4 @@
-//! `rmachine cluster address`: floating addresses, which one manager holds at a time.
+//! `rmachine cluster address`: manages floating addresses, each of which is held by one manager at a time.
 
 use std::net::Ipv4Addr;
 use std::process::ExitCode;
@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::table::align;
 
-/// Words of `cluster address`.
+/// Arguments of `cluster address`.
 #[derive(Debug, Args)]
 pub(super) struct Address {
     #[command(subcommand)]

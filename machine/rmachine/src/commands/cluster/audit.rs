@@ -1,4 +1,4 @@
-//! `rmachine cluster audit`: who changed what, who logged in, and who was refused.
+//! `rmachine cluster audit`: prints the audit log of changes, logins and denied requests.
 
 use std::process::ExitCode;
 use std::time::Duration;

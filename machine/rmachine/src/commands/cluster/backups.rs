@@ -1,4 +1,4 @@
-//! `rmachine cluster backups`: the backups that managers take by themselves.
+//! `rmachine cluster backups`: manages the backups that managers take automatically.
 
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -20,7 +20,7 @@ use serde_json::json;
 use super::bucket::{self, Provider};
 use crate::table::align;
 
-/// Words of `cluster backups`.
+/// Arguments of `cluster backups`.
 #[derive(Debug, Args)]
 pub(super) struct Backups {
     #[command(subcommand)]

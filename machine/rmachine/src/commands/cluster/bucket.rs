@@ -1,4 +1,5 @@
-//! How the commands for backups reach a bucket. Credentials are never flags, which other users could read.
+//! The bucket settings of the backup commands. Credentials are never passed as flags, because other users could read
+//! them.
 
 use backup_core::{Bucket, Location};
 use clap::Args;

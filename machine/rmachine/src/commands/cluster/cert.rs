@@ -1,4 +1,4 @@
-//! `rmachine cluster cert`: certificates with which applications use one prefix of a cluster's store.
+//! `rmachine cluster cert`: manages certificates that give applications access to one key prefix of a cluster's store.
 
 mod issue;
 
@@ -16,7 +16,7 @@ use super::user::{date, print_table};
 
 const COLUMNS: [&str; 5] = ["Name", "Prefix", "Serial", "Expires", "State"];
 
-/// Words of `cluster cert`.
+/// Arguments of `cluster cert`.
 #[derive(Debug, Args)]
 pub(super) struct Cert {
     #[command(subcommand)]

@@ -1,4 +1,4 @@
-//! `rmachine cluster port`: the ports that are open in a cloud cluster's firewall.
+//! `rmachine cluster port`: manages the open ports in a cloud cluster's firewall.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::table::align;
 
-/// Words of `cluster port`.
+/// Arguments of `cluster port`.
 #[derive(Debug, Args)]
 pub(super) struct Port {
     #[command(subcommand)]

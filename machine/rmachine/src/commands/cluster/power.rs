@@ -1,4 +1,4 @@
-//! `rmachine cluster start` and `stop`: all machines of a cluster at once.
+//! `rmachine cluster start` and `stop`: start or stop all machines of a cluster at once.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `rmachine cluster user`: gives people and CI jobs access to a cluster, and ends it.
+//! `rmachine cluster user`: grants and revokes cluster access for people and CI jobs.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::table::align;
 
-/// Words of `cluster user`.
+/// Arguments of `cluster user`.
 #[derive(Debug, Args)]
 pub(super) struct User {
     #[command(subcommand)]

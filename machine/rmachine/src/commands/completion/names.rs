@@ -1,5 +1,5 @@
-//! Names that a shell completes: machines in a state that fits the command, clusters, images, and the words of the
-//! clients that rmachine calls.
+//! Lists the names for shell completion: machines whose state suits the command, clusters, images, and the arguments of
+//! the clients that rmachine calls.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What the flags of `create` mean for a cluster: whether a machine can join it, and when.
+//! Decides from the flags of `create` whether and when a machine can join a cluster.
 
 use machine_cluster::plan::{Plan, decide_with_workers, majority};
 use machine_cluster::{cluster, discovery, routing};
@@ -46,7 +46,7 @@ pub(super) fn address(
     }
 }
 
-/// Lists the members at `--discovery`. They work without that, so a failure is only a warning.
+/// Registers the members at the `--discovery` URL. The cluster works without that, so a failure is only a warning.
 pub(super) fn announce(context: &Context, args: &Create, cluster: &MachineName) {
     if let Some(url) = args.discovery()
         && let Err(failure) = discovery::routed::announce(context, cluster, url)

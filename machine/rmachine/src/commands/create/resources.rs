@@ -1,4 +1,4 @@
-//! `--memory`, `--cpus`, `--disk`: the flags that users try first.
+//! The `--memory`, `--cpus` and `--disk` flags, which users tend to try before a driver's own flags.
 
 use clap::Args;
 use machine_control::failure::Failure;

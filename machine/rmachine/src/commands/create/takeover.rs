@@ -1,4 +1,5 @@
-//! `--hostos` with a driver that gives us another Linux: the flags, images and questions that `machine-takeover` needs.
+//! Handles `--hostos` for a driver that boots another Linux, by giving `machine-takeover` the flags, images and prompts
+//! that it needs.
 
 use std::net::SocketAddr;
 use std::sync::{Mutex, PoisonError};

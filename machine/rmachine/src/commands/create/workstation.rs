@@ -1,4 +1,4 @@
-//! What `create` provides to drivers: images and shared directories.
+//! Provides images and shared directories to drivers during `create`.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! Why a machine's engine does not answer, from its driver and from what the machine itself last reported.
+//! Finds out why a machine's engine does not respond, using the driver and the machine's last report.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! What the dashboard needs from this workstation: where published ports are open, starting machines, and Kubernetes.
+//! Provides the workstation features that the dashboard needs: finding published ports, starting machines and accessing
+//! Kubernetes.
 
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;

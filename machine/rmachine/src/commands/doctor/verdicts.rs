@@ -1,4 +1,5 @@
-//! Judges what `doctor` found. An error keeps machines or `docker` from working; with a warning they work less well.
+//! Evaluates the facts that `doctor` collected. An error means that machines or `docker` cannot work, and a warning
+//! means that they work less well.
 
 #[cfg(test)]
 mod tests;

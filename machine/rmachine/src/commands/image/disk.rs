@@ -1,4 +1,4 @@
-//! `rmachine image disk`: a bootable disk image for clouds, hypervisors and `dd`.
+//! `rmachine image disk`: builds a bootable disk image for clouds, hypervisors and `dd`.
 
 use std::path::{Path, PathBuf};
 

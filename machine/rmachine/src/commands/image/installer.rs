@@ -1,4 +1,4 @@
-//! `rmachine image installer`: one medium that starts the installer on any number of computers.
+//! `rmachine image installer`: builds a boot medium that starts the installer on any number of computers.
 
 use std::path::PathBuf;
 

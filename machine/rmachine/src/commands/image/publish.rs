@@ -1,4 +1,4 @@
-//! `rmachine image publish` and `image keys`: the release source that machines update from.
+//! `rmachine image publish` and `image keys`: manage the release source from which machines update.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};

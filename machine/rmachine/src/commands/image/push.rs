@@ -1,4 +1,5 @@
-//! `rmachine image push`: container images from the engine that `docker` talks to now to the engines of machines.
+//! `rmachine image push`: copies container images from the engine that `docker` currently uses to the engines of
+//! machines.
 //!
 //! The stock client does the work, so whatever it can reach (a machine, Docker on this workstation, a context) is a source.
 //! The images are saved once, to a temporary file, and each machine gets the layers that it lacks.

@@ -17,7 +17,7 @@ const DEFAULT_SIZE: u64 = 20 * GIB;
 /// The published keys by which Vagrant first logs in to every box.
 const KEYS: &str = include_str!("vagrant.pub");
 
-/// Writes the box whole or not at all.
+/// Writes the Vagrant box atomically.
 pub(super) fn write(image: &Image, path: &Path, mut options: ImageOptions) -> Result<(), Failure> {
     let failed = |error: io::Error| Failure::because(format!("could not write {}", path.display()), &error);
     // The user's config may hold secrets.

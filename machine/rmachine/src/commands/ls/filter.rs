@@ -1,4 +1,4 @@
-//! `--filter key=value`: equal keys are alternatives, different keys must all hold.
+//! Implements `--filter key=value`. Filters with the same key are combined with OR, and different keys with AND.
 
 use machine_control::failure::Failure;
 use regex::Regex;

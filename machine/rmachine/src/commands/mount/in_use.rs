@@ -1,4 +1,4 @@
-//! Asks before `mount -u` takes a directory from running containers.
+//! Asks for confirmation before `mount -u` removes a directory that running containers use.
 
 use machine_control::confirm::{Answer, or_refuse};
 use machine_control::failure::Failure;

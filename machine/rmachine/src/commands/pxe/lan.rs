@@ -62,7 +62,7 @@ pub(super) fn check_reachable(cluster: &Cluster) -> Result<(), Failure> {
     Err(failure.code(Failure::CHECK_FAILED))
 }
 
-/// Words of `pxe open-ports`, as [`Sockets::open`] passes them to sudo.
+/// Arguments of `pxe open-ports`, as [`Sockets::open`] passes them to sudo.
 #[derive(Debug, Args)]
 pub(super) struct OpenPorts {
     /// Address to listen at

@@ -1,4 +1,4 @@
-//! `rmachine pxe try`: a QEMU machine with nothing but a network card on the cluster's switch.
+//! `rmachine pxe try`: boots a QEMU machine that has only a network card, connected to the cluster's switch.
 //!
 //! It takes the same steps as real hardware. If no `pxe serve` runs, this command serves too.
 

@@ -1,4 +1,4 @@
-//! Memory, CPUs and disk of a local machine, from its next start on.
+//! Changes the memory, CPUs and disk of a local machine. The changes take effect at its next start.
 
 use clap::Args;
 use machine_control::context::Context;

@@ -36,7 +36,7 @@ pub(crate) struct Tunnel {
 
 /// Flags without a value that change nothing here: compression, verbosity, no forwarding, address families.
 const ACCEPTED: &str = "Cqvxk46";
-/// Settings for `-o` that hold anyway, or only concern the client's own files and timeouts.
+/// The `-o` settings that are ignored, because they already apply or concern only the client's own files and timeouts.
 const SETTINGS: [&str; 14] = [
     "stricthostkeychecking",
     "userknownhostsfile",

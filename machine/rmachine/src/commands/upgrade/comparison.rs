@@ -1,4 +1,4 @@
-//! What an upgrade to the `release` of a cluster's file would change on a running machine.
+//! Determines what an upgrade to the `release` in a cluster file would change on a running machine.
 
 use std::sync::{Mutex, PoisonError};
 

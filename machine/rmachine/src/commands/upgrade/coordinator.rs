@@ -1,5 +1,5 @@
-//! A cluster's restart lock and rejected releases, through fleetd. Without a cluster, or in one whose release has no
-//! such routes, every request succeeds.
+//! Accesses a cluster's restart lock and its list of rejected releases through fleetd. Every request succeeds if the
+//! machine has no cluster or the cluster's release lacks these routes.
 
 use std::time::Duration;
 
@@ -81,7 +81,7 @@ impl Coordinator {
         repeat(job, LOCK_TIMEOUT.max(job.timeout()), || self.call(&Method::POST, path, &request)).map(drop)
     }
 
-    /// Undoes lock and drain of a machine that will not restart after all.
+    /// Releases the restart lock and undrains a machine whose restart has been cancelled.
     pub(super) fn abandon(&self, job: &Job<'_>) {
         // It may never have had the lock; one that stays shows in `rmachine status`.
         let _ = self.call(&Method::DELETE, &format!("/lock/{}", machine_id(job)), &());

@@ -1,4 +1,5 @@
-//! Upgrades a host that has its own system: it gets this rmachine's daemons for its architecture, and is not restarted.
+//! Upgrades a host that runs its own operating system by installing this rmachine's daemons for its architecture. The
+//! host is not rebooted.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

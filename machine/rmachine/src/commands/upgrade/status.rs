@@ -1,4 +1,4 @@
-//! What `rmachine status --cluster` shows of releases and updates.
+//! Builds the section of `rmachine status --cluster` about releases and updates.
 
 use std::time::UNIX_EPOCH;
 

@@ -1,4 +1,5 @@
-//! The built-in clouds: machines of ours and of docker-machine, credentials, and `gc`.
+//! Tests the built-in cloud drivers with machines created by rmachine and by docker-machine, including credentials and
+//! `gc`.
 
 use std::net::{Shutdown, TcpListener, TcpStream};
 

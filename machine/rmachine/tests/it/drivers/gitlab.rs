@@ -1,4 +1,4 @@
-//! The calls of GitLab Runner's docker+machine executor, for 20 machines at once in a new store.
+//! Replays the calls of GitLab Runner's docker+machine executor, for 20 machines at once in a new store.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! JSON-RPC drivers that misbehave. A working one, the manual's example, boots machines in the system tests.
+//! Tests JSON-RPC drivers that misbehave. The system tests boot machines with a working driver, the manual's example.
 
 use machine_testbed::write_program;
 

@@ -1,5 +1,5 @@
-//! Drivers through the command line, against mocks on loopback. The program runs with an empty environment, so that it
-//! can find no real account.
+//! Tests drivers through the command line, against mocks on loopback. rmachine runs with an empty environment, so it
+//! cannot find a real account.
 
 mod clouds;
 mod credentials;

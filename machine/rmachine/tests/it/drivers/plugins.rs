@@ -1,4 +1,4 @@
-//! docker-machine's driver plugins.
+//! Tests support for docker-machine's driver plugins.
 
 use machine_driver_external::gob::Value;
 use machine_testbed::{Plugin, write_program};

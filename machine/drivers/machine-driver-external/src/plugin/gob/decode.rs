@@ -96,7 +96,8 @@ impl<R: Read> Decoder<R> {
         }
     }
 
-    /// Go's `wireType`, whose only field is a slice type (2), a struct type (3) or a map type (4).
+    /// Decodes Go's `wireType`, in which exactly one field is set: a slice type (2), a struct type (3) or a map type
+    /// (4).
     fn definition(&mut self) -> Result<Type> {
         let kind = self.uint()?;
         let mut name = String::new();

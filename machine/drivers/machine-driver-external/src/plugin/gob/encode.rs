@@ -12,7 +12,7 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// The messages that transmit a value.
+    /// Encodes a value as a sequence of gob messages.
     pub fn encode(&mut self, value: &Value) -> Vec<u8> {
         let message = [int(self.type_id(value)), self.top_level(value)].concat();
         self.output.extend(counted(&message));
@@ -68,7 +68,7 @@ impl Encoder {
     }
 }
 
-/// Go's `wireType`: a struct with one field for each kind of type.
+/// Encodes a type definition as Go's `wireType`, a struct with one field for each kind of type.
 fn define(id: i64, definition: &Type) -> Vec<u8> {
     let named = |name: &str, id| structure([counted(name.as_bytes()), int(id)]);
     let (kind, body) = match definition {

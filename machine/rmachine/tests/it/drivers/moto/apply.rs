@@ -1,4 +1,5 @@
-//! `rmachine apply` on the hosts behind `hetzner.py`. Each step edits the file, and names the plan that must follow.
+//! Tests `rmachine apply` on the hosts behind `hetzner.py`. Each step edits the cluster file and states the expected
+//! plan.
 
 use super::IMPORT_BUSYBOX;
 use super::rig::Cloud;

@@ -1,8 +1,9 @@
-//! Scheduled backups and the manual's restic example. SeaweedFS is the bucket, and Debian's `age` opens what is in it.
+//! Tests scheduled backups and the manual's restic example. SeaweedFS provides the bucket, and Debian's `age` decrypts
+//! the backups.
 
 use super::rig::Cloud;
 
-/// The workstation, as the hosts reach it.
+/// The address at which the hosts reach the workstation.
 const ADDRESS: &str = "198.51.100.2";
 const CREDENTIALS: &str = "AWS_ACCESS_KEY_ID=operator AWS_SECRET_ACCESS_KEY=bucket-secret";
 /// SeaweedFS's own URL of the backups, which needs no signature.

@@ -1,4 +1,4 @@
-//! A cluster's own firewall and network, with real packets: the same hosts behind `hetzner.py`.
+//! Tests a cluster's firewall and private network with real packets, using the test hosts behind `hetzner.py`.
 
 use super::IMPORT_BUSYBOX;
 use super::rig::Cloud;

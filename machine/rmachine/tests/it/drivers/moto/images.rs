@@ -1,4 +1,4 @@
-//! The upload of our image, through moto's EBS.
+//! Tests the upload of our image through moto's EBS API.
 
 use super::rig::Cloud;
 

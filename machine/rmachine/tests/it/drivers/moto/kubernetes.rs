@@ -1,5 +1,6 @@
-//! Kubernetes on three instances, through rmachine's own commands and with the steps of `kube-tests`. Unlike emulated
-//! machines, these hosts run at full speed. `OLDER_KUBERNETES` names a directory of programs to begin with and upgrade from.
+//! Tests Kubernetes on three instances, using rmachine's commands and the steps of `kube-tests`. Unlike emulated
+//! machines, these hosts run at full speed. `OLDER_KUBERNETES` names a directory of older programs to install first and
+//! upgrade from.
 
 use std::path::PathBuf;
 

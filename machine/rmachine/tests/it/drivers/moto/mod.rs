@@ -1,5 +1,5 @@
-//! `amazonec2` against moto, a mock of AWS that others wrote, with hosts that run a real sshd and our real daemons behind
-//! NAT and their security groups. All of it is in private namespaces, where rmachine runs as an unprivileged user.
+//! Tests `amazonec2` against moto, a third-party mock of AWS. The hosts run a real sshd and our real daemons behind NAT
+//! and security groups. Everything runs in private namespaces, with rmachine as an unprivileged user.
 
 mod access;
 mod apply;

@@ -1,4 +1,4 @@
-//! `cluster rotate`, judged by what curl and OpenSSH can do with a copy of the storage path.
+//! Tests `cluster rotate` by checking what curl and OpenSSH can still do with a copy of the old storage path.
 
 use super::IMPORT_BUSYBOX;
 use super::rig::Cloud;
@@ -16,7 +16,7 @@ pub(super) fn open_ports(cloud: &Cloud, path: &str, machine: &str) -> String {
     ))
 }
 
-/// Starts a client that keeps its connection. The file `NAME.ended` appears when it has lost it.
+/// Starts a client that holds a connection open, and creates the file `NAME.ended` when the connection is lost.
 fn hold(cloud: &Cloud, name: &str, command: &str) {
     cloud.ok(&format!("({command} || true; touch {name}.ended) > {name}.log 2>&1 &"));
     cloud.eventually(&format!("grep -E '^(open|< HTTP.* 200)' {name}.log"));

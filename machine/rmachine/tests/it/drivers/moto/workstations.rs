@@ -1,4 +1,5 @@
-//! Several storage paths manage one cluster: its list of machines, its lock, and the rights of its workers.
+//! Tests a cluster that several storage paths manage, covering its machine list, its lock and the rights of its
+//! workers.
 
 use super::IMPORT_BUSYBOX;
 use super::rig::Cloud;

@@ -1,4 +1,4 @@
-//! Every row of `access_core::table` with every kind of credential, on a cluster with Kubernetes.
+//! Tests every row of `access_core::table` with every kind of credential, on a cluster with Kubernetes.
 
 mod clients;
 mod routers;
