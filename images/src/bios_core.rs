@@ -1,4 +1,4 @@
-//! GRUB for BIOS: a small core, followed by plain modules that it loads by their sectors.
+//! Builds GRUB for BIOS as a small core, followed by uncompressed modules that the core loads by sector number.
 //!
 //! A core is always compressed, and with all modules inside, unpacking it is a fifth of GRUB's time.
 

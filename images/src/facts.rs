@@ -1,4 +1,4 @@
-//! What a build is made from: the commit and its date, for the programs to report (`docker version`).
+//! Determines the commit being built and its date, which the programs report, for example in `docker version`.
 //!
 //! Both depend only on the source, so the same source gives the same bytes. The variables `RMACHINE_COMMIT` and
 //! `SOURCE_DATE_EPOCH` take precedence, then git, then the values recorded in the source archive.

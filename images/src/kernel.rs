@@ -16,7 +16,7 @@ use crate::notices::{Notices, Part};
 use crate::package::{self, Lists, Package, PackageError};
 use crate::{Progress, Series, series};
 
-/// Why there is no kernel.
+/// An error that prevents the kernel from being obtained.
 #[derive(Debug, thiserror::Error)]
 pub enum KernelError {
     /// The kernel package could not be fetched.

@@ -8,7 +8,8 @@ use hostos_api::Arch;
 use crate::modinfo;
 use crate::modules::ModulesError;
 
-/// What lists request, by section: names of modules, and directories, which end with a slash.
+/// The entries of the module lists, grouped by section. An entry is a module name, or a directory if it ends with a
+/// slash.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Wanted {
     pub(crate) root: Vec<String>,

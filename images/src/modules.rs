@@ -189,7 +189,7 @@ pub(crate) fn dependency_table(modules: &[&Module]) -> String {
     modules.iter().map(line).collect()
 }
 
-/// The files of all that `module` needs, in load order.
+/// Returns the paths of all modules that `module` depends on, in load order.
 fn needed_paths<'a>(module: &Module, modules: &[&'a Module]) -> Vec<&'a str> {
     let mut all = BTreeSet::new();
     let mut todo: Vec<&String> = module.needs.iter().collect();

@@ -112,7 +112,8 @@ pub(crate) fn candidate(name: &str, cache: &Path) -> Result<Package, PackageErro
     Ok(Package { name: name.to_owned(), version: version.to_owned(), fields: text })
 }
 
-/// The directory below `cache` into which `package` is unpacked; fetched once, kept for ever.
+/// Returns the directory under `cache` into which `package` is unpacked. The package is downloaded once and never
+/// removed.
 pub(crate) fn unpacked(
     package: &Package,
     cache: &Path,
@@ -156,7 +157,7 @@ pub fn foreign_package(
     unpacked(&candidate(name, &cache)?, &cache, progress)
 }
 
-/// How current package lists must be.
+/// How up to date the package lists must be.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lists {
     /// The last build's lists suffice if they are recent, or if they cannot be refreshed.

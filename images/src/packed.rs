@@ -1,4 +1,4 @@
-//! Kernel modules as distributions pack them: plain up to Debian 12, `.ko.xz` from Debian 13.
+//! Reads kernel module files, which are uncompressed up to Debian 12 and compressed as `.ko.xz` from Debian 13 on.
 
 use std::fs;
 use std::io::{self, Read as _};

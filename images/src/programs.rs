@@ -1,4 +1,4 @@
-//! Builds the programs of the image with cargo: static, for the image's own target.
+//! Builds the image's programs with cargo, as static executables for the image's target.
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader};
@@ -28,7 +28,7 @@ pub enum Profile {
     /// The profile that is shipped, tested and measured.
     #[default]
     Release,
-    /// Hardly optimised or compressed, for a first look.
+    /// A build with little optimisation or compression, for trying the project out.
     Quick,
 }
 
@@ -124,7 +124,8 @@ pub fn build_as(
     })
 }
 
-/// Flags of the compiler, separated as CARGO_ENCODED_RUSTFLAGS has it: a path may contain spaces.
+/// Returns the compiler flags in the format of `CARGO_ENCODED_RUSTFLAGS`, which is needed because a path may contain
+/// spaces.
 ///
 /// The flags keep this computer's paths out of the programs, which are then the same wherever they are built.
 #[must_use]
@@ -240,7 +241,7 @@ fn relay(messages: impl BufRead, progress: crate::Progress<'_>) -> Option<String
     first_error
 }
 
-/// The `12/800` of `Building [=>   ] 12/800: serde, syn`.
+/// Extracts the step count, such as `12/800`, from a progress bar like `Building [=>   ] 12/800: serde, syn`.
 fn steps_of_bar(bar: &str) -> Option<&str> {
     let (_, after_bar) = bar.trim_start().strip_prefix("Building [")?.split_once("] ")?;
     after_bar.split([':', ' ']).next()

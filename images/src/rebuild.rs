@@ -1,4 +1,5 @@
-//! Gives a finished release Debian's newest kernel. Programs, files, trusted keys and boot loader stay as they are.
+//! Rebuilds a finished release with Debian's newest kernel. Its programs, files, trusted keys and boot loader are
+//! unchanged.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,5 @@
-//! The read-only root: recipe files, programs under all their names, modules and their lists.
+//! Assembles the read-only root filesystem from the recipe files, the programs under all their names, and the kernel
+//! modules with their lists.
 
 use std::fs;
 use std::io;
@@ -140,7 +141,7 @@ fn public_roots() -> String {
     pem
 }
 
-/// Replaces all of a root that depends on its kernel.
+/// Replaces everything in a root filesystem that depends on the kernel.
 pub(crate) fn set_kernel(tree: &mut Tree, kernel: &Kernel, version: &str) {
     tree.remove("usr/lib/modules");
     tree.remove("usr/lib/firmware");

@@ -1,4 +1,4 @@
-//! Which kernel a release has, and how that becomes part of its version.
+//! Identifies a release's kernel, and encodes it in the release's version.
 //!
 //! ```text
 //! 0.1.0+6.1.195.1.20261216     the programs 0.1.0 with Debian's kernel 6.1.195-1 of 2026-12-16

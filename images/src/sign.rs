@@ -1,4 +1,5 @@
-//! Signs a manifest, and checks that a release is what was signed: ed25519, base64 in a file beside it.
+//! Signs a manifest, and verifies a release against the signed manifest. The ed25519 signature is stored as base64 in a
+//! file next to the manifest.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read, Write};
@@ -88,7 +89,7 @@ impl Signer {
     /// Loads the key at `path`, generating it first if it is missing.
     ///
     /// # Errors
-    /// The file cannot be read or written, or holds something else.
+    /// Fails if the file cannot be read or written, or holds something else.
     pub fn at(path: &Path) -> Result<Self, SignError> {
         load_or_make(path).map(|key| Self { key })
     }
@@ -143,7 +144,7 @@ fn make_spare(signing_key: &Path) -> io::Result<()> {
     fs::write(public, public_pem(&spare).map_err(io::Error::other)?)
 }
 
-/// The public half of the spare beside `signing_key`, if there is one.
+/// Returns the public half of the spare key that is stored next to `signing_key`, if there is one.
 pub(crate) fn spare_public_pem(signing_key: &Path) -> Result<Option<String>, SignError> {
     let path = signing_key.with_extension(SPARE_PUBLIC);
     match fs::read_to_string(&path) {

@@ -1,4 +1,5 @@
-//! A directory tree in memory, from which both archives are written: sorted, owned by root, undated.
+//! An in-memory directory tree from which the cpio and squashfs archives are written. Its entries are sorted, owned by
+//! root and have no timestamps.
 
 use std::collections::BTreeMap;
 

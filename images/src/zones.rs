@@ -1,4 +1,4 @@
-//! Every time zone, for `/usr/share/zoneinfo`: programs of the image look there, and containers mount it.
+//! Adds all time zones to `/usr/share/zoneinfo`. The image's programs read that directory, and containers mount it.
 
 use crate::tree::Tree;
 

@@ -1,4 +1,4 @@
-//! Notices of made-up crates and packages, and of this computer's toolchain.
+//! Tests the notices of fake crates and packages, and of this computer's toolchain.
 
 use hostos_api::Arch;
 use serde_json::{Value, json};
@@ -16,7 +16,8 @@ fn directory_with(files: &[(&str, &str)]) -> tempfile::TempDir {
     dir
 }
 
-/// The notices of an rmachine that links the crate `name`, which has `files` and whose build script uses `builder`.
+/// Returns the notices for an rmachine that links the crate `name`. That crate contains `files`, and its build script
+/// uses `builder`.
 fn of_crate(name: &str, license: Option<&str>, builder: &str, files: &[(&str, &str)]) -> io::Result<Notices> {
     let workspace = directory_with(&[("LICENSE", "Our terms")]);
     let dir = directory_with(files);

@@ -1,4 +1,5 @@
-//! Debian's archive through this host's apt, with its mirrors, proxies and credentials but with a state of our own.
+//! Accesses Debian's archive through this host's apt. It uses the host's mirrors, proxies and credentials, but keeps
+//! its state separate.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -73,7 +73,7 @@ impl Mirrors {
         format!("{} {}", self.main, self.security)
     }
 
-    /// Replaces all package lists in `cache`, or none.
+    /// Replaces the package lists in `cache`. Either all lists are replaced or none is.
     pub(super) fn refresh(
         &self,
         suite: &str,
