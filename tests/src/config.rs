@@ -1,4 +1,4 @@
-//! Ignition configs, put together as tests need them.
+//! A builder for the Ignition configs that tests need.
 
 use serde_json::{Value, json};
 

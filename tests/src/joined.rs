@@ -1,4 +1,4 @@
-//! Checks for a machine that joined a cluster by itself, whichever way it took.
+//! Shared checks for machines that joined a cluster by themselves, by any method.
 
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::process::Command;

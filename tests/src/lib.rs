@@ -140,7 +140,7 @@ impl Workstation {
         self.user().id
     }
 
-    /// A program of the ordinary user, not started yet: in the home directory, with a clean environment.
+    /// Builds a command that runs as the ordinary user, in the home directory and with a clean environment.
     #[must_use]
     pub fn as_user(&self, program: &str) -> Command {
         self.user().command(program)
@@ -384,7 +384,7 @@ pub fn sha256(path: &Path) -> Result<String> {
     Ok(sum.split(' ').next().unwrap_or_default().to_owned())
 }
 
-/// Machines of one cluster, and the ways to talk to it.
+/// The machines of a test cluster, with helpers to control them.
 pub struct Cluster {
     /// The workstation whose store holds the cluster.
     pub here: Workstation,

@@ -1,4 +1,4 @@
-//! A machine without `rmachine`: plain QEMU and a release, as someone without our tools boots it.
+//! Boots a release in plain QEMU, as a user without `rmachine` would.
 
 use std::cell::Cell;
 use std::fs::File;

@@ -120,7 +120,8 @@ impl User {
     }
 }
 
-/// The path itself if every user can get there, otherwise a copy in `dir`: a checkout may be below `/root`.
+/// Returns `path` if every user can access it, and otherwise a copy in `dir`. The copy is needed when the checkout is
+/// below `/root`.
 fn reachable(path: &Path, dir: &Path) -> Result<PathBuf> {
     let path = path.canonicalize().with_context(|| format!("no {}", path.display()))?;
     if path.ancestors().all(|part| fs::metadata(part).is_ok_and(|it| it.mode() & 0o005 == 0o005)) {

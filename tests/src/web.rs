@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-/// Serves until it is dropped.
+/// A web server that runs until it is dropped.
 pub struct Web {
     port: u16,
     stop: Arc<AtomicBool>,

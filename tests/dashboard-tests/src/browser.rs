@@ -1,4 +1,4 @@
-//! The browser's process and its protocol: JSON messages that end with a zero byte, on descriptors 3 and 4.
+//! Runs the browser and speaks its protocol, which is zero-terminated JSON messages on file descriptors 3 and 4.
 
 use std::cell::{Cell, RefCell};
 use std::io::{BufRead as _, BufReader, Write as _};

@@ -1,4 +1,4 @@
-//! What a user does in a tab, and sees there.
+//! Simulates a user's actions in a browser tab, and inspects what the tab shows.
 
 use std::path::Path;
 
@@ -19,7 +19,7 @@ impl Tab<'_> {
         self.browser.call(&self.session, method, params)
     }
 
-    /// The value of a script, awaited. It may use the functions of `probes.js`.
+    /// Evaluates a script and returns its awaited value. The script may use the functions of `probes.js`.
     #[track_caller]
     pub fn eval(&self, script: &str) -> Value {
         let expression = format!("{{ {}\n{script} }}", include_str!("probes.js"));
@@ -73,7 +73,7 @@ impl Tab<'_> {
         }
     }
 
-    /// Types where the focus is.
+    /// Types text into the focused element.
     pub fn type_text(&self, text: &str) {
         self.call("Input.insertText", json!({"text": text}));
     }
@@ -89,7 +89,7 @@ impl Tab<'_> {
         self.eval(&format!("statusOf({method:?}, {path:?})"))
     }
 
-    /// Sets the size of the screen, and `light` or `dark`.
+    /// Sets the screen size and the colour scheme, which is `light` or `dark`.
     pub fn emulate(&self, width: u32, height: u32, scheme: &str) {
         self.call(
             "Emulation.setDeviceMetricsOverride",

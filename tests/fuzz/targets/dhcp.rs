@@ -1,4 +1,4 @@
-//! DHCP and TFTP datagrams, as the boot server and a machine's client receive them.
+//! Fuzzes the DHCP and TFTP datagrams that the boot server and a machine's client receive.
 #![no_main]
 
 use std::net::Ipv4Addr;

@@ -1,4 +1,4 @@
-//! DNS queries, as containers send them to the engine's resolver.
+//! Fuzzes the DNS queries that containers send to the engine's resolver.
 #![no_main]
 
 #[expect(dead_code, reason = "the resolver uses more of it")]

@@ -1,4 +1,4 @@
-//! Dockerfiles, the variables in their words, and ignore files.
+//! Fuzzes Dockerfile parsing, variable expansion and ignore files.
 #![no_main]
 
 use engine_build::dockerfile::expand::Expander;

@@ -1,4 +1,4 @@
-//! All that a client sends on one connection to the engine.
+//! Fuzzes the bytes that a client sends on one connection to the engine.
 #![no_main]
 
 use std::io;

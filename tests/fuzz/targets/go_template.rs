@@ -1,4 +1,4 @@
-//! Go templates, as services, configs and `--format` have them.
+//! Fuzzes the Go templates used by services, configs and `--format`.
 #![no_main]
 
 use go_template::{Missing, Template};

@@ -1,4 +1,4 @@
-//! Ignition configs: what parses is also merged and planned.
+//! Fuzzes Ignition configs. A config that parses is also merged and planned.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|source: &[u8]| {

@@ -1,4 +1,4 @@
-//! Operations of the store, one after the other: each is refused or applied, and none stops the member.
+//! Fuzzes sequences of store operations. Each must be rejected or applied, and none may stop the member.
 #![no_main]
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Configs in YAML: Butane, cloud-config, and cloud-init's meta-data and network-config.
+//! Fuzzes the YAML config formats: Butane, cloud-config, and cloud-init's meta-data and network-config.
 #![no_main]
 
 use hostos_translate::{NoFiles, parse, parse_meta_data, parse_network_config};

@@ -1,4 +1,4 @@
-//! Unit files, and each value as every kind of value that PID 1 reads.
+//! Fuzzes unit files, and parses each value as every value type that PID 1 supports.
 #![no_main]
 
 use std::time::Duration;

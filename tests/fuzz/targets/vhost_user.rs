@@ -1,4 +1,4 @@
-//! The virtiofs device: a guest's memory with a running queue in it, then further messages of QEMU's.
+//! Fuzzes the virtiofs device with guest memory that contains a running queue, followed by further messages from QEMU.
 #![no_main]
 
 use std::io::{self, IoSlice, Write as _};

@@ -1,4 +1,4 @@
-//! What a user can rely on in one item, as one line for each fact. An addition that breaks no caller only adds lines.
+//! Describes the public interface of one item, with one line per fact. A backward-compatible change only adds lines.
 
 use syn::punctuated::Punctuated;
 use syn::{

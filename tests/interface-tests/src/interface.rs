@@ -1,4 +1,4 @@
-//! All that other crates can rely on, as lines of the form `PATH FACT`.
+//! Lists everything that other crates can rely on, as lines of the form `PATH FACT`.
 //!
 //! A fact names our types by a public path. A later release may prefer another path, after a type has moved or was
 //! renamed, so the paths in a recorded fact are resolved again before it is compared.
@@ -65,7 +65,7 @@ impl Interface {
         self.lines().any(|today| today.starts_with(start) && today.ends_with(end))
     }
 
-    /// A line of an earlier release, with the paths that this one prefers.
+    /// Rewrites a line recorded from an earlier release to use the current release's preferred paths.
     pub(crate) fn respelled(&self, line: &str) -> String {
         let Some((path, fact)) = line.split_once(' ') else { return line.to_owned() };
         // So that the colon of a bound ends a path, and its own separators do not.

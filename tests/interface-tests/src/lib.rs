@@ -1,4 +1,5 @@
-//! The public items of crates as lines of text, and the test that compares them with those of the releases.
+//! Describes the public items of crates as lines of text, and compares them with the lines recorded from earlier
+//! releases.
 //!
 //! It reads the sources, because rustdoc's JSON needs a nightly compiler and a second build. So it does not see the types
 //! that are generated from `.proto` files, or whether a type is `Send`.

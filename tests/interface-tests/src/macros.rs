@@ -9,7 +9,7 @@ use syn::parse::{ParseStream, Parser};
 
 use crate::outline::is_punct;
 
-/// A part of either side of a rule.
+/// One element of a macro rule's pattern or expansion.
 enum Part {
     Token(TokenTree),
     Group(Delimiter, Vec<Part>),
@@ -19,7 +19,7 @@ enum Part {
     Repetition(Vec<Part>, Option<TokenTree>),
 }
 
-/// What each variable matched, by its name and its round in each repetition around it.
+/// The tokens that each macro variable matched, keyed by its name and its index in each enclosing repetition.
 type Bindings = BTreeMap<(String, Vec<usize>), TokenStream>;
 
 /// The output of the first rule that matches.

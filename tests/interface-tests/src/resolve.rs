@@ -32,7 +32,7 @@ impl<'a> Resolver<'a> {
         Self { sources, stack: Vec::new() }
     }
 
-    /// What other crates find in a module.
+    /// Returns the names that a module exports to other crates, with their targets.
     pub(crate) fn exports(&mut self, module: ModuleId) -> Vec<(String, Target)> {
         let mut exports = Vec::new();
         for name in self.public_names(module, &mut BTreeSet::new()) {

@@ -1,4 +1,4 @@
-//! Which changes count as breaks, on small crates.
+//! Tests which changes count as breaking, using small sample crates.
 
 use crate::{Interface, Sources};
 

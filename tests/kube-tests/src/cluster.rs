@@ -185,7 +185,7 @@ impl Cluster {
         self.dir.path()
     }
 
-    /// A program on the workstation, whose kubectl is an administrator of the last manager.
+    /// Builds a command that runs on the workstation, where kubectl connects to the last manager as an administrator.
     #[must_use]
     pub fn workstation(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("sh");

@@ -1,4 +1,4 @@
-//! Kubernetes for tests: its own programs on our daemons, in the namespaces of swarm-tests' lab.
+//! Runs the real Kubernetes programs on our daemons for tests, in the namespaces of swarm-tests' lab.
 //!
 //! An API server takes long to start, so a story is one [`Cluster`] and many steps. A step is a script in `steps/`
 //! with the commands that a user types, and the system tests run the same ones on machines. `lab/` has the scripts that

@@ -1,5 +1,5 @@
-//! How a test says that it cannot run here. Rust's test harness cannot skip a test that has started, and would report an early
-//! return as passed. So such a test fails, and says what it lacks.
+//! Lets a test report that it cannot run in this environment. Rust's test harness cannot skip a running test and would
+//! count an early return as a pass, so the test fails and says what is missing.
 
 use std::fmt::Display;
 use std::fs::File;

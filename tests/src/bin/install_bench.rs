@@ -1,7 +1,8 @@
-//! For `cargo xtask bench --only install`: an empty computer from power on until it is an installed member.
+//! Measures how long an empty computer takes from power-on to being an installed member, for `cargo xtask bench --only
+//! install`.
 //!
-//! The floor is two bare boots through its firmware, because an installation needs two. They are from the installed
-//! disk, and end with the first line of PID 1.
+//! The baseline is two plain boots through the firmware, because an installation needs two boots. They start from the
+//! installed disk and end at the first line that PID 1 prints.
 
 use std::time::{Duration, Instant};
 

@@ -112,7 +112,8 @@ impl Lan {
         self.dnsmasq.lock().unwrap_or_else(PoisonError::into_inner).log()
     }
 
-    /// A program on the router, not started yet. It reaches the computers while the workstation does not.
+    /// Builds a command that runs on the router, which reaches the computers even while the workstation is
+    /// disconnected.
     #[must_use]
     pub fn on_router(&self, program: &str) -> Command {
         self.namespace.command(program)

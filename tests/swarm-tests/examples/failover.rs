@@ -1,4 +1,5 @@
-//! For how long requests to a published port fail after a machine with one of its tasks is killed. Prints JSON.
+//! Measures how long requests to a published port fail after a machine that runs one of the service's tasks is killed.
+//! Prints JSON.
 //!
 //! `cargo xtask bench --only mesh` runs it. A request fails unless it is answered within 200 ms, so a client that would
 //! succeed by repeating its SYN counts as failed.

@@ -1,4 +1,5 @@
-//! How long a floating address is unreachable after its holder loses power: ours, and keepalived's. Prints JSON.
+//! Measures how long a floating address is unreachable after its holder loses power, for our implementation and for
+//! keepalived. Prints JSON.
 //!
 //! `cargo xtask bench --only mesh` runs it. One machine holds both addresses and leads the store, so both meet the same
 //! crash. keepalived has its defaults.

@@ -1,4 +1,5 @@
-//! A real manager's start, its memory, and 5,000 tasks in an overlay on 50 simulated machines.
+//! Measures a real manager's start and memory use, and how it handles 5,000 tasks in an overlay on 50 simulated
+//! machines.
 //!
 //! `SWARM_TESTS_PROGRAMS=target/release cargo run -p swarm-tests --example scale [TASKS]`, as root. Each machine has
 //! its own TLS connection, lease and watch, and reports a task as running when it gets it. The manager has a container in

@@ -1,4 +1,5 @@
-//! TCP throughput through a virtual IP, the routing mesh and VXLAN, each against the path without it.
+//! Measures TCP throughput through a virtual IP, the routing mesh and VXLAN, and compares each with a path that
+//! bypasses it.
 //!
 //! `cargo run -p swarm-tests --example throughput [ROUNDS]`, as root, after building the daemons. The sockets are this
 //! program's, opened inside the containers' namespaces; the kernel does all the work, so the build profile is irrelevant.

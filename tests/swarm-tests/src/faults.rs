@@ -1,4 +1,4 @@
-//! What can happen to a node: its daemons die, its cable is pulled, its power fails.
+//! Injects faults into a node by killing its daemons, disconnecting its network or cutting its power.
 
 use std::net::Ipv4Addr;
 
@@ -28,7 +28,7 @@ impl Node {
         self.signal("TERM", &self.must("cat /run/docker.pid"));
     }
 
-    /// Kills engine, fleetd and kvd; containers go on. [`Node::start_engine`] brings all three back.
+    /// Kills the engine, fleetd and kvd, but leaves containers running. [`Node::start_engine`] restarts all three.
     pub fn kill_daemons(&self) {
         self.kill_engine();
         self.kill("fleetd");

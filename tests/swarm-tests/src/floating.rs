@@ -1,4 +1,5 @@
-//! Three managers for floating addresses, and a client whose storage path has them as the cluster `home`.
+//! A fixture for floating address tests. It has three managers, and a client whose storage path lists them as the
+//! cluster `home`.
 
 use std::fs;
 

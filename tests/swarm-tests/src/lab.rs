@@ -1,4 +1,4 @@
-//! The network that nodes share, and where their programs are.
+//! Creates the network that test nodes share, and locates the programs that they run.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -53,7 +53,7 @@ impl Lab {
         nodes
     }
 
-    /// Our engine outside a swarm, with the image `busybox`.
+    /// Starts a node that runs our engine, is not in a swarm, and has the `busybox` image.
     #[must_use]
     pub fn node(&self) -> Node {
         self.node_of(&built("engined"))

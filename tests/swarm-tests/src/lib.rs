@@ -1,4 +1,5 @@
-//! Swarms for tests: the real `engined`, `fleetd` and `kvd` of the target directory, driven by the stock client.
+//! Runs test swarms with the real `engined`, `fleetd` and `kvd` from the target directory, driven by the stock Docker
+//! client.
 //!
 //! Each [`Node`] has its own network, mount, process and host name namespaces. The nodes of a [`Lab`] share an isolated
 //! bridge. Everything is stopped on drop, and a failing test prints the daemons' logs.

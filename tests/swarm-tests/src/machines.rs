@@ -1,5 +1,5 @@
-//! Nodes as `rmachine create --cluster` and a network boot leave them: rmachine's files in their own `/etc` and
-//! `/var/lib`, and the image's services under its supervisor.
+//! Sets nodes up like machines from `rmachine create --cluster` or a network boot. Each node has rmachine's files in
+//! its own `/etc` and `/var/lib`, and runs the image's services under the image's supervisor.
 
 use std::fs;
 use std::os::unix::fs::symlink;

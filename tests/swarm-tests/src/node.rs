@@ -108,7 +108,7 @@ impl Node {
         self.must(&format!("docker swarm join --token {token} {}:2377", manager.address));
     }
 
-    /// A line of shell on this node, ready to be spawned.
+    /// Builds a command that runs a shell line on this node.
     #[must_use]
     pub fn command(&self, line: &str) -> Command {
         let mut command = self.namespaces().command();
@@ -171,7 +171,7 @@ impl Node {
         std::fs::File::open(self.path(&format!("/proc/{pid}/ns/net"))).expect("the container runs")
     }
 
-    /// Where the test finds an absolute path of the node.
+    /// Translates an absolute path on the node to the path at which the test can access it.
     #[must_use]
     pub fn path(&self, path: &str) -> PathBuf {
         format!("/proc/{}/root{path}", self.namespaces().pid()).into()

@@ -1,4 +1,4 @@
-//! One real etcd, or a kvd.
+//! Runs a single real etcd or kvd for a test.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! What the tests of all areas share. It knows none of the product's crates, so every layer may use it.
+//! Test helpers shared by all areas. This crate depends on no product crate, so every layer may use it.
 //!
 //! Everything that is started is stopped on drop. A missing program or privilege is reported through `must_run::skip`,
 //! which fails the test. Any other problem is a panic too.

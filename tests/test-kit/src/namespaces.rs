@@ -1,4 +1,5 @@
-//! Namespaces of a test's own. They belong to the calling thread, and to the threads and processes that it starts.
+//! Creates private namespaces for a test. They apply to the calling thread and to the threads and processes that it
+//! starts.
 
 use std::process::Command;
 
@@ -26,7 +27,7 @@ pub fn own_mounts_and_network() -> bool {
     true
 }
 
-/// Whether the program `unshare` works with these flags; otherwise the test fails.
+/// Returns whether the `unshare` program works with these flags, and fails the test if it does not.
 #[must_use]
 #[track_caller]
 pub fn can_unshare(flags: &[&str]) -> bool {

@@ -1,4 +1,4 @@
-//! Where a test finds the programs that it runs.
+//! Locates the programs that tests run.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -25,7 +25,7 @@ pub fn installed(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH")?).map(|it| it.join(program)).find(|it| it.is_file())
 }
 
-/// Whether a program is in `PATH`; otherwise the test fails.
+/// Returns whether a program is in `PATH`, and fails the test if it is not.
 #[must_use]
 #[track_caller]
 pub fn has(program: &str) -> bool {

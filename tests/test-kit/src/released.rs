@@ -1,4 +1,4 @@
-//! The samples of what releases stored, in `tests/released`.
+//! Provides the sample data recorded from earlier releases, which is in `tests/released`.
 //!
 //! Their container images held busybox, which is under the GPL, so its bytes are zeros in the archives. Each line of
 //! `ARCHIVE.busybox` names a file below the archive's data directory, an offset in it, and the range of busybox that

@@ -1,4 +1,4 @@
-//! Polling until a condition holds. A timeout shows what the last poll observed.
+//! Polls until a condition holds. On a timeout, the error shows what the last poll observed.
 
 use std::fmt::{self, Display};
 use std::time::{Duration, Instant};
@@ -46,7 +46,7 @@ pub fn contains(text: &str, part: &str) -> Result<(), String> {
     if text.contains(part) { Ok(()) } else { Err(format!("no {part:?} in:\n{text}")) }
 }
 
-/// A limit, and the pauses between polls.
+/// A timeout and the intervals between polls.
 #[derive(Clone, Copy, Debug)]
 pub struct Wait {
     limit: Duration,

@@ -1,4 +1,4 @@
-//! `create -d generic` on a computer that already runs our image.
+//! Tests `create -d generic` on a computer that already runs our image.
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A compose application and a swarm stack, both started by units with the machine's own `docker`.
+//! Tests a compose application and a swarm stack, both started by units with the machine's own `docker`.
 
 use std::collections::BTreeMap;
 use std::fs;

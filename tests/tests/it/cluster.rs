@@ -1,4 +1,4 @@
-//! Three machines that are one cluster. Each test has its own cluster and one topic.
+//! Tests clusters of three machines. Each test creates its own cluster and covers one topic.
 
 use std::process::Command;
 use std::time::Duration;

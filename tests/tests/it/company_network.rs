@@ -1,4 +1,5 @@
-//! A machine works behind its workstation's proxy and CA, takes new engine settings, and returns disk and memory.
+//! Tests that a machine works with its workstation's proxy and CA, accepts new engine settings, and releases unused
+//! disk space and memory.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! The ways into a machine besides ssh: its consoles, and `toolbox`.
+//! Tests access to a machine through its consoles and `toolbox`.
 
 use std::fs;
 use std::process::Command;

@@ -1,5 +1,5 @@
-//! Directories of the workstation in containers: as a web developer uses them, over restarts, added while the machine
-//! runs, and after their file server was killed.
+//! Tests workstation directories in containers: in a web development workflow, across restarts, when added to a running
+//! machine, and after the file server is killed.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;

@@ -1,4 +1,5 @@
-//! Machines of three drivers in one cluster, on a bridge in a network namespace; and the example driver of the manual.
+//! Tests a cluster of machines from three drivers, on a bridge in a network namespace. Also tests the manual's example
+//! driver.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};

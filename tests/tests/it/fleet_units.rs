@@ -1,5 +1,5 @@
-//! Units in the style of those that people gave to fleet: shell wrappers, `docker pull`, `run` and
-//! `stop`, sidekicks, environment files, timers, restart policies.
+//! Tests typical fleet units, which use shell wrappers, `docker pull`, `run` and `stop`, sidekicks, environment files,
+//! timers and restart policies.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! A state disk that is full: the machine says so, stays within reach, and starts again.
+//! Tests that a machine with a full state disk reports the problem, stays reachable and can restart.
 
 use std::time::Duration;
 

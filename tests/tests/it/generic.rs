@@ -1,4 +1,4 @@
-//! A host that exists already: a Debian guest with systemd and ssh, made from packages.
+//! Tests the `generic` driver on an existing host, which is a Debian guest with systemd and ssh built from packages.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

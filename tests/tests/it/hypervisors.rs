@@ -1,4 +1,4 @@
-//! Our disks under Debian's libvirt and Vagrant. The stories are the scripts in `tests/hypervisors`.
+//! Tests our disk images under Debian's libvirt and Vagrant, with the scripts in `tests/hypervisors`.
 
 use std::process::Command;
 

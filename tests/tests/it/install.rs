@@ -1,4 +1,4 @@
-//! What a user installs works without the checkout that it was built in.
+//! Tests that an installed release works without the checkout in which it was built.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -128,7 +128,8 @@ fn a_program_alone_gets_its_image_from_a_release_host() -> Result<()> {
     Ok(())
 }
 
-/// Like GitHub: a server that redirects each file of a release, and one that has the files under other names.
+/// Imitates GitHub with two servers. One redirects each file of a release, and the other serves the files under
+/// different names.
 fn release_host(assets: &Path) -> Result<[Web; 2]> {
     let mut objects = BTreeMap::new();
     let mut locations = BTreeMap::new();

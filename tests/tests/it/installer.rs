@@ -1,4 +1,5 @@
-//! Media install computers offline, on each kind of firmware. OpenSSH is the client, and stays pinned to one host key.
+//! Tests offline installation from boot media on each kind of firmware. The client is OpenSSH, pinned to the same host
+//! key throughout.
 
 use std::fs::{self, File};
 use std::io::Read as _;

@@ -1,5 +1,5 @@
-//! Kubernetes on machines, as an ordinary user: the first commands of its guide on one machine, and the steps of
-//! `kube-tests` on three.
+//! Tests Kubernetes as an ordinary user, with the guide's first commands on one machine and the steps of `kube-tests`
+//! on three machines.
 
 use std::fs;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! What happens around a machine on a laptop: other servers, a VPN, a full disk, a shutdown and the next login.
+//! Tests how a machine copes with conditions on a laptop: other servers, a VPN, a full disk, a shutdown and the next
+//! login.
 
 use std::fs;
 use std::net::{TcpListener, UdpSocket};
@@ -154,7 +155,8 @@ fn containers_reach_the_workstations_networks_and_all_its_name_servers() -> Resu
     says(&here, "rmachine doctor", "the network `app` of `dev` (172.20.0.0/16) hides")
 }
 
-/// The steps are in `tests/laptop/host.sh`, which is read again for each. All run, so that one boot finds every fault.
+/// The steps are in `tests/laptop/host.sh`, which is reread for each step. Every step runs even after a failure, so
+/// that one boot finds all faults.
 #[test]
 fn host_means_the_workstation_or_docker_says_why_not() -> Result<()> {
     ensure!(test_kit::own_mounts_and_network(), "this test needs root");

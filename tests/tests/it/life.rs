@@ -1,4 +1,4 @@
-//! The life of one machine.
+//! Tests the life cycle of a single machine.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};

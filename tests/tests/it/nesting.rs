@@ -1,4 +1,4 @@
-//! Containers that manage cgroups and containers themselves: Debian 13's systemd, dockerd and BuildKit on a machine.
+//! Tests containers that themselves manage cgroups and containers, using Debian 13's systemd, dockerd and BuildKit.
 //!
 //! The steps are the scripts in `tests/nesting`.
 

@@ -1,4 +1,4 @@
-//! A machine without a disk, booted over the network by QEMU's own DHCP and TFTP.
+//! Tests booting a diskless machine over the network with QEMU's own DHCP and TFTP.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The demo's story beside eight busy loops for each two cores: late, but without an error.
+//! Runs the demo alongside eight busy loops per two cores. It may be slow, but must not fail.
 
 use std::process::Command;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! The programs of install scripts that need a machine: disks, swap, accounts, units and the shutdown.
+//! Tests the programs that install scripts use for disks, swap, accounts, units and shutdown. These tests need a
+//! machine.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What containers publish, as the workstation sees it.
+//! Tests access from the workstation to the ports that containers publish.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Bare machines that boot from the network into a cluster: QEMUs with nothing but a network card.
+//! Tests network boot into a cluster, using QEMU machines that have only a network card.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;

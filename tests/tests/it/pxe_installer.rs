@@ -1,4 +1,5 @@
-//! Each kind of firmware starts the installer from the server that the driver `metal` embeds, beside a router.
+//! Tests that each kind of firmware boots the installer from the `metal` driver's embedded server, on a network with
+//! its own router.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! The compose project of `tests/shop`: Debian's nginx, Python, PostgreSQL and Redis. dockerd must give the same results.
+//! Runs the compose project in `tests/shop`, which uses Debian's nginx, Python, PostgreSQL and Redis. dockerd must give
+//! the same results.
 
 use std::os::unix::fs::{chown, symlink};
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Machines and a cluster that releases created boot today's image with all their data.
+//! Tests that machines and a cluster created by earlier releases boot the current image with all their data.
 
 use std::process::Command;
 use std::time::Duration;

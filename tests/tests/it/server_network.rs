@@ -1,4 +1,4 @@
-//! A server's bond, VLAN, firewall and disk links, from the provisioning files in `tests/configs/servers`.
+//! Tests a server's bond, VLAN, firewall and disk links, configured by the files in `tests/configs/servers`.
 
 use std::io::Write as _;
 use std::os::unix::net::UnixStream;

@@ -1,4 +1,4 @@
-//! Where a machine finds its config without our tools: a config drive, and a cloud's metadata service.
+//! Tests that a machine started without our tools finds its config on a config drive or at a cloud's metadata service.
 
 use std::fs;
 use std::time::Duration;

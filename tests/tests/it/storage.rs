@@ -1,4 +1,4 @@
-//! What the kernel's modules are for: packet filters in containers, disks that exist already, RAID and NFS.
+//! Tests features that depend on kernel modules: packet filters in containers, existing disks, RAID and NFS.
 //!
 //! The steps are the scripts in `tests/storage`.
 

@@ -1,4 +1,4 @@
-//! One store, many machines.
+//! Tests a store that holds many machines.
 
 use std::process::Stdio;
 

@@ -1,4 +1,5 @@
-//! The first page of the manual, as an ordinary user: `create`, `use`, `docker compose up --build`, and a day's work.
+//! Follows the manual's first page as an ordinary user: `create`, `use`, `docker compose up --build`, and everyday
+//! tasks.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;

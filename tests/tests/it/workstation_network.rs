@@ -1,4 +1,4 @@
-//! What a machine and its containers reach on the workstation: names, ports and the ssh agent.
+//! Tests that a machine and its containers can use the workstation's host names, ports and ssh agent.
 
 use std::collections::BTreeMap;
 use std::net::UdpSocket;

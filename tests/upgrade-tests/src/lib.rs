@@ -1,4 +1,5 @@
-//! Machines as sets of real daemons on a private loopback, from the current build or from the previous release.
+//! Simulates machines by running real daemons on a private loopback, from either the current build or the previous
+//! release.
 
 use std::fs;
 use std::os::unix::net::UnixStream;
@@ -114,7 +115,7 @@ impl Machine {
         Self { socket, _fleetd: fleetd, _supervisor: supervisor }
     }
 
-    /// The array `field` of a resource of fleet's API; empty while the store is away.
+    /// Returns the array `field` of a resource in fleet's API, or an empty list while the store is unavailable.
     pub fn list(&self, resource: &str, field: &str) -> Vec<Value> {
         let answer = call(&self.socket, "GET", &format!("/fleet/v1/{resource}"), &[], "");
         answer.json()[field].as_array().cloned().unwrap_or_default()

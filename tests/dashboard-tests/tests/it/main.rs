@@ -1,4 +1,4 @@
-//! The dashboard as its users see it. Times are printed, never asserted.
+//! Tests the dashboard in a real browser. Timings are printed but never asserted.
 
 mod cluster;
 mod member;

@@ -1,4 +1,4 @@
-//! The page on a member's port, in browsers that hold client certificates.
+//! Tests the dashboard on a member's port, using browsers with client certificates.
 
 use dashboard_tests::Browser;
 use fleet_join::Holder;

@@ -1,4 +1,4 @@
-//! 1,000 machines and 10,000 units: their records are written to a real store, and no daemon runs them.
+//! Tests the dashboard with 1,000 machines and 10,000 units. They exist only as records in a real store.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! Nodes, and a machine store that lists them. The first node is the workstation too.
+//! A fixture of test nodes and a machine store that lists them. The first node is also the workstation.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -22,7 +22,7 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    /// Machines with nothing but an engine; `None` if the test must be skipped.
+    /// Starts machines that run only an engine. Returns `None` if the test must be skipped.
     pub(crate) fn new(machines: u8) -> Option<Self> {
         let tool = ["chromium", "certutil", "openssl", "curl"].into_iter().find(|it| installed(it).is_none());
         if let Some(missing) = tool.or(PROGRAMS.into_iter().find(|it| !built(it).exists())) {

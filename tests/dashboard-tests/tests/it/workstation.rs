@@ -1,4 +1,5 @@
-//! `rmachine dashboard` for a machine without a cluster: who is admitted, logs, tabs, a lost server.
+//! Tests `rmachine dashboard` for a machine without a cluster, covering access control, logs, tabs and the loss of the
+//! server.
 
 use dashboard_tests::{Browser, Tab};
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! The stories that take minutes: certificates expire, nodes are lost, and API servers restart.
+//! Tests that take minutes, in which certificates expire, nodes are lost and API servers restart.
 
 use kube_tests::{Cluster, settings};
 

@@ -1,4 +1,4 @@
-//! The stories of Kubernetes in namespaces. Their steps are the scripts in `steps/`.
+//! Tests Kubernetes in namespaces. The test steps are the scripts in `steps/`.
 
 mod long;
 mod suites;

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use kube_tests::{Cluster, settings};
 
-/// What the suites' images are made of.
+/// The packages from which the suites' images are built.
 const PACKAGES: [&str; 7] =
     ["bind9-dnsutils", "busybox", "curl", "netcat-openbsd", "nginx", "procps", "iproute2-"];
 

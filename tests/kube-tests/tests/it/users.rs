@@ -1,4 +1,4 @@
-//! The roles of a cluster's users in its Kubernetes, with the kubeconfig that rmachine writes.
+//! Tests the Kubernetes roles of a cluster's users, with the kubeconfig that rmachine writes.
 
 use std::time::{Duration, Instant};
 

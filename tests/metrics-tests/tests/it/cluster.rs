@@ -1,5 +1,5 @@
-//! A cluster `demo` as rmachine keeps it, without virtual machines: a manager that is also the workstation, and a worker
-//! that only the manager knows how to reach.
+//! Sets up an rmachine cluster named `demo` without virtual machines. It has a manager that is also the workstation,
+//! and a worker that only the manager knows how to reach.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Metrics, Prometheus and autoscaling as users see them, on the nodes of `swarm-tests`.
+//! End-to-end tests of metrics, Prometheus and autoscaling, on the nodes of `swarm-tests`.
 //!
 //! Build the programs first: `cargo build -p engined -p fleetd -p fleetctl -p kvd -p hostos-units -p rmachine`.
 

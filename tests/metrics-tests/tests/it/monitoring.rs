@@ -7,7 +7,7 @@ use swarm_tests::{Node, eventually, installed};
 use crate::cluster::{self, rmachine};
 use crate::{fleetctl, write};
 
-/// On the worker: a container whose request counter is the time, so that its rate is known.
+/// A unit for the worker. Its container exports the current time as a request counter, so the counter's rate is known.
 const WEB: &str = "[Service]
 ExecStart=/run/node/docker run --name web -l rmachine.requests=hits_total@:80/cgi-bin/m -v /run/node/www:/www busybox httpd -f -h /www
 [X-Fleet]

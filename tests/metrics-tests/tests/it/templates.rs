@@ -1,4 +1,4 @@
-//! Templates scale by what their instances use, also when the work happens in a container.
+//! Tests that template units scale with the resource usage of their instances, even if the work happens in a container.
 
 use crate::{cluster, fleetctl, write};
 

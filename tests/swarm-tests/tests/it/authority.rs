@@ -1,4 +1,4 @@
-//! Rotating the root certificate, and locking managers.
+//! Tests rotating the root certificate and locking managers.
 
 use swarm_tests::Lab;
 

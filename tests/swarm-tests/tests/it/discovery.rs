@@ -1,4 +1,5 @@
-//! Nodes that share the settings of `fleetctl discover`. The system tests have the workstation's side, and tokens.
+//! Tests nodes that share the settings of `fleetctl discover`. The system tests cover tokens and the workstation's
+//! side.
 
 use fleet_discover::Settings;
 use machine_core::ignition::data_url;

@@ -1,4 +1,4 @@
-//! A floating address, as a client on the managers' network sees it.
+//! Tests a floating address from a client on the managers' network.
 
 use std::thread::sleep;
 use std::time::Duration;

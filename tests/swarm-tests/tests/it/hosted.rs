@@ -1,4 +1,4 @@
-//! Docker's commands about membership, on the machines of an rmachine cluster.
+//! Tests Docker's membership commands on the machines of an rmachine cluster.
 
 use swarm_tests::machines::{boot, cluster};
 use swarm_tests::{Lab, Node};

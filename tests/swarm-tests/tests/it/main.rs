@@ -1,4 +1,4 @@
-//! Swarm mode as its users see it.
+//! End-to-end tests of swarm mode.
 
 mod access;
 mod authority;

@@ -1,4 +1,4 @@
-//! Making, joining and leaving a swarm; roles.
+//! Tests creating, joining and leaving a swarm, and the roles of its nodes.
 
 use swarm_tests::{Lab, built};
 

@@ -1,4 +1,4 @@
-//! The machines of a cluster get new addresses, and no command is typed.
+//! Tests that a cluster recovers without user action when its machines get new addresses.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,4 @@
-//! Overlay networks, names, virtual IPs and the routing mesh, also while daemons are down.
+//! Tests overlay networks, name resolution, virtual IPs and the routing mesh, including while daemons are down.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};

@@ -1,4 +1,4 @@
-//! The machine's own `docker` against the stock client: the same lines leave the same specs in a swarm.
+//! Tests that the machine's own `docker` and the stock client produce the same swarm specs from the same command lines.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;

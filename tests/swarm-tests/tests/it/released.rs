@@ -1,4 +1,4 @@
-//! A swarm that a release stored opens whole, and its tasks run again.
+//! Tests that swarm data stored by an earlier release loads completely, and that its tasks run again.
 
 use serde_json::Value;
 use swarm_tests::{Lab, Node};

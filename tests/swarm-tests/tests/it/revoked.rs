@@ -1,4 +1,4 @@
-//! Certificates that a machine once held, tried with curl on the ports of its cluster.
+//! Uses curl to try a machine's former certificates on the ports of its cluster.
 
 use swarm_tests::machines::cluster;
 use swarm_tests::{Lab, Node, built};

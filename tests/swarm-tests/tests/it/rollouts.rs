@@ -1,4 +1,4 @@
-//! `fleetctl update` on the machines of a cluster, with real processes.
+//! Tests `fleetctl update` on the machines of a cluster, with real processes.
 
 use swarm_tests::{Lab, Node, machines};
 

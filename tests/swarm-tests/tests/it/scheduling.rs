@@ -1,4 +1,5 @@
-//! The leader in the real daemon: one capacity for units and tasks, `why`, and an update that outlives it.
+//! Tests scheduling in the real daemon: the capacity that units and tasks share, `why`, and an update that survives the
+//! loss of the leader.
 
 use swarm_tests::{Lab, Node, eventually};
 

@@ -1,5 +1,5 @@
-//! Three managers with units and services under random faults: each kind once, or for `SOAK_MINUTES`.
-//! `SOAK_SEED` chooses the order and the victims.
+//! Injects random faults into three managers that run units and services. Each kind of fault occurs once, or faults
+//! continue for `SOAK_MINUTES`. `SOAK_SEED` determines their order and targets.
 //!
 //! Each workload appends its own id to a file that all nodes share, so two writers show as a recurring id. As in Docker
 //! and fleet, an unreachable machine keeps its workloads. Only then may a movable workload run twice.

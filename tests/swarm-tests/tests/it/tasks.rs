@@ -1,4 +1,4 @@
-//! What the agent makes of a task: its container, its files, its states and its log.
+//! Tests how the agent runs a task, covering the task's container, files, states and log.
 
 use std::os::unix::fs::PermissionsExt;
 

@@ -1,7 +1,7 @@
-//! The same commands and requests on two nodes of Docker 20.10 and on two of ours.
+//! Compares the results of the same commands and requests on two Docker 20.10 nodes and on two of our nodes.
 //!
-//! Each file in `transcript/` holds lines of shell with what Docker answered; `SWARM_RECORD=1` records that anew.
-//! The recordings include what the client prints, and were made with version 28.2.
+//! Each file in `transcript/` holds shell commands and Docker's responses. `SWARM_RECORD=1` records them again. The
+//! recordings include the client's output, and were made with client version 28.2.
 //!
 //! | line | meaning |
 //! | --- | --- |
@@ -18,7 +18,7 @@ use swarm_tests::{Lab, Node, eventually};
 
 const FUNCTIONS: &str = include_str!("transcript/functions.sh");
 
-/// What differs from run to run.
+/// Patterns for output that varies between runs, with their replacements.
 static VARYING: LazyLock<[(Regex, &str); 5]> = LazyLock::new(|| {
     [
         (r"\b([0-9a-z]{25}|[0-9a-f]{64})\b", "ID"),
@@ -91,7 +91,7 @@ fn blocks(text: &str) -> Vec<(String, String)> {
     blocks
 }
 
-/// The output of a command; none for other lines.
+/// Runs a transcript line and returns its output, or `None` if the line is not a command.
 fn run(nodes: &[Node; 2], line: &str) -> Option<String> {
     let (prompt, command) = line.split_once(' ')?;
     let node = &nodes[prompt.strip_suffix(['$', '~'])?.parse::<usize>().ok()? - 1];

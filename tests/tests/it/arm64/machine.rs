@@ -1,4 +1,4 @@
-//! A day's work on one arm64 machine.
+//! Tests everyday tasks on one arm64 machine.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Machines of arm64, alone and beside x86 ones. Only `cargo xtask test --arch arm64` runs these.
+//! Tests arm64 machines, alone and together with x86 machines. Only `cargo xtask test --arch arm64` runs these tests.
 
 mod cluster;
 mod emulation;

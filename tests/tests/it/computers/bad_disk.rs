@@ -1,4 +1,4 @@
-//! One computer whose filesystems get errors and whose kernel hangs.
+//! Tests how a computer handles filesystem errors and a hung kernel.
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Power through management controllers, against sushy-tools' emulator of Redfish and pyghmi's of IPMI.
-//! No computer is behind them, so each wait for one ends by its timeout.
+//! Tests power control through management controllers, using the Redfish emulator of sushy-tools and the IPMI emulator
+//! of pyghmi. No computer is attached, so every wait for a computer times out.
 
 use std::fs;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Three computers with one UUID and three kinds of firmware, by the commands of docs/guides/metal.md.
+//! Runs the commands of docs/guides/metal.md on three computers that share a UUID and have different firmware.
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;

@@ -1,4 +1,5 @@
-//! One computer whose disks hold data: refusals, an installation that is interrupted at each stage, power and reinstallation.
+//! Tests the life cycle of a computer whose disks hold data: rejected requests, an installation interrupted at each
+//! stage, power control and reinstallation.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -11,7 +12,8 @@ use super::{TIMEOUT, begin, begin_on_terminal, create_with_vm_image, head, motd,
 
 const DATA: &[u8] = b"holiday pictures";
 
-/// Stands for the card of a computer that is off: it prints the first datagram to the port of Wake-on-LAN.
+/// A script that simulates the network card of a powered-off computer. It prints the first datagram that arrives on the
+/// Wake-on-LAN port.
 const CARD: &str = "import socket
 card = socket.socket(type=socket.SOCK_DGRAM)
 card.bind(('', 9))

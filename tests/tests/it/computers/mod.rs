@@ -1,4 +1,4 @@
-//! Computers that rmachine did not start, on a network whose router is dnsmasq.
+//! Tests computers that rmachine did not start, on a network whose router runs dnsmasq.
 
 mod bad_disk;
 mod controllers;

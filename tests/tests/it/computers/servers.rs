@@ -1,5 +1,5 @@
-//! The cluster `home` on computers with a watchdog, for the stories that break them. They boot without firmware and
-//! are adopted over ssh, which costs one short boot each.
+//! Sets up the cluster `home` on computers with a watchdog, for fault tests. The computers boot without firmware and
+//! are adopted over ssh, which takes one short boot each.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! A serving cluster of three that nobody looks after. Each fault hits the holder of its floating address.
+//! Tests that a cluster of three keeps serving without an operator. Each fault hits the computer that holds the
+//! floating address.
 //!
 //! rmachine does not run between the first fault and the last. ssh only causes faults, observes, and writes as a client.
 

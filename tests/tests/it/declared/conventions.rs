@@ -1,4 +1,5 @@
-//! What configs and scripts written for Flatcar or Docker rely on. These checks share the declared machine's boot.
+//! Checks the conventions that configs and scripts written for Flatcar or Docker rely on. The checks reuse the machine
+//! that the `declared` test boots.
 
 use anyhow::{Result, ensure};
 use system_tests::{Config, Running};

@@ -1,4 +1,4 @@
-//! The commands of docs/guides/discovery.md, with computers that rmachine did not start, behind a real router.
+//! Runs the commands of docs/guides/discovery.md on computers that rmachine did not start, behind a real router.
 
 use std::time::Duration;
 

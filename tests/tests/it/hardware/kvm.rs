@@ -1,5 +1,5 @@
-//! A first day with KVM. The laptop is a guest with Debian 13 and systemd, and QEMU emulates AMD's SVM for it, so this
-//! computer needs no KVM itself.
+//! Tests a new user's first tasks with KVM. The workstation is a Debian 13 guest with systemd, for which QEMU emulates
+//! AMD's SVM, so the computer that runs the test needs no KVM.
 
 use std::path::Path;
 use std::process::{Command, Stdio};

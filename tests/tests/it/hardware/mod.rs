@@ -1,5 +1,5 @@
-//! The image on hardware that we did not choose: other CPUs and devices, each supported QEMU, KVM, and both kernels.
-//! It is also built with a toolchain that we did not choose.
+//! Tests the image on a range of hardware: other CPUs and devices, each supported QEMU, KVM, and both kernels. Also
+//! tests an image built with a different toolchain.
 
 mod kernels;
 mod kvm;

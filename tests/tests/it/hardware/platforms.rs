@@ -1,4 +1,5 @@
-//! The first boot of a boot disk on the virtual hardware of others, as far as QEMU can model it. It has no ENA and no Xen.
+//! Tests the first boot of a boot disk on other platforms' virtual hardware, as far as QEMU can model it. ENA and Xen
+//! are not covered.
 //!
 //! The guests reach no network and get no packets that could stand in for a source of entropy.
 

@@ -1,4 +1,4 @@
-//! The same day's work on each supported release of QEMU, as an ordinary user.
+//! Runs the same everyday tasks on each supported QEMU release, as an ordinary user.
 
 use std::fs;
 

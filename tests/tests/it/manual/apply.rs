@@ -1,4 +1,4 @@
-//! The guide to `rmachine apply` on machines, with what happens and what must hold between its sections.
+//! Runs the guide to `rmachine apply` on machines, with additional events and checks between its sections.
 
 use std::process::Command;
 use std::time::Duration;

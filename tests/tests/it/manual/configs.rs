@@ -1,4 +1,4 @@
-//! The provisioning files of the manual, as they stand in `docs/examples`, on one machine.
+//! Tests the manual's provisioning files from `docs/examples`, unchanged, on one machine.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,6 +1,7 @@
 //! A stand-in for Docker Hub, in namespaces that have no other network.
 //!
-//! Machines take the workstation's host names and CAs, so they find it without a flag that the manual does not have.
+//! Machines inherit the workstation's host names and CAs, so they reach this registry with the manual's commands
+//! unchanged.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

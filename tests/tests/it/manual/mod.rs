@@ -1,4 +1,5 @@
-//! The manual is true: its example configs have their effect, and its first pages work when they are pasted.
+//! Tests that the manual is accurate: its example configs work as described, and the commands on its first pages work
+//! when pasted.
 
 mod apply;
 mod configs;

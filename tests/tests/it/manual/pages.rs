@@ -87,8 +87,8 @@ impl Story {
         self.run_with(&[], |_, _| Ok(()))
     }
 
-    /// Ends at a command that fails, but reports all output that differs. `prepare` runs before each section, and provides
-    /// what the page assumes there.
+    /// Runs a page's commands, stopping at the first failed command but reporting every output mismatch. `prepare` runs
+    /// before each section to set up what the page assumes.
     pub(super) fn run_with(
         &self,
         variables: &[(&str, &str)],

@@ -1,4 +1,4 @@
-//! The encrypted pod network on the image's kernel, since the host's may lack WireGuard.
+//! Tests the encrypted pod network on the image's kernel, because the host's kernel may lack WireGuard.
 //!
 //! The test runs its own executable on a machine, where the rig of `kube-network` builds three nodes in namespaces.
 #![allow(dead_code, reason = "the tests of kube-network use the rest of the rig")]

@@ -1,4 +1,4 @@
-//! A site of QEMU machines, as `rmachine create --cluster` leaves them.
+//! A test site of QEMU machines created by `rmachine create --cluster`.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Other people's software on a cluster of three managers. Each story is written once, against a [`Site`], and runs on
-//! daemons in [`Namespaces`] and on [`Machines`].
+//! Tests third-party software on a cluster of three managers. Each test is written once against a [`Site`], and runs
+//! both in [`Namespaces`] and on [`Machines`].
 
 pub mod database;
 mod machines;

@@ -1,4 +1,4 @@
-//! What a story can do to a cluster, whatever its nodes are made of.
+//! The operations that a test can perform on a cluster, whether its nodes are machines or namespaces.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -14,7 +14,8 @@ pub const NODES: [&str; 3] = ["node1", "node2", "node3"];
 /// The timeout of each wait. Real programs start slowly on emulated machines.
 pub const TIMEOUT: Duration = Duration::from_secs(900);
 
-/// Polls and timeouts of the examples: the file, the setting, its seconds, and the most that a slow site gets.
+/// The poll intervals and timeouts in the examples. Each entry has the file, the setting, its value in seconds, and the
+/// maximum for a slow site.
 const INTERVALS: [(&str, &str, u32, u32); 10] = [
     ("database/stack.yml", "interval:", 5, 30),
     ("database/patroni.yml", "ttl:", 20, 60),
@@ -43,7 +44,7 @@ pub trait Site: Sync {
     /// The workstation's working directory.
     fn dir(&self) -> &Path;
 
-    /// A program on the workstation, in [`Site::dir`], not started yet. It outlives any node.
+    /// Builds a command that runs on the workstation in [`Site::dir`]. It keeps running if a node fails.
     fn client(&self, program: &str) -> Command;
 
     /// By how much clients and health checks are slowed down, so that the nodes keep up with them.

@@ -1,4 +1,4 @@
-//! What passes between two machines of a swarm at public addresses, as QEMU records it.
+//! Checks the encryption of traffic between two swarm machines at public addresses, using QEMU's packet capture.
 
 use std::path::PathBuf;
 use std::time::Duration;

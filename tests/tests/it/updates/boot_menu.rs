@@ -1,4 +1,4 @@
-//! The boot menu, on the serial console of a machine that has been updated.
+//! Tests the boot menu on the serial console of an updated machine.
 
 use anyhow::{Result, ensure};
 use system_tests::{Console, Workstation};

@@ -1,4 +1,4 @@
-//! Files of `rmachine image disk` as the disks of computers.
+//! Tests booting computers from the files that `rmachine image disk` writes.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;

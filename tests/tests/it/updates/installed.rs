@@ -1,5 +1,5 @@
-//! A bare machine comes by PXE, installs itself as its group requests, does so again on request, and boots without
-//! the server.
+//! Tests that a bare machine boots by PXE, installs itself as its group specifies, reinstalls on request, and then
+//! boots without the server.
 
 use std::fs::{self, File};
 use std::path::Path;

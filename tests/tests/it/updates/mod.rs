@@ -1,4 +1,4 @@
-//! Machines that boot from their own disk, update and roll back.
+//! Tests updates and rollbacks of machines that boot from their own disk.
 
 mod arm64;
 pub(crate) mod bare;

@@ -1,4 +1,4 @@
-//! One machine keeps a good release, and returns from those that panic, hang or lose a container.
+//! Tests that a machine keeps a good release, and rolls back from releases that panic, hang or lose a container.
 
 use anyhow::{Result, ensure};
 use system_tests::{Config, Workstation};

@@ -1,4 +1,4 @@
-//! What a boot disk and an update cost, against a direct kernel boot and an ordinary restart.
+//! Compares the time of a disk boot with a direct kernel boot, and the time of an update with an ordinary restart.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Units that releases stored keep their text and run again.
+//! Tests that units stored by earlier releases keep their text and run again.
 
 use std::collections::BTreeMap;
 use std::process::Command;

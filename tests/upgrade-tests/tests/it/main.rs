@@ -1,4 +1,4 @@
-//! What worked with the previous release works with this build.
+//! Tests that this build is compatible with the previous release.
 
 mod fleet_data;
 mod rolling;

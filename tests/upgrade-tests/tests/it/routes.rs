@@ -1,4 +1,4 @@
-//! Every recorded route still has a handler. What handlers answer is compared by each daemon's transcripts.
+//! Tests that every recorded route still has a handler. Each daemon's transcript tests check the responses.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,5 @@
-//! Kubernetes in namespaces outside a test: a cluster to look into, the sample of a release, and the benchmark. It needs root.
+//! Runs Kubernetes in namespaces outside a test, to provide a cluster for debugging, record a release's sample data, or
+//! run the benchmark. It needs root.
 
 mod bench;
 

@@ -1,4 +1,5 @@
-//! Users of a cluster, through rmachine's commands and stock clients. The manager has our ssh server, and the worker OpenSSH's.
+//! Tests cluster users through rmachine's commands and stock clients. The manager runs our ssh server, and the worker
+//! runs OpenSSH.
 
 mod removal;
 mod roles;

@@ -1,4 +1,5 @@
-//! The end of an administrator's access: on open connections, on a machine that was off, after a restore, and without the store.
+//! Tests that a removed administrator loses access, including on open connections, on a machine that was off, after a
+//! restore, and while the store is down.
 
 use std::time::{Duration, Instant};
 

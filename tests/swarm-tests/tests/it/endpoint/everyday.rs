@@ -1,4 +1,4 @@
-//! The stock client and docker-compose on a manager and a worker.
+//! Tests the stock Docker client and docker-compose against a manager and a worker.
 
 use swarm_tests::{Lab, Node, installed};
 

@@ -1,4 +1,4 @@
-//! The program `swarm` with engines that are in no swarm.
+//! Tests the `swarm` program with engines that are not in a swarm.
 
 use swarm_tests::{Lab, built};
 

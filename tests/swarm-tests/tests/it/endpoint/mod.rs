@@ -1,4 +1,4 @@
-//! One Docker endpoint for all machines: on a swarm's managers, and by `swarm manage`.
+//! Tests the single Docker endpoint for all machines, as served by a swarm's managers and by `swarm manage`.
 
 mod capacity;
 mod everyday;

@@ -1,4 +1,4 @@
-//! A cluster at Hetzner, whose API is our mock and whose servers are Debian guests.
+//! Tests a takeover for a cluster at Hetzner, using our mock API and Debian guests as servers.
 //!
 //! The `create` command comes from the cloud guide. rmachine's test `drivers::moto::guides` runs the rest of that guide.
 

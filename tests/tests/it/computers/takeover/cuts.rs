@@ -1,4 +1,5 @@
-//! The connection or the power is cut at each step. The closing note must be true, and the same command continues.
+//! Cuts the connection or the power at each step of a takeover. The final message must be accurate, and repeating the
+//! command must resume the takeover.
 
 use anyhow::{Result, ensure};
 use system_tests::Console;

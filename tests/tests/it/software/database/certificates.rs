@@ -1,4 +1,5 @@
-//! `rmachine cluster cert` on nodes in namespaces: what a certificate opens, and how it ends.
+//! Tests `rmachine cluster cert` on nodes in namespaces, checking what a certificate can access and how that access
+//! ends.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! Constant synchronous writes, through the proxy and straight to each member, and the checks of what was committed.
+//! Writes to the database continuously and synchronously, through the proxy and directly to each member, and checks
+//! what was committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +17,7 @@ pub struct Load {
     measured: usize,
 }
 
-/// What a load has seen.
+/// The results that the writers observed.
 #[derive(Debug)]
 pub struct Report {
     /// The number of committed rows, all of which still exist.

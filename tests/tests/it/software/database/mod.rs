@@ -1,5 +1,5 @@
-//! A database that survives: the stack of `docs/examples/database` under constant writes, while its cluster goes through
-//! faults. Each run prints the longest time without writes in each fault.
+//! Tests that the stack in `docs/examples/database` survives cluster faults under constant writes. Each run prints the
+//! longest gap in writes for each fault.
 
 mod certificates;
 mod load;

@@ -1,4 +1,5 @@
-//! The steps that differ between machines, where rmachine takes them, and namespaces, where the store may be etcd.
+//! The operator's actions that depend on the kind of site. On machines rmachine performs them, and in namespaces the
+//! store may be etcd.
 
 use std::path::PathBuf;
 

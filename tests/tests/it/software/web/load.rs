@@ -1,4 +1,4 @@
-//! Visitors with keep-alive connections, new connections and WebSockets. `load.py` plays them.
+//! Simulates visitors with keep-alive connections, new connections and WebSockets, by running `load.py`.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, ChildStdout, Stdio};
@@ -31,7 +31,8 @@ pub struct Report {
 }
 
 impl Load {
-    /// Sends about ten requests and ten messages a second to each of these nodes, less the site's slowdown.
+    /// Sends about ten requests and ten messages a second to each of these nodes, reduced by the site's slowdown
+    /// factor.
     pub fn start(site: &dyn Site, nodes: &[&str]) -> Result<Self> {
         let program = installed("wsdump").context("python3-websocket is not among the references")?;
         let mut command = site.client("/usr/bin/python3");

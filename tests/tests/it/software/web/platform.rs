@@ -39,7 +39,7 @@ pub fn import_images(site: &dyn Site, node: &str) -> Result<()> {
     Ok(())
 }
 
-/// A file beside this one.
+/// Returns the path of a file in the directory of this source file.
 pub(super) fn test_file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/software/web").join(name)
 }

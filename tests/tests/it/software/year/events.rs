@@ -1,4 +1,4 @@
-//! What happens to the cluster, each with the commands that the manual gives for it.
+//! The maintenance events that the cluster goes through, each using the commands from the manual.
 
 use std::path::Path;
 use std::process::Command;

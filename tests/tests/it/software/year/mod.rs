@@ -1,5 +1,5 @@
-//! A year in an hour: one cluster goes through the [`events`] of docs/guides/maintenance.md while it carries a workload.
-//! It begins as the previous release created it.
+//! Simulates a year of operation in an hour. A cluster created by the previous release goes through the [`events`] of
+//! docs/guides/maintenance.md while running a workload.
 
 mod events;
 mod expiry;
@@ -29,7 +29,7 @@ fn with_database_and_web() -> Result<()> {
     run(&stacks::Stacks)
 }
 
-/// What the cluster carries.
+/// A workload that runs on the cluster during the events.
 trait Workload {
     /// Flags of `create`.
     fn flags(&self) -> &'static [&'static str];

@@ -1,4 +1,5 @@
-//! A workload of busybox, to tell the cluster's faults from those of large programs on slow machines.
+//! A small busybox workload, which helps to distinguish cluster faults from problems of large programs on slow
+//! machines.
 
 use anyhow::{Result, ensure};
 use system_tests::{busybox, eventually};

@@ -1,4 +1,4 @@
-//! The stacks of the stories `database` and `web`, side by side.
+//! A workload that runs the stacks of the `database` and `web` tests side by side.
 
 use anyhow::Result;
 
