@@ -1,4 +1,5 @@
-//! What `cargo xtask test` does for arm64: a type check in every run, and with `--arch arm64` unit tests under qemu-user.
+//! The arm64 part of `cargo xtask test`. Every run type-checks for arm64, and `--arch arm64` runs the unit tests under
+//! qemu-user.
 
 use std::fs;
 use std::process::Command;

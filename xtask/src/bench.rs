@@ -1,4 +1,5 @@
-//! `cargo xtask bench NAME`: ours and the reference implementation on the same work, alternating in one run.
+//! Implements `cargo xtask bench NAME`, which alternates between our implementation and the reference implementation on
+//! the same workload.
 //!
 //! A benchmark is either a crate of its area or a module here. This subcommand builds it, makes the reference programs
 //! available and prints its figures.

@@ -1,4 +1,4 @@
-//! Where things are in this checkout, and how cargo and other programs are called.
+//! Helpers for locating directories in this checkout and for running cargo and other programs.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};

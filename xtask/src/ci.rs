@@ -1,4 +1,4 @@
-//! `cargo xtask test` (and `ci`): the gates, then the rings of tests.
+//! Implements `cargo xtask test` and `ci`, which run the static checks and then the unit, contract and system tests.
 //!
 //! Compiling is most of a full run, so the tests link with the optimised libraries of the image,
 //! and run the programs that ship. `rustc-for-tests` leaves the tests themselves unoptimised, and has clippy compile them.

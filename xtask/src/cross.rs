@@ -1,5 +1,5 @@
-//! The toolchain for the architecture that this computer does not have: Debian's cross compiler, and Rust's standard
-//! library.
+//! Sets up the toolchain for cross-compiling, which consists of Debian's cross compiler and Rust's standard library for
+//! the other architecture.
 //!
 //! Where rustup cannot add the target, the library is built from its source, once for each compiler, into a sysroot
 //! below `target`. Only that build uses unstable flags.

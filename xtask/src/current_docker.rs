@@ -1,5 +1,5 @@
-//! Today's Docker for tests and benchmarks, below `target/references`: the client with buildx and compose, and
-//! the programs of Debian 13 that benchmarks compare with.
+//! Installs a current Docker under `target/references` for tests and benchmarks. This includes the client with buildx
+//! and compose, and the Debian 13 programs that the benchmarks compare against.
 //!
 //! The client is in PATH as `docker-current`, a link into a directory that has `cli-plugins` beside it.
 

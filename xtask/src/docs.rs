@@ -1,5 +1,4 @@
-//! `cargo xtask docs`: the generated parts of the manual. These are the list of crates, and what the program
-//! `manual-pages` writes.
+//! Implements `cargo xtask docs`, which generates the manual's list of crates and the pages that `manual-pages` writes.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,5 +1,5 @@
-//! Kubernetes' programs and Helm for tests and benchmarks: one directory below `target/references`, which serves as
-//! `--kubernetes-dir`, and links to its files in PATH.
+//! Installs the Kubernetes programs and Helm for tests and benchmarks. They go into one directory under
+//! `target/references`, which serves as `--kubernetes-dir`, and are linked into PATH.
 
 use std::fs;
 use std::os::unix::fs::symlink;

@@ -1,4 +1,4 @@
-//! Every chore of the project: `cargo xtask TASK`. Nothing depends on this crate.
+//! The project's development tasks, which are run as `cargo xtask TASK`. No other crate depends on this one.
 
 mod arm64;
 mod background;

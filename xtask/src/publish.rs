@@ -1,6 +1,8 @@
-//! `cargo xtask publisher` and `publish`: where releases are published, and the upload of one to GitHub.
+//! Implements `cargo xtask publisher`, which sets where releases are published, and `publish`, which uploads a release
+//! to GitHub.
 //!
-//! The address and the public keys are files of the source, because `cargo install` has nothing else.
+//! The address and the public keys are stored in the source tree, because that is all that `cargo install` has access
+//! to.
 
 use std::fs;
 use std::path::{Path, PathBuf};

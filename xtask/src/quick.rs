@@ -1,4 +1,5 @@
-//! `cargo xtask test --quick`: a first verdict, without root and without downloads other than crates.
+//! Implements `cargo xtask test --quick`, which gives a first result without needing root or downloading anything but
+//! crates.
 //!
 //! It does not test the crates that depend on a changed one; `--fast` does.
 

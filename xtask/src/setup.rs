@@ -1,4 +1,4 @@
-//! `cargo xtask setup`: the Debian packages that tests and benchmarks need, by name.
+//! Implements `cargo xtask setup`, which installs the Debian packages that tests and benchmarks need.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
-//! How long a machine needs from the start of its kernel until every API answers, against what the
-//! kernel alone needs to get to PID 1.
+//! Measures the time from the start of a machine's kernel until every API responds, and compares it with the time that
+//! the kernel needs to reach PID 1.
 //!
 //! The machine counts time by the instructions it executes (`-icount`), so that a busy host changes
 //! nothing. Nor does it sleep (`idle=poll`): the clock of a machine that sleeps leaps to its next timer, and

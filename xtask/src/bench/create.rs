@@ -1,5 +1,5 @@
-//! What `rmachine create` adds to a bare boot of the same kernel to the same init, and how long the
-//! usual way to an engine takes on the same QEMU.
+//! Measures how much time `rmachine create` adds to a bare boot of the same kernel and init, and how long a
+//! conventional Debian guest takes to provide an engine on the same QEMU.
 //!
 //! The bare boot is QEMU with only the release's kernel and initramfs, timed until PID 1's first report. All variants
 //! use TCG and alternate, so that a busy host slows them equally.

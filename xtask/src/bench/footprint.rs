@@ -1,5 +1,5 @@
-//! How large a release is, part by part, and how much memory a machine of 512 MiB uses once it is
-//! ready: with the engine, and with key-value store and fleet agent too.
+//! Measures the size of each part of a release, and the memory use of a 512 MiB machine once it is ready. Memory is
+//! measured with only the engine, and again with the key-value store and the fleet agent added.
 //!
 //! Memory counts as used if the kernel does not report it as available. A unit reads the figure some seconds after the
 //! last session ends, so that the session is not counted.

@@ -1,4 +1,4 @@
-//! A machine to measure, made by `rmachine` as a user makes one, in a store of its own.
+//! Creates a machine for benchmarks by running `rmachine` as a user would, with a separate machine store.
 
 use std::path::PathBuf;
 use std::process::Command;

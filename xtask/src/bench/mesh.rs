@@ -1,5 +1,5 @@
-//! The routing mesh and a floating address after a machine is killed. The examples `failover` and `floating` of
-//! swarm-tests measure the image's daemons.
+//! Measures how the routing mesh and a floating address recover after a machine is killed. It runs the `failover` and
+//! `floating` examples of swarm-tests against the image's daemons.
 
 use std::fs;
 

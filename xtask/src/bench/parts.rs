@@ -12,7 +12,7 @@ use super::{buildx, create, footprint, program};
 use crate::progress::Progress;
 use crate::{cargo, image, setup};
 
-/// What is measured in one go.
+/// A group of measurements that are taken together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Deserialize)]
 pub(super) enum Part {
     Engine,

@@ -1,5 +1,5 @@
-//! Shared directories beside QEMU's virtiofsd and 9p, all three in one machine, taking turns. The machine runs the
-//! metal image, because Debian's cloud kernel has no 9p. virtiofsd needs root.
+//! Compares our shared directories with QEMU's virtiofsd and 9p, by measuring all three in turn on one machine. The
+//! machine runs the metal image, because Debian's cloud kernel has no 9p. virtiofsd needs root.
 
 use std::collections::BTreeMap;
 use std::fs;

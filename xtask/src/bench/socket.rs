@@ -1,4 +1,5 @@
-//! What the socket of `rmachine use` adds to a request, and what sharing a directory on demand adds to `docker run`.
+//! Measures the time that the socket of `rmachine use` adds to a request, and the time that sharing a directory on
+//! demand adds to `docker run`.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Which ring a test belongs to, and what must be prepared for it. No I/O.
+//! Classifies tests by level (ring), and determines what must be prepared for each test. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,7 @@ pub(super) struct Test {
     pub(super) needs: BTreeSet<Need>,
 }
 
-/// The rings of the tests in `tests/` directories.
+/// The level of a test in a `tests/` directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ring {
     Contract,

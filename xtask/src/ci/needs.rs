@@ -1,4 +1,5 @@
-//! What some tests need beyond the setup. Each is prepared once, when the first such test is about to run.
+//! Prepares the prerequisites that some tests have beyond the normal setup. Each is prepared once, just before the
+//! first test that needs it.
 
 use std::collections::BTreeMap;
 

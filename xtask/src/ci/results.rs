@@ -1,4 +1,5 @@
-//! What the recorded results mean for a run: which tests remain, in which order, and the verdict. No I/O.
+//! Uses the recorded results to decide which tests still have to run, in which order, and whether the run has passed.
+//! This module does no I/O.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Rules for our crates: the order of areas, purity, and that no test is left unbuilt.
+//! Checks that our crates respect the layering of areas, that pure crates stay pure, and that every test is built.
 
 use std::collections::BTreeMap;
 

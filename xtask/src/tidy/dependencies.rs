@@ -1,4 +1,4 @@
-//! Rules for other people's crates: their licences, and one version of each.
+//! Checks the licences of third-party crates, and that only one version of each crate is used.
 
 use std::collections::BTreeMap;
 

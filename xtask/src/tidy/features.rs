@@ -1,5 +1,6 @@
-//! The image's dependencies have the same features as in a build of all tests. Otherwise they, and all crates above them,
-//! are compiled twice. The same holds for the unit tests that CI runs first.
+//! Checks that the image's dependencies have the same features as in a build of all tests. Otherwise they would be
+//! compiled twice, along with every crate that depends on them. The same check applies to the unit tests that CI runs
+//! first.
 
 use std::collections::BTreeSet;
 

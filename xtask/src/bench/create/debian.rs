@@ -1,5 +1,5 @@
-//! The usual way to a machine with an engine: a Debian guest with systemd, cloud-init and docker.io,
-//! all from packages, on the same kernel and the same QEMU.
+//! Builds the conventional setup for comparison, which is a Debian guest with packaged systemd, cloud-init and
+//! docker.io. It runs on the same kernel and QEMU as our machine.
 //!
 //! Every difference favours the Debian guest: its packages are preinstalled, cloud-init finds its data on the guest's
 //! own filesystem, and its engine listens without TLS.

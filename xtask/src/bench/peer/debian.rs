@@ -1,4 +1,5 @@
-//! The peer: Debian 13 with systemd, dockerd and virtiofsd, which has its default caching.
+//! The guest that we compare against, which runs Debian 13 with systemd, dockerd and virtiofsd. virtiofsd uses its
+//! default caching.
 //!
 //! It has less to do than a guest of Lima or Colima: no firmware, boot loader or cloud-init, no agent that forwards
 //! ports, and neither ssh nor TLS in front of its engine.

@@ -1,4 +1,4 @@
-//! Our machine, as the README creates and uses it.
+//! Creates and uses our machine in the way that the README describes.
 
 use std::os::unix::fs::symlink;
 
