@@ -94,9 +94,9 @@ async fn campaign(
     }
 }
 
-/// Returns the TTL to use after a lead was lost. An overloaded machine cannot renew a short lease in time, and would
-/// never finish a pass. The lead must still expire before a machine's lease does, so the default `agent_ttl` allows
-/// no increase.
+/// Returns the TTL to use after a lead was lost or an election failed. An overloaded machine cannot renew a short
+/// lease in time, and would never finish a pass. The lead must still expire before a machine's lease does, so the
+/// default `agent_ttl` allows no increase.
 fn longer_lead_ttl(ttl: Duration, agent_ttl: Duration) -> Duration {
     let limit = Duration::from_secs(agent_ttl.as_secs() / 2).clamp(LEAD_TTL, MAX_LEAD_TTL);
     limit.min(ttl * 2)
