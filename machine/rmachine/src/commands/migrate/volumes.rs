@@ -81,6 +81,7 @@ fn csv_field(text: &str) -> String {
 /// A container that mounts a volume, until it is dropped.
 struct Holder<'a> {
     engine: &'a Engine,
+    volume: String,
     /// The container's id, which is empty until the container exists.
     container: String,
     /// An image that was created for the container, on an engine that had none.
@@ -89,7 +90,8 @@ struct Holder<'a> {
 
 impl<'a> Holder<'a> {
     fn create(engine: &'a Engine, name: &str, volume: &str, options: &str) -> Result<Self, Failure> {
-        let mut holder = Self { engine, container: String::new(), own_image: None };
+        let mut holder =
+            Self { engine, volume: volume.to_owned(), container: String::new(), own_image: None };
         let image = match engine.tags()?.into_values().next() {
             Some(any) => any,
             None => holder.own_image.insert(engine.import_empty_image()?).clone(),
@@ -100,13 +102,24 @@ impl<'a> Holder<'a> {
         holder.container = engine.lines(&create)?.concat();
         Ok(holder)
     }
+
+    /// Removes the container and the empty volumes that its image declares. Podman's `rm --volumes` would also remove
+    /// the user's volume, if that was created without a name.
+    fn remove_container(&self) -> Result<(), Failure> {
+        let format = "--format={{range .Mounts}}{{println .Name}}{{end}}";
+        let mounted = self.engine.lines(&["container", "inspect", format, &self.container]);
+        self.engine.lines(&["rm", &self.container])?;
+        for name in mounted?.iter().filter(|name| !name.is_empty() && **name != self.volume) {
+            self.engine.lines(&["volume", "rm", "--", name])?;
+        }
+        Ok(())
+    }
 }
 
 impl Drop for Holder<'_> {
     fn drop(&mut self) {
         if !self.container.is_empty() {
-            // With the volumes that its image declares. One that was mounted by name stays.
-            warn(self.engine.lines(&["rm", "--volumes", &self.container]).map(drop));
+            warn(self.remove_container());
         }
         if let Some(image) = &self.own_image {
             warn(self.engine.lines(&["rmi", image]).map(drop));
