@@ -142,7 +142,7 @@ commands! {
     Kill(power::Stop) => power::kill,
     /// Point kubectl to the Kubernetes of a cluster
     Kubeconfig(kubeconfig::Kubeconfig) => kubeconfig::run,
-    /// Be the port that leads to the API servers of a cluster
+    /// Serve the port that leads to the API servers of a cluster
     #[command(hide = true)]
     KubernetesForwarder(background::Forwarder) => |context, args| forwarder::run(context, &args.name),
     /// Read and write the key-value store of a cluster
@@ -152,7 +152,7 @@ commands! {
     Logs(logs::Logs) => logs::run,
     /// List machines
     Ls(ls::Ls) => ls::run,
-    /// Be the ports that lead to machines which joined by themselves
+    /// Serve the ports that lead to machines which joined by themselves
     #[command(hide = true)]
     MemberRelay(background::Relay) => |context, _| {
         autostart::session::enter();
@@ -164,7 +164,7 @@ commands! {
     Monitoring(monitoring::Monitoring) => monitoring::run,
     /// Share a directory of this workstation with a machine
     Mount(mount::Mount) => mount::run,
-    /// Be the switch of a cluster
+    /// Run the switch of a cluster
     #[command(hide = true)]
     NetworkSwitch(background::Switch) => |context, args| switch::run(context, args.cluster.as_ref()),
     /// Pause machines; they keep their memory
@@ -172,7 +172,7 @@ commands! {
     Pause(pause::Pause) => pause::pause,
     /// Forward ports of this workstation to a machine
     Port(port::Port) => port::run,
-    /// Be the process that opens what containers on a machine publish
+    /// Open the ports that containers on a machine publish
     #[command(hide = true)]
     PortCompanion(background::Companion) => |context, args| ports::run(context, &args.name),
     /// Copy keys and settings to machines again
@@ -219,7 +219,7 @@ commands! {
     Ssh(ssh::Ssh) => ssh::run,
     /// Print entries for ~/.ssh/config, for OpenSSH and editors
     SshConfig(ssh_config::SshConfig) => ssh_config::run,
-    /// Be the ProxyCommand of those entries
+    /// Act as the ProxyCommand of the entries of `ssh-config`
     #[command(hide = true)]
     SshProxy(ssh_config::Proxy) => ssh_config::proxy,
     /// Start machines
@@ -239,7 +239,7 @@ commands! {
     Use(use_machine::Use) => use_machine::run,
     /// Print the version of rmachine, or of a machine's engine
     Version(show::Optional) => show::version,
-    /// Be the process that shuts a machine down with the workstation
+    /// Shut a machine down together with the workstation
     #[command(hide = true)]
     WatchMachine(background::Watch) => |context, args| watcher::run(context, &args.name),
 }
