@@ -42,7 +42,7 @@ pub(super) struct Debian {
     engine_port: u16,
     qemu_flags: String,
     /// The running QEMU and virtiofsd processes.
-    running: Option<(Ended, Ended)>,
+    running: Option<(KillOnDrop, KillOnDrop)>,
 }
 
 impl Debian {

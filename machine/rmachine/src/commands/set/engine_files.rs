@@ -68,8 +68,8 @@ impl Plan {
             })?;
         let old = engine_settings_with(machine, &machine.record.host_options.engine_options, extra)?;
         let new = engine_settings_with(machine, &options, extra)?;
-        let after = changed(before, &old, &new);
-        let before = Value::Object(before.clone());
+        let after = changed(before.clone(), &old, &new);
+        let before = Value::Object(before);
         let parsed = engine_options::parse(after.to_string().as_bytes());
         parsed.and_then(|it| engine_options::Config::new(&it, &|_| None)).map_err(|problem| {
             Failure::new(format!("with {path} of the machine, the engine would not start: {problem}"))
