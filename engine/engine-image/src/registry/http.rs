@@ -34,9 +34,28 @@ pub(super) struct Response {
     stall: Duration,
 }
 
+/// Why a request got no response.
+pub(super) struct SendError {
+    pub error: ImageError,
+    /// Whether the server speaks TLS, and the handshake failed.
+    pub is_handshake_failure: bool,
+}
+
+impl From<ImageError> for SendError {
+    fn from(error: ImageError) -> Self {
+        Self { error, is_handshake_failure: false }
+    }
+}
+
+impl From<SendError> for ImageError {
+    fn from(failure: SendError) -> Self {
+        failure.error
+    }
+}
+
 impl Http {
     /// Sends a request and follows redirects. Credentials and the body are sent only to the original origin.
-    pub(super) async fn send(&self, request: RequestBuilder) -> Result<Response> {
+    pub(super) async fn send(&self, request: RequestBuilder) -> std::result::Result<Response, SendError> {
         let mut request = build(request)?;
         for _ in 0..=MAX_REDIRECTS {
             let copy = request.try_clone().expect("only sessions send streams");
@@ -44,13 +63,13 @@ impl Http {
             let Some(next) = response.redirect()? else { return Ok(response) };
             if next.origin() != request.url().origin() {
                 if request.body().is_some() {
-                    return Err(response.refused_redirect(&next));
+                    return Err(response.refused_redirect(&next).into());
                 }
                 request.headers_mut().remove(header::AUTHORIZATION);
             }
             *request.url_mut() = next;
         }
-        Err(too_many_redirects(request.method(), request.url()))
+        Err(too_many_redirects(request.method(), request.url()).into())
     }
 
     /// Returns the timeout for receiving the response headers.
@@ -59,7 +78,11 @@ impl Http {
     }
 
     /// Sends a request without following redirects.
-    pub(super) async fn hop(&self, mut request: Request, timeout: &StallTimeout) -> Result<Response> {
+    pub(super) async fn hop(
+        &self,
+        mut request: Request,
+        timeout: &StallTimeout,
+    ) -> std::result::Result<Response, SendError> {
         let method = request.method().clone();
         let url = request.url().clone();
         let proxy =
@@ -67,15 +90,19 @@ impl Http {
         if self.may_be_on_workstation {
             loopback::connect_by_name(&mut request);
         }
-        let reason = match timeout.run(self.execute(request)).await {
+        let cause = match timeout.run(self.execute(request)).await {
             Ok(Ok(inner)) => return Ok(Response { inner, url, method, stall: self.timing.stall }),
-            Ok(Err(error)) => match proxy {
-                Some(proxy) => network_error::describe_proxied(&error, proxy),
-                None => network_error::describe(&error),
-            },
-            Err(_) => stalled(self.timing.response),
+            Ok(Err(cause)) => cause,
+            Err(_) => return Err(request_error(&method, &url, &stalled(self.timing.response), 500).into()),
         };
-        Err(request_error(&method, &url, &reason, 500))
+        let reason = match proxy {
+            Some(proxy) => network_error::describe_proxied(&cause, proxy),
+            None => network_error::describe(&cause),
+        };
+        Err(SendError {
+            error: request_error(&method, &url, &reason, 500),
+            is_handshake_failure: network_error::is_handshake_failure(&cause),
+        })
     }
 
     /// Executes a request, allowing for idle connections that a NAT or proxy has dropped, which shows only on use.

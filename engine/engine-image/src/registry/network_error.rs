@@ -1,21 +1,34 @@
 //! Describes connection errors with Docker's wording, because users search for those messages.
 
-use crate::error::ImageError;
+use std::error::Error;
+use std::io;
 
 const UNKNOWN_AUTHORITY: &str = "x509: certificate signed by unknown authority";
-/// Marks a failed handshake, as in Go. [`ImageError::Registry`] has no field for a kind.
+/// The prefix that Go gives to the errors of a TLS handshake.
 const TLS_PREFIX: &str = "tls: ";
 const SUPPORTED: &str = "the engine needs TLS 1.2 or 1.3 with AES-GCM or ChaCha20, and keys of RSA (2048 bits or more), \
     P-256, P-384 or Ed25519; CBC ciphers and P-521 keys are not supported";
 
-/// Whether the server speaks TLS, and the handshake failed.
-pub(super) fn is_of_tls(error: &ImageError) -> bool {
-    error.to_string().contains(&format!(": {TLS_PREFIX}"))
+/// Whether a request failed because the server speaks TLS, but one side refused the handshake.
+pub(super) fn is_handshake_failure(error: &(dyn Error + 'static)) -> bool {
+    // `io::Error::source` skips the error that it wraps.
+    if let Some(inner) = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+        return is_handshake_failure(inner);
+    }
+    match error.downcast_ref::<rustls::Error>() {
+        Some(tls) => matches!(
+            tls,
+            rustls::Error::AlertReceived(_)
+                | rustls::Error::PeerIncompatible(_)
+                | rustls::Error::InvalidCertificate(_)
+        ),
+        None => error.source().is_some_and(is_handshake_failure),
+    }
 }
 
 /// Describes the root cause of a failed request, without repeating the URL.
 pub(super) fn describe(error: &reqwest::Error) -> String {
-    let mut source = std::error::Error::source(error);
+    let mut source = Error::source(error);
     let mut reason = if error.is_timeout() { "timed out".to_owned() } else { error.to_string() };
     while let Some(inner) = source {
         reason = inner.to_string();
@@ -34,7 +47,7 @@ pub(super) fn describe(error: &reqwest::Error) -> String {
 
 /// Describes a failed request that used a proxy. The proxy is named unless the server caused the failure.
 pub(super) fn describe_proxied(error: &reqwest::Error, proxy: &str) -> String {
-    let causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
+    let causes = std::iter::successors(Error::source(error), |cause| cause.source());
     let causes: Vec<String> = causes.map(ToString::to_string).collect();
     let is_of_proxy = error.url().is_some_and(|url| url.scheme() == "http")
         || causes.iter().any(|cause| cause.starts_with("tunnel error") || cause.contains("socks proxy"));
@@ -118,5 +131,22 @@ mod tests {
         let client = transport::client("127.0.0.1", &RegistryConfig::default(), true).expect("a client");
         let error = client.get(url).send().await.expect_err("no TLS");
         assert_eq!(describe(&error), "http: server gave HTTP response to HTTPS client");
+        assert!(!is_handshake_failure(&error));
+    }
+
+    #[tokio::test]
+    async fn a_servers_alert_is_a_handshake_failure() {
+        const FATAL_HANDSHAKE_FAILURE: [u8; 7] = [21, 3, 3, 0, 2, 2, 40];
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let url = format!("https://{}/v2/", listener.local_addr().expect("bound"));
+        tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.expect("a client");
+            stream.write_all(&FATAL_HANDSHAKE_FAILURE).await.expect("written");
+            // Closing with unread input would reset the connection before the alert is read.
+            tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+        });
+        let client = transport::client("127.0.0.1", &RegistryConfig::default(), true).expect("a client");
+        let error = client.get(url).send().await.expect_err("an alert");
+        assert!(is_handshake_failure(&error), "{error:?}");
     }
 }

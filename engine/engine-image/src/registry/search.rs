@@ -91,7 +91,7 @@ impl Registry {
             // Any answer will do: registries of version 2 say 404 here, and again to the search.
             match http.send(http.client.get(&url).timeout(TIMEOUT)).await {
                 Ok(_) => return Ok(endpoint),
-                Err(error) => failures.push(error.report()),
+                Err(failure) => failures.push(failure.error.report()),
             }
         }
         let message = match failures.as_slice() {

@@ -10,9 +10,9 @@ use stall_timeout::StallTimeout;
 use tokio::sync::Mutex;
 
 use super::auth::{Auth, Challenge};
-use super::http::{self, Http, MAX_REDIRECTS, Response};
+use super::http::{self, Http, MAX_REDIRECTS, Response, SendError};
 use super::token::TokenRequest;
-use super::{Endpoint, Registry, network_error, origin, registry_error, rejection};
+use super::{Endpoint, Registry, origin, registry_error, rejection};
 use crate::error::{ImageError, Result};
 
 const PING_TIMEOUT: Duration = Duration::from_secs(60);
@@ -80,23 +80,23 @@ impl Session {
         auth: &Auth,
         actions: &str,
     ) -> Result<Self> {
-        let mut failure = None;
+        let mut failure: Option<SendError> = None;
         for endpoint in registry.endpoints(domain).await {
             let url = endpoint.url.clone();
             // Plain HTTP to a port with TLS fails too, and says less.
-            let has_tls = failure.as_ref().is_some_and(network_error::is_of_tls);
+            let has_tls = failure.as_ref().is_some_and(|earlier| earlier.is_handshake_failure);
             match Self::at(registry, endpoint, repository, auth, actions).await {
                 Ok(session) if has_tls && session.ping.status == StatusCode::BAD_REQUEST => {}
                 Err(_) if has_tls => {}
                 Ok(session) => return Ok(session),
-                Err(error) => {
-                    tracing::debug!(%url, error = %error.report(), "registry endpoint does not answer");
+                Err(latest) => {
+                    tracing::debug!(%url, error = %latest.error.report(), "registry endpoint does not answer");
                     // Of https and then http on the same host, Docker reports the last.
-                    failure = Some(error);
+                    failure = Some(latest);
                 }
             }
         }
-        Err(failure.unwrap_or_else(|| registry_error("no registry endpoint", 500)))
+        Err(failure.map_or_else(|| registry_error("no registry endpoint", 500), ImageError::from))
     }
 
     /// Opens a session at a mirror, using the mirror's own credentials and never those of the upstream registry.
@@ -113,7 +113,7 @@ impl Session {
         repository: &str,
         auth: &Auth,
         actions: &str,
-    ) -> Result<Self> {
+    ) -> std::result::Result<Self, SendError> {
         let http = registry.http(&endpoint)?;
         let home = http::parse_url(&format!("{}/v2/", endpoint.url))?;
         let response = http.send(http.client.get(home.clone()).timeout(PING_TIMEOUT)).await?;
@@ -148,14 +148,7 @@ impl Session {
     pub(super) async fn check_login(&mut self) -> Result<String> {
         self.login = Some(Mutex::default());
         let url = format!("{}/v2/", self.endpoint.url);
-        let response = self.request(Method::GET, &url, |request| request).await;
-        let response = response.map_err(|error| match error {
-            // What the authorization server says, with what it was for.
-            ImageError::Registry { message, status: 401 } if !message.starts_with("Get ") => {
-                registry_error(format!("Get \"{url}\": {message}"), 401)
-            }
-            error => error,
-        })?;
+        let response = self.request(Method::GET, &url, |request| request).await?;
         match response.status() {
             StatusCode::OK => Ok(self.login.take().map(Mutex::into_inner).unwrap_or_default()),
             status => {
@@ -258,7 +251,7 @@ impl Session {
         if let Some(authorization) = authorization {
             request = request.header(header::AUTHORIZATION, authorization);
         }
-        self.http.hop(http::build(request)?, &timeout).await
+        Ok(self.http.hop(http::build(request)?, &timeout).await?)
     }
 
     /// Whether the user's credentials may answer a challenge from `url`.
@@ -300,7 +293,7 @@ impl Session {
             Challenge::Bearer { realm, service, scope, .. } => {
                 let scopes = &self.scopes(url, scope, call.mount_source);
                 let request = TokenRequest { realm, service, scopes, auth, is_login: self.login.is_some() };
-                let token = request.send(&self.http).await?;
+                let token = request.send(&self.http).await.map_err(|error| self.name_login(error))?;
                 if let Some(login) = &self.login {
                     *login.lock().await = token.refresh_token;
                 }
@@ -309,6 +302,16 @@ impl Session {
         };
         authorizations.insert(purpose, authorization.clone());
         Ok(Some(authorization))
+    }
+
+    /// Adds the registry's URL to an authorization server's refusal of `docker login`, as Docker does.
+    fn name_login(&self, error: ImageError) -> ImageError {
+        match error {
+            ImageError::Registry { message, status: 401 } if self.login.is_some() => {
+                registry_error(format!("Get \"{}/v2/\": {message}", self.endpoint.url), 401)
+            }
+            error => error,
+        }
     }
 
     fn scopes(&self, url: &Url, demanded: &str, mount_source: &str) -> Vec<String> {
