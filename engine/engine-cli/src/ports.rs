@@ -118,7 +118,8 @@ pub(crate) fn shown(ports: &[Value]) -> String {
             Some(group) if port.private == group.last + 1 => group.last = port.private,
             Some(group) => {
                 result.push(form(group));
-                (group.first, group.last) = (port.private, port.private);
+                group.first = port.private;
+                group.last = port.private;
             }
         }
     }

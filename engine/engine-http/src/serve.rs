@@ -79,7 +79,10 @@ pub async fn serve_connection<H: Handler>(
         };
         handler.handle(&mut exchange).await?;
         match reclaim(exchange).await? {
-            Some((s, w)) => (source, writer) = (s, w),
+            Some((s, w)) => {
+                source = s;
+                writer = w;
+            }
             None => return Ok(()),
         }
     }

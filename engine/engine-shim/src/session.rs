@@ -159,7 +159,10 @@ impl Session {
 
     fn close(&mut self, stream: Stream) -> Output {
         match stream {
-            Stream::Stdout => (self.ends.stdout, self.ends.master) = (None, None),
+            Stream::Stdout => {
+                self.ends.stdout = None;
+                self.ends.master = None;
+            }
             Stream::Stderr => self.ends.stderr = None,
         }
         if let Some(log) = &mut self.log {

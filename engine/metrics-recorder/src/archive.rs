@@ -54,9 +54,12 @@ impl Archive {
             let continues = entry.second == self.second && entry.latest.id == subject.id;
             let before = if continues { entry.latest.usage } else { Usage::default() };
             rates.insert(key, subject.usage.since(before, sample.at - entry.at));
-            (entry.latest, entry.second, entry.at) = (subject, second, sample.at);
+            entry.latest = subject;
+            entry.second = second;
+            entry.at = sample.at;
         }
-        (self.second, self.capacity) = (second, sample.capacity);
+        self.second = second;
+        self.capacity = sample.capacity;
         // A unit's figures include those of its containers.
         let independent = rates.iter().filter(|(key, _)| self.entries[*key].latest.unit.is_empty());
         let requests = sum(independent.map(|(_, usage)| usage.requests));

@@ -30,7 +30,8 @@ impl Ring {
         self.points.reserve_exact(capacity - self.points.len());
         for _ in 0..new {
             self.points.push_front([f32::NAN; FIGURES]);
-            (self.newest_slot, self.samples) = (slot, [0.0; FIGURES]);
+            self.newest_slot = slot;
+            self.samples = [0.0; FIGURES];
         }
         for ((mean, samples), value) in self.points[0].iter_mut().zip(&mut self.samples).zip(usage.figures())
         {

@@ -434,7 +434,8 @@ impl<M: UnitManager> Agent<M> {
                 && state.active != "active"
                 && let Ok(detail) = self.manager.detail(name).await
             {
-                (state.since, state.reason) = (detail.since, detail.reason);
+                state.since = detail.since;
+                state.reason = detail.reason;
             }
         }
         if !news.is_empty() {

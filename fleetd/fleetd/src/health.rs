@@ -158,8 +158,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("cert.pem");
         let mut params = rcgen::CertificateParams::default();
-        (params.not_before, params.not_after) =
-            (rcgen::date_time_ymd(2020, 1, 1), rcgen::date_time_ymd(2021, 1, 1));
+        params.not_before = rcgen::date_time_ymd(2020, 1, 1);
+        params.not_after = rcgen::date_time_ymd(2021, 1, 1);
         std::fs::write(&file, params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().pem())
             .unwrap();
         let cause = |year| certificate(&file, rcgen::date_time_ymd(year, 6, 1)).map(|it| it.cause);

@@ -91,7 +91,8 @@ impl Acceptor {
             if now != loaded.stamps {
                 match load(&self.files) {
                     Ok(tls) => {
-                        (loaded.tls, loaded.stamps) = (tls, now);
+                        loaded.tls = tls;
+                        loaded.stamps = now;
                         self.anew.send_replace(());
                     }
                     Err(error) => {

@@ -77,7 +77,8 @@ impl<S> Policed<S> {
     fn sent(&mut self, mut data: &[u8]) {
         while let Some(frame) = self.outgoing.next(&mut data) {
             if matches!(frame.kind, DATA | HEADERS) {
-                (self.last_ping, self.strikes) = (None, 0);
+                self.last_ping = None;
+                self.strikes = 0;
             }
         }
     }
@@ -138,7 +139,8 @@ impl Frames {
             return None;
         }
         let mut header = &self.header[..];
-        (self.have, self.payload_left) = (0, header.get_uint(3) as usize);
+        self.have = 0;
+        self.payload_left = header.get_uint(3) as usize;
         Some(Frame {
             kind: header.get_u8(),
             flags: header.get_u8(),

@@ -279,7 +279,8 @@ impl Hub {
             let response = WatchResponse { header, watch_id: watch.watch_id, events, ..Default::default() };
             match watch.notify(response) {
                 Ok(()) => {
-                    (watch.next, watch.notified_at) = (next, Instant::now());
+                    watch.next = next;
+                    watch.notified_at = Instant::now();
                     self.sent += changes.len() as u64;
                 }
                 Err(TrySendError::Full(())) => self.fall_behind(id),

@@ -200,11 +200,20 @@ impl Wal {
         for record in records {
             match record {
                 // The first entry of all may have any number.
-                Record::Entry(number, _) if empty => (next, empty) = (number + 1, false),
-                Record::Entry(number, _) if *number == next => (next, empty) = (next + 1, false),
+                Record::Entry(number, _) if empty => {
+                    next = number + 1;
+                    empty = false;
+                }
+                Record::Entry(number, _) if *number == next => {
+                    next += 1;
+                    empty = false;
+                }
                 Record::Entry(number, _) => return Err(WalError::Gap { last: next - 1, got: *number }),
                 Record::TruncateAfter(number) => next = next.min(number + 1),
-                Record::Purge(number) => (next, empty) = (next.max(number + 1), false),
+                Record::Purge(number) => {
+                    next = next.max(number + 1);
+                    empty = false;
+                }
                 Record::Slot(..) => {}
             }
         }

@@ -431,7 +431,8 @@ pub(crate) fn size(bytes: i64) -> String {
         if value < 1000.0 {
             break;
         }
-        (value, unit) = (value / 1000.0, next);
+        value /= 1000.0;
+        unit = next;
     }
     if value < 10.0 && unit != "B" { format!("{value:.1} {unit}") } else { format!("{value:.0} {unit}") }
 }

@@ -105,8 +105,8 @@ async fn destination_client(
     command: &MakeMirror,
 ) -> Result<Client, CliError> {
     let mut config = Config::new([destination]);
-    (config.connect_timeout, config.request_timeout) =
-        (session.config.connect_timeout, session.config.request_timeout);
+    config.connect_timeout = session.config.connect_timeout;
+    config.request_timeout = session.config.request_timeout;
     let own = match (&command.dest_cert, &command.dest_key) {
         (Some(cert), Some(key)) => Some((cert.as_path(), key.as_path())),
         (None, None) => None,

@@ -178,7 +178,8 @@ impl Write for Output {
                     && *size + line.len() as u64 > rotation.bytes
                 {
                     rotation.set_aside(path)?;
-                    (*file, *size) = (append(path)?, 0);
+                    *file = append(path)?;
+                    *size = 0;
                 }
                 file.write_all(line)?;
                 *size += line.len() as u64;

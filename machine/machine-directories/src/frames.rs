@@ -61,7 +61,8 @@ impl<R: Read> Frames<R> {
                 let mut name = [0; 16];
                 name.copy_from_slice(&self.unread()[..16]);
                 self.start += 16;
-                (self.in_session, self.complained) = (true, false);
+                self.in_session = true;
+                self.complained = false;
                 return Ok(Some(Frame::Hello(name)));
             }
             // Its beginning may be there already.
@@ -113,7 +114,8 @@ impl<R: Read> Frames<R> {
         // No frame is longer than half of the buffer.
         if self.start == self.end || self.start >= PADDING {
             self.buffer.copy_within(self.start..self.end, 0);
-            (self.start, self.end) = (0, self.end - self.start);
+            self.end -= self.start;
+            self.start = 0;
         }
         loop {
             match self.stream.read(&mut self.buffer[self.end..]) {

@@ -35,7 +35,9 @@ impl Record {
 
     /// Applies the record to `stat`. A `chmod` on the workstation overrides the recorded mode.
     pub(crate) fn apply(self, stat: &mut Stat) {
-        (stat.uid, stat.gid, stat.has_recorded_owner) = (self.uid, self.gid, true);
+        stat.uid = self.uid;
+        stat.gid = self.gid;
+        stat.has_recorded_owner = true;
         if let Some(mode) = self.mode.filter(|mode| real_mode(stat.kind(), *mode) == stat.mode & 0o1777) {
             stat.mode = stat.mode & !0o7777 | mode & 0o7777;
         }

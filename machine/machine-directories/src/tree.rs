@@ -152,7 +152,8 @@ impl Tree {
             let watched = watch.add(&now.fd, Watcher::Node(source.node));
             self.nodes.retire(source.node);
             if let Some(node) = self.nodes.get_mut(source.node) {
-                (node.watched, node.cached) = (watched, None);
+                node.watched = watched;
+                node.cached = None;
             }
         }
         source.last = now;
@@ -260,7 +261,8 @@ impl Tree {
     fn count_lookup(&mut self, id: u64, object: &Object) -> Result<(u64, Stat)> {
         let shown = self.present(object);
         let node = self.nodes.get_mut(id).ok_or(Errno::STALE)?;
-        (node.shown, node.lookups) = (shown, node.lookups + 1);
+        node.shown = shown;
+        node.lookups += 1;
         Ok((id, shown))
     }
 

@@ -64,7 +64,8 @@ mod tests {
             "data-root": "/srv/docker", "labels": ["rack=1"], "hosts": ["tcp://0.0.0.0:2375"], "tls": false, "colour": 1,
         });
         let (merged, warnings) = merge(own.to_string().as_bytes(), &host.to_string());
-        (own["data-root"], own["labels"]) = (json!("/srv/docker"), json!(["rack=1", "provider=generic"]));
+        own["data-root"] = json!("/srv/docker");
+        own["labels"] = json!(["rack=1", "provider=generic"]);
         assert_eq!(serde_json::from_slice::<Value>(&merged).unwrap(), own);
         let mut ignored: Vec<&str> = warnings.iter().filter_map(|text| text.split('`').nth(1)).collect();
         ignored.sort_unstable();

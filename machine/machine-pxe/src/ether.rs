@@ -54,7 +54,8 @@ pub(crate) fn frame(
     let mut ip = [0; 20];
     ip[0] = 0x45;
     ip[2..4].copy_from_slice(&length(28 + payload.len()));
-    (ip[8], ip[9]) = (64, UDP);
+    ip[8] = 64;
+    ip[9] = UDP;
     ip[12..16].copy_from_slice(&from_ip.octets());
     ip[16..20].copy_from_slice(&to_ip.octets());
     let sum = checksum(&[&ip]);
@@ -82,7 +83,9 @@ pub(crate) fn router_advertisement(from: Mac) -> Vec<u8> {
     let [a, b, c, d, e, f] = from.0;
     let source = [0xfe, 0x80, 0, 0, 0, 0, 0, 0, a ^ 2, b, c, 0xff, 0xfe, d, e, f];
     let mut all_nodes = [0; 16];
-    (all_nodes[0], all_nodes[1], all_nodes[15]) = (0xff, 2, 1);
+    all_nodes[0] = 0xff;
+    all_nodes[1] = 2;
+    all_nodes[15] = 1;
     // Type, code, checksum; hop limit, flags, lifetime of 0; two timers; our hardware address.
     let mut advertisement = vec![134, 0, 0, 0, 64, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1];
     advertisement.extend(from.0);

@@ -160,7 +160,8 @@ impl Inventory {
         let known = self.machines.entry(mac).or_insert_with(|| Known::new(mac));
         known.seen = now;
         known.uuid = known.uuid.or(uuid);
-        (known.trouble, known.held) = (None, false);
+        known.trouble = None;
+        known.held = false;
         known
     }
 

@@ -74,7 +74,8 @@ fn wrap(to: Mac, from: Ipv4Addr, payload: &[u8]) -> Vec<u8> {
     let mut ip = [0; IP];
     ip[0] = 0x45;
     ip[2..4].copy_from_slice(&length(IP + UDP + payload.len()));
-    (ip[8], ip[9]) = (64, 17);
+    ip[8] = 64;
+    ip[9] = 17;
     ip[12..16].copy_from_slice(&from.octets());
     ip[16..20].copy_from_slice(&[255; 4]);
     let sum = checksum(&ip);

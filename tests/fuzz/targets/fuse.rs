@@ -30,7 +30,8 @@ fn requests(mut input: &[u8]) -> impl Iterator<Item = (u8, u8, &[u8])> {
 fn message(opcode: u8, node: u64, body: &[u8]) -> Vec<u8> {
     let mut header = [0; HEADER];
     header[..4].copy_from_slice(&((HEADER + body.len()) as u32).to_le_bytes());
-    (header[4], header[8]) = (opcode % 64, 1);
+    header[4] = opcode % 64;
+    header[8] = 1;
     header[16..24].copy_from_slice(&node.to_le_bytes());
     [&header[..], body].concat()
 }
@@ -71,7 +72,8 @@ fn over_virtiofs(source: &Path, input: &[u8]) -> io::Result<()> {
             request[HEADER..HEADER + 8].copy_from_slice(&(base + u64::from(body[0])).to_le_bytes());
         }
         // The uid and the thread.
-        (request[24], request[32]) = (node / 16 % 2 * 33, 1 + node / 32 % 2);
+        request[24] = node / 16 % 2 * 33;
+        request[32] = 1 + node / 32 % 2;
         exchange(&server, &request, usize::from(node / 64) * 27, [4096, 0, 9, 100][usize::from(opcode / 64)]);
     }
     Ok(())

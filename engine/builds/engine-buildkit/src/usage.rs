@@ -153,7 +153,9 @@ mod tests {
         let record = |(id, hours): (&str, u32)| {
             let kind = if id == "d" { "exec.cachemount" } else { "regular" };
             let mut record = Record::new(id.into(), kind, format!("RUN make {id}"), now - hours * HOUR);
-            (record.in_use, record.shared, record.size) = (id == "b", id == "c", 100);
+            record.in_use = id == "b";
+            record.shared = id == "c";
+            record.size = 100;
             record
         };
         let records = [("e", 1), ("a", 5), ("b", 4), ("c", 3), ("d", 2)].map(record);

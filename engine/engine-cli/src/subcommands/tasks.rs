@@ -91,7 +91,8 @@ fn ingress_ports(mut ports: Value) -> String {
                     && outer[1] + 1 == published
                     && (inner[1]..=inner[1] + 1).contains(&target) =>
             {
-                (outer[1], inner[1]) = (published, target);
+                outer[1] = published;
+                inner[1] = target;
             }
             _ => ranges.push((protocol, [published; 2], [target; 2])),
         }

@@ -138,7 +138,8 @@ impl World {
             ["no", "no", "always", "unless-stopped", "on-failure"][seed as usize % 5].into();
         host.restart_policy.maximum_retry_count = RETRIES.into();
         host.auto_remove = seed.is_multiple_of(5);
-        (world.disk, world.seed) = (world.record.clone(), seed);
+        world.disk.clone_from(&world.record);
+        world.seed = seed;
         world
     }
 
@@ -199,7 +200,8 @@ impl World {
     fn remove(&mut self, force: bool) {
         let Ok(effects) = self.record.remove(force) else { return };
         assert!(force || self.record.state.is_stopped(), "rm without -f is accepted while it runs");
-        (self.engine.removal_waits, self.engine.must_stay_down) = (true, true);
+        self.engine.removal_waits = true;
+        self.engine.must_stay_down = true;
         self.apply(|_| effects);
     }
 

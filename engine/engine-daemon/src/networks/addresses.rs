@@ -77,7 +77,8 @@ impl Daemon {
                 }
             })?;
             endpoint.address6 = v6(address);
-            (endpoint.prefix6, endpoint.gateway6) = (pool.subnet.prefix(), pool.router().and_then(v6));
+            endpoint.prefix6 = pool.subnet.prefix();
+            endpoint.gateway6 = pool.router().and_then(v6);
         }
         if let (true, Some(address)) = (endpoint.mac.is_empty(), endpoint.address6) {
             endpoint.mac = mac_of(address);

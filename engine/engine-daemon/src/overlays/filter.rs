@@ -50,7 +50,8 @@ impl Filter {
     /// Updates the filter. Call it before creating a tunnel and after deleting one. Blocking.
     pub(super) fn update(&self, networks: &Networks) {
         let mut desired = SenderFilter::default();
-        (desired.trusted, desired.ipv6) = (self.trusted.clone(), self.enabled6);
+        desired.trusted.clone_from(&self.trusted);
+        desired.ipv6 = self.enabled6;
         for network in networks.networks.values().filter(|network| network.is_overlay()) {
             // An encrypted network has no VXLAN socket on the host.
             desired.tunnels.extend((!is_encrypted(network.vni)).then_some((network.port, network.vni)));

@@ -173,7 +173,8 @@ mod tests {
         let mut odd = Entry::new(long.as_bytes(), Kind::Symlink, 0o777);
         odd.link = "ü".repeat(80).into_bytes();
         odd.uid = 3_000_000_000;
-        (odd.mtime, odd.mtime_nanos) = (-5, 250_000_000);
+        odd.mtime = -5;
+        odd.mtime_nanos = 250_000_000;
         odd.xattrs.push((b"user.x".to_vec(), b"=\n\0".to_vec()));
         let mut writer = Writer::new(Vec::new());
         writer.file(&plain, b"hello").expect("written");

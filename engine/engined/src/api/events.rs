@@ -123,7 +123,9 @@ mod tests {
     #[test]
     fn old_fields_are_for_containers_and_images() {
         let mut event = Event::default();
-        (event.kind, event.action, event.at) = ("container", "die".into(), 1_500_000_000);
+        event.kind = "container";
+        event.action = "die".into();
+        event.at = 1_500_000_000;
         event.attributes.insert("image".into(), "bb".into());
         let body = shown(&event);
         assert_eq!(

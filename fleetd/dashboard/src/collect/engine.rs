@@ -107,7 +107,8 @@ impl Collector {
             let Err(error) = self.stay_connected(&id, &machine, &mut last_seen).await;
             self.report_engine(&id, EngineChange::Failed { error: error.to_string(), last_seen }).await;
             if last_seen != before {
-                (lost, next_probe) = (Instant::now(), Instant::now());
+                lost = Instant::now();
+                next_probe = Instant::now();
             }
             if Instant::now() >= next_probe
                 && let Some(probe) = machine.probe.clone()

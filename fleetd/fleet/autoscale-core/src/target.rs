@@ -49,7 +49,10 @@ impl Target {
         let mut gap = None;
         for reading in readings {
             match self.value_of(reading, earlier.get(&reading.instance)).filter(|value| value.is_finite()) {
-                Some(value) => (total, measured) = (total + value.max(0.0), measured + 1),
+                Some(value) => {
+                    total += value.max(0.0);
+                    measured += 1;
+                }
                 None => gap = gap.or_else(|| Some(self.explain_gap(reading))),
             }
         }

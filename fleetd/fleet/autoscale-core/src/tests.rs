@@ -97,7 +97,8 @@ fn instances_without_a_measurement_cause_no_step() {
 #[test]
 fn limits_and_the_highest_target_decide() {
     let mut web = Service::new("max=9 cpu=50 memory=50% down-delay=1s", 2);
-    (web.reading.memory, web.reading.cpu_limit) = (Some(70.0), Some(0.25));
+    web.reading.memory = Some(70.0);
+    web.reading.cpu_limit = Some(0.25);
     assert_eq!((web.run(0.05), web.decision.usage.as_str()), ([2; 5], "CPU 10%"));
     assert!(web.decision.problem.as_ref().unwrap().contains("it has no memory limit"));
     web.reading.memory_limit = Some(100.0);

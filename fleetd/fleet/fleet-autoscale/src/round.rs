@@ -98,7 +98,8 @@ impl<M: Machines> Round<'_, M> {
     /// Returns the transaction that scales a service, or `None` if the service has changed meanwhile.
     async fn scale_service(&self, job: &mut Job, record: &mut Autoscaler) -> Option<Txn> {
         let replicas = self.control?.replicas(&job.id)?;
-        (record.name, record.instances) = (replicas.name, u32::try_from(replicas.count).ok()?);
+        record.instances = u32::try_from(replicas.count).ok()?;
+        record.name = replicas.name;
         if replicas.updating {
             job.pause("paused during the update");
             return Some(Txn::new());
@@ -123,7 +124,8 @@ impl<M: Machines> Round<'_, M> {
             scaler.keep_reporting();
         }
         let decision = scaler.decide(self.now, record.instances, readings);
-        (job.usage, record.problem) = (decision.usage, decision.problem.unwrap_or_default());
+        job.usage = decision.usage;
+        record.problem = decision.problem.unwrap_or_default();
         if let Some((to, reason)) = decision.step {
             let time = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
             record.steps.push(Step { time, from: record.instances, to, reason });

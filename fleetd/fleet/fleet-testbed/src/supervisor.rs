@@ -114,7 +114,8 @@ impl Supervisor {
     pub fn fail(&self, unit: &str) {
         let mut state = self.lock();
         if let Some(unit) = state.units.get_mut(unit) {
-            (unit.active, unit.changed) = ("failed", now());
+            unit.active = "failed";
+            unit.changed = now();
         }
         state.notify(unit);
     }
@@ -264,7 +265,8 @@ impl State {
     fn stop(&mut self, name: &str) {
         let unit = self.units.entry(name.to_owned()).or_default();
         if ["active", "activating"].contains(&unit.active) && !unit.is_busy {
-            (unit.active, unit.changed) = ("inactive", now());
+            unit.active = "inactive";
+            unit.changed = now();
             self.note(OperationKind::Stopped, name);
             let binding = format!("BindsTo={name}\n");
             let bound = self

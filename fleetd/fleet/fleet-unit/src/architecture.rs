@@ -45,7 +45,8 @@ fn may_hold(options: &UnitOptions, kind: &str, architecture: &str) -> bool {
             || name.contains('%')
             || [architecture, "native"].contains(&name) != plain.starts_with('!');
         if value.is_empty() {
-            (all, any) = (true, None);
+            all = true;
+            any = None;
         } else if value.starts_with('|') {
             any = Some(holds || any == Some(true));
         } else {

@@ -48,7 +48,8 @@ impl Crashes {
                 && let Ok(restarts) = manager.restarts(name).await
                 && watched.restarts.replace(restarts).is_some_and(|before| restarts > before)
             {
-                (watched.unsettled_at, watched.crashed_at) = (now, Some(now));
+                watched.unsettled_at = now;
+                watched.crashed_at = Some(now);
             }
             if state.active == "active" && watched.crashed_at.is_some_and(|time| time.elapsed() < PROBATION) {
                 state.reason = "its process ended a moment ago".to_owned();

@@ -43,7 +43,8 @@ impl Node {
             } else {
                 problems.extend(agent);
             }
-            (info.manager, info.error) = (manager.unwrap_or_default(), problems.join(" "));
+            info.manager = manager.unwrap_or_default();
+            info.error = problems.join(" ");
         }
         let managers = self.membership.managers.borrow();
         let managers = managers

@@ -154,7 +154,8 @@ fn follow(client: Client, path: String, mut store: Box<dyn Store>) -> BoxFuture<
             let began = Instant::now();
             let Err(error) = list_and_watch(&client, &path, &mut *store).await;
             if began.elapsed() > SILENCE {
-                (delay, reported) = (FIRST_DELAY, None);
+                delay = FIRST_DELAY;
+                reported = None;
             }
             // 410 is routine: the server no longer has the changes since our version.
             if error.code() != Some(410) && reported.replace(error.code()) != Some(error.code()) {

@@ -170,7 +170,8 @@ async fn with_server(client: impl AsyncFnOnce(&RefCell<Vec<String>>)) {
             if name.ends_with("example.com") {
                 let mut response =
                     [&buffer[..length], &[0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 99, 0, 4], &OUTSIDE].concat();
-                (response[2], response[7]) = (0x81, 1);
+                response[2] = 0x81;
+                response[7] = 1;
                 upstream.send_to(&response, client).await.unwrap();
             }
         }

@@ -71,9 +71,11 @@ async fn observe(status: &mut Status) -> Result<()> {
     let member = Member::load()?;
     let settings = files::load_cluster()?.map(|it| it.settings);
     let running = files::load_running()?;
-    (status.node, status.manager) = (member.node.name.clone(), member.is_manager);
-    (status.version, status.api_server, status.kubelet) =
-        (settings.as_ref().map(|it| it.version), running.api_server, running.kubelet);
+    status.node.clone_from(&member.node.name);
+    status.manager = member.is_manager;
+    status.version = settings.as_ref().map(|it| it.version);
+    status.api_server = running.api_server;
+    status.kubelet = running.kubelet;
     status.program_bytes = status.version.map_or(0, programs::size);
     let mut daemon = match notes {
         Some(Notes { problem: Some(problem), .. }) => Some(problem),

@@ -94,7 +94,8 @@ impl Port {
         // No message is longer than half of the buffer.
         if self.start == self.end || self.start >= LARGEST_MESSAGE {
             self.buffer.copy_within(self.start..self.end, 0);
-            (self.start, self.end) = (0, self.end - self.start);
+            self.end -= self.start;
+            self.start = 0;
         }
         match self.file.read(&mut self.buffer[self.end..]) {
             Ok(0) => Err(io::Error::from(ErrorKind::UnexpectedEof)),

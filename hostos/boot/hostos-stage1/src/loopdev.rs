@@ -64,7 +64,8 @@ pub(crate) fn attach_range(file: &Path, offset: u64, size: u64) -> io::Result<Lo
     let path = PathBuf::from(format!("/dev/loop{number}"));
     let device = File::open(&path)?;
     let mut config = config_for(&backing);
-    (config.info.offset, config.info.sizelimit) = (offset, size);
+    config.info.offset = offset;
+    config.info.sizelimit = size;
     // SAFETY: `config` is a whole `struct loop_config` that outlives the call.
     if unsafe { libc::ioctl(device.as_raw_fd(), LOOP_CONFIGURE, &raw const config) } < 0 {
         return Err(io::Error::last_os_error());

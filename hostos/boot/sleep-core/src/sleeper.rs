@@ -88,7 +88,8 @@ mod tests {
                 if sleeper.pause().map_or(has_request, |pause| now >= observed + pause.as_secs()) {
                     let transition = sleeper.observe(Duration::from_secs(now), has_request || now < last_use);
                     reports.extend(transition.map(|it| format!("{}\n", it.report())));
-                    (observed, has_request) = (now, false);
+                    observed = now;
+                    has_request = false;
                 }
                 let unused = now.saturating_sub(last_use);
                 if crate::is_asleep(&reports) {

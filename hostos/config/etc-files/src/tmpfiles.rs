@@ -99,7 +99,10 @@ fn parse(mut text: &str) -> Result<Line, String> {
         _ if !line.modifiers.chars().all(|c| "+!-=".contains(c)) => {
             return Err(format!("type `{kind}` is not supported"));
         }
-        'F' => (line.kind, line.modifiers) = ('f', format!("{}+", line.modifiers)),
+        'F' => {
+            line.kind = 'f';
+            line.modifiers = format!("{}+", line.modifiers);
+        }
         'v' | 'q' | 'Q' => line.kind = 'd',
         'm' => line.kind = 'z',
         known if "fwdDepLcbCxXrRzZ".contains(known) => {}
@@ -114,8 +117,8 @@ fn parse(mut text: &str) -> Result<Line, String> {
     if let Some(mode) = mode {
         let bits =
             u32::from_str_radix(mode.trim_start_matches([':', '~']), 8).ok().filter(|bits| *bits <= 0o7777);
-        (line.mode, line.masked) =
-            (Some(bits.ok_or(format!("`{mode}` is not a valid mode"))?), mode.contains('~'));
+        line.mode = Some(bits.ok_or(format!("`{mode}` is not a valid mode"))?);
+        line.masked = mode.contains('~');
     }
     if let Some(age) = age {
         line.keep_first_level = age.starts_with('~');

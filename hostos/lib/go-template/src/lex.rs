@@ -48,7 +48,8 @@ pub(crate) fn lex(template: &str) -> Result<Vec<Piece>, TemplateError> {
             text = text.trim_start();
         }
         if let Some(inner) = body.strip_prefix("- ") {
-            (text, body) = (text.trim_end(), inner);
+            text = text.trim_end();
+            body = inner;
         }
         trim_next = body.ends_with(" -");
         body = body.strip_suffix(" -").unwrap_or(body);

@@ -41,7 +41,8 @@ fn respond(query: &[u8]) -> Vec<u8> {
         _ => &[],
     };
     let mut response = query.to_vec();
-    (response[2], response[7]) = (0x81, records.len() as u8);
+    response[2] = 0x81;
+    response[7] = records.len() as u8;
     for (kind, data) in records {
         response.extend([0xc0, 12, 0, *kind, 0, 1, 0, 0, 0, 9, 0, data.len() as u8]);
         response.extend(*data);

@@ -57,7 +57,8 @@ impl Clock for SystemClock {
             // The part below a second must not be negative.
             seconds = -seconds;
             if nanos > 0 {
-                (seconds, nanos) = (seconds - 1, 1_000_000_000 - nanos);
+                seconds -= 1;
+                nanos = 1_000_000_000 - nanos;
             }
         }
         change.time.tv_sec = seconds;

@@ -17,7 +17,8 @@ pub fn matches(pattern: &str, text: &str) -> bool {
             t += 1;
         } else if let Some((after_star, from)) = star {
             star = Some((after_star, from + 1));
-            (p, t) = (after_star, from + 1);
+            p = after_star;
+            t = from + 1;
         } else {
             return false;
         }

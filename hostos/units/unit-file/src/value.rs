@@ -37,7 +37,8 @@ pub fn parse_size(text: &str) -> Option<u64> {
         let (name, factor) = units[at];
         let part = whole.parse::<u64>().ok()?.checked_mul(factor)?;
         total = total.checked_add(part)?.checked_add(fraction_of(fraction.unwrap_or_default(), factor)?)?;
-        (rest, units) = (behind[name.len()..].trim_start(), &units[at + 1..]);
+        rest = behind[name.len()..].trim_start();
+        units = &units[at + 1..];
         if rest.is_empty() {
             return Some(total);
         }

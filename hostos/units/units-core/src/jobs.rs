@@ -166,7 +166,8 @@ impl<H: Host> Units<H> {
         let kind = job.kind;
         if result == JobResult::Done && matches!(kind, JobKind::Restart | JobKind::TryRestart) {
             // Stopped; now the other half.
-            (job.kind, job.running) = (JobKind::Start, false);
+            job.kind = JobKind::Start;
+            job.running = false;
             self.run_queue.push_back(id);
             self.wake_neighbours(unit);
             return;

@@ -175,7 +175,10 @@ impl<H: Host> Units<H> {
         warnings.extend(own.warnings.take());
         self.set_warnings(id, warnings);
         let unit = self.unit_mut(id);
-        (unit.config, unit.install, unit.fragment, unit.drop_ins) = (config, install, fragment, drop_ins);
+        unit.config = config;
+        unit.install = install;
+        unit.fragment = fragment;
+        unit.drop_ins = drop_ins;
         unit.file = file;
         match detail {
             Ok(detail) => {

@@ -21,17 +21,20 @@ impl<H: Host> Units<H> {
         let unit = self.unit_mut(id);
         let old = unit.active;
         let old_sub = unit.sub;
-        (unit.active, unit.sub) = (active, sub);
+        unit.active = active;
+        unit.sub = sub;
         if old != active {
             let times = &mut unit.times;
             times.changed = wall;
             if old.is_down() && !active.is_down() {
                 times.inactive_exit = now;
             } else if !old.is_down() && active.is_down() {
-                (times.inactive_enter, times.inactive_enter_wall) = (now, wall);
+                times.inactive_enter = now;
+                times.inactive_enter_wall = wall;
             }
             if !old.is_active() && active.is_active() {
-                (times.active_enter, times.active_enter_wall) = (now, wall);
+                times.active_enter = now;
+                times.active_enter_wall = wall;
             } else if old.is_active() && !active.is_active() {
                 times.active_exit = now;
             }

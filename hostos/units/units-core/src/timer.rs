@@ -62,7 +62,8 @@ impl<H: Host> Units<H> {
                 }
                 Some(last) => {
                     let timer = self.timer_mut(id);
-                    (timer.last, timer.has_elapsed) = (last, true);
+                    timer.last = last;
+                    timer.has_elapsed = true;
                 }
                 // The first time, now counts as the last run, or it would run at once.
                 None => {

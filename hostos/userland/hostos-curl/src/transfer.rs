@@ -100,7 +100,8 @@ pub(crate) async fn one(
             Some(pause) => {
                 sleep(pause).await;
                 output.restart();
-                (stats.received, stats.status) = (0, 0);
+                stats.received = 0;
+                stats.status = 0;
             }
         }
     }
@@ -147,7 +148,8 @@ async fn follow(
     stats: &mut Stats,
     after: &mut Option<Duration>,
 ) -> Result<(), TransferError> {
-    (stats.redirects, stats.header_bytes) = (0, 0);
+    stats.redirects = 0;
+    stats.header_bytes = 0;
     loop {
         let for_redirects = if stats.redirects > 0 { options.request.proto_redir.as_deref() } else { None };
         if !allows(options.request.proto.as_deref(), url.scheme()) || !allows(for_redirects, url.scheme()) {

@@ -253,7 +253,8 @@ impl Wget {
         connection.proxy.proxy_user = self.proxy_user.as_ref().map(|user| format!("{user}:{password}"));
         connection.connect_timeout = self.connect_timeout.or(Some(self.timeout));
         connection.read_timeout = self.read_timeout.or(Some(self.timeout)).filter(|limit| !limit.is_zero());
-        (connection.ipv4, connection.ipv6) = (self.inet4_only, self.inet6_only);
+        connection.ipv4 = self.inet4_only;
+        connection.ipv6 = self.inet6_only;
         connection.insecure = self.no_check_certificate;
         connection.tls13 = self.secure_protocol.as_deref() == Some("TLSv1_3");
         [connection.cacert, connection.cert, connection.key] =

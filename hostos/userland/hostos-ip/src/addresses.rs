@@ -170,7 +170,8 @@ fn read(message: AddressMessage) -> Option<Address> {
                 address.metric = Some(metric).filter(|metric| *metric > 0)
             }
             AddressAttribute::CacheInfo(info) => {
-                (address.valid, address.preferred) = (info.ifa_valid, info.ifa_preferred);
+                address.valid = info.ifa_valid;
+                address.preferred = info.ifa_preferred;
             }
             _ => {}
         }

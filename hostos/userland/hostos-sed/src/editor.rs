@@ -247,7 +247,8 @@ impl<'a> Editor<'a> {
         let Some(text) = substitution.apply(regex, &self.line.text, self.options.encoding)? else {
             return Ok(());
         };
-        (self.line.text, self.has_substituted) = (text, true);
+        self.line.text = text;
+        self.has_substituted = true;
         if substitution.prints_before_executing {
             self.print(None, false)?;
         }

@@ -107,7 +107,8 @@ impl<'a> Parser<'a> {
             let (Action::AppendFile(file), None) = (action, &last) else {
                 return Err("invalid usage of line address 0".into());
             };
-            (first, action) = (Some(Address::Line(1)), Action::InsertFile(file));
+            first = Some(Address::Line(1));
+            action = Action::InsertFile(file);
         }
         Ok(Command { first, last, is_negated, action })
     }

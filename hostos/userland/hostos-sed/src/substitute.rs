@@ -103,7 +103,8 @@ impl Substitution {
                 Piece::Text(text) => &text[..],
                 Piece::Group(number) => &text[captures.get(*number).unwrap_or(0..0)],
                 Piece::Case(new) => {
-                    (case, next_case) = (*new, None);
+                    case = *new;
+                    next_case = None;
                     continue;
                 }
                 Piece::NextCase(new) => {

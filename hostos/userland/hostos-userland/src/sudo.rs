@@ -126,7 +126,10 @@ fn parse(words: &[String]) -> Result<Call, String> {
             "-E" | "--preserve-env" => call.keep_environment = true,
             "-l" | "-nl" | "--list" => call.list = true,
             "-i" | "-s" | "--login" | "--shell" => shell = true,
-            "-iu" | "-su" => (shell, call.user) = (true, words.next().cloned()),
+            "-iu" | "-su" => {
+                shell = true;
+                call.user = words.next().cloned();
+            }
             "-u" | "-Hu" | "-nu" | "--user" => call.user = words.next().cloned(),
             "-p" => drop(words.next()),
             other => match other.strip_prefix("-u").or_else(|| other.strip_prefix("--user=")) {

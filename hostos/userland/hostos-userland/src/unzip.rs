@@ -96,7 +96,8 @@ impl Call {
             }
             let failed = |error: io::Error| named(Path::new(&name), &error);
             let mut member = archive.by_index(index).map_err(|error| failed(error.into()))?;
-            (count, bytes) = (count + 1, bytes.saturating_add(member.size()));
+            count += 1;
+            bytes = bytes.saturating_add(member.size());
             if self.list {
                 let time = modified(&member).unwrap_or_default();
                 writeln!(out, "{:9}  {}   {name}", member.size(), time.strftime("%F %H:%M"))?;

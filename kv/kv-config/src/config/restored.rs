@@ -17,7 +17,9 @@ impl Config {
         self.initial_snapshot = Some(file);
         if self.force_new_cluster {
             self.initial_cluster = BTreeMap::from([(self.name.clone(), self.advertise_peer.clone())]);
-            (self.existing, self.discovery, self.discovery_srv) = (false, None, None);
+            self.existing = false;
+            self.discovery = None;
+            self.discovery_srv = None;
             self.discovery_service.discovery_token.clear();
         }
     }
@@ -64,8 +66,10 @@ impl Config {
         }
         self.initial_cluster = cluster;
         self.advertise_peer = urls("initial-advertise-peer-urls", &restored.peer_urls)?;
-        (self.token, self.existing) = (restored.token, false);
-        (self.discovery, self.discovery_srv) = (None, None);
+        self.token = restored.token;
+        self.existing = false;
+        self.discovery = None;
+        self.discovery_srv = None;
         self.discovery_service.discovery_token.clear();
         self.initial_snapshot = snapshot;
         Ok(true)

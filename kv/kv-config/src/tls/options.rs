@@ -36,7 +36,8 @@ impl TlsFiles {
     /// Uses a self-signed certificate unless a certificate is configured.
     pub fn or_self_signed(mut self, own: SelfSigned) -> Self {
         if self.cert.is_none() && !own.hosts.is_empty() {
-            (self.cert, self.key) = (Some(own.cert()), Some(own.key()));
+            self.cert = Some(own.cert());
+            self.key = Some(own.key());
             self.self_signed = Some(own);
         }
         self

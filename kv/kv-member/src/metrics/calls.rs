@@ -327,7 +327,8 @@ impl Messages {
             data = &data[taken..];
             if self.have == self.prefix.len() {
                 let [_, length @ ..] = self.prefix;
-                (self.have, self.left) = (0, u32::from_be_bytes(length) as usize);
+                self.have = 0;
+                self.left = u32::from_be_bytes(length) as usize;
                 prefixed += 1;
             }
         }

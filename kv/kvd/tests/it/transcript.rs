@@ -172,7 +172,10 @@ fn split(line: &str) -> Vec<String> {
     let mut any = false;
     for letter in line.chars() {
         match letter {
-            '\'' => (quoted, any) = (!quoted, true),
+            '\'' => {
+                quoted = !quoted;
+                any = true;
+            }
             ' ' if !quoted => {
                 if any || !word.is_empty() {
                     words.push(std::mem::take(&mut word));

@@ -88,7 +88,8 @@ fn entries(text: &str) -> Vec<(&str, String, String)> {
     for line in text.lines().filter(|line| !line.trim_start().starts_with(['#', ';'])) {
         let indent = line.len() - line.trim_start().len();
         if let Some((name, _)) = line.trim().strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            (heading, parent) = (name.trim(), None);
+            heading = name.trim();
+            parent = None;
         } else if let Some((key, value)) = line.split_once(['=', ':']) {
             let key = key.trim().to_lowercase();
             let value = value.trim().to_owned();

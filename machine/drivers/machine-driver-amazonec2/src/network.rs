@@ -24,9 +24,11 @@ pub(crate) fn subnet(api: &Api<'_>) -> ApiResult<Subnet> {
         None => (query.filter("availability-zone", &zone), format!("subnet in {zone}")),
     };
     if let Some(vpc) = vpc_id {
-        (query, what) = (query.filter("vpc-id", vpc), format!("{what} of {vpc}"));
+        query = query.filter("vpc-id", vpc);
+        what = format!("{what} of {vpc}");
     } else if subnet_id.is_none() {
-        (query, what) = (query.filter("default-for-az", "true"), format!("default {what}"));
+        query = query.filter("default-for-az", "true");
+        what = format!("default {what}");
     }
     let subnets: Vec<Subnet> = api.list(&query, "subnetSet")?;
     subnets

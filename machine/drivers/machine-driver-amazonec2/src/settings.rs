@@ -195,7 +195,8 @@ impl AmazonEc2 {
             |name| flags.value_source(&format!("amazonec2-{name}")) == Some(ValueSource::CommandLine);
         // Each command reads the variables again, in their place in the chain.
         if !is_typed("access-key") && !is_typed("secret-key") {
-            (self.access_key, self.secret_key) = (None, None);
+            self.access_key = None;
+            self.secret_key = None;
         }
         self.session_token.take_if(|_| !is_typed("session-token"));
         self.prefers_profile = is_typed("profile") && self.profile.as_ref().is_some_and(|it| !it.is_empty());

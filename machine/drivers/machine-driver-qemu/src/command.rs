@@ -293,9 +293,11 @@ mod tests {
     fn what_the_user_chooses_of_disk_and_network_is_handed_on() {
         let mut config = QemuConfig::new("w1", Uuid::from_u128(1), "x");
         assert!(!drive(&config).contains("cache="));
-        (config.cache_mode, config.io_mode) = ("none".into(), "native".into());
+        config.cache_mode = "none".into();
+        config.io_mode = "native".into();
         assert!(drive(&config).ends_with(",cache=none,aio=native"));
-        (config.network, config.network_interface) = (Network::Tap, "tap0,x".into());
+        config.network = Network::Tap;
+        config.network_interface = "tap0,x".into();
         let tcg = Verdict { kvm: false, reason: String::new() };
         let args = arguments(
             &config,

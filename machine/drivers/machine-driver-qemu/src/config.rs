@@ -292,7 +292,8 @@ mod tests {
     #[test]
     fn options_are_stored_beside_the_config_and_survive_its_changes() {
         let mut stored = QemuDriver::new(QemuConfig::new("w1", Uuid::nil(), "x")).data();
-        (stored["Boot"], stored["NoAutoPorts"]) = ("uefi".into(), true.into());
+        stored["Boot"] = "uefi".into();
+        stored["NoAutoPorts"] = true.into();
         stored["Arch"] = "arm64".into();
         stored["Next"] = serde_json::json!({ "Memory": 2048, "CPU": 2, "DiskSize": 40_000 });
         let driver = QemuDriver::load(stored.clone()).expect("it reads");

@@ -135,7 +135,8 @@ impl DigitalOceanMock {
 
     fn new_object(&mut self, mut object: Value, status: &str) -> Value {
         self.last_id += 1;
-        (object["id"], object["status"]) = (self.last_id.into(), status.into());
+        object["id"] = self.last_id.into();
+        object["status"] = status.into();
         object
     }
 
@@ -153,7 +154,8 @@ impl DigitalOceanMock {
             return Some(error(422, "SSH Key is already in use on your account"));
         }
         self.last_id += 1;
-        (key["id"], key["fingerprint"]) = (self.last_id.into(), fingerprint.into());
+        key["id"] = self.last_id.into();
+        key["fingerprint"] = fingerprint.into();
         Some(Response::ok(json!({ "ssh_key": self.keys.entry(self.last_id).or_insert(key) })))
     }
 
@@ -211,7 +213,10 @@ impl Droplet {
 fn advance_import(image: &mut Value) -> Response {
     let is_disk = image["url"].as_str().is_some_and(|url| url.ends_with(".qcow2.gz"));
     match (image["status"] == "NEW", is_disk) {
-        (true, _) => (image["status"], image["error_message"]) = ("pending".into(), " ".into()),
+        (true, _) => {
+            image["status"] = "pending".into();
+            image["error_message"] = " ".into();
+        }
         (false, true) => image["status"] = "available".into(),
         (false, false) => image["error_message"] = "unsupported format".into(),
     }

@@ -255,7 +255,8 @@ impl Ec2Mock {
             ("vpcId", "vpc-1".into()),
             ("privateIpAddress", "172.31.0.5".into()),
         ]);
-        (instance.public_key, instance.states) = (key, vec!["stopped"]);
+        instance.public_key = key;
+        instance.states = vec!["stopped"];
         instance.ignition = ignition;
         instance.is_arm = request.field("ImageId").starts_with("ami-arm64");
         instance.change("StartInstances")

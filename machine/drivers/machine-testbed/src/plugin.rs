@@ -140,7 +140,8 @@ impl Account {
                 let Value::Interface(_, mode) = flags.get("Values").get("s") else {
                     return Err("--s is missing");
                 };
-                (state["Mode"], state["Token"]) = (mode.text().into(), SECRET.into());
+                state["Mode"] = mode.text().into();
+                state["Token"] = SECRET.into();
                 self.flags = Some(flags);
             }
             ("PreCreateCheck", _) if state["Mode"] == "reject" => return Err("quota exceeded"),

@@ -83,7 +83,8 @@ impl Queue {
 
     pub(super) fn clear(&mut self) {
         self.waiting.clear();
-        (self.lost, self.has_rung) = (None, false);
+        self.lost = None;
+        self.has_rung = false;
     }
 
     pub(super) fn is_busy(&self) -> bool {

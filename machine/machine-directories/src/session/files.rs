@@ -310,7 +310,8 @@ impl Window {
     fn of(&mut self, length: usize) -> std::ops::Range<usize> {
         let start = self.skip.min(length);
         let count = self.take.min(length - start);
-        (self.skip, self.take) = (self.skip - start, self.take - count);
+        self.skip -= start;
+        self.take -= count;
         start..start + count
     }
 }

@@ -65,7 +65,8 @@ impl Loans {
             (Caller::Replayer, ..) => stat.mode |= owners_rights * 0o11,
             (Caller::Stranger(uid), _, true) => {
                 let loan = self.by_node.entry(id).or_insert(Loan { uid, needed: None, is_due: false });
-                (loan.uid, stat.uid) = (uid, uid);
+                loan.uid = uid;
+                stat.uid = uid;
                 // No request shows that it searches a private directory.
                 if owners_rights & !stat.mode & 0o5 != 0 {
                     self.renew(id);
@@ -84,7 +85,8 @@ impl Loans {
     /// Extends this node's temporary ownership, if it has one, because the temporary owner has needed it.
     pub(super) fn renew(&mut self, id: u64) {
         if let Some(loan) = self.by_node.get_mut(&id) {
-            (loan.needed, loan.is_due) = (Some(Instant::now()), false);
+            loan.needed = Some(Instant::now());
+            loan.is_due = false;
         }
     }
 

@@ -62,7 +62,8 @@ impl Session {
         let (mut stat, mut validity) = self.current(id, self.tree.resolve(id).ok().as_ref())?;
         // Only a new size makes the kernel drop mapped pages here. It is not cached, so the next call corrects it.
         if self.tree.nodes.get(id).is_some_and(|node| !node.handles.is_empty() && node.cached.is_none()) {
-            (stat.size, validity.attributes) = (stat.size + 1, 0);
+            stat.size += 1;
+            validity.attributes = 0;
         }
         reply.attributes(validity.attributes, &stat);
         Ok(Done::Answered)

@@ -54,8 +54,10 @@ impl Guest {
         let mut magic = [0; 20];
         let mut mask = [0xff; 20];
         magic[..7].copy_from_slice(&[0x7f, b'E', b'L', b'F', self.class, 1, 1]);
-        (magic[16], magic[18]) = (2, self.machine);
-        (mask[7], mask[16]) = (0, 0xfe);
+        magic[16] = 2;
+        magic[18] = self.machine;
+        mask[7] = 0;
+        mask[16] = 0xfe;
         format!(":qemu-{}:M::{}:{}:{}:OPF", self.name, escaped(magic), escaped(mask), self.path())
     }
 }
@@ -187,7 +189,11 @@ mod tests {
     fn program(machine: u8, segment: u8) -> Vec<u8> {
         let mut bytes = vec![0; 120];
         bytes[..6].copy_from_slice(b"\x7fELF\x02\x01");
-        (bytes[18], bytes[32], bytes[54], bytes[56], bytes[64]) = (machine, 64, 56, 1, segment);
+        bytes[18] = machine;
+        bytes[32] = 64;
+        bytes[54] = 56;
+        bytes[56] = 1;
+        bytes[64] = segment;
         bytes
     }
 

@@ -78,7 +78,9 @@ impl Demo {
         let id = Uuid::new_v4();
         cluster.admit(&name, &[]).expect("room");
         let kept = cluster.members.get_mut(&name).expect("it was admitted");
-        (kept.complete, kept.founder, kept.machine) = (true, true, Some(id));
+        kept.complete = true;
+        kept.founder = true;
+        kept.machine = Some(id);
         let number = u64::from(kept.address.octets()[3]);
         let member = Member {
             name: text.into(),
@@ -217,7 +219,8 @@ fn the_store_knows_better_than_the_record_who_is_a_member() {
     let demo = Demo::new(&["a", "b", "c"]);
     let mut spoiled = demo.record();
     let member = spoiled.members.get_mut(&"c".parse().expect("a name")).expect("c");
-    (member.complete, member.founder) = (false, false);
+    member.complete = false;
+    member.founder = false;
     demo.save(&spoiled);
     demo.here.ok(&["rm", "-f", "c"]);
     assert_eq!(demo.voters(), ["a", "b"]);
@@ -357,7 +360,8 @@ fn status_shows_what_machines_and_members_report_until_it_ends() {
     let set = |problems, errors| {
         let mut members = demo.members.lock().unwrap();
         let member = members.get_mut(&11).unwrap();
-        (member.problems, member.errors) = (problems, errors);
+        member.problems = problems;
+        member.errors = errors;
     };
     set(vec![json!({ "kind": "lag", "cause": "it lags", "remedy": "`mend`" })], vec!["alarm:NOSPACE "]);
     let status = || demo.here.run(&["status", "--cluster", "demo"]).out;

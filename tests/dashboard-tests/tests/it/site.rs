@@ -60,7 +60,8 @@ impl Site {
             let id = machine_id(address.octets()[3]);
             let file = format!("store/machines/{name}/config.json");
             let mut record: Value = serde_json::from_slice(&fs::read(site.path(&file)).unwrap()).unwrap();
-            (record["Id"], record["HostOptions"]["Cluster"]) = (json!(id), json!("demo"));
+            record["Id"] = json!(id);
+            record["HostOptions"]["Cluster"] = json!("demo");
             site.write(&file, &record.to_string());
             cluster["members"][name] =
                 json!({"address": address, "machine": id, "founder": true, "complete": true});

@@ -82,7 +82,8 @@ fn a_machine_without_a_cluster_is_shown() {
 fn add_killed_machine(site: &Site, name: &str) {
     let record = std::fs::read(site.path("store/machines/node1/config.json")).unwrap();
     let mut record: serde_json::Value = serde_json::from_slice(&record).unwrap();
-    (record["Name"], record["DriverName"]) = (json!(name), json!("qemu"));
+    record["Name"] = json!(name);
+    record["DriverName"] = json!("qemu");
     record["Driver"] = json!({
         "IPAddress": "127.0.0.1", "MachineName": name, "SSHUser": "core", "SSHPort": 0, "SSHKeyPath": "",
         "EnginePort": 0, "Memory": 512, "CPU": 1, "DiskSize": 200, "Program": "qemu", "Network": "user",

@@ -71,7 +71,8 @@ fn after_certificates_expired_a_manager_renews_and_a_worker_reports() {
         let mut state = read(node);
         node.kill_daemons();
         let credentials = &mut state["node"]["plain"]["credentials"];
-        (credentials["certificate"], credentials["key"]) = (certificate.into(), key.into());
+        credentials["certificate"] = certificate.into();
+        credentials["key"] = key.into();
         fs::write(file(node), state.to_string()).unwrap();
         node.start_engine();
         manager.wait_for("docker service ls -q | wc -l", "1");

@@ -90,7 +90,10 @@ pub(super) fn blocks(text: &str) -> Result<Blocks, ParseError> {
         let mut ahead = physical.clone();
         let mut lines = ahead.by_ref().map(|(_, raw)| raw);
         match heredocs.iter_mut().map(|heredoc| heredoc.read(&mut lines)).sum::<Option<usize>>() {
-            Some(count) => (physical, last) = (ahead, last + count),
+            Some(count) => {
+                physical = ahead;
+                last += count;
+            }
             None => unterminated = heredocs.drain(..).any(|heredoc| !heredoc.spaced),
         }
         blocks.push(Block { text, lines: at + 1..=last + 1, heredocs, unterminated });

@@ -107,9 +107,10 @@ fn commands_in_a_container_are_confined_as_its_program_is() {
         let id = node.launch(&pod, "echo; id -G >/dev/stdout; exec sleep 300", |config| {
             config.image = image("groups");
             let context = security(config);
-            (context.run_as_user, context.supplemental_groups) =
-                (Some(Int64Value { value: 65534 }), vec![1234]);
-            (context.supplemental_groups_policy, context.masked_paths) = (policy, vec!["/bin/ls".into()]);
+            context.run_as_user = Some(Int64Value { value: 65534 });
+            context.supplemental_groups = vec![1234];
+            context.supplemental_groups_policy = policy;
+            context.masked_paths = vec!["/bin/ls".into()];
         });
         node.wait_for_log(&id, "65534");
         assert_eq!(node.log(&id), format!("\n{expected}"));

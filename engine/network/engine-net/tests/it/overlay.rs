@@ -239,8 +239,9 @@ fn only_nodes_and_trusted_hosts_are_heard() {
         assert!(hears_stranger(&ours), "without a filter");
 
         let mut filter = SenderFilter::default();
-        (filter.tunnels, filter.nodes, filter.ipv6) =
-            ([(SETTINGS.port, SETTINGS.vni)].into(), [node].into(), true);
+        filter.tunnels = [(SETTINGS.port, SETTINGS.vni)].into();
+        filter.nodes = [node].into();
+        filter.ipv6 = true;
         filter.install().unwrap();
         assert!(hears_stranger(&foreign) && filter.dropped_senders().unwrap().is_empty());
         assert!(!hears_stranger(&ours) && filter.is_installed().unwrap());

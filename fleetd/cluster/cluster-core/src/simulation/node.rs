@@ -66,7 +66,8 @@ impl Node {
 
     fn erase_store(&mut self) {
         assert!(!self.owes_vote, "{} stops its member before the voters have changed", self.name);
-        (self.store, self.data) = (Store::Absent, None);
+        self.store = Store::Absent;
+        self.data = None;
     }
 }
 
@@ -123,8 +124,9 @@ impl World {
             }
             AwaitHandover => node.owes_vote = false,
             UseCertificate | ChangeRole => {
-                (node.certified, node.has_ca_key, node.is_stale) =
-                    (node.issued, node.issued.holds_ca_key(), false);
+                node.certified = node.issued;
+                node.has_ca_key = node.issued.holds_ca_key();
+                node.is_stale = false;
                 if step == ChangeRole {
                     assert!(!node.owes_vote, "n{at} changes its role before the voters have changed");
                     if node.kind == Kind::Standalone {
@@ -168,7 +170,8 @@ impl World {
         if let Some(member) = self.members.iter_mut().find(|it| it.is_at(&url(at)) && it.name.is_empty())
             && node.data.is_none()
         {
-            (node.data, member.name) = (Some(member.id), node.name.clone());
+            node.data = Some(member.id);
+            member.name.clone_from(&node.name);
         }
     }
 
@@ -177,7 +180,10 @@ impl World {
         self.log.push(format!("n{at} crashes"));
         self.end_jobs(at);
         let node = &mut self.nodes[at];
-        (node.pass, node.notice, node.is_prepared, node.owes_vote) = (None, None, false, false);
+        node.pass = None;
+        node.notice = None;
+        node.is_prepared = false;
+        node.owes_vote = false;
     }
 
     fn other_managers(&self, at: usize) -> Vec<usize> {
@@ -202,7 +208,10 @@ impl World {
         node.owes_vote &= next != Next::HandOver;
         if next != Next::Retry {
             node.erase_store();
-            (node.is_gone, node.is_up, node.has_ca_key, node.leaving) = (true, false, false, None);
+            node.is_gone = true;
+            node.is_up = false;
+            node.has_ca_key = false;
+            node.leaving = None;
             self.end_jobs(at);
         }
         Some(format!("n{at}: {next:?}"))

@@ -37,7 +37,8 @@ impl World {
         if self.has_quorum() && self.is_free(at) && self.nodes[at].desired != Some(role) {
             self.log.push(format!("make n{at} a {role:?}"));
             let node = &mut self.nodes[at];
-            (node.assigned, node.desired) = (node.assigned.or(node.desired), Some(role));
+            node.assigned = node.assigned.or(node.desired);
+            node.desired = Some(role);
         }
     }
 
@@ -49,7 +50,8 @@ impl World {
         let may_go = self.is_free(at) && !self.is_counted_on(at) && !self.has_unlisted_learner(at);
         if successor.is_some() && are_all_up && may_go {
             self.log.push(format!("n{at} leaves"));
-            (self.nodes[at].leaving, self.nodes[at].pass) = (successor, None);
+            self.nodes[at].leaving = successor;
+            self.nodes[at].pass = None;
         }
     }
 

@@ -44,7 +44,8 @@ impl World {
             world.change(&[Change::AddLearner(url(at))]).unwrap();
             world.start_store(at);
             world.members[at].is_learner = false;
-            (world.nodes[at].is_listed, world.nodes[at].is_prepared) = (true, true);
+            world.nodes[at].is_listed = true;
+            world.nodes[at].is_prepared = true;
         }
         (0..workers).for_each(|_| world.join(kind, Role::Worker));
         world
@@ -184,7 +185,11 @@ impl World {
             Step::Unassign => node.assigned = None,
             Step::Revoke => node.is_revoked = true,
             Step::MarkDown => {}
-            Step::Forget => (node.is_listed, node.assigned, node.desired) = (false, None, None),
+            Step::Forget => {
+                node.is_listed = false;
+                node.assigned = None;
+                node.desired = None;
+            }
         }
         Some(())
     }

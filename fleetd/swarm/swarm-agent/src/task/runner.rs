@@ -244,7 +244,8 @@ impl Runner {
     fn note_exit(&mut self, code: i64) {
         plan::set_message(&mut self.status.message, TaskState::Running);
         if let Some(container) = &mut self.status.container_status {
-            (container.pid, container.exit_code) = (0, code);
+            container.pid = 0;
+            container.exit_code = code;
         }
     }
 

@@ -116,7 +116,8 @@ pub(super) fn hand_over(
     let trial = ended.trial.filter(|trial| trial.settled_at.is_none());
     let restarts = inherited_restarts(ended, service);
     let task = create(pass, service, ended.slot.clone(), tasks);
-    (task.trial, task.restarts) = (trial, restarts);
+    task.trial = trial;
+    task.restarts = restarts;
 }
 
 fn inherited_restarts(task: &TaskRecord, service: &ServiceRecord) -> Vec<Timestamp> {

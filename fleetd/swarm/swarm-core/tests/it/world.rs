@@ -236,7 +236,8 @@ impl World {
     /// Elects a new leader, whose monotonic clock starts at the wall-clock time.
     pub(crate) fn elect(&mut self) {
         self.now = self.now + std::mem::take(&mut self.clock_step);
-        (self.leader, self.wake_at) = (Orchestrator::new(self.now), Some(self.now));
+        self.leader = Orchestrator::new(self.now);
+        self.wake_at = Some(self.now);
     }
 
     pub(crate) fn set_heartbeat(&mut self, period: Nanos) {
@@ -297,7 +298,8 @@ impl World {
             let own = &self.state.presences[&key.0].description.platform.architecture;
             let mut err = String::new();
             if assignment.container.image.strip_prefix("only/").is_some_and(|only| only != own) {
-                (*state, err) = (TaskState::Rejected, format!("no matching manifest for {own}"));
+                *state = TaskState::Rejected;
+                err = format!("no matching manifest for {own}");
             }
             if self.state.status(&self.state.tasks[&key.1]).state < *state {
                 reports.push(Change::Report(

@@ -47,7 +47,8 @@ pub(super) fn spans_machines(network: &Value) -> bool {
 pub(super) async fn find(engines: &Engines, name: &str, template: &Request) -> Result<Answers<Value>> {
     let (scope, name) = engines.scope(name).await?;
     let mut request = template.clone();
-    (request.method, request.path) = (Method::GET, format!("/networks/{name}"));
+    request.method = Method::GET;
+    request.path = format!("/networks/{name}");
     let request = &request;
     let mut answers = each(&scope, |engine| async move { engine.query(request).await }).await;
     let is_overlay = |answer: &Result<Value>| answer.as_ref().is_ok_and(spans_machines);

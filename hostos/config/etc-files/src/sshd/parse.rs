@@ -207,7 +207,10 @@ fn split(text: &str) -> Result<Vec<String>, String> {
                 word.get_or_insert_default().push(escaped.unwrap_or(c));
             }
             ' ' | '\t' if quote.is_none() => words.extend(word.take()),
-            '"' | '\'' if quote.is_none() => (quote, word) = (Some(c), Some(word.unwrap_or_default())),
+            '"' | '\'' if quote.is_none() => {
+                quote = Some(c);
+                word = Some(word.unwrap_or_default());
+            }
             _ if quote == Some(c) => quote = None,
             _ => word.get_or_insert_default().push(c),
         }

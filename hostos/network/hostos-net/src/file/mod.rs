@@ -227,7 +227,9 @@ impl NetworkFile {
         {
             let message = format!("a port gets no addresses or routes; give them to {controller}");
             warnings.push(Warning { line: 1, message });
-            (file.dhcp4, file.addresses, file.routes) = (false, Vec::new(), Vec::new());
+            file.dhcp4 = false;
+            file.addresses = Vec::new();
+            file.routes = Vec::new();
         }
         (file, stacking, warnings)
     }

@@ -181,7 +181,8 @@ fn plan(configuration: &Configuration, devices: &[Device], device: &Device) -> O
     };
     let is_port = stacking.controller.is_some();
     if is_port {
-        (file.link_local, file.accept_ra) = (false, Some(false));
+        file.link_local = false;
+        file.accept_ra = Some(false);
     }
     let parent = devices.iter().find(|it| device.kind == "vlan" && Some(it.link.index) == device.parent);
     let parent = parent.and_then(|parent| configuration.declared(parent));

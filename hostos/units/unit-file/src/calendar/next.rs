@@ -177,18 +177,23 @@ impl Moment {
     }
 
     fn start_of_day(&mut self) {
-        (self.hour, self.minute, self.micros) = (0, 0, 0);
+        self.hour = 0;
+        self.minute = 0;
+        self.micros = 0;
     }
 
     fn raise_hour(&mut self, hour: i64) {
         if hour > self.hour {
-            (self.hour, self.minute, self.micros) = (hour, 0, 0);
+            self.hour = hour;
+            self.minute = 0;
+            self.micros = 0;
         }
     }
 
     fn raise_minute(&mut self, minute: i64) {
         if minute > self.minute {
-            (self.minute, self.micros) = (minute, 0);
+            self.minute = minute;
+            self.micros = 0;
         }
     }
 

@@ -121,12 +121,16 @@ impl Reader<'_> {
         let from_end = self.dash()?;
         let second = self.field(false)?;
         if self.rest.is_empty() || self.rest.starts_with(' ') {
-            (calendar.months, calendar.days, calendar.from_end) = (first, second, from_end);
+            calendar.months = first;
+            calendar.days = second;
+            calendar.from_end = from_end;
         } else if from_end {
             return Err("`~` stands before the day");
         } else {
             calendar.from_end = self.dash()?;
-            (calendar.years, calendar.months, calendar.days) = (first, second, self.field(false)?);
+            calendar.days = self.field(false)?;
+            calendar.years = first;
+            calendar.months = second;
             if !self.rest.is_empty() && !self.rest.starts_with(' ') {
                 return Err("a date has year, month and day");
             }
@@ -145,7 +149,9 @@ impl Reader<'_> {
     fn time(&mut self, calendar: &mut Calendar) -> Result<(), Reason> {
         let zero = vec![Part::once(0)];
         if self.rest.is_empty() {
-            (calendar.hours, calendar.minutes, calendar.seconds) = (zero.clone(), zero.clone(), zero);
+            calendar.hours.clone_from(&zero);
+            calendar.minutes.clone_from(&zero);
+            calendar.seconds = zero;
             return Ok(());
         }
         calendar.hours = self.field(false)?;
@@ -260,8 +266,11 @@ impl Calendar {
             return Err("so many seconds since 1970 are too many");
         }
         let one = |value: i64| vec![Part::once(value)];
-        (self.years, self.months, self.days) = (one(year), one(month), one(day));
-        (self.hours, self.minutes) = (one(seconds / 3600 % 24), one(seconds / 60 % 60));
+        self.years = one(year);
+        self.months = one(month);
+        self.days = one(day);
+        self.hours = one(seconds / 3600 % 24);
+        self.minutes = one(seconds / 60 % 60);
         self.seconds = one(seconds % 60 * SECOND);
         self.zone = Some(("UTC".to_owned(), Zone::UTC));
         Ok(())
@@ -330,7 +339,8 @@ impl Part {
         };
         self.stop = Some(stop);
         if stop == self.start || (stop > self.start && self.start + self.repeat > stop) {
-            (self.stop, self.repeat) = (None, 0);
+            self.stop = None;
+            self.repeat = 0;
         }
     }
 

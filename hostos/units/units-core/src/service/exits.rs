@@ -50,7 +50,8 @@ impl<H: Host> Units<H> {
         service.main_pid = None;
         service.main_exit = Some(exit);
         if let Some(execution) = &mut service.main_execution {
-            (execution.exit, execution.ended) = (Some(exit), now);
+            execution.exit = Some(exit);
+            execution.ended = now;
         }
         if service.result == ServiceResult::Success {
             service.result = result;

@@ -29,7 +29,8 @@ enum Field {
 impl Record {
     pub(super) fn replace(&mut self, text: Text) {
         self.whole = Some(Value::Input(text.clone()));
-        (self.source, self.needs_splitting) = (text, true);
+        self.source = text;
+        self.needs_splitting = true;
     }
 }
 
@@ -78,7 +79,8 @@ impl Interpreter<'_> {
         if index > self.field_count()? {
             self.set_field_count(index as f64)?;
         }
-        (self.record.fields[index - 1], self.record.whole) = (Field::Assigned(value), None);
+        self.record.fields[index - 1] = Field::Assigned(value);
+        self.record.whole = None;
         Ok(())
     }
 

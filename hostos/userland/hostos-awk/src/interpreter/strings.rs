@@ -147,7 +147,8 @@ fn replace(
         if only.is_none_or(|only| only == index) {
             out.extend_from_slice(&text[copied..found.whole().start]);
             expand(&found, &mut out);
-            (copied, count) = (found.whole().end, count + 1);
+            copied = found.whole().end;
+            count += 1;
         }
     }
     out.extend_from_slice(&text[copied..]);

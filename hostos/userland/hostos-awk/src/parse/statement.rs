@@ -87,7 +87,8 @@ impl Parser<'_> {
     }
 
     fn loop_body(&mut self) -> Result<Block> {
-        (self.scope.can_break, self.scope.can_continue) = (true, true);
+        self.scope.can_break = true;
+        self.scope.can_continue = true;
         self.statement()
     }
 

@@ -46,7 +46,10 @@ fn parse(is_delete: bool, only: Option<Family>, words: &mut Words<'_>) -> Result
             "blackhole" => header.kind = RouteType::BlackHole,
             "unreachable" => header.kind = RouteType::Unreachable,
             "prohibit" => header.kind = RouteType::Prohibit,
-            "local" => (header.kind, table) = (RouteType::Local, LOCAL_TABLE),
+            "local" => {
+                header.kind = RouteType::Local;
+                table = LOCAL_TABLE;
+            }
             "via" => via = Some(words.value(word)?),
             "src" => source = Some(words.value(word)?),
             "dev" | "oif" => attributes.push(RouteAttribute::Oif(words.device(word)?)),

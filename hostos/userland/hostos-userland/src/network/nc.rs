@@ -211,7 +211,10 @@ impl Call {
                 match rustix::net::send(socket, &unsent, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
                     Ok(length) => drop(unsent.drain(..length)),
                     Err(rustix::io::Errno::AGAIN) => {}
-                    Err(_) => (reads, unsent) = (false, Vec::new()),
+                    Err(_) => {
+                        reads = false;
+                        unsent = Vec::new();
+                    }
                 }
             }
             if has_data && receives {

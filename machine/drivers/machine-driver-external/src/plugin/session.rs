@@ -76,7 +76,8 @@ impl<'a> PluginSession<'a> {
                 && let Some(config) = self.connection.take(sequence)
             {
                 self.store(config)?;
-                (snapshot, last_snapshot) = (None, Instant::now());
+                snapshot = None;
+                last_snapshot = Instant::now();
                 if let Some(reply) = reply.take_if(|_| is_final) {
                     return Ok(reply);
                 }

@@ -105,8 +105,9 @@ fn a_droplet_of_docker_machine_is_removed_by_its_ids_and_with_its_own_token() {
     for (fingerprint, left) in [("", &[][..]), ("of a key that the account had", &["key"])] {
         let mock = Account::start();
         let mut data = create(&mock, &Fixture::default(), UBUNTU).unwrap().data();
-        (data["AccessToken"], data["SSHKeyID"], data["SSHKeyFingerprint"]) =
-            (SECRET.into(), 1.into(), fingerprint.into());
+        data["AccessToken"] = SECRET.into();
+        data["SSHKeyID"] = 1.into();
+        data["SSHKeyFingerprint"] = fingerprint.into();
         let mut adopted = DigitalOceanDriver::load(data.clone()).unwrap().with_timing(QUICK);
         assert_eq!(adopted.data(), data);
         adopted.remove(&Fixture::default().session()).unwrap();

@@ -108,7 +108,9 @@ fn follow(job: &Job<'_>, silence: Duration, is_done: impl Fn(&Status) -> bool) -
         match status(&job.machine) {
             Ok(status) if is_done(&status) => return Ok(status),
             Ok(status) if status.to_string() != shown => {
-                (shown, changed, answered) = (status.to_string(), Instant::now(), Instant::now());
+                shown = status.to_string();
+                changed = Instant::now();
+                answered = Instant::now();
                 job.printer.step(&shown);
             }
             Ok(_) => answered = Instant::now(),

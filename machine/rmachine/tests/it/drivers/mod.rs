@@ -117,8 +117,8 @@ impl Home {
         for key in ["IPAddress", "SSHUser", "SSHPort"] {
             driver[key] = record["Driver"][key].clone();
         }
-        (driver["StorePath"], driver["SSHKeyPath"]) =
-            (json!(self.path(".docker/machine")), json!(dir.join("id_rsa")));
+        driver["StorePath"] = json!(self.path(".docker/machine"));
+        driver["SSHKeyPath"] = json!(dir.join("id_rsa"));
         let record =
             json!({ "ConfigVersion": 3, "Name": name, "DriverName": record["DriverName"], "Driver": driver });
         std::fs::write(dir.join("config.json"), record.to_string()).unwrap();
