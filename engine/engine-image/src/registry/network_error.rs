@@ -47,7 +47,7 @@ pub(super) fn describe(error: &reqwest::Error) -> String {
 
 /// Describes a failed request that used a proxy. The proxy is named unless the server caused the failure.
 pub(super) fn describe_proxied(error: &reqwest::Error, proxy: &str) -> String {
-    let causes = std::iter::successors(Error::source(error), |cause| cause.source());
+    let causes = std::iter::successors(Error::source(error), |&cause| cause.source());
     let causes: Vec<String> = causes.map(ToString::to_string).collect();
     let is_of_proxy = error.url().is_some_and(|url| url.scheme() == "http")
         || causes.iter().any(|cause| cause.starts_with("tunnel error") || cause.contains("socks proxy"));
