@@ -1,10 +1,11 @@
 //! HTTP/1.1 for the Docker Remote API: a small server that can hijack a connection.
 //!
 //! Docker's attach and exec take a connection over after the request, with `101 UPGRADED` when the
-//! client requested an upgrade and with a plain `200 OK` when it did not. hyper hands a connection out
-//! only after 101, and gives no half-close; so the engine reads and writes HTTP/1.1 itself. Requests
-//! are parsed with httparse, bodies are sized or chunked, replies are sized, chunked (each chunk is
-//! flushed) or hijacked, connections are kept alive.
+//! client requested an upgrade and with a plain `200 OK` when it did not. hyper releases a connection only
+//! after a 101 response and does not support half-close, so this crate implements HTTP/1.1 itself.
+//!
+//! It parses requests with httparse, and keeps connections alive. A body has a known length or is chunked. Each chunk
+//! of a reply is flushed at once.
 //!
 //! The crate deliberately knows nothing of routes, Docker or TLS, and serves any byte stream.
 

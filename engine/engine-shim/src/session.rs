@@ -42,7 +42,7 @@ pub(crate) struct Session {
     /// Close stdin when the client that attached it leaves.
     pub stdin_once: bool,
     log: Option<LogWriter>,
-    /// The pipes that were enlarged.
+    /// Whether each output pipe has been enlarged, indexed by stream.
     enlarged: [bool; 2],
     ended: Option<(i32, Instant)>,
     pub linger: Linger,

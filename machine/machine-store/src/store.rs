@@ -141,7 +141,7 @@ impl Store {
         self.lock("images", "the images of the store", limit, &|| false)
     }
 
-    /// Waits until no other rmachine fetches an image.
+    /// Takes the lock for image downloads, waiting up to `limit` for another process to release it.
     pub fn lock_downloads(&self, limit: Duration, give_up: &dyn Fn() -> bool) -> Result<Lock, StoreError> {
         self.lock("downloads", "an image that is being fetched", limit, give_up)
     }

@@ -1,5 +1,5 @@
-//! Tests the engine of a local machine. A script simulates the companion, and a second loopback address simulates the
-//! workstation.
+//! Tests the engine of a local machine. A script simulates rmachine's background process that forwards ports, and a
+//! second loopback address simulates the workstation.
 
 use std::path::Path;
 use std::time::Duration;

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 pub(crate) struct Account {
     running: Mutex<BTreeMap<UnitName, usize>>,
     doubles: AtomicUsize,
-    /// The highest fence with which each unit was started.
+    /// For each unit, the highest fencing token that a start has used.
     fences: Mutex<BTreeMap<UnitName, i64>>,
     stale: AtomicUsize,
 }

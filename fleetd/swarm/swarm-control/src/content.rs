@@ -1,8 +1,9 @@
 //! Handles the content of secrets and configs. The content is encrypted in the store, and decrypted only for a machine
 //! whose task uses it.
 //!
-//! Workers fetch it from a manager, because rules on keys cannot express "has a task that uses it". A unit could
-//! read any secret, so workers also submit units through a manager, which refuses once a secret exists.
+//! Workers fetch the content from a manager, because the store's access rules cannot depend on a worker's tasks. A unit
+//! could read any secret, so workers also submit units through a manager. The manager refuses a worker's units once the
+//! cluster has a secret.
 
 use bytes::Bytes;
 use swarm_api::{ApiError, Labels};

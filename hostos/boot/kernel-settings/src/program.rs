@@ -253,7 +253,7 @@ impl Run {
         good
     }
 
-    /// Shows one parameter. With `many`, a write-only parameter is skipped.
+    /// Prints one parameter, and returns whether that succeeded. If `many` is set, an unreadable parameter is skipped.
     fn show_one(&mut self, path: &str, many: bool) -> bool {
         let name = name_of(path);
         let fits = |pattern: &str| name.contains(pattern) || unit_file::glob::matches(pattern, &name);

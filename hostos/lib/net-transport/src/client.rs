@@ -1,4 +1,4 @@
-//! The HTTP/1 client. It adds no header, `Host` included, and follows no redirect.
+//! The HTTP/1 client. It does not add headers, not even `Host`, and does not follow redirects.
 //!
 //! [`exchange`] sends one request on a connection of its own. A [`Pool`] keeps [`Connection`]s to one server, since a TLS
 //! handshake costs more than most requests. Every call returns when the response begins; the caller sets the deadline.

@@ -40,7 +40,7 @@ impl Batcher {
         outcome.await.unwrap_or(Err(ErrorKind::Stopped))
     }
 
-    /// Sends one batch after another. Once it is canceled, renewals fail.
+    /// Sends the queued renewals in batches. After this future is dropped, all renewals fail.
     pub(super) async fn run<F: Future<Output = Result<Bytes, ErrorKind>>>(&self, send: impl Fn(Bytes) -> F) {
         let Some(mut waiting) = self.waiting.lock().await.take() else { return };
         let mut batch: Vec<Waiting> = Vec::new();

@@ -89,7 +89,7 @@ pub(super) fn current<'t>(tasks: &'t [Task<'_>]) -> Option<&'t TaskRecord> {
     (task.desired != TaskState::Remove).then_some(task)
 }
 
-/// Adds a task from the service's present spec. It waits in `Ready` until its slot is free.
+/// Adds a task with the service's current spec. The task waits in `Ready` until its slot is free.
 pub(super) fn create<'t>(
     pass: &mut Pass<'_>,
     service: &ServiceRecord,
