@@ -4,6 +4,7 @@
 //! The stock client does the work, so whatever it can reach is a source.
 
 mod engine;
+mod journal;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,12 +14,16 @@ use std::time::Duration;
 use clap::Args;
 use machine_control::context::Context;
 use machine_control::failure::{Failure, one_line};
-use machine_control::machine::name_or_default;
+use machine_control::machine::{Machine, name_or_default};
 use machine_control::progress::Printer;
 use machine_core::driver::Cancel;
 
 use self::engine::Engine;
+use self::journal::Journal;
 use crate::commands::config::reach;
+
+const NO_ACLS: &str =
+    "note: Docker's API does not export the ACLs of files in volumes; if you use ACLs, set them again";
 
 /// Flags of `migrate`.
 #[derive(Debug, Args)]
@@ -42,6 +47,9 @@ pub(crate) struct Migrate {
 struct Migration<'a> {
     source: Engine,
     target: Engine,
+    journal: Journal,
+    /// The name of the temporary container on each engine. It is the same in every run for one machine.
+    container_name: String,
     printer: Printer,
     cancel: &'a Cancel,
 }
@@ -55,13 +63,19 @@ enum Item {
 pub(crate) fn run(context: &Context, args: &Migrate) -> Result<ExitCode, Failure> {
     let name = name_or_default(context, args.name.as_ref())?;
     let timeout = Duration::from_secs(args.timeout);
+    let machine = Machine::load(context, &name)?;
     let migration = Migration {
         source: Engine::named(&args.from, timeout),
         target: Engine::of_machine(reach(context, &name)?, timeout),
+        journal: Journal::open(&machine.place.dir)?,
+        container_name: format!("rmachine-migrate-{}", machine.place.id),
         printer: Printer::new(&name),
         cancel: context.cancel(),
     };
     let items = migration.plan(args)?;
+    if items.iter().any(|item| matches!(item, Item::Volume(_))) {
+        migration.printer.step(NO_ACLS);
+    }
     let mut failures = Vec::new();
     for (index, item) in items.iter().enumerate() {
         let what = match item {
@@ -103,6 +117,7 @@ impl Migration<'_> {
         if self.source.lines(&id)? == self.target.lines(&id)? {
             return Err(unusable(Failure::new("that is the machine's own engine")));
         }
+        volumes::remove_leftovers(self)?;
         let mut volumes = self.source.lines(&["volume", "ls", "--quiet"])?;
         if args.images.is_empty() && args.volumes.is_empty() {
             let anonymous = volumes.extract_if(.., |name| volumes::is_anonymous(name)).count();
@@ -123,13 +138,13 @@ impl Migration<'_> {
         let present = self.target.tags()?;
         let mut by_id: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (tag, id) in tags {
-            if present.contains_key(&tag) {
-                self.printer.step(&format!("keeps its image {tag}"));
-            } else {
-                by_id.entry(id).or_default().push(tag);
+            match present.get(&tag) {
+                Some(own) if *own == id => self.printer.step(&format!("already has the image {tag}")),
+                Some(_) => self.printer.step(&format!("keeps its own image {tag}, which has another id")),
+                None => by_id.entry(id).or_default().push(tag),
             }
         }
-        let complete = volumes::complete(&self.target)?;
+        let complete = volumes::complete(self)?;
         for name in volumes.extract_if(.., |name| complete.contains(name)) {
             self.printer
                 .step(&format!("keeps its volume {name}; to copy it anyway, remove it from the machine"));

@@ -1,30 +1,44 @@
 //! Copies a volume. Docker's API reaches its files only through a container, so each engine gets one that never starts
-//! and is removed afterwards. On the machine, a leftover container marks a copy that was cut short.
+//! and is removed afterwards.
 
 use machine_control::failure::{Failure, warn};
 use serde_json::Value;
-use uuid::Uuid;
 
 use super::Migration;
 use super::engine::Engine;
+use super::journal::LABEL;
 
-/// The name prefix of the temporary containers.
-const PREFIX: &str = "rmachine-migrate-";
+/// Where the temporary containers mount the volume.
+const MOUNT_POINT: &str = "/rmachine-migrate-volume";
 
 pub(super) fn is_anonymous(name: &str) -> bool {
     name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Returns an engine's volumes, without those whose copy was cut short.
-pub(super) fn complete(engine: &Engine) -> Result<Vec<String>, Failure> {
-    let containers = engine.lines(&["ps", "--all", "--format", "{{.Names}}"])?;
-    let mut names = engine.lines(&["volume", "ls", "--quiet"])?;
-    names.retain(|name| !containers.contains(&format!("{PREFIX}{name}")));
+/// Returns the machine's volumes, without those whose copy was interrupted.
+pub(super) fn complete(migration: &Migration<'_>) -> Result<Vec<String>, Failure> {
+    let mut names = migration.target.lines(&["volume", "ls", "--quiet"])?;
+    for id in migration.journal.unfinished()? {
+        let filter = format!("--filter=label={LABEL}={id}");
+        let incomplete = migration.target.lines(&["volume", "ls", "--quiet", &filter])?;
+        names.retain(|name| !incomplete.contains(name));
+    }
     Ok(names)
 }
 
+/// Removes the temporary containers of an earlier run that was killed.
+pub(super) fn remove_leftovers(migration: &Migration<'_>) -> Result<(), Failure> {
+    let container = &migration.container_name;
+    for engine in [&migration.source, &migration.target] {
+        if engine.lines(&["ps", "--all", "--format", "{{.Names}}"])?.contains(container) {
+            remove_container(engine, container)?;
+        }
+    }
+    Ok(())
+}
+
 pub(super) fn copy(migration: &Migration<'_>, label: &str, name: &str) -> Result<(), Failure> {
-    let Migration { source, target, printer, .. } = migration;
+    let Migration { source, target, printer, journal, container_name, .. } = migration;
     let described = source.lines(&["volume", "inspect", "--format", "{{json .}}", "--", name])?.concat();
     let volume: Value = serde_json::from_str(&described)
         .map_err(|error| Failure::because("its description is invalid", &error))?;
@@ -34,34 +48,34 @@ pub(super) fn copy(migration: &Migration<'_>, label: &str, name: &str) -> Result
         ));
         return Ok(());
     }
-    let writer = format!("{PREFIX}{name}");
     if target.lines(&["volume", "ls", "--quiet"])?.iter().any(|present| present == name) {
-        return Err(Failure::new("an earlier copy is not complete")
-            .hint(format!("on the machine, run `docker rm {writer}` and `docker volume rm {name}`")));
+        return Err(Failure::new("an earlier copy is not complete").hint(format!(
+            "on the machine, remove the containers that use it, and run `docker volume rm {name}`"
+        )));
     }
     refuse_used(source, name)?;
+    let reader = Holder::create(source, container_name, name, ",readonly")?;
+    let id = journal.begin()?;
     // Compose recognizes its volumes by their labels.
-    let labels = volume["Labels"].as_object().into_iter().flatten();
-    let labels: String = labels
-        .map(|(key, value)| csv_field(&format!("volume-label={key}={}", value.as_str().unwrap_or_default())))
+    let labels = volume["Labels"].as_object().into_iter().flatten().filter(|(key, _)| *key != LABEL);
+    let labels = labels.map(|(key, value)| (key.as_str(), value.as_str().unwrap_or_default()));
+    let options: String = labels
+        .chain([(LABEL, id.as_str())])
+        .map(|(key, value)| csv_field(&format!("volume-label={key}={value}")))
         .collect();
-    let reader = Holder::create(source, &format!("{PREFIX}{}", Uuid::new_v4()), name, ",readonly")?;
-    // This also creates the volume, so that it never exists without its mark.
-    let writer = Holder::create(target, &writer, name, &labels)?;
-    let from = format!("{}:/{PREFIX}volume", reader.container);
+    // This also creates the volume.
+    let writer = Holder::create(target, container_name, name, &options)?;
+    let from = format!("{}:{MOUNT_POINT}", reader.container);
     let to = format!("{}:/", writer.container);
     let copied = migration.transfer(label, &["cp", &from, "-"], &["cp", "-", &to]);
     let copied = copied.and_then(|()| refuse_used(source, name));
     drop(writer);
     if copied.is_err() {
-        let removed = target.lines(&["volume", "rm", "--", name]);
-        warn(
-            removed
-                .map(drop)
-                .map_err(|it| it.within(&format!("remove the incomplete volume {name} yourself"))),
-        );
+        let removed = target.lines(&["volume", "rm", "--", name]).and_then(|_| journal.end(&id));
+        warn(removed.map_err(|it| it.within(&format!("remove the incomplete volume {name} yourself"))));
+        return copied;
     }
-    copied
+    journal.end(&id)
 }
 
 /// Refuses to copy a volume that is in use, since a running database's files would be inconsistent.
@@ -78,10 +92,23 @@ fn csv_field(text: &str) -> String {
     format!(",\"{}\"", text.replace('"', "\"\""))
 }
 
+/// Removes a temporary container and the empty volumes that its image declares. Podman's `rm --volumes` would also
+/// remove the user's volume, if that was created without a name.
+fn remove_container(engine: &Engine, container: &str) -> Result<(), Failure> {
+    let format = "--format={{range .Mounts}}{{println .Name .Destination}}{{end}}";
+    let mounts = engine.lines(&["container", "inspect", format, container]);
+    engine.lines(&["rm", container])?;
+    for (name, destination) in mounts?.iter().filter_map(|line| line.split_once(' ')) {
+        if is_anonymous(name) && destination != MOUNT_POINT {
+            engine.lines(&["volume", "rm", "--", name])?;
+        }
+    }
+    Ok(())
+}
+
 /// A container that mounts a volume, until it is dropped.
 struct Holder<'a> {
     engine: &'a Engine,
-    volume: String,
     /// The container's id, which is empty until the container exists.
     container: String,
     /// An image that was created for the container, on an engine that had none.
@@ -90,36 +117,24 @@ struct Holder<'a> {
 
 impl<'a> Holder<'a> {
     fn create(engine: &'a Engine, name: &str, volume: &str, options: &str) -> Result<Self, Failure> {
-        let mut holder =
-            Self { engine, volume: volume.to_owned(), container: String::new(), own_image: None };
+        let mut holder = Self { engine, container: String::new(), own_image: None };
         let image = match engine.tags()?.into_values().next() {
             Some(any) => any,
             None => holder.own_image.insert(engine.import_empty_image()?).clone(),
         };
         let source = csv_field(&format!("source={volume}"));
-        let mount = format!("--mount=type=volume{source},target=/{PREFIX}volume,volume-nocopy{options}");
+        let mount = format!("--mount=type=volume{source},target={MOUNT_POINT},volume-nocopy{options}");
         let create = ["create", "--name", name, "--network=none", "--user=0", &mount, "--", &image, "unused"];
         holder.container = engine.lines(&create)?.concat();
         Ok(holder)
-    }
-
-    /// Removes the container and the empty volumes that its image declares. Podman's `rm --volumes` would also remove
-    /// the user's volume, if that was created without a name.
-    fn remove_container(&self) -> Result<(), Failure> {
-        let format = "--format={{range .Mounts}}{{println .Name}}{{end}}";
-        let mounted = self.engine.lines(&["container", "inspect", format, &self.container]);
-        self.engine.lines(&["rm", &self.container])?;
-        for name in mounted?.iter().filter(|name| !name.is_empty() && **name != self.volume) {
-            self.engine.lines(&["volume", "rm", "--", name])?;
-        }
-        Ok(())
     }
 }
 
 impl Drop for Holder<'_> {
     fn drop(&mut self) {
         if !self.container.is_empty() {
-            warn(self.remove_container());
+            let removed = remove_container(self.engine, &self.container);
+            warn(removed.map_err(|it| it.within("the next `migrate` will remove its temporary container")));
         }
         if let Some(image) = &self.own_image {
             warn(self.engine.lines(&["rmi", image]).map(drop));
