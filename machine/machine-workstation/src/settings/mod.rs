@@ -74,11 +74,19 @@ pub fn refresh(
     }
     let mut warnings = Vec::new();
     let settings = collect(machine, cluster_network, &mut warnings);
+    let zone = zone::name(Path::new("/"));
+    if zone.is_none() {
+        warnings.push(format!(
+            "/etc/localtime is a copy of an unknown time zone, so the machine keeps its own; to set it, run \
+             `rmachine ssh {} sudo timedatectl set-timezone ZONE`",
+            machine.record.name
+        ));
+    }
     for warning in warnings {
         observer.notice(Event::Warning(warning));
     }
     let mut message = serde_json::to_value(&settings).expect("settings are plain JSON");
-    message["time-zone"] = zone::name(Path::new("/etc")).into();
+    message["time-zone"] = zone.into();
     let message = message.to_string().into_bytes();
     Ok(machine_store::write_unsynced(&machine.place.dir.join(files::WORKSTATION), &message, 0o600)?)
 }
