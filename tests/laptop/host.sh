@@ -13,7 +13,7 @@ steps() {
     echo config time_zone taken_port host_network registry own_certificate binds nested_bind \
         foreign_data root_chown cured_data sockets_and_devices socket_group modules low_ports \
         lan_closed root_neighbour_is_refused lan_open root_neighbour_is_served lan_closed_again \
-        root_neighbour_is_refused migrate snapshot root_travel taken_at_boot two_machines taken_by_service
+        root_neighbour_is_refused migrate killed_migrate snapshot root_travel taken_at_boot two_machines taken_by_service
 }
 
 # has TEXT PART...
@@ -187,6 +187,7 @@ binds() {
     has "$(run -v /var/log/secure:/secure:ro app true 2>&1)" 'sudo setfacl'
     says "sudo install -d -o $(id -u) /etc/pihole" run -v /etc/pihole:/etc/pihole app true
     says 'rmachine mount /etc:/mnt/host/etc:ro dev' run -v /etc:/backup:ro app true
+    says 'copy it to a directory of your own' run -v /etc/ssl:/ssl app true
     rmachine mount /etc:/mnt/host/etc:ro dev
     prints 'nameserver 127.0.0.1' run -v /mnt/host/etc:/backup:ro app cat /backup/resolv.conf
     rmachine mount -u /etc dev
@@ -221,6 +222,8 @@ sockets_and_devices() {
     says 'X0 is a socket' run -v ~/.X11-unix:/tmp/.X11-unix -v /run/dbus:/run/dbus -v /run/udev:/run/udev:ro app true
     has "$said" "/run/dbus is the machine's" "/run/udev is the machine's"
     fails 'a machine has none of its devices' run --device /dev/ttyUSB0 app true
+    says 'rmachine set dev --ssh-agent' run -v /run/host-services/ssh-auth.sock:/agent app true
+    says 'port 8602/udp stays closed' run -p 127.0.0.1:8602:53/udp app true
     fails "workstation's GPU" run --gpus all app true
 }
 
@@ -302,6 +305,25 @@ migrate() {
     fails 'own engine' rmachine migrate --from rmachine-dev dev
 }
 
+# Neither a prune nor a container that uses it makes a partial volume look complete.
+killed_migrate() {
+    local before
+    other run --rm --network none -v big:/d old:1 dd if=/dev/urandom of=/d/file bs=1M count=40
+    before=$(inventory)
+    rmachine migrate --from former --volume big dev &
+    eventually docker volume inspect big
+    kill -KILL $! $(< /proc/$!/task/$!/children)
+    docker container prune -f
+    docker create --name early -v big:/d app true
+    fails 'an earlier copy is not complete' rmachine migrate --from former --volume big dev
+    prints "$before" inventory
+    docker rm early
+    docker volume rm big
+    says ACLs rmachine migrate --from former --volume big dev
+    prints "$(other run --rm --network none -v big:/d old:1 md5sum /d/file)" run -v big:/d app md5sum /d/file
+    says 'keeps its volume big' rmachine migrate --from former --volume big dev
+}
+
 snapshot() {
     start db --restart unless-stopped -p 15432:80 -v ~/db:/db app sh -c "$SERVE"
     start web --restart unless-stopped -p 15480:80 -v ~/web:/web app sh -c "$SERVE"
@@ -312,7 +334,8 @@ snapshot() {
     done
 }
 
-root_travel() { set_zone Asia/Tokyo; }
+# Some installers copy the zone, and leave /etc/timezone as it was.
+root_travel() { cp --remove-destination /usr/share/zoneinfo/Asia/Tokyo /etc/localtime; }
 
 taken_at_boot() {
     native 15432
@@ -324,7 +347,7 @@ taken_at_boot() {
     kill $!
     eventually docker start db
     eventually prints container get localhost:15432
-    has_zone Asia/Tokyo +0900
+    has_zone Europe/Berlin +0900
 }
 
 # The clone has the same containers, with the same ports.
@@ -339,7 +362,13 @@ taken_by_service() {
     native 15435
     docker swarm init --advertise-addr 10.0.2.15
     eventually docker service ls
-    says 'address already in use' docker service create -d --no-resolve-image -p 15435:80 app sleep 99
+    fails 'address already in use' docker service create -d --no-resolve-image -p 15435:80 app sleep 99
+    echo 'services: {web: {image: app, command: [sleep, "99"], ports: ["15435:80"]}}' > stack.yml
+    fails 'address already in use' docker stack deploy -d --resolve-image never -c stack.yml outlet
+    docker service create -d --no-resolve-image --name site -p 15436:80 app sleep 99
+    fails 'address already in use' docker service update -d --publish-add 15435:81 site
+    docker service update -d --publish-add 15437:81 site
+    docker service scale -d site=2
 }
 
 "$1"

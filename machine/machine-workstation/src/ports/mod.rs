@@ -208,6 +208,14 @@ pub fn known(machine: &Machine) -> Vec<ContainerPort> {
     request_from(&machine.place.dir, Request::Known, SHORT_TIMEOUT).unwrap_or_default()
 }
 
+/// Returns the forwards of the ports that the store's other machines publish. A stopped machine has none.
+pub(crate) fn of_other_machines(context: &Context, machine: &MachineName) -> Vec<Forward> {
+    let names = context.store.names().unwrap_or_default();
+    let others = names.iter().filter(|name| *name != machine).map(|name| context.store.machine(name));
+    let ports = others.flat_map(|dir| request_from(&dir, Request::Known, ANSWER_LIMIT).unwrap_or_default());
+    ports.map(|port| port.forward).collect()
+}
+
 fn warning(machine: &MachineName, port: &ContainerPort) -> String {
     let place = match port.forward.host_port {
         0 => "closed here".to_owned(),

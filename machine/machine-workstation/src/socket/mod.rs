@@ -16,6 +16,7 @@ mod published;
 mod reader;
 mod relay;
 mod server;
+mod services;
 mod shares;
 mod tools;
 mod user_file;

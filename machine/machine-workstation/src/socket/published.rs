@@ -6,7 +6,7 @@
 //! check admits a port that another machine publishes.
 
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU16;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -15,9 +15,9 @@ use hostos_api::workstation::TAKEN_PORTS_PATH;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
 use machine_control::ssh::run_as_root;
-use machine_core::driver::Forward;
-use machine_core::published::{Binding, Bindings, MachinePort, bindings_of_list, bindings_of_request};
-use serde_json::{Value, json};
+use machine_core::driver::{Forward, Protocol};
+use machine_core::published::{Binding, Bindings, MachinePort, bindings_of_request};
+use serde_json::Value;
 use tokio::time::timeout;
 
 use super::advice::Advice;
@@ -49,7 +49,7 @@ pub(super) async fn check(
     }
     let hint = bindings.keys().find_map(|binding| address_hint(server, *binding));
     let server = server.clone();
-    let Some(conflict) = tokio::task::spawn_blocking(move || conflict(&server, &bindings)).await? else {
+    let Some(conflict) = tokio::task::spawn_blocking(move || conflict(&server, &bindings, &[])).await? else {
         return Ok(Ok(Advice { hint, ..Advice::default() }));
     };
     // As the engine does after a failed start. `docker run --rm` waits for it.
@@ -57,23 +57,6 @@ pub(super) async fn check(
         call(engine, &format!("DELETE /containers/{container}?v=1")).await?;
     }
     Ok(Err(conflict))
-}
-
-/// Returns a warning if a port of a new service is taken. It is no error, since other machines may serve the port.
-pub(super) async fn check_service(server: &Arc<Server>, body: &[u8]) -> io::Result<Advice> {
-    let request: Value = serde_json::from_slice(body).unwrap_or_default();
-    let ports = request["EndpointSpec"]["Ports"].as_array().into_iter().flatten();
-    let ports: Vec<Value> = ports
-        .map(|port| {
-            let protocol = port["Protocol"].as_str().unwrap_or("tcp");
-            json!({ "Type": protocol, "PublicPort": port["PublishedPort"] })
-        })
-        .collect();
-    let bindings = bindings_of_list(&json!([{ "Ports": ports }]));
-    let moved = format!("The service gets the number that `rmachine port ls {}` shows", server.name);
-    let server = server.clone();
-    let conflict = tokio::task::spawn_blocking(move || conflict(&server, &bindings)).await?;
-    Ok(Advice { warnings: Vec::from_iter(conflict.map(|it| format!("{it}. {moved}"))), hint: None })
 }
 
 /// Returns whether the engine chooses the number of a port.
@@ -102,11 +85,12 @@ pub(super) fn warnings(server: &Server, request: &Value) -> Vec<String> {
     let is_local_only = |machine: &Machine| !lan::is_on(&machine.place.dir);
     let for_others = format!("for other computers, run `rmachine set {name} --lan-ports`");
     if request["HostConfig"]["NetworkMode"] == "host" {
+        let numbers = format!("under another number if one is taken (see `rmachine port ls {name}`)");
         let inbound = match forwarding(server) {
             Some(machine) if is_local_only(&machine) => {
-                format!("Its ports open on localhost, as `rmachine port ls {name}` shows; {for_others}")
+                format!("Its ports open on localhost, {numbers}; {for_others}")
             }
-            Some(_) => format!("Its ports open on the workstation, as `rmachine port ls {name}` shows"),
+            Some(_) => format!("Its ports open on the workstation, {numbers}"),
             None => format!("Open its ports with `rmachine port add {name} PORT`"),
         };
         return vec![format!(
@@ -115,6 +99,17 @@ pub(super) fn warnings(server: &Server, request: &Value) -> Vec<String> {
         )];
     }
     let mut warnings = moves(server, request);
+    for (port, only_at) in bindings_of_request(request).into_keys() {
+        if port.protocol == Protocol::Udp
+            && let Some(address) = only_at.filter(IpAddr::is_loopback)
+            && forwarding(server).is_some()
+        {
+            warnings.push(format!(
+                "port {port} stays closed on the workstation, because UDP cannot reach {address} of the machine; \
+                 publish it without an address, which opens it on localhost only unless `--lan-ports` is set"
+            ));
+        }
+    }
     let is_for_all = |binding: &Value| binding["HostIp"] == "0.0.0.0";
     if port_bindings(&request["HostConfig"]).any(is_for_all)
         && forwarding(server).as_ref().is_some_and(is_local_only)
@@ -154,8 +149,8 @@ fn moves(server: &Server, request: &Value) -> Vec<String> {
     bindings.keys().copied().filter_map(warning).collect()
 }
 
-/// Returns the error for the first port that something other than this machine has.
-fn conflict(server: &Server, bindings: &Bindings) -> Option<String> {
+/// Returns the error for the first port that is in use, unless this machine or one of the `tolerated` forwards uses it.
+pub(super) fn conflict(server: &Server, bindings: &Bindings, tolerated: &[Forward]) -> Option<String> {
     let machine = forwarding(server)?;
     let is_on_lan = lan::is_on(&machine.place.dir);
     taken::conflict(bindings, is_on_lan, |_| false)?;
@@ -165,6 +160,7 @@ fn conflict(server: &Server, bindings: &Bindings) -> Option<String> {
     own.retain(|forward| !is_moved(forward));
     // If another container of the machine has the port, the engine says so. One that was moved there gives way.
     own.extend(published.into_iter().map(|port| port.forward));
+    own.extend_from_slice(tolerated);
     let is_own = |port: MachinePort| {
         own.iter().any(|it: &Forward| (it.protocol, it.host_port) == (port.protocol, port.port))
     };
@@ -176,12 +172,16 @@ fn conflict(server: &Server, bindings: &Bindings) -> Option<String> {
 fn address_hint(server: &Server, (port, only_at): Binding) -> Option<(&'static str, String)> {
     let address = only_at.filter(|address| !address.is_loopback())?;
     probe(port.protocol, SocketAddr::new(address, 0)).ok()?;
-    let hint = format!(
-        "{address} is an address of the workstation, not of the machine: publish the port without it, \
-         and run `rmachine port add {0} {1}:{port}`, or `rmachine set {0} --lan-ports` for all ports",
-        server.name,
-        SocketAddr::new(address, port.port)
+    let mut hint = format!(
+        "{address} is an address of the workstation, not of the machine: publish the port without it"
     );
+    if !lan::is_on(&server.context.store.machine(&server.name)) {
+        hint += &format!(
+            ", and run `rmachine port add {0} {1}:{port}`, or `rmachine set {0} --lan-ports` for all ports",
+            server.name,
+            SocketAddr::new(address, port.port)
+        );
+    }
     Some(("assign requested address", hint))
 }
 
@@ -190,7 +190,7 @@ fn forwarding(server: &Server) -> Option<Machine> {
     Machine::load(&server.context, &server.name).ok().filter(Machine::forwards_published_ports)
 }
 
-async fn call(engine: &mut Connection, line: &str) -> io::Result<Value> {
+pub(super) async fn call(engine: &mut Connection, line: &str) -> io::Result<Value> {
     let request = format!("{line} HTTP/1.1\r\nHost: docker\r\n\r\n");
     let reply = timeout(ENGINE_LIMIT, engine.call(request.as_bytes())).await??;
     Ok(serde_json::from_slice(&reply.body).unwrap_or_default())

@@ -1,5 +1,5 @@
 //! Relays one client's connection to the engine. Requests are passed on unchanged, except for the sources of bind
-//! mounts. Responses to create and start requests may have `advice` added.
+//! mounts. Responses to requests that create, start or update may have `advice` added.
 //!
 //! Bodies are streamed in both directions at once. A response without a length turns the connection into a raw stream,
 //! which is how attach, exec, `/grpc` and `/session` work; either side may then close its half.
@@ -22,10 +22,10 @@ use tokio::time::timeout;
 use super::advice::Advice;
 use super::message::{self, Body, MAX_BODY, Request, Response};
 use super::pool::Connection;
-use super::published;
 use super::reader::Reader;
 use super::server::Server;
 use super::shares::Prepared;
+use super::{published, services};
 
 /// The timeout between two requests, and for reading a body that is searched for binds.
 const IDLE_LIMIT: Duration = Duration::from_secs(600);
@@ -101,28 +101,31 @@ async fn handle(server: &Arc<Server>, client: &mut Client, mut request: Request)
         repeat = None;
         server.pool.connect().await.map_err(unavailable)?
     };
-    if let Some(call) = call
-        && server.shares.are_possible()
-    {
+    let unanswered = |error: io::Error| {
+        server.pool.reset();
+        unavailable(Failure::because("its engine did not answer", &error))
+    };
+    let checked = if !server.shares.are_possible() {
+        Ok(Ok(Advice::default()))
+    } else if let Some(call) = call {
         let prepared = share_binds(server, client, &mut request, call.clone()).await?;
-        let unanswered = |error: io::Error| {
-            server.pool.reset();
-            unavailable(Failure::because("its engine did not answer", &error))
-        };
-        let advice = match call {
-            Call::CreateContainer => Advice::for_create(server, prepared),
-            Call::Start(container) => {
-                let checked = published::check(server, &mut engine, &container).await.map_err(unanswered)?;
-                checked.map_err(|conflict| (StatusCode::INTERNAL_SERVER_ERROR, conflict))?
-            }
-            Call::CreateService => {
-                published::check_service(server, &prepared.body).await.map_err(unanswered)?
-            }
-            _ => Advice::default(),
-        };
-        if !advice.is_empty() {
-            return exchange_with(&advice, server, client, engine, &request).await.map_err(unanswered);
+        match call {
+            Call::CreateContainer => Ok(Ok(Advice::for_create(server, prepared))),
+            Call::Start(container) => published::check(server, &mut engine, &container).await,
+            Call::CreateService => services::check_create(server, &prepared.body).await,
+            _ => Ok(Ok(Advice::default())),
         }
+    } else if let Some(service) = services::updated_by(&request.method, &request.target).map(str::to_owned) {
+        let (head, body) = take_request(client, &request).await?;
+        put_request(client, &mut request, &head, &body);
+        services::check_update(server, &mut engine, &service, &body).await
+    } else {
+        Ok(Ok(Advice::default()))
+    };
+    let advice =
+        checked.map_err(unanswered)?.map_err(|conflict| (StatusCode::INTERNAL_SERVER_ERROR, conflict))?;
+    if !advice.is_empty() {
+        return exchange_with(&advice, server, client, engine, &request).await.map_err(unanswered);
     }
     loop {
         let limit = (repeat.is_some() && request.target.ends_with("/_ping")).then_some(PING_LIMIT);
@@ -156,6 +159,17 @@ async fn share_binds(
     request: &mut Request,
     call: Call,
 ) -> Result<Prepared, Rejection> {
+    let (head, body) = take_request(client, request).await?;
+    let server = server.clone();
+    let prepared = tokio::task::spawn_blocking(move || server.shares.prepare(&call, body)).await;
+    let prepared = prepared.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
+    let prepared = prepared.map_err(|reason| (StatusCode::BAD_REQUEST, reason))?;
+    put_request(client, request, &head, &prepared.body);
+    Ok(prepared)
+}
+
+/// Reads a whole request, and removes it from the client's buffer. Returns its head and its body.
+async fn take_request(client: &mut Client, request: &Request) -> Result<(Vec<u8>, Vec<u8>), Rejection> {
     let head: Vec<u8> = client.reader.buffer.drain(..request.length).collect();
     if request.expects_continue {
         client
@@ -166,15 +180,15 @@ async fn share_binds(
     }
     let body = timeout(IDLE_LIMIT, client.reader.content(request.body, MAX_BODY)).await;
     let body = body.map_err(|error| bad_request(&error))?.map_err(|error| bad_request(&error))?;
-    let server = server.clone();
-    let prepared = tokio::task::spawn_blocking(move || server.shares.prepare(&call, body)).await;
-    let prepared = prepared.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
-    let prepared = prepared.map_err(|reason| (StatusCode::BAD_REQUEST, reason))?;
-    let rewritten = message::with_body(&head, &prepared.body);
-    request.length = rewritten.len();
+    Ok((head, body))
+}
+
+/// Puts a whole request back at the start of the client's buffer.
+fn put_request(client: &mut Client, request: &mut Request, head: &[u8], body: &[u8]) {
+    let whole = message::with_body(head, body);
+    request.length = whole.len();
     request.body = Body::Bytes(0);
-    client.reader.buffer.splice(..0, rewritten);
-    Ok(prepared)
+    client.reader.buffer.splice(..0, whole);
 }
 
 /// Sends a request that is whole in the client's buffer, and adds advice to its response.

@@ -138,6 +138,16 @@ impl Shares {
     fn warnings(&self, place: &Place, read_only: bool, shares: &[Directory]) -> Vec<String> {
         match place {
             Place::Share(path) => warnings::of_share(path, read_only),
+            Place::Machine(path) if path == Path::new(hostos_api::ssh_agent::SOCKET) => {
+                if ports::agent::recorded(&self.context.store.machine(&self.name)).is_some() {
+                    return Vec::new();
+                }
+                vec![format!(
+                    "containers get your ssh agent only on request: run `rmachine set {} --ssh-agent`, and create the \
+                     container again",
+                    self.name
+                )]
+            }
             Place::Machine(path) if !shares.iter().any(|share| path.starts_with(&share.target)) => {
                 Vec::from_iter(warnings::of_machine_path(&normalize(path), path.exists(), &self.name))
             }

@@ -77,7 +77,7 @@ pub(super) fn of_machine_path(path: &Path, exists: bool, machine: &MachineName) 
         return Some(no_device(&shown));
     }
     let advice = if real.starts_with("/run") {
-        NO_SOCKETS.to_owned()
+        format!("nothing below /run is shared, and {NO_SOCKETS}")
     } else if !exists {
         format!(
             "the workstation has no such path, and `rmachine rm` deletes what is written there. To keep the data here, \
@@ -123,12 +123,8 @@ pub(super) fn of_share(path: &Path, read_only: bool) -> Vec<String> {
             Some(_) => {
                 format!("{limit} {verb} {shown}. To allow it, run `sudo setfacl -R -m u:{user}:rX {shown}`")
             }
-            None if !is_below(path, &["/etc", "/var"]) => {
-                format!("{limit} {verb} {shown}. Mount it with `:ro`")
-            }
             None => format!(
-                "{limit} {verb} {shown}. Mount it with `:ro`, or if it holds only the container's data, run \
-                 `sudo chown -R {user} {shown}`"
+                "{limit} {verb} {shown}. Mount it with `:ro`, or copy it to a directory of your own and bind the copy"
             ),
         });
     }
