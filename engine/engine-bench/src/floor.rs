@@ -42,6 +42,18 @@ pub(crate) fn write_and_sync(path: &Path, bytes: &[u8]) -> Result<f64> {
     Ok(took)
 }
 
+/// The milliseconds that it takes to write this many bytes to a new file in the page cache, as a log does.
+pub(crate) fn write_unsynced(path: &Path, bytes: usize) -> Result<f64> {
+    let block = vec![b'x'; 1 << 20];
+    nix::unistd::sync();
+    let (took, ()) = timed(|| {
+        let mut file = File::create_new(path)?;
+        Ok((0..bytes.div_ceil(block.len())).try_for_each(|_| file.write_all(&block))?)
+    })?;
+    fs::remove_file(path)?;
+    Ok(took)
+}
+
 /// The resources that bare starts share, as the containers of an engine do.
 pub(crate) struct BareHost {
     dir: PathBuf,

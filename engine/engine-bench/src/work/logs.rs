@@ -5,18 +5,31 @@ use serde_json::json;
 
 use super::Plan;
 use crate::engine::Engine;
-use crate::figures::{Aim, Report, Unit};
+use crate::figures::{Aim, Report, Samples, Series, Unit};
+use crate::floor;
 use crate::http::Body;
 use crate::images::{BYTES_OF_LINES, LINES};
 use crate::pair::{Pair, timed};
 
+const LINE_BYTES: usize = 100;
+/// The size of one line's entry in the log file, with its stream and its time.
+const ENTRY_BYTES: usize = 170;
+
 pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<()> {
     let rounds = plan.long_rounds.min(3);
-    let [write, read] = pair.alternate_many(0, rounds, |engine| round(engine, plan.logs))?;
+    let mut plain = Series::default();
+    let [write, read] = pair.alternate_many(0, rounds, |engine| {
+        if pair.is_ours(engine) {
+            let output = plan.logs * BYTES_OF_LINES;
+            let took = floor::write_unsynced(&plan.scratch.join("plain"), output / LINE_BYTES * ENTRY_BYTES)?;
+            plain.push(speed(output, took));
+        }
+        round(engine, plan.logs)
+    })?;
     let megabytes = plan.logs * BYTES_OF_LINES / 1_000_000;
     let unit = Unit::MegabytesPerSecond;
     let name = |what: &str| format!("json-file, {megabytes} MB {what}");
-    report.add(&name("written"), unit, Aim::TimesDockerd(3.0), write);
+    report.add(&name("written"), unit, Aim::TimesDockerd(3.0), Samples { floor: plain, ..write });
     report.add(&name("read"), unit, Aim::TimesDockerd(8.0), read);
     Ok(())
 }
@@ -41,11 +54,15 @@ fn round(engine: &Engine, times: usize) -> Result<[f64; 2]> {
     let path = format!("/containers/{id}/logs?stdout=1");
     let (read, ()) = timed(|| client.read("GET", &path, Body::Nothing, &mut |piece| found += piece.len()))?;
     // Each line has a head of eight bytes.
-    let expected = written + written / 100 * 8;
+    let expected = written + written / LINE_BYTES * 8;
     if found != expected {
         bail!("the log has {found} bytes instead of {expected}");
     }
     engine.remove(&mut client, &id)?;
-    let speed = |took: f64| written as f64 / 1e6 / (took / 1000.0);
-    Ok([speed(write), speed(read)])
+    Ok([speed(written, write), speed(written, read)])
+}
+
+/// Returns megabytes per second.
+fn speed(bytes: usize, milliseconds: f64) -> f64 {
+    bytes as f64 / 1e6 / (milliseconds / 1000.0)
 }
