@@ -21,7 +21,7 @@ pub(crate) struct Gc {
     /// account [default: retry what `rm -f` could not remove]
     #[arg(long, short)]
     driver: Option<String>,
-    /// Include what other stores created, even machines that are in use there
+    /// Include what other storage paths created, even machines that are in use there
     #[arg(long, requires = "driver")]
     all_stores: bool,
     /// Give up on what `rm -f` could not remove
