@@ -17,7 +17,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use machine::{Home, Machine};
 use serde_json::{Value, json};
 use usage::Cpu;
@@ -99,7 +99,7 @@ fn in_scratch(work: impl FnOnce(&Path) -> Result<Value>) -> Result<Value> {
 }
 
 /// What the machines in a directory cost once they have settled.
-fn idle_cost(dir: &Path) -> Value {
+fn idle_cost(dir: &Path) -> Result<Value> {
     thread::sleep(SETTLE);
     let before = Cpu::of(dir);
     thread::sleep(IDLE);
@@ -108,7 +108,10 @@ fn idle_cost(dir: &Path) -> Value {
     eprintln!("    {percent:.2} % of a core; MiB by process: {processes:.0?}");
     let memory: f64 = processes.iter().map(|(_, mib)| mib).sum();
     let code = usage::translated_code(dir);
-    json!({ "CPU, %": percent, "memory, MiB": memory, "translated code, MiB": code, "other memory, MiB": memory - code })
+    ensure!(code > 0.0, "no emulating QEMU is among the processes of {}", dir.display());
+    Ok(
+        json!({ "CPU, %": percent, "memory, MiB": memory, "translated code, MiB": code, "other memory, MiB": memory - code }),
+    )
 }
 
 /// Builds a row for each figure that both machines have.

@@ -81,7 +81,7 @@ fn serve(home: &Home, dir: &Path, began: Instant) -> Result<Value> {
         until curl -fs -m 5 http://127.0.0.1:$PORT/hostname && {ALL_RUN}; do sleep 0.5; done"
     ))?;
     let took = began.elapsed();
-    let mut figures = idle_cost(dir);
+    let mut figures = idle_cost(dir)?;
     home.sh(ALL_RUN)?;
     figures["until a service answers, s"] = took.as_secs_f64().into();
     Ok(figures)

@@ -19,9 +19,9 @@ pub(super) fn figures(dir: &Path) -> Result<Value> {
         "exec 2>&1; rmachine create --qemu-accel tcg --sleep-after {delay}s dev; rmachine use dev
         tar -ch -C /bin busybox | docker import - box; docker run --rm box /busybox true"
     ))?;
-    let awake = idle_cost(dir);
+    let awake = idle_cost(dir)?;
     home.sh(&format!("if {IS_ASLEEP}; then exit 1; fi; until {IS_ASLEEP}; do sleep 2; done"))?;
-    let asleep = idle_cost(dir);
+    let asleep = idle_cost(dir)?;
     home.sh(IS_ASLEEP)?;
     Ok(compare(&asleep, &awake))
 }

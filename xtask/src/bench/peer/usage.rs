@@ -1,5 +1,5 @@
-//! What a machine costs the workstation, read from `/proc`. A machine's processes are those that run in its directory
-//! or name it in their arguments.
+//! What a machine costs the workstation, read from `/proc`. A machine's processes are those that run in its directory,
+//! name it in their arguments, or have a file in it open. QEMU does only the last.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -56,8 +56,10 @@ fn writable_code_kib(smaps: &str) -> f64 {
 
 fn processes(machine: &Path) -> impl Iterator<Item = PathBuf> {
     entries(Path::new("/proc")).filter(move |process| {
-        process.join("cwd").read_link().is_ok_and(|dir| dir.starts_with(machine))
+        let is_inside = |link: PathBuf| link.read_link().is_ok_and(|path| path.starts_with(machine));
+        is_inside(process.join("cwd"))
             || read(process, "cmdline").contains(&*machine.to_string_lossy())
+            || entries(&process.join("fd")).any(is_inside)
     })
 }
 
