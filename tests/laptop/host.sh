@@ -369,6 +369,12 @@ taken_by_service() {
     fails 'address already in use' docker service update -d --publish-add 15435:81 site
     docker service update -d --publish-add 15437:81 site
     docker service scale -d site=2
+    docker service update -d --publish-rm 81 site
+    eventually is_closed localhost:15437
+    native 15437
+    fails 'address already in use' docker service rollback -d site
+    docker service create -d --no-resolve-image --name direct --replicas 0 -p mode=host,published=15435,target=80 app sleep 99
+    fails 'address already in use' docker service scale -d direct=1
 }
 
 "$1"

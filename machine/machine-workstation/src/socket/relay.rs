@@ -115,10 +115,10 @@ async fn handle(server: &Arc<Server>, client: &mut Client, mut request: Request)
             Call::CreateService => services::check_create(server, &prepared.body).await,
             _ => Ok(Ok(Advice::default())),
         }
-    } else if let Some(service) = services::updated_by(&request.method, &request.target).map(str::to_owned) {
+    } else if let Some(update) = services::Update::of(&request.method, &request.target) {
         let (head, body) = take_request(client, &request).await?;
         put_request(client, &mut request, &head, &body);
-        services::check_update(server, &mut engine, &service, &body).await
+        services::check_update(server, &mut engine, &update, &body).await
     } else {
         Ok(Ok(Advice::default()))
     };

@@ -15,11 +15,25 @@ use super::published::{call, conflict};
 use super::server::Server;
 use crate::ports;
 
-/// Returns the name or id of the service that a request updates.
-pub(super) fn updated_by<'a>(method: &str, target: &'a str) -> Option<&'a str> {
-    let path = target.split('?').next()?;
-    let (collection, service) = path.strip_suffix("/update")?.rsplit_once('/')?;
-    (method == "POST" && collection.ends_with("/services")).then_some(service)
+/// A request that updates a service.
+pub(super) struct Update {
+    /// The service's name or id.
+    service: String,
+    /// Whether the service returns to its previous spec, instead of getting the spec in the request's body.
+    is_rollback: bool,
+}
+
+impl Update {
+    /// Recognizes an update by its method and target.
+    pub(super) fn of(method: &str, target: &str) -> Option<Self> {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let (collection, service) = path.strip_suffix("/update")?.rsplit_once('/')?;
+        if method != "POST" || !collection.ends_with("/services") {
+            return None;
+        }
+        let is_rollback = query.split('&').any(|parameter| parameter == "rollback=previous");
+        Some(Self { service: service.to_owned(), is_rollback })
+    }
 }
 
 /// Checks the ports of a new service. The inner error is the message for the client.
@@ -31,14 +45,14 @@ pub(super) async fn check_create(server: &Arc<Server>, body: &[u8]) -> io::Resul
 pub(super) async fn check_update(
     server: &Arc<Server>,
     engine: &mut Connection,
-    service: &str,
+    update: &Update,
     body: &[u8],
 ) -> io::Result<Result<Advice, String>> {
-    let mut added = bindings(&parse(body));
-    if !added.is_empty() {
-        let current = bindings(&call(engine, &format!("GET /services/{service}")).await?["Spec"]);
-        added.retain(|binding, _| !current.contains_key(binding));
-    }
+    let service = call(engine, &format!("GET /services/{}", update.service)).await?;
+    let next = if update.is_rollback { &service["PreviousSpec"] } else { &parse(body) };
+    let current = bindings(&service["Spec"]);
+    let mut added = bindings(next);
+    added.retain(|binding, _| !current.contains_key(binding));
     check(server, added).await
 }
 
@@ -62,10 +76,13 @@ fn parse(body: &[u8]) -> Value {
     serde_json::from_slice(body).unwrap_or_default()
 }
 
-/// Returns the ports that a service's spec publishes under a fixed number.
+/// Returns the ports that a service's spec publishes under a fixed number. A port in host mode is open only while the
+/// service has a task.
 fn bindings(spec: &Value) -> Bindings {
     let ports = spec["EndpointSpec"]["Ports"].as_array().into_iter().flatten();
+    let has_tasks = spec["Mode"]["Replicated"]["Replicas"] != 0;
     let ports: Vec<Value> = ports
+        .filter(|port| has_tasks || port["PublishMode"] != "host")
         .map(|port| {
             let protocol = port["Protocol"].as_str().unwrap_or("tcp");
             json!({ "Type": protocol, "PublicPort": port["PublishedPort"] })
@@ -75,9 +92,13 @@ fn bindings(spec: &Value) -> Bindings {
 }
 
 #[test]
-fn only_the_update_of_a_service_names_one() {
-    assert_eq!(updated_by("POST", "/v1.45/services/web/update?version=7"), Some("web"));
-    assert_eq!(updated_by("POST", "/services/update/update"), Some("update"));
-    assert_eq!(updated_by("GET", "/services/web/update"), None);
-    assert_eq!(updated_by("POST", "/v1.45/containers/services/update"), None);
+fn updates_and_rollbacks_of_services_are_recognized() {
+    let update = |method, target| Update::of(method, target).map(|it| (it.service, it.is_rollback));
+    assert_eq!(update("POST", "/v1.45/services/web/update?version=7"), Some(("web".into(), false)));
+    assert_eq!(
+        update("POST", "/services/web/update?rollback=previous&version=7"),
+        Some(("web".into(), true))
+    );
+    assert_eq!(update("GET", "/services/web/update"), None);
+    assert_eq!(update("POST", "/v1.45/containers/services/update"), None);
 }
