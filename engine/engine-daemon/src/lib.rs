@@ -96,6 +96,8 @@ pub struct Daemon {
     id: String,
     events: events::Events,
     swarm: engine_swarm::Swarm,
+    /// Whether this node was a swarm manager when fleetd last reported its state.
+    was_swarm_manager: std::sync::atomic::AtomicBool,
     containers: containers::Containers,
     volumes: Arc<Volumes>,
     store: Store,
@@ -154,6 +156,7 @@ impl Daemon {
             id,
             events: events::Events::default(),
             swarm: engine_swarm::Swarm::new(&config.data_root, &config.exec_root),
+            was_swarm_manager: false.into(),
             containers: containers::Containers::default(),
             volumes: Arc::new(volumes),
             build_cache: build::open_cache(&store, root, builder),

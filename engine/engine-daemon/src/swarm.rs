@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,7 +23,10 @@ impl Daemon {
     pub fn swarm_state(&self) -> BoxFuture<'_, String> {
         Box::pin(async move {
             match self.query_swarm("/_ping").await {
-                Ok(state) => String::from_utf8_lossy(&state).into_owned(),
+                Ok(state) => {
+                    self.was_swarm_manager.store(state == "active/manager", Ordering::Relaxed);
+                    String::from_utf8_lossy(&state).into_owned()
+                }
                 Err(Error::Inactive) => "inactive".into(),
                 Err(_) => "error".into(),
             }
@@ -35,6 +39,12 @@ impl Daemon {
             match self.query_swarm("/_info").await {
                 Ok(info) => serde_json::from_slice(&info).ok(),
                 Err(Error::Inactive) => None,
+                // Without the role, Docker's client would tell a slow manager's user to run `docker swarm init`.
+                Err(error @ Error::Timeout) => Some(json!({
+                    "LocalNodeState": "error",
+                    "ControlAvailable": self.was_swarm_manager.load(Ordering::Relaxed),
+                    "Error": error.to_string(),
+                })),
                 Err(error) => Some(json!({ "LocalNodeState": "error", "Error": error.to_string() })),
             }
         })

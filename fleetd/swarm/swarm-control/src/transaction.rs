@@ -20,11 +20,16 @@ use swarm_api::ApiError;
 use swarm_core::homes::Homes;
 use swarm_core::{Change, State};
 use swarm_store::{OPS_PER_TXN, keys};
+use tokio::time::Instant;
 
 use crate::codec::{self, Write};
 use crate::{Control, Result};
 
 const DEADLINE: Duration = Duration::from_secs(20);
+/// How many periods of [`DEADLINE`] a request may take while the store has a leader, and so is only slow.
+const MAX_PERIODS: u32 = 6;
+const TOO_SLOW: &str = "The swarm's store has a leader, but did not finish the request in two minutes. The managers \
+    may be overloaded. A change may still take effect: check that before you repeat the command.";
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long the lock of a node outlives a manager that fails.
 const LOCK_TTL: Duration = Duration::from_secs(10);
@@ -56,7 +61,7 @@ impl Control {
         &self,
         decide: &mut (dyn FnMut(&State) -> Result<Vec<Change>> + Send),
     ) -> Result<()> {
-        with_deadline(async {
+        self.with_deadline(async {
             loop {
                 let turn = self.writing.lock().await;
                 self.synchronise(keys::SERIAL).await?;
@@ -150,12 +155,35 @@ impl Control {
 
     /// Waits until the copy contains the latest write of a key.
     pub(crate) async fn synchronise(&self, key: &'static str) -> Result<()> {
-        with_deadline(async {
+        self.with_deadline(async {
             let pair = until_answered(|| self.client.get(key)).await.map_err(store_error)?;
             self.catch_up(pair.map_or(0, |pair| pair.mod_revision)).await;
             Ok(())
         })
         .await
+    }
+
+    async fn with_deadline(&self, work: impl Future<Output = Result<()>>) -> Result<()> {
+        tokio::select! {
+            biased;
+            outcome = work => outcome,
+            error = self.wait_while_store_has_leader() => Err(error),
+        }
+    }
+
+    /// Returns the error that ends a request. The store's status is checked in the second half of each period, when an
+    /// election that began with the request is over.
+    async fn wait_while_store_has_leader(&self) -> ApiError {
+        for _ in 0..MAX_PERIODS {
+            let deadline = Instant::now() + DEADLINE;
+            tokio::time::sleep(DEADLINE / 2).await;
+            let status = tokio::time::timeout_at(deadline, until_answered(|| self.client.status())).await;
+            tokio::time::sleep_until(deadline).await;
+            if !matches!(status, Ok(Ok(status)) if status.leader != 0) {
+                return unavailable("deadline has elapsed");
+            }
+        }
+        ApiError::rpc(503, "Unavailable", TOO_SLOW)
     }
 
     /// Builds the transaction for a user's changes. `mark` becomes the value of the serial.
@@ -219,12 +247,10 @@ async fn until_answered<T, F: Future<Output = kv_client::Result<T>>>(
 
 fn is_unanswered(error: &kv_client::Error) -> bool {
     use ErrorKind::{Timeout, TimeoutDueToConnectionLost, TimeoutDueToLeaderFail};
-    matches!(error, kv_client::Error::Timeout(_) | kv_client::Error::NoEndpoint { .. })
+    // A connection that is lost, for example to a late keep-alive, has the same code as a timeout.
+    matches!(error, kv_client::Error::Status(status) if status.code() == Timeout.code())
+        || matches!(error, kv_client::Error::Timeout(_) | kv_client::Error::NoEndpoint { .. })
         || matches!(error.kind(), Some(Timeout | TimeoutDueToConnectionLost | TimeoutDueToLeaderFail))
-}
-
-async fn with_deadline(work: impl Future<Output = Result<()>>) -> Result<()> {
-    tokio::time::timeout(DEADLINE, work).await.map_err(unavailable)?
 }
 
 pub(crate) fn store_error(error: kv_client::Error) -> ApiError {
