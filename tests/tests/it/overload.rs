@@ -52,8 +52,17 @@ fn the_demo_runs_beside_busy_loops() -> Result<()> {
 
 fn all_runs_on(cluster: &Cluster, machines: &[&str]) -> Result<()> {
     until("the tasks run", || {
-        let words =
-            ["stack", "ps", "shop", "-f", "desired-state=running", "--format", "{{.Node}} {{.CurrentState}}"];
+        // `stack ps` would fail until the first task exists.
+        let words = [
+            "service",
+            "ps",
+            "shop_web",
+            "shop_cache",
+            "-f",
+            "desired-state=running",
+            "--format",
+            "{{.Node}} {{.CurrentState}}",
+        ];
         let runs = |line: &&str| machines.iter().any(|name| line.starts_with(&format!("{name} Running")));
         Ok(cluster.here.docker("a", &words)?.lines().filter(runs).count() == 4)
     })?;
