@@ -105,7 +105,7 @@ pub const ROWS: &[Row] = &[
              units units/* state state/* machines discovery why/* previous/* rollouts/* journal/* status/*
              metrics/history autoscale autoscale/* health addresses tasks/* volumes events updates updates/health/*
              join/members backups access/removed/*").and_workers(),
-    row(Api::Fleet, Read, "renew the own credential", "GET access/kubernetes POST access/renew"),
+    row(Api::Fleet, Read, "renew their own credential", "GET access/kubernetes POST access/renew"),
     row(Api::Fleet, Read, "Kubernetes, which then decides by the role",
         "GET /kubernetes/**
          POST /kubernetes/**
@@ -125,14 +125,14 @@ pub const ROWS: &[Row] = &[
          PATCH machines
          DELETE units/* machines/* drain/* autoscale/* addresses/* updates/lock/* updates/rejected/* access/users/*
                 /dashboard/api/key /dashboard/api/engine/**"),
-    row(Api::Fleet, Admin, "take the lock for restarts; reject a release; report to the audit log; pass a join on",
+    row(Api::Fleet, Admin, "take the lock for restarts; reject a release; report to the audit log; forward a join request",
         "GET join/authority
          POST updates/v1/pre-reboot updates/v1/steady-state access/audit join
          PUT updates/rejected/*").and_workers(),
     no_user(Api::Fleet, "register, renew the certificate and leave as a machine",
         "GET /swarm-node/ready /swarm-node/cluster-images
          POST join/renew /swarm-node/register /swarm-node/leave").and_workers(),
-    no_user(Api::Fleet, "the secrets of another machine's tasks; what managers ask of nodes",
+    no_user(Api::Fleet, "the secrets of another machine's tasks; requests from managers to nodes",
         "GET /swarm-node/data/*/* /swarm-node/machine-images /swarm-node/**"),
     row(Api::Store, Read, "read the keys that no rule closes; leases without closed keys; members, status and metrics",
         "GET /version /health /livez /livez/* /readyz /readyz/* /metrics /debug/vars
