@@ -15,8 +15,9 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::call::{ApiError, Call, encode_path};
 
-/// The timeout for reading the swarm's networks, so that local networks stay usable while the managers have no quorum.
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout for reading the swarm's networks. It is longer than fleetd's own, because only fleetd can tell a slow
+/// store from one without a quorum.
+const READ_TIMEOUT: Duration = Duration::from_secs(130);
 
 type Response = Option<Result<Value, ApiError>>;
 
@@ -61,6 +62,7 @@ async fn request(d: &Arc<Daemon>, method: Method, target: &str, body: Bytes) -> 
         if is_read { tokio::time::timeout(READ_TIMEOUT, response).await.ok()? } else { response.await }?;
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
     match status {
+        // As with dockerd, local networks stay usable while the managers have no quorum.
         StatusCode::SERVICE_UNAVAILABLE if is_read => None,
         _ if status.is_success() => Some(Ok(body)),
         _ => Some(Err(ApiError::Status(status, body["message"].as_str().unwrap_or_default().to_owned()))),

@@ -31,6 +31,8 @@ const MAX_PERIODS: u32 = 6;
 const TOO_SLOW: &str = "The swarm's store has a leader, but did not finish the request in two minutes. The managers \
     may be overloaded. A change may still take effect: check that before you repeat the command.";
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How long [`Control::read_unless_leaderless`] waits before each check for a leader. It allows for an election.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the lock of a node outlives a manager that fails.
 const LOCK_TTL: Duration = Duration::from_secs(10);
 
@@ -44,6 +46,28 @@ impl Control {
     pub async fn read<T>(&self, look: impl FnOnce(&State) -> Result<T>) -> Result<T> {
         self.synchronise(keys::SERIAL).await?;
         look(&self.mirror.borrow().state)
+    }
+
+    /// Reads the state like [`Control::read`], but fails early if the store reports that it has no leader. This suits
+    /// callers that can continue without the result.
+    pub(crate) async fn read_unless_leaderless<T>(
+        &self,
+        look: impl FnOnce(&State) -> Result<T>,
+    ) -> Result<T> {
+        tokio::select! {
+            biased;
+            outcome = self.read(look) => outcome,
+            () = self.until_store_reports_no_leader() => Err(unavailable("no leader")),
+        }
+    }
+
+    async fn until_store_reports_no_leader(&self) {
+        loop {
+            tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
+            if self.client.status().await.is_ok_and(|status| status.leader == 0) {
+                return;
+            }
+        }
     }
 
     /// Reads the state like [`Control::read`], together with the homes of the same revision.

@@ -42,7 +42,7 @@ fn resource(network: &Network) -> Resource<'_> {
 pub(super) async fn list(control: &Control, call: &Call) -> Result<Response> {
     let filters = call.filters(&["id", "name", "label", "driver", "scope", "type", "dangling"])?;
     control
-        .read(|state| {
+        .read_unless_leaderless(|state| {
             ok(&state
                 .networks
                 .values()
@@ -62,7 +62,7 @@ pub(super) async fn inspect(control: &Control, call: &Call, term: &str) -> Resul
             ..resource(network)
         })
     };
-    control.read(look).await
+    control.read_unless_leaderless(look).await
 }
 
 pub(super) async fn create(control: &Control, call: &Call) -> Result<Response> {
