@@ -44,6 +44,8 @@ pub(crate) struct Cli {
 /// The minimum TTL of a machine's lease. With four renewals per TTL, a machine may stall for 3.75 s. A shorter lease
 /// could expire before the scheduler's lease, and an outage of the store would then move units.
 const SHORTEST_TTL: Duration = Duration::from_secs(5);
+/// The default timeout of a standalone swarm node's requests to the store.
+const STANDALONE_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The daemon's configuration.
 #[derive(Clone, Debug, PartialEq)]
@@ -186,14 +188,7 @@ impl Config {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound && cli.config.is_none() => {}
             Err(source) => return Err(ConfigError::Read { path, source }),
         }
-        for key in ALL_KEYS {
-            let variable = format!("FLEET_{}", key.to_uppercase());
-            if let Some(value) = env(&variable) {
-                config
-                    .assign(key, &value)
-                    .map_err(|reason| ConfigError::Value { origin: variable, reason })?;
-            }
-        }
+        config.read_variables(&ALL_KEYS, env)?;
         for text in &cli.set {
             let origin = "--set".to_owned();
             let (key, value) = text
@@ -206,6 +201,31 @@ impl Config {
             config.assign("etcd_servers", servers).map_err(|reason| ConfigError::Value { origin, reason })?;
         }
         config.complete()
+    }
+
+    /// Returns the defaults of a standalone swarm node. Such a node has no fleet.conf, and takes only its two timeouts
+    /// from the environment.
+    ///
+    /// # Errors
+    /// Fails if one of the two variables is not a duration.
+    pub(crate) fn standalone(env: &dyn Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
+        let mut config = Self { etcd_request_timeout: STANDALONE_REQUEST_TIMEOUT, ..Self::default() };
+        config.read_variables(&["agent_ttl", "etcd_request_timeout"], env)?;
+        Ok(config)
+    }
+
+    fn read_variables(
+        &mut self,
+        keys: &[&str],
+        env: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<(), ConfigError> {
+        for key in keys {
+            let variable = format!("FLEET_{}", key.to_uppercase());
+            if let Some(value) = env(&variable) {
+                self.assign(key, &value).map_err(|reason| ConfigError::Value { origin: variable, reason })?;
+            }
+        }
+        Ok(())
     }
 
     fn read_file(&mut self, path: &Path, text: &str) -> Result<(), ConfigError> {

@@ -40,7 +40,7 @@ pub mod kubernetes;
 pub mod kv;
 pub mod leave;
 pub mod liveness;
-mod load;
+pub mod load;
 pub mod member;
 pub mod membership;
 pub mod moved;

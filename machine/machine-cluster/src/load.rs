@@ -14,7 +14,10 @@ const SAMPLES: usize = 10;
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns whether the workstation is overloaded, by the user's setting or else by measurement.
-pub(crate) fn is_overloaded() -> Result<bool, Failure> {
+///
+/// # Errors
+/// Fails if `RMACHINE_OVERLOADED` has an invalid value.
+pub fn is_overloaded() -> Result<bool, Failure> {
     match std::env::var_os(VARIABLE).unwrap_or_default().to_str() {
         Some("") => Ok(measure()),
         Some("0") => Ok(false),

@@ -60,9 +60,15 @@ impl Node {
 
     /// Starts the engine and waits until it answers.
     pub fn start_engine(&self) {
+        self.start_engine_with("");
+    }
+
+    /// Starts the engine with further environment variables, given as assignments of the shell.
+    pub fn start_engine_with(&self, variables: &str) {
         self.must(&format!(
-            "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 setsid -f '{}' --data-root $PWD/root --exec-root /run/docker \
-             -p /run/docker.pid -H $DOCKER_HOST --config-file $PWD/daemon.json --cgroup-parent {} >>log 2>&1",
+            "{variables} DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 setsid -f '{}' --data-root $PWD/root \
+             --exec-root /run/docker -p /run/docker.pid -H $DOCKER_HOST --config-file $PWD/daemon.json \
+             --cgroup-parent {} >>log 2>&1",
             self.engine.display(),
             self.cgroup(),
         ));

@@ -1,4 +1,4 @@
-//! Runs the demo alongside eight busy loops per two cores. It may be slow, but must not fail.
+//! Runs the demo, and a swarm of one machine, beside eight busy loops per two cores. They may be slow, but must not fail.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -16,8 +16,7 @@ const UNIT: &str = "[Service]\nExecStart=/bin/sleep 1d\n";
 
 #[test]
 fn the_demo_runs_beside_busy_loops() -> Result<()> {
-    let loops = LOOPS_PER_CPU * std::thread::available_parallelism()?.get();
-    let _loops = (0..loops).map(|_| busy_loop()).collect::<Result<Vec<_>>>()?;
+    let _loops = busy_loops()?;
     let cluster = &Cluster { here: Workstation::new()?, name: "demo" };
     let here = &cluster.here;
     run(here, "create --timeout 900 --cluster demo a b c")?;
@@ -47,6 +46,31 @@ fn the_demo_runs_beside_busy_loops() -> Result<()> {
     ensure!(
         cluster.kvctl(&["--dial-timeout=20s", "--command-timeout=60s", "get", "greeting"])?.contains("hello")
     );
+    Ok(())
+}
+
+#[test]
+fn a_swarm_of_one_machine_runs_beside_busy_loops() -> Result<()> {
+    let _loops = busy_loops()?;
+    let here = &Workstation::new()?;
+    run(here, "create --timeout 900 a")?;
+    let image = busybox(here.store())?;
+    here.docker("a", &["import", &image.to_string_lossy(), "localhost/busybox"])?;
+    here.docker("a", &["swarm", "init"])?;
+    let stack = here.store().join("stack.yml");
+    std::fs::write(&stack, STACK)?;
+    // The second deployment fails if the engine does not list the network that the first has created.
+    for _ in 0..2 {
+        here.docker(
+            "a",
+            &["stack", "deploy", "--resolve-image=never", "-c", &stack.to_string_lossy(), "shop"],
+        )?;
+    }
+    until("the published port answers", || {
+        Ok(here.rmachine(&["ssh", "a", "curl -fsS -m 60 http://127.0.0.1:8080/hostname"]).is_ok())
+    })?;
+    let tasks = here.docker("a", &["stack", "ps", "shop"])?;
+    ensure!(tasks.lines().skip(1).count() == 4, "the slow node lost a task:\n{tasks}");
     Ok(())
 }
 
@@ -105,6 +129,11 @@ fn run(here: &Workstation, line: &str) -> Result<()> {
     eprintln!("{}==== {line}: {} s", outcome.stderr, start.elapsed().as_secs());
     ensure!(!outcome.stderr.contains("does not have a leader"), "`{line}` took a slow store for a lost one");
     outcome.stdout_if_ok(line).map(drop)
+}
+
+fn busy_loops() -> Result<Vec<Daemon>> {
+    let count = LOOPS_PER_CPU * std::thread::available_parallelism()?.get();
+    (0..count).map(|_| busy_loop()).collect()
 }
 
 /// Starts a busy loop that ends with this process. Like each QEMU it has its own session, since Linux may divide the

@@ -229,6 +229,9 @@ fn finish(
     if let Some(sharing) = args.workstation_settings {
         sharing.save(&machine.place.dir)?;
     }
+    if machine.kind.hypervisor().is_some() && plan.is_none() && machine.record.progress < Progress::Driver {
+        engine::allow_for_overload(&mut machine.record.host_options.engine_options, printer)?;
+    }
     let limit = args.ready_limit();
     if machine.driver.has_own_ssh() {
         save_progress(context, machine, Progress::Driver)?;

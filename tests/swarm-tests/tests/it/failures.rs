@@ -96,3 +96,33 @@ fn the_last_manager_forces_a_new_cluster() {
     converged(&[&survivor, &worker]);
     survivor.must("docker node rm node1");
 }
+
+#[test]
+fn a_slow_store_delays_commands_and_loses_nothing() {
+    let Some(lab) = Lab::new() else { return };
+    let node = lab.node();
+    node.stop_engine();
+    node.start_engine_with("FLEET_AGENT_TTL=30s FLEET_ETCD_REQUEST_TIMEOUT=15s");
+    node.init();
+    node.must("docker network create -d overlay shop");
+    start_web(&node);
+    let before = converged(&[&node]);
+
+    let kvd = node.pids("kvd").join(" ");
+    node.must(&format!("kill -STOP {kvd}"));
+    std::thread::scope(|scope| {
+        scope.spawn(|| node.must(&format!("sleep {}; kill -CONT {kvd}", OUTAGE.as_secs())));
+        assert_eq!(node.must("docker network ls -f name=shop --format '{{.Name}}'"), "shop");
+    });
+    assert_eq!(converged(&[&node]), before);
+    assert!(!node.log().contains("machine lost its lease"), "{}", node.log());
+}
+
+#[test]
+fn a_manager_without_a_quorum_serves_its_local_networks() {
+    let Some(lab) = Lab::new() else { return };
+    let [lost, survivor] = lab.swarm_with_managers(2);
+    lost.power_off();
+    survivor.must("docker network create own; docker network inspect own");
+    assert_eq!(survivor.must("timeout 18 docker network ls -f name=own --format '{{.Name}}'"), "own");
+}

@@ -1,5 +1,5 @@
-//! Runs fleetd in standalone mode, in which the engine starts it for `docker swarm init` or `join`. Its only
-//! configuration is its state directory.
+//! Runs fleetd in standalone mode, in which the engine starts it for `docker swarm init` or `join`. It has no
+//! fleet.conf: its configuration is its state directory and two timeouts from the engine's environment.
 //!
 //! `enter` serves `init` and `join`, `running` starts and stops a node's parts, and `follow` keeps
 //! its role, certificate and lock as the swarm wants them. One lock orders all of that; other calls do not take it.

@@ -3,7 +3,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Context as _;
 use fleet_registry::MachineRecord;
@@ -21,8 +20,6 @@ use crate::config::{Config, own_hostname};
 use crate::session::Session;
 use crate::sign_off::own_job;
 use crate::swarm::{Node, Result, Setup};
-
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a node starts.
 pub(super) enum Start {
@@ -56,14 +53,14 @@ impl Running {
     ) -> Result<Self> {
         let directories = daemon.directories.clone();
         let addresses = state.addresses;
+        let config = config(&directories, &state)?;
         let listener = listen(addresses.listen).await?;
         directories.expose(&state.credentials)?;
         let ports = watch::Sender::new(None);
         let stores = watch::Sender::new(state.stores.clone());
         let kvd = daemon.start_store(&state, &ports, matches!(how, Start::ForceNewCluster)).await?;
-        let config = config(&directories, &state);
         let tls = crate::daemon::store_tls(&config)?.context("the node has no certificate")?;
-        let client = dial::client(tls, REQUEST_TIMEOUT, ports.subscribe(), stores.subscribe())?;
+        let client = dial::client(tls, config.etcd_request_timeout, ports.subscribe(), stores.subscribe())?;
         let record = MachineRecord {
             api: format!("https://{}", addresses.advertise),
             ..crate::daemon::record(&config)
@@ -158,9 +155,9 @@ pub(super) async fn listen(address: SocketAddr) -> Result<TcpListener> {
     TcpListener::bind(address).await.with_context(|| format!("could not listen on {address} (--listen-addr)"))
 }
 
-fn config(directories: &Directories, state: &NodeState) -> Config {
+fn config(directories: &Directories, state: &NodeState) -> Result<Config> {
     let tls = ["ca.pem", "identity.pem", "identity.pem"].map(|name| Some(directories.tls(name)));
-    Config {
+    Ok(Config {
         machine_id: state.id.clone(),
         hostname: own_hostname(),
         public_ip: state.addresses.advertise.ip().to_string(),
@@ -170,8 +167,8 @@ fn config(directories: &Directories, state: &NodeState) -> Config {
         etcd_servers: Vec::new(),
         etcd_tls: tls.clone(),
         tls,
-        ..Config::default()
-    }
+        ..Config::standalone(&|name| std::env::var(name).ok())?
+    })
 }
 
 async fn serve_port(listener: TcpListener, api: Api, ports: watch::Receiver<Option<Ports>>) {

@@ -7,6 +7,7 @@ use engine_options::{Config as EngineConfig, by_flag, nearest_flag, nearest_key}
 use hostos_config::Config;
 use machine_control::daemon_json as users_daemon_json;
 use machine_control::failure::Failure;
+use machine_control::progress::Printer;
 use machine_core::ignition::{FIXED, daemon_json, merge_settings};
 use machine_core::ports::ENGINE_PORT;
 use machine_driver::{DriverKind, Scope};
@@ -15,6 +16,9 @@ use machine_workstation::settings::without_password;
 use serde_json::Value;
 
 use super::Create;
+
+/// The engine's variables that keep a swarm working on a machine that often waits seconds for a CPU.
+const LONG_TIMEOUTS: [(&str, &str); 2] = [("FLEET_AGENT_TTL", "30s"), ("FLEET_ETCD_REQUEST_TIMEOUT", "15s")];
 
 /// Rejects the settings that the engine would reject.
 pub(crate) fn check(kind: &dyn DriverKind, args: &Create, extra: Option<&Config>) -> Result<(), Failure> {
@@ -25,6 +29,21 @@ pub(crate) fn check(kind: &dyn DriverKind, args: &Create, extra: Option<&Config>
         return Ok(());
     }
     check_options(&args.driver, &args.engine_options(), extra)
+}
+
+/// Gives the engine of a new local machine [`LONG_TIMEOUTS`] if the workstation is overloaded. Values that the user has
+/// set are kept.
+pub(super) fn allow_for_overload(options: &mut EngineOptions, printer: &Printer) -> Result<(), Failure> {
+    if !machine_cluster::load::is_overloaded()? {
+        return Ok(());
+    }
+    for (name, value) in LONG_TIMEOUTS {
+        if !options.env.iter().any(|pair| pair.split('=').next() == Some(name)) {
+            options.env.push(format!("{name}={value}"));
+        }
+    }
+    printer.step("this workstation is overloaded: a swarm on this machine gets longer timeouts");
+    Ok(())
 }
 
 /// Parses the value of `--engine-env`. As with `docker run -e`, a name alone takes the value from the environment,
