@@ -56,6 +56,7 @@ struct Inner {
     prefers_first: AtomicBool,
     interruptions: Interruptions,
     config: Config,
+    created_at: tokio::time::Instant,
 }
 
 /// The category of a call, which determines how it is retried.
@@ -86,7 +87,14 @@ impl Client {
         }
         let names = config.endpoints.clone();
         let (current, prefers_first, interruptions) = Default::default();
-        Ok(Self { inner: Arc::new(Inner { names, channels, current, prefers_first, interruptions, config }) })
+        let created_at = tokio::time::Instant::now();
+        let inner = Inner { names, channels, current, prefers_first, interruptions, config, created_at };
+        Ok(Self { inner: Arc::new(inner) })
+    }
+
+    /// Returns the time from which the client counts the renewals of its leases.
+    pub(crate) fn created_at(&self) -> tokio::time::Instant {
+        self.inner.created_at
     }
 
     /// Returns a client of only the `index`th endpoint, for status calls and the like.
@@ -102,6 +110,7 @@ impl Client {
                 prefers_first: AtomicBool::new(false),
                 interruptions: Interruptions::default(),
                 config: config.clone(),
+                created_at: self.created_at(),
             }),
         }
     }

@@ -187,13 +187,22 @@ impl Drop for LeaseKeeper {
     }
 }
 
+/// Returns the first multiple of `pause` after the `last` renewal. Both times count from the client's creation.
+///
+/// A client's leases with the same TTL are thus renewed together, which wakes the client and the members only once.
+fn next_renewal(last: Duration, pause: Duration) -> Duration {
+    let since_multiple = last.as_nanos().checked_rem(pause.as_nanos()).unwrap_or_default();
+    last + pause - Duration::from_nanos(since_multiple as u64)
+}
+
 async fn renew_until_lost(client: &Client, id: i64, ttl: Duration) {
     let mut renewed_at = Instant::now();
     let mut valid_until = renewed_at + ttl;
     let mut stream = None;
     let pause = ttl / 4;
+    let epoch = client.created_at();
     loop {
-        tokio::time::sleep_until(renewed_at + pause).await;
+        tokio::time::sleep_until(epoch + next_renewal(renewed_at.duration_since(epoch), pause)).await;
         let renewal = renew_before(client, id, stream.take(), pause.max(LEAST), valid_until).await;
         let Some((sent, (seconds @ 1.., open))) = renewal else { return };
         stream = Some(open);
@@ -237,5 +246,16 @@ async fn renew_before(
             outcome = tokio::time::timeout(limit, client.renew(id, None)) => outcome,
             answer = client.renew_at_other_members(id, limit) => Ok(Ok(answer)),
         };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn renewals_coincide_and_are_at_most_one_pause_apart() {
+        let next = |last| next_renewal(Duration::from_millis(last), Duration::from_millis(1250)).as_millis();
+        assert_eq!([0, 400, 1249, 1250, 1251, 4000].map(next), [1250, 1250, 1250, 2500, 2500, 5000]);
     }
 }
