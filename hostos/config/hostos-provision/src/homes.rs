@@ -58,7 +58,7 @@ fn is_directory(opened_path: &OpenedPath) -> bool {
     matches!(opened_path.kind(), Ok(Some(Kind::Directory)))
 }
 
-/// Copies what is below a directory; the copies belong to the user.
+/// Recursively copies a directory's contents, and makes `user` the owner of the copies.
 fn copy_below(from: &OpenedPath, to: &OpenedPath, user: &User) -> io::Result<()> {
     for name in from.names()? {
         let from = from.child(&name)?;

@@ -15,7 +15,7 @@ use crate::offline::needs_network;
 use crate::root::Root;
 use crate::sources::{CONFIG_DRIVES, Source, SourceError, USER_DATA, passed_in, read_files};
 
-/// The timeout for each download of vendor data, during which the machine allows no login.
+/// The timeout for each download of vendor data. The machine allows no login while it waits.
 const VENDOR_TIMEOUT_SECONDS: i64 = 60;
 
 const CIDATA: [&str; 2] = ["/dev/disk/by-label/cidata", "/dev/disk/by-label/CIDATA"];
@@ -45,8 +45,8 @@ impl Drive {
         Ok(Some(Self { meta_data, network_config, network_data: None, vendor_data, user_data }))
     }
 
-    /// Returns whether the drive's user data replaces a boot disk's config. A cloud-config does not, because
-    /// hypervisors generate one for every machine.
+    /// Returns whether the drive's user data replaces a boot disk's config. A cloud-config never replaces it, because
+    /// hypervisors generate a cloud-config for every machine.
     #[must_use]
     pub fn has_whole_config(&self) -> bool {
         self.user_data.as_ref().is_some_and(|data| Format::of(&data.bytes) != Format::CloudConfig)
@@ -90,8 +90,8 @@ impl Drive {
     }
 }
 
-/// Reads files from the first device that exists. Blank and unreadable files count as missing, except that it is an
-/// error if the first file, the user data, is unreadable.
+/// Reads files from the first device that exists. Blank and unreadable files count as missing. The exception is the
+/// first file, the user data: failing to read it is an error.
 fn read_drive<const N: usize>(
     devices: [&str; 2],
     paths: [&str; N],
@@ -175,7 +175,8 @@ impl Layers {
         Ok(Self { network, sources: Vec::new(), ..source.into() })
     }
 
-    /// Returns the layers without the vendor data, if its resources cannot be fetched soon. Blocks while fetching.
+    /// Tries to fetch the vendor data's resources with a short timeout. If that fails, returns the layers without the
+    /// vendor data. Blocks while fetching.
     #[must_use]
     pub fn without_unavailable_vendor_data(&self) -> Option<Self> {
         let source = &self.sources[self.vendor_index?];

@@ -1,5 +1,5 @@
-//! The program `hostos` for workstations. In the image, it is an applet of hostbox. When invoked by the name of another
-//! of this crate's programs, it runs that program.
+//! The program `hostos` for workstations. In the image, it is an applet of hostbox. If it is invoked under the name of
+//! another program in this crate, it runs that program instead.
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -56,8 +56,8 @@ pub(crate) fn run(command: Command) -> Result<(), Error> {
     }
 }
 
-/// Writes the attribute files. Outside a cloud they hold the machine's own address, so that units that require them run
-/// anywhere.
+/// Writes the attribute files. Outside a cloud the files hold the machine's own address, so that units that depend on
+/// them can run anywhere.
 fn write_attributes(service: Option<&Service>, root: &Path) -> Result<(), Error> {
     let environment = fs::read_to_string(root.join("etc/environment")).unwrap_or_default();
     let metadata = service.map(Service::metadata).transpose()?.unwrap_or_default();

@@ -222,7 +222,8 @@ impl Writer<'_> {
     }
 }
 
-/// Returns the parts of a file: the configured or else the existing contents, followed by the appended parts.
+/// Returns the parts of a file in order. The first part is the configured contents, or the existing contents `kept` if
+/// none are configured. The appended parts follow.
 fn parts(contents: &FileContents, kept: Option<&[u8]>) -> Vec<Content> {
     let mut parts: Vec<Content> = Vec::new();
     match (&contents.base, kept) {

@@ -1,5 +1,5 @@
-//! Decides whether a config can be applied before the network is up. Such a config determines the network settings from
-//! the start.
+//! Decides whether a config can be applied before the network is up. If it can, the network starts with the config's
+//! settings.
 
 use hostos_config::{Config, data_url, resources};
 use hostos_translate::{NoFiles, parse};
@@ -18,8 +18,8 @@ pub fn source_needs_network(command_line: &str) -> bool {
     values.next_back().is_some_and(|url| !url.is_empty() && !is_data(url))
 }
 
-/// Returns whether a config or its inline configs have anything to fetch. An invalid config can be refused without a
-/// network.
+/// Returns whether a config or its inline configs have anything to fetch. Returns false for an invalid config, because
+/// rejecting it needs no network.
 #[must_use]
 pub fn needs_network(source: &[u8]) -> bool {
     bytes_need_network(source, 0)

@@ -26,7 +26,8 @@ const PARENT_MODE: u32 = 0o755;
 pub struct Root {
     directory: OwnedFd,
     path: PathBuf,
-    /// An open directory on each filesystem that was accessed, by device. A root may span several filesystems.
+    /// An open directory on each filesystem that was accessed, keyed by device number. A root may span several
+    /// filesystems.
     filesystems: Mutex<BTreeMap<u64, OwnedFd>>,
 }
 
@@ -197,8 +198,8 @@ impl OpenedPath {
         Ok(content)
     }
 
-    /// Writes the file atomically, even across a power cut. So a repeated run never finds a partial file that it would
-    /// have to refuse.
+    /// Writes the file atomically, even if the power fails. Otherwise a repeated run could find a partial file and
+    /// refuse to overwrite it.
     pub(crate) fn write(
         &self,
         access: Access,

@@ -12,7 +12,7 @@ use flate2::write::GzEncoder;
 use crate::MAX_SIZE;
 use crate::yaml::{Place, Result};
 
-/// The size in bytes from which contents are compressed.
+/// The minimum size, in bytes, of contents that are compressed.
 const COMPRESS_FROM: usize = 1024;
 
 /// Decodes base64 that may be wrapped or lack its padding.

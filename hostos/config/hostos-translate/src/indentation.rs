@@ -1,6 +1,6 @@
-//! Butane and cloud-init accept lines of a `[…]`, `{…}` or quoted string at any indentation, and configs rely on it.
-//! Our parser follows the YAML specification and rejects them. Such lines are indented here, which changes neither their
-//! meaning nor their numbers.
+//! Repairs the indentation of YAML. Butane and cloud-init accept the lines of a `[…]`, `{…}` or quoted string at any
+//! indentation, and configs rely on that. Our parser follows the YAML specification and rejects such lines. This module
+//! indents them, which changes neither their meaning nor the line numbers.
 
 use hostos_config::Diagnostic;
 

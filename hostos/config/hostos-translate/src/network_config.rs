@@ -12,7 +12,8 @@ use crate::output::Output;
 use crate::parse::{Format, Parsed, translate};
 use crate::yaml::{Node, Result};
 
-/// The metric of the first link's declared routes. They win over routes from DHCP, whose metrics are above 100.
+/// The default metric of the first link's static routes. It makes them win over routes from DHCP, whose metrics are
+/// above 100.
 const FIRST_METRIC: usize = 10;
 
 /// The keys of netplan's `dhcp4-overrides`, each with networkd's name.
@@ -28,7 +29,7 @@ const DHCP_OVERRIDES: [(&str, &str); 9] = [
     ("use-routes", "UseRoutes"),
 ];
 
-/// A config with one `.network` file for each link.
+/// Translates a `network-config` into a config with one `.network` file for each link.
 ///
 /// # Errors
 /// Fails if the network config is invalid, or has bonds, bridges or VLANs.
@@ -61,7 +62,7 @@ struct Link {
     matches: String,
     link: String,
     network: String,
-    /// The lines of each `[Route]`, and the line of its metric, which may be empty.
+    /// One pair for each `[Route]` section: the section's lines, and its `Metric=` line, which may be empty.
     routes: Vec<(String, String)>,
     dhcp4: bool,
     /// The lines of `[DHCPv4]` that follow the defaults, and so override them.

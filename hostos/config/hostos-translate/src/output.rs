@@ -57,7 +57,7 @@ impl Output {
         path
     }
 
-    /// Appends to a list of strings that must not repeat.
+    /// Appends a string to a list, unless the list already contains it.
     pub(crate) fn push_unique(&mut self, list: &str, text: &str, origin: &Place) {
         if !self.get(list).and_then(Value::as_array).is_some_and(|items| items.iter().any(|it| it == text)) {
             self.push(list, text, origin);
@@ -97,8 +97,8 @@ impl Output {
         self.set(&format!("{resource}.source"), url, origin);
     }
 
-    /// Returns whether a resource may be compressed to fit into user data. The engine's settings may not, because
-    /// rmachine reads them on the workstation.
+    /// Returns whether a resource may be compressed to fit into user data. Files that may hold the engine's settings
+    /// stay uncompressed, because rmachine reads them on the workstation.
     fn may_compress(&self, resource: &str) -> bool {
         let index = resource.strip_prefix(FILES).and_then(|rest| rest.split('.').nth(1));
         let path = index.and_then(|index| self.get(&format!("{FILES}.{index}.path"))?.as_str());

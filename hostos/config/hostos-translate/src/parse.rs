@@ -163,8 +163,9 @@ impl Parsed {
         hostos_config::ineffective(&self.config, &self.name).into_iter().map(|it| self.locate(it)).collect()
     }
 
-    /// Checks a translated config for unsupported settings, while their lines are still known. The check is left to the
-    /// machine for an Ignition config, and for a config whose merged configs may override the settings.
+    /// Checks a translated config for unsupported settings now, while their lines in the original are still known. Two
+    /// kinds of config are checked only later, on the machine: an Ignition config, and a config whose merged configs
+    /// may override the settings.
     ///
     /// # Errors
     /// Returns the errors of [`hostos_config::unsupported`].

@@ -11,7 +11,7 @@ use yaml_rust2::scanner::{Marker, TScalarStyle};
 
 use crate::indentation;
 
-/// The maximum number of bytes that are parsed again after repairs of the indentation.
+/// The limit on the total number of bytes that are parsed again while the indentation is being repaired.
 const MAX_REPARSED: usize = 8 << 20;
 const MAX_DEPTH: usize = 32;
 /// The maximum memory of a document with its aliases expanded.
@@ -90,7 +90,7 @@ fn parse_strictly(text: &str) -> Result<Node> {
     Ok(root)
 }
 
-/// Precedes the YAML parser's own text in the message of a syntax error.
+/// The prefix of a syntax error's message. The YAML parser's own text follows it.
 pub(crate) const SYNTAX_ERROR_PREFIX: &str = "invalid YAML: ";
 
 struct Reader<'t> {
@@ -277,7 +277,7 @@ impl Node {
         }
     }
 
-    /// A string, or what `!!binary` encodes.
+    /// Returns the bytes of a string, or the decoded bytes of a `!!binary` value.
     pub(crate) fn bytes(&self) -> Result<Vec<u8>> {
         match &self.value {
             Value::Scalar(text, Style::Binary) => crate::content::base64(text.as_bytes(), &self.at),

@@ -25,9 +25,10 @@ pub fn entry(kind: Uuid, guid: Uuid, first: u64, last: u64, flags: u64, label: &
     entry
 }
 
-/// Returns the header, the header's byte offset and the byte offset of `entries`, for each copy of the table.
+/// Encodes the headers of both copies of the table. Each tuple holds the header, its byte offset, and the byte offset
+/// at which to write `entries`.
 ///
-/// The backup comes first. If it is synced before the primary copy is written, one of them is valid at any time.
+/// The backup comes first. If it is synced before the primary copy is written, one copy is valid at any time.
 #[must_use]
 pub fn headers(guid: Uuid, entries: &[u8], sectors: u64, sector_size: u64) -> [(Vec<u8>, u64, u64); 2] {
     let entry_sectors = ENTRIES_BYTES as u64 / sector_size;
@@ -48,8 +49,8 @@ pub fn headers(guid: Uuid, entries: &[u8], sectors: u64, sector_size: u64) -> [(
     })
 }
 
-/// Encodes sector 0 from [`MBR_TABLE`] on. It has one partition over the whole disk, so that old tools leave the disk
-/// alone.
+/// Encodes the protective MBR, which is sector 0 from offset [`MBR_TABLE`] on. It has one partition that covers the
+/// whole disk, so that old tools leave the disk alone.
 #[must_use]
 pub fn protective_mbr(sectors: u64) -> [u8; 66] {
     let mut mbr = [0; 66];

@@ -1,7 +1,7 @@
 //! Finds block devices by the names that configs and unit files use, and identifies their contents.
 //!
-//! Names below `/dev/disk/by-*` are worked out from the disks themselves, so they are right before PID 1 has created
-//! or updated their links. This crate writes to no device.
+//! Names below `/dev/disk/by-*` are derived from the disks themselves, so they resolve correctly even before PID 1 has
+//! created or updated the links. This crate writes to no device.
 
 pub mod gpt;
 mod names;

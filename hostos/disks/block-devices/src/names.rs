@@ -8,9 +8,10 @@ use rustix::fs::{Advice, fadvise};
 use crate::probe::probe_at;
 use crate::{disk_of, partition, property, sys};
 
-/// The links that lead to a device, relative to `/dev/disk`, such as `by-label/my\x20data`.
+/// Returns the links that lead to a device, relative to `/dev/disk`, such as `by-label/my\x20data`.
 ///
-/// A partition is read through its disk: while a partition is open, the disk's table cannot be read again.
+/// A partition's contents are read through the device of the whole disk, because the kernel cannot reread the partition
+/// table while a partition is open.
 #[must_use]
 pub fn links_of(device: &Path) -> Vec<String> {
     let number = |name: &str| text(&sys(device).join(name)).parse::<u64>().unwrap_or(0);

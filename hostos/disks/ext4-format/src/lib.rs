@@ -1,9 +1,9 @@
-//! Makes an empty ext4 filesystem on a disk or in a file, as `mke2fs -t ext4` would: journal, extents
-//! and checksums on everything.
+//! Creates an empty ext4 filesystem on a disk or in a file, as `mke2fs -t ext4` would, with a journal, extents and
+//! metadata checksums.
 //!
-//! Only what the kernel needs is written: groups not yet in use are marked so, and the kernel fills
-//! them in. Time and identity come from the caller, so equal arguments give equal bytes. There is no
-//! reading, repairing or resizing here; the kernel grows a mounted filesystem by itself.
+//! Only what the kernel needs is written. Unused block groups are marked as uninitialised, and the kernel fills them in
+//! later. The caller supplies the time and the UUID, so the same arguments give the same bytes. This crate does not
+//! read, repair or resize filesystems; the kernel grows a mounted filesystem by itself.
 //!
 //! With this crate the image needs no mkfs. The tests check its results with `e2fsck`.
 

@@ -1,7 +1,7 @@
-//! Mounts a filesystem as mount(8) and its helpers for NFS and CIFS do, with system calls alone: for the program
-//! `mount`, mount units and the engine's volumes.
+//! Mounts a filesystem as mount(8) and its helpers for NFS and CIFS do, using only system calls. The program `mount`,
+//! mount units and the engine's volumes use this crate.
 //!
-//! It resolves the names of devices and servers, and never calls getaddrinfo. No error holds a password.
+//! It resolves the names of devices and servers, and never calls getaddrinfo. No error contains a password.
 
 mod cifs;
 mod nfs;
@@ -163,7 +163,7 @@ fn kinds_on(device: &Path) -> Result<Vec<String>, MountError> {
     }
 }
 
-/// Finds all devices of a btrfs filesystem. On other systems, udev announces them to the kernel.
+/// Finds all devices of a btrfs filesystem. The kernel must be given all of them, which udev does on other systems.
 fn btrfs_members(device: &Path) -> Vec<PathBuf> {
     let identity = |device: &Path| block_devices::probe(device).ok().filter(|found| found.format == "btrfs");
     let Some(own) = identity(device) else { return Vec::new() };

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::MountError;
 use crate::options::Options;
 
-/// The timeout for resolving the name. All connection attempts together get the same time again.
+/// The timeout for resolving the server's name. The connection attempts then share a second timeout of the same length.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the first address of `host` that accepts a connection on one of `ports`. If `ports` is empty, returns the

@@ -1,7 +1,8 @@
-//! Creates and starts the kernel's software RAID arrays, in mdadm's format 1.2 and through sysfs.
+//! Creates and starts the kernel's software RAID arrays through sysfs, using mdadm's superblock format 1.2.
 //!
-//! Only the arrays that `/etc/mdadm.conf` lists are started at boot, so that a disk from another computer stays free to
-//! be installed on. Arrays are not repaired or reshaped here: mdadm does that from a container.
+//! Only the arrays that `/etc/mdadm.conf` lists are started at boot, so that a disk taken from another computer is not
+//! in use and can be an installation target. Arrays are not repaired or reshaped here: mdadm does that from a
+//! container.
 
 mod linear;
 mod superblock;

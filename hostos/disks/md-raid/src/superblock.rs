@@ -9,7 +9,7 @@ use uuid::Uuid;
 pub(crate) const SECTOR: u64 = 512;
 /// The superblock's offset from the start of a member, in bytes.
 pub(crate) const OFFSET: usize = 4096;
-/// The number of sectors before the data. They leave mdadm room for a bitmap.
+/// The number of sectors before a member's data. The gap leaves room for mdadm to add a bitmap.
 pub(crate) const DATA_OFFSET: u64 = 4096;
 /// The chunk size, in sectors.
 pub(crate) const CHUNK: u32 = 1024;

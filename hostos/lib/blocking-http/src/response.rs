@@ -108,8 +108,8 @@ impl<S: Read> Response<S> {
         }
     }
 
-    /// Starts the next chunk. Called only when the reader wants more data, so that an event is delivered without
-    /// waiting for the next event.
+    /// Starts the next chunk. It is called only when the reader wants more data, so that one chunk of an event stream
+    /// is delivered without waiting for the next.
     fn next_chunk(&mut self) -> io::Result<Framing> {
         let mut lines = Vec::new();
         if self.read_line(&mut lines)?.is_empty() {

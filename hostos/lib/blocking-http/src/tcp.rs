@@ -1,4 +1,5 @@
-//! A TCP connection with one deadline for everything, so that a server that trickles bytes cannot hold a client.
+//! A TCP connection with one deadline for all reads and writes, so that a server that trickles bytes cannot stall a
+//! client indefinitely.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};

@@ -1,7 +1,8 @@
 //! Completes the last word of an unfinished command line.
 //!
-//! A shell's script calls the program with the hidden command [`COMMAND`] and the words so far. It reads one candidate
-//! per line, followed by a tab and a description. The exit code [`FILES`] makes the shell offer file names too.
+//! A shell's completion script calls the program with the hidden command [`COMMAND`] and the words typed so far. The
+//! program prints one candidate per line, followed by a tab and a description. The exit code [`FILES`] makes the shell
+//! offer file names too.
 
 use std::time::Duration;
 

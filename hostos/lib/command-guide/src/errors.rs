@@ -5,8 +5,10 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, Error};
 
 /// Adds a suggestion for an unknown command to an error. Also removes flags that the user did not type from the usage
-/// line, where clap lists every flag that the environment sets. `synonyms` maps commands to other words that people
-/// type for them, at every level that has such a command.
+/// line, where clap lists every flag that the environment sets.
+///
+/// `synonyms` maps commands to other words that people type for them. An entry applies at every level of subcommands
+/// that has the command.
 pub fn explain(error: &mut Error, mut root: Command, synonyms: &[(&str, &[&str])]) {
     let Some(ContextValue::StyledStr(usage)) = error.get(ContextKind::Usage) else { return };
     let usage = usage.to_string();

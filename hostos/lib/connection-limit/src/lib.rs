@@ -17,12 +17,13 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The desired soft limit of open files. It is no higher because children inherit it, and some programs size
-/// allocations by it.
+/// The desired soft limit of open files. It is kept moderate because child processes inherit it, and some programs size
+/// their allocations by it.
 const DESIRED_DESCRIPTORS: u64 = 65_536;
-/// The upper bound of the reserve, which is otherwise a quarter of the descriptors.
+/// The maximum number of reserved descriptors. Below this bound, a quarter of all descriptors is reserved.
 const MAX_RESERVE: u64 = 1024;
-/// The maximum number of refused clients that are sent the reason concurrently. Further clients are just disconnected.
+/// The maximum number of refused clients that may be receiving an explanation at the same time. Further clients are
+/// just disconnected.
 const MAX_EXPLAINED: usize = 8;
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -1,4 +1,5 @@
-//! Prints an error with its causes. Our errors do not repeat their source in their message, so nothing is left out.
+//! Formats an error with its chain of causes. Our errors do not repeat their source in their message, so the message
+//! alone would omit the cause.
 
 use std::error::Error;
 

@@ -1,8 +1,8 @@
-//! Finds the mounted ext4 filesystems in which the kernel has found errors, and names the files in which PID 1 reports
-//! on the state disk.
+//! Finds the mounted ext4 filesystems in which the kernel has found errors. Also defines the files in which PID 1
+//! reports a failure or repair of the state disk.
 //!
-//! The list of mounts does not show errors: Linux 6.12 shuts such a filesystem down, and still lists it as writable.
-//! ext4 counts them in its superblock instead, until `e2fsck` has repaired it.
+//! The list of mounts does not show errors: Linux 6.12 shuts a damaged filesystem down, but still lists it as writable.
+//! Instead, ext4 counts the errors in its superblock until `e2fsck` has repaired the filesystem.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
@@ -40,8 +40,8 @@ impl Damaged {
         format!("{} has filesystem errors ({} on {})", self.mount_point, self.count, self.device)
     }
 
-    /// Whether `directory` is on this filesystem, and the kernel no longer writes to it. A filesystem that is mounted
-    /// with `errors=continue` may serve for years with its errors.
+    /// Returns whether `directory` is on this filesystem and the kernel no longer writes to the filesystem. Errors
+    /// alone do not mean failure: a filesystem that is mounted with `errors=continue` may keep working for years.
     #[must_use]
     pub fn has_failed_at(&self, directory: &Path) -> bool {
         let number = |device| format!("{}:{}", libc::major(device), libc::minor(device));

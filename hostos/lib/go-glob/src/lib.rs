@@ -50,7 +50,7 @@ fn compare(pattern: &str, name: &str, reserved: &str) -> Option<bool> {
     }
 }
 
-/// A bracket expression's length and whether the character is in it.
+/// Returns the length of the bracket expression in `pattern`, and whether it matches the character `c`.
 fn class(pattern: &[char], c: Option<char>, reserved: &str) -> Option<(usize, bool)> {
     let negated = pattern.get(1) == Some(&'^');
     let mut at = if negated { 2 } else { 1 };

@@ -121,7 +121,7 @@ pub(crate) fn call(name: &str, values: &[Value]) -> Result<Value, TemplateError>
     })
 }
 
-/// Returns whether a value counts as true, as all but its type's zero value do.
+/// Returns whether a value counts as true. Every value does, except the zero value of its type.
 pub(crate) fn truth(value: &Value) -> bool {
     match value {
         Value::Null => false,

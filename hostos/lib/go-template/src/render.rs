@@ -21,7 +21,8 @@ pub enum Missing {
 /// The bytes that one rendering may produce, in output and intermediate values. The limit stops runaway loops and
 /// strings that keep doubling.
 const BUDGET: usize = 64 << 20;
-/// The minimum cost of a step, and of each part of a value.
+/// The bytes charged to the budget for each rendering step and for each element of a value, in addition to their own
+/// size.
 const STEP: usize = 32;
 
 pub(crate) fn render(

@@ -55,8 +55,8 @@ pub fn search_domains() -> Vec<String> {
     ResolvConf::load().search
 }
 
-/// Runs a lookup on its own thread. A runtime waits for `spawn_blocking` tasks, so there an abandoned lookup would
-/// delay the program's exit.
+/// Runs a lookup on its own thread. `spawn_blocking` is avoided because a runtime waits for such tasks on shutdown, so
+/// an abandoned lookup would delay the program's exit.
 async fn on_thread<T: Send + 'static>(
     search: fn(&ResolvConf, &str, Instant) -> io::Result<T>,
     name: &str,

@@ -17,7 +17,7 @@ const MAX_NAME_LENGTH: usize = 253;
 pub(crate) struct ResolvConf {
     pub servers: Vec<SocketAddr>,
     pub search: Vec<String>,
-    /// The number of dots from which a name is first tried without a search domain.
+    /// A name with at least this many dots is first tried without a search domain.
     ndots: usize,
     pub timeout: Duration,
     pub attempts: u32,
@@ -68,8 +68,8 @@ impl ResolvConf {
         }
     }
 
-    /// Returns the names to look up, in order. With enough dots, `name` itself comes before its forms in the search
-    /// domains, and otherwise after them. A name that ends in a dot gets no search domain.
+    /// Returns the names to look up, in order. If `name` has at least `ndots` dots, it is tried before the search
+    /// domains are appended, and otherwise last. A name that ends in a dot gets no search domain.
     pub(crate) fn candidates(&self, name: &str) -> Vec<String> {
         if let Some(absolute) = name.strip_suffix('.') {
             return vec![absolute.to_owned()];

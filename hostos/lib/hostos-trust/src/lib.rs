@@ -24,7 +24,7 @@ pub const WORKSTATION_CERTS_D: &str = "/run/hostos/certs.d";
 /// The directories in which every file is read for CAs, whatever its name.
 const DIRECTORIES: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/tls/certs"];
 
-/// Where some distributions have their only bundle.
+/// The paths at which some distributions keep their only CA bundle.
 const BUNDLES: [&str; 2] = ["/etc/ssl/cert.pem", "/etc/ssl/ca-bundle.pem"];
 
 /// The CA of the machine's creator, which signed its engine's certificate.

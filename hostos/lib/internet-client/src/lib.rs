@@ -1,15 +1,16 @@
 //! The common setup of all our reqwest clients. They are used for registries, cloud providers and release servers,
 //! which need support for redirects and proxies.
 //!
-//! Between our own programs, use `net-transport`. This crate is separate so that users of `net-transport` need not
-//! build reqwest.
+//! For connections between our own programs, use `net-transport`. This crate is separate so that users of
+//! `net-transport` need not build reqwest.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 
-/// A client that uses `tls`, from `net-tls`, and works in a static program. The caller sets timeouts and proxies.
+/// Returns a builder for a client that works in a static program and uses the configuration `tls` from `net-tls`. The
+/// caller sets timeouts and proxies.
 pub fn builder(tls: rustls::ClientConfig) -> reqwest::ClientBuilder {
     reqwest::Client::builder().tls_backend_preconfigured(tls).dns_resolver(Arc::new(Resolver))
 }

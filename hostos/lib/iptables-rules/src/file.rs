@@ -3,7 +3,7 @@
 use crate::rule::{self, Context};
 use crate::{Chain, ParseError, Rule, Ruleset, Step, Table, USER_CHAIN};
 
-/// The maximum number of rules, which must all be loaded by one system call.
+/// The maximum number of rules. It is limited because one system call must load all rules.
 const MAX_RULES: usize = 5000;
 /// The deepest nesting of jumps that the kernel follows.
 const MAX_DEPTH: usize = 15;
@@ -145,7 +145,7 @@ fn declare(table: &mut Table, name: &str, policy: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Detects loops of jumps, in which the depth of the chains never stops growing.
+/// Fails if a table's jumps form a loop or are nested too deeply. A loop shows as a depth that never stops growing.
 fn check_jumps(table: &Table) -> Result<(), ParseError> {
     let mut jumps = Vec::new();
     for (from, chain) in table.chains.iter().enumerate() {

@@ -16,7 +16,7 @@ use std::net::IpAddr;
 
 pub use file::parse;
 
-/// The chain that runs first for everything forwarded.
+/// The chain that every forwarded packet passes through first.
 pub const USER_CHAIN: &str = "DOCKER-USER";
 
 /// The tables of one file.

@@ -100,8 +100,8 @@ impl Draft<'_> {
         Ok(true)
     }
 
-    /// Parses a condition on ports. It tests that the port is outside every unwanted range, which needs neither a set
-    /// nor several rules.
+    /// Parses a condition on ports. A list of ports becomes one test for each gap in the list, so that it needs neither
+    /// an nftables set nor several rules.
     fn ports(&mut self, offset: u32) -> Result<bool, String> {
         self.require_protocol(&[TCP, UDP, SCTP], "tcp` or `-p udp")?;
         let mut ranges: Vec<_> = self.value(|list| list.split(',').map(values::port_range).collect())?;

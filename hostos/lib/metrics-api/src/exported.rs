@@ -15,8 +15,8 @@ pub struct Exported {
     pub counter: bool,
 }
 
-/// The address of a metrics page on an instance's loopback, as `:PORT/PATH`. It has no host, so it cannot make one
-/// machine call another.
+/// The address of a metrics page on an instance's loopback, as `:PORT/PATH`. It has no host, so it cannot be used to
+/// make one machine send requests to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     text: String,
@@ -88,8 +88,8 @@ impl FromStr for Selector {
     }
 }
 
-/// Returns whether a metric is a counter. The parts of a histogram and OpenMetrics' counters have no type line under
-/// their own name.
+/// Returns whether a metric is a counter. Without a matching `# TYPE` line the name's suffix decides, because the
+/// series of a histogram and OpenMetrics' counters have no such line under their own name.
 fn is_counter(name: &str, page: &str) -> bool {
     let prefix = format!("# TYPE {name} ");
     match page.lines().find_map(|line| line.trim().strip_prefix(&prefix)) {

@@ -1,8 +1,9 @@
 //! Certificates of applications, which grant access to one key prefix of the store and nothing else.
 //!
-//! Their only extended key usage is [`Application::USAGE`]. Without `clientAuth` they fail the handshake with every server
-//! that has not opted in by [`ClientCheck::with_applications`](crate::ClientCheck::with_applications). That includes earlier
-//! releases, which would take a certificate with an unknown role for an administrator's.
+//! Their only extended key usage is [`Application::USAGE`]. Because they lack `clientAuth`, they fail the handshake
+//! with every server that has not opted in through
+//! [`ClientCheck::with_applications`](crate::ClientCheck::with_applications). That includes servers of earlier
+//! releases, which would mistake a certificate with an unknown role for an administrator's certificate.
 
 use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
@@ -27,13 +28,15 @@ pub struct Application {
 }
 
 impl Application {
-    /// The extended key usage: a UUID below Microsoft's arc for self-assigned OIDs. Go cannot parse the long arcs of 2.25.
+    /// The OID of the extended key usage that marks an application. It is a UUID below Microsoft's arc for
+    /// self-assigned OIDs. The standard arc for UUIDs, 2.25, is not used because Go cannot parse its large numbers.
     pub const USAGE: &[u64] =
         &[1, 2, 840, 113_556, 1, 8000, 2554, 4131, 18627, 1330, 20417, 47071, 16_623_740, 13_319_431];
     /// The attribute of the subject that holds the prefix: `description`.
     pub const PREFIX_ATTRIBUTE: &[u64] = &[2, 5, 4, 13];
 
-    /// Reads a certificate (DER) without verifying it. `None` unless it has the usage and a prefix.
+    /// Reads a certificate (DER) without verifying it. Returns `None` unless it has an application's key usage and a
+    /// prefix.
     #[must_use]
     pub fn of(certificate: &[u8]) -> Option<Self> {
         let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;

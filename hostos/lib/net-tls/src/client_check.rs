@@ -14,7 +14,7 @@ use rustls::{
 
 use crate::{Application, application, is_trusted_itself, version1::Version1};
 
-/// The names of which a client's certificate must have one.
+/// The allowed names. A client's certificate must have one of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AllowedNames {

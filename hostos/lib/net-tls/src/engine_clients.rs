@@ -1,9 +1,9 @@
 //! Verifies an engine's clients against the CA, but refuses a machine's server certificate.
 //!
-//! One CA signs the certificates of a storage path's machines and of its users. Up to 0.4.0, rmachine gave machines both
-//! `serverAuth` and `clientAuth`, and those certificates last 1,080 days. Users' own certificates often have both purposes too,
-//! so a machine's is recognised by the whole profile that rmachine wrote. The CA has signed that profile, so the holder
-//! cannot change it.
+//! One CA signs the certificates of both the machines and the users of a storage path. Up to 0.4.0, rmachine gave
+//! machines both `serverAuth` and `clientAuth`, and those certificates last 1,080 days. Users' own certificates often
+//! have both purposes too, so a machine's certificate is recognised by its whole profile, as rmachine wrote it. The
+//! CA's signature covers that profile, so the holder cannot change it.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use rustls::{
 };
 use x509_parser::oid_registry::{OID_X509_COMMON_NAME, OID_X509_ORGANIZATION_NAME};
 
-/// 1,080 days, and the hour by which rmachine backdates a certificate.
+/// The validity period of a machine's certificate: 1,080 days, plus the hour by which rmachine backdates it.
 const MACHINE_VALIDITY_SECONDS: i64 = (1080 * 24 + 1) * 3600;
 
 /// Creates a verifier that requires a certificate from these CAs, and refuses the certificates that rmachine issued to

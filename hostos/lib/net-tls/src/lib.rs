@@ -1,10 +1,11 @@
 //! Builds all our rustls configurations, and holds all rules for accepting a certificate.
 //!
-//! [`client`] takes a [`ServerCheck`]. [`server`] takes the verifier of clients: rustls's own from [`clients_of`], or
-//! kvd's [`ClientCheck`] or the engine's [`engine_clients_of`] around it.
-//! The caller adds its own certificate, and reports errors in its own words. [`Tls`] is a
-//! client configuration read from PEM files. Cryptography is ring's, and the versions are TLS 1.2 and 1.3 unless the caller
-//! restricts them. This crate opens no connection: see `net-transport`.
+//! [`client`] takes a [`ServerCheck`]. [`server`] takes a client verifier. That is either rustls's own verifier from
+//! [`clients_of`], or a wrapper around it: [`ClientCheck`] for kvd, or [`engine_clients_of`] for the engine. The caller
+//! adds its own certificate, and formats its own error messages. [`Tls`] is a client configuration read from PEM files.
+//!
+//! The cryptography comes from ring, and the versions are TLS 1.2 and 1.3 unless the caller restricts them. This crate
+//! opens no connection: see `net-transport`.
 
 mod application;
 mod client_check;
@@ -41,7 +42,7 @@ pub type ClientBuilder = ConfigBuilder<ClientConfig, WantsClientCert>;
 /// A server's configuration, which still needs its own certificate.
 pub type ServerBuilder = ConfigBuilder<ServerConfig, WantsServerCert>;
 
-/// A client that accepts the servers that pass `check`.
+/// Starts building a client configuration that accepts the servers that pass `check`.
 #[must_use]
 pub fn client(check: ServerCheck) -> ClientBuilder {
     client_restricted(check, rustls::DEFAULT_VERSIONS)
@@ -50,7 +51,7 @@ pub fn client(check: ServerCheck) -> ClientBuilder {
 /// Builds a client configuration like [`client`], restricted to the given TLS versions.
 ///
 /// # Panics
-/// Fails if no version is given.
+/// Panics if no version is given.
 #[must_use]
 pub fn client_restricted(
     check: ServerCheck,
@@ -96,7 +97,7 @@ pub fn clients_of(roots: Arc<RootCertStore>) -> ClientCertVerifierBuilder {
 }
 
 /// Returns whether a certificate is valid now and is itself in the trusted list. Small setups use one certificate from
-/// `openssl req -x509` as both CA and server or client, so it has no other chain.
+/// `openssl req -x509` both as the CA and as the server's or client's certificate, so there is no chain to verify.
 #[must_use]
 pub fn is_trusted_itself(
     trusted: &[CertificateDer<'_>],

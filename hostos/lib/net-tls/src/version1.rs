@@ -1,8 +1,9 @@
-//! Certificates of X.509 version 1, which `openssl x509 -req` makes without `-extfile`. etcd accepts them and
-//! rustls does not. They have no extensions, so what is left to check is issuer, signature, time and revocation.
+//! Verifies certificates of X.509 version 1, which `openssl x509 -req` creates without `-extfile`. etcd accepts them
+//! and rustls does not. They have no extensions, so only the issuer, signature, validity period and revocation are
+//! checked.
 //!
-//! No chain is built: the issuer must be in the trusted file. These certificates name no host, so a server's is
-//! accepted only if it is pinned or not checked.
+//! No chain is built: the issuer must be in the trusted file. These certificates name no host, so a server can use one
+//! only if the client pins it or skips verification.
 
 use rustls::{
     CertificateError, DigitallySignedStruct, Error,
@@ -79,8 +80,8 @@ impl<'c> Version1<'c> {
         )
     }
 
-    /// Returns whether `ca` issued the certificate. A CA with name constraints never counts, because they are not
-    /// evaluated here.
+    /// Returns whether `ca` issued the certificate. Returns false for a CA with name constraints, because the
+    /// constraints are not evaluated here.
     fn is_issued_by(&self, ca: &[u8]) -> bool {
         parse_x509_certificate(ca).is_ok_and(|(_, ca)| {
             ca.subject().as_raw() == self.certificate.issuer().as_raw()

@@ -1,7 +1,7 @@
 //! Recognises the certificate of a cluster's worker.
 //!
-//! A worker's certificate names the worker's address, which may have been a manager's before. So a client of the store
-//! cannot rely on the CA and the name alone.
+//! A worker's certificate names the worker's address, and that address may have belonged to a manager before. So a
+//! client of the store cannot identify a member by the CA and the name alone.
 
 /// The organisational unit of a worker, as in Docker's swarm.
 const UNIT: &str = "swarm-worker";

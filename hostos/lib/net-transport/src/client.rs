@@ -32,7 +32,7 @@ pub async fn exchange(stream: Stream, request: Request<Bytes>) -> hyper::Result<
     }
 }
 
-/// The connection of a response that switched protocols, or that accepted a `CONNECT`.
+/// Takes over the connection of a response that switched protocols or accepted a `CONNECT`.
 ///
 /// # Errors
 /// Fails if the response did not upgrade the connection.

@@ -21,10 +21,10 @@ pub enum Durability {
     Synced,
 }
 
-/// Replaces or creates `path`, with `mode` less the umask.
+/// Replaces or creates the file at `path`. Its permissions are `mode`, reduced by the umask.
 ///
-/// The temporary file is `path` with `new` for its extension, so the next call removes what a crash left. Writers that
-/// may need that name at the same time use [`replace_via`] with a [`unique_temporary`].
+/// The temporary file is `path` with the extension `new`, so the next call removes any file that a crash left behind.
+/// Concurrent writers could collide on that name, and must use [`replace_via`] with a [`unique_temporary`] instead.
 pub fn replace(path: &Path, bytes: impl AsRef<[u8]>, mode: u32, durability: Durability) -> io::Result<()> {
     replace_via(&path.with_extension("new"), path, mode, durability, |file| file.write_all(bytes.as_ref()))
 }

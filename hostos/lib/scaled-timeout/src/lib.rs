@@ -1,11 +1,12 @@
 //! Lets the user's `--timeout` lengthen the fixed timeouts inside a command or a boot.
 //!
-//! The fixed timeouts suit a computer on which [`DEFAULT`] suffices. If a user allows five times as much, each request
-//! and each step gets five times as long. The timeouts keep their order: a request to a dead member still ends long
-//! before the step that tries the next member.
+//! The fixed timeouts suit a computer that is fast enough for [`DEFAULT`]. If a user allows five times as much, each
+//! request and each step gets five times as long. The timeouts keep their proportions: a request to a dead member still
+//! times out long before the enclosing step does, so the step can try the next member.
 //!
-//! The setting belongs to the process, like its log level. rmachine takes it from the command line, and passes it to the
-//! boot of a local machine. A cluster's daemons never set it, because their timeouts decide when a machine counts as lost.
+//! The setting is global to the process, like its log level. rmachine takes it from the command line, and passes it to
+//! the boot of a local machine. A cluster's daemons never set it, because their timeouts decide when a machine counts
+//! as lost.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use std::time::Duration;
 /// The default of `--timeout`.
 pub const DEFAULT: Duration = Duration::from_secs(120);
 
-/// Where QEMU's fw_cfg holds the [`raised`] timeout, in seconds.
+/// The name of the entry in QEMU's fw_cfg that holds the [`raised`] timeout, in seconds.
 pub const FW_CFG: &str = "opt/org.rmachine/timeout";
 
 /// The upper bound of the timeout, which keeps deadlines from overflowing.

@@ -177,8 +177,8 @@ fn check_id(name: &str, id: i64) -> Result<u32, AccountError> {
         .ok_or_else(|| AccountError::BadId { name: name.into(), id })
 }
 
-/// Picks a free id in a range: one above the highest id in use, or else the lowest free id. System accounts get the
-/// highest free id.
+/// Picks a free id in a range. A system account gets the highest free id. Any other account gets the id after the
+/// highest one in use, or else the lowest free id.
 fn next_id(
     range: &std::ops::RangeInclusive<u32>,
     system: bool,

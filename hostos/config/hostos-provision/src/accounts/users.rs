@@ -100,8 +100,9 @@ impl Accounts {
         self.shadow.add([name, hash, self.today.to_string(), min, max, warn, empty(), empty(), empty()]);
     }
 
-    /// Returns whether a new user may adopt an existing group of the same name. The image has some daemons' groups
-    /// without their users. Other groups grant rights, which a user must not gain through a name.
+    /// Returns whether a new user may adopt an existing group of the same name. This is allowed only for the unused
+    /// groups of daemons, which the image ships without their users. Other groups grant rights, which a user must not
+    /// gain just by having the same name.
     fn is_unused_group(&self, name: &str, gid: u32) -> bool {
         const DAEMONS: [&str; 2] = ["etcd", "fleet"];
         DAEMONS.contains(&name)

@@ -70,7 +70,7 @@ pub enum DiskError {
     Make(#[from] FilesystemError),
 }
 
-/// What is to be done to the disks, decided before anything is written.
+/// The planned changes to the disks, computed before anything is written.
 #[derive(Debug, Default)]
 pub(crate) struct DiskPlan {
     tables: Vec<gpt::Change>,
@@ -111,7 +111,7 @@ pub(crate) fn write(plan: DiskPlan, storage: &Storage) -> Result<Vec<String>, Di
     Ok(arrays)
 }
 
-/// Mounts the filesystems with a path below the root until the guard is dropped.
+/// Mounts the filesystems that have a `path` below `root`. They stay mounted until the returned guard is dropped.
 pub(crate) fn mount(storage: &Storage, root: &std::path::Path) -> Result<Mounts, DiskError> {
     let mut wanted: Vec<_> =
         storage.filesystems.iter().filter(|filesystem| mounts::is_mounted(filesystem)).collect();

@@ -41,7 +41,7 @@ pub(super) struct Fault {
     pub(super) why: String,
 }
 
-/// The table with all desired partitions.
+/// Computes the table that has all desired partitions.
 pub(super) fn arrange(old: &Table, partitions: &[Partition], room: Room) -> Result<Table, Fault> {
     let mut disk = Arrangement { table: old.clone(), room };
     let resolved: Vec<(u32, &Partition)> =

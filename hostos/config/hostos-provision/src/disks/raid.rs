@@ -20,7 +20,7 @@ pub(super) fn create(wanted: &Raid) -> Result<String, DiskError> {
     check(wanted)?.create(&members).map_err(failed("create the array", Path::new(&wanted.name)))
 }
 
-/// Adds arrays to the list that later boots start.
+/// Adds arrays to the target's `/etc/mdadm.conf`, so that later boots start them.
 pub(crate) fn list_arrays(lines: &[String], root: &Path) -> Result<(), DiskError> {
     let path = root.join(md_raid::CONFIG.trim_start_matches('/'));
     // The config, or a boot that failed later, may have written it.

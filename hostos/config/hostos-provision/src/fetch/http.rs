@@ -15,7 +15,8 @@ use super::stream::Connection;
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 const MAX_REDIRECTS: u32 = 10;
-/// The number of attempts with a rejected certificate. A few retries help if the clock is about to be set.
+/// The maximum number of attempts if the server's certificate is rejected. A retry can succeed if the machine's clock
+/// has been set in the meantime.
 const TRUST_TRIES: u32 = 4;
 
 /// Why an HTTP download failed.

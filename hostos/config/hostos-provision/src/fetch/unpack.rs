@@ -8,7 +8,7 @@ use sha2::{Digest as _, Sha256, Sha512};
 
 use super::content::{Content, Spool};
 
-/// The maximum size of unpacked content: more than any config needs, and less than any disk has.
+/// The maximum size of unpacked content. It is more than any config needs, but too little to fill a disk.
 pub(super) const MAX_UNPACKED: u64 = 4 << 30;
 
 /// Why downloaded content cannot be used.
@@ -61,8 +61,8 @@ pub(super) fn unpack(mut raw: impl Read, resource: &Resource, spool: Spool) -> R
     Ok(sink.spool.finish())
 }
 
-/// Decompresses gzip. The source's errors are marked before they pass through the decoder, to distinguish them from
-/// invalid gzip.
+/// Decompresses gzip. Errors of `raw` are recorded before they pass through the decoder, so that a failed read is not
+/// reported as invalid gzip.
 fn gunzip(raw: impl Read, sink: &mut Sink) -> Result<(), UnpackError> {
     let mut source = Marked { inner: raw, error: None };
     let result = copy(&mut MultiGzDecoder::new(&mut source), sink, UnpackError::Gzip);

@@ -59,7 +59,7 @@ fn volume_id(marks: &Marks<'_>) -> Result<u32, FilesystemError> {
     id.ok_or_else(|| FilesystemError::BadUuid { uuid: uuid.into(), format: "vfat" })
 }
 
-/// A label padded with spaces, in capitals as FAT wants it.
+/// Encodes a label as FAT requires: in upper case, and padded with spaces.
 fn label_field(label: &str) -> Result<[u8; LABEL_LENGTH], FilesystemError> {
     let mut field = [b' '; LABEL_LENGTH];
     match field.get_mut(..label.len()) {

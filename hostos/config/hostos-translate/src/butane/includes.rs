@@ -14,7 +14,7 @@ const MAX_ENTRIES: usize = 5000;
 /// The maximum number of included configs. It also stops a config that merges itself.
 const MAX_CONFIGS: usize = 32;
 
-/// The source of local files, and the amount that a config and its merged configs have included so far.
+/// The source of local files, and counters of how much a config and its merged configs have included so far.
 pub(crate) struct Includes<'f> {
     files: &'f dyn Files,
     bytes: Cell<usize>,

@@ -66,7 +66,7 @@ impl Translator<'_> {
         Ok(())
     }
 
-    /// Finds or creates the entry for a path. Fails if the entry already has the key `content`.
+    /// Finds or creates the entry for the path `target`. Fails if the entry already has the key that `content` names.
     fn claim(&mut self, tree: &Tree<'_>, list: &str, target: &str, content: &str) -> Result<String> {
         let entry = self.out.entry(list, "path", target, &tree.node.at);
         if self.out.get(&format!("{entry}.{content}")).is_some() {

@@ -9,7 +9,7 @@ pub(crate) const DEFAULT_USER: &str = "core";
 /// The groups of `core` in the image.
 const ADMIN_GROUPS: [&str; 4] = ["wheel", "sudo", "systemd-journal", "docker"];
 
-/// Keys that only differ in name from Ignition's.
+/// The user keys whose text is copied unchanged, each with its name in Ignition.
 const TEXTS: [(&str, &str); 3] = [("gecos", "gecos"), ("homedir", "homeDir"), ("shell", "shell")];
 const FLAGS: [(&str, &str); 4] = [
     ("no_create_home", "noCreateHome"),
@@ -145,8 +145,8 @@ pub(crate) fn authorize(out: &mut Output, name: &str, keys: &Node) -> Result<()>
     Ok(())
 }
 
-/// Gives each user the group of the same name, if the config creates such a group. A second group of that name could
-/// not be created.
+/// Sets each user's primary group to the group of the same name, if the config creates such a group. Otherwise creating
+/// the user would try to create that group a second time, and fail.
 fn adopt_own_groups(out: &mut Output, at: &Place) {
     let users = out.get(USERS).and_then(|users| users.as_array()).cloned().unwrap_or_default();
     for (index, name) in users.iter().filter_map(|user| user["name"].as_str()).enumerate() {
@@ -156,7 +156,7 @@ fn adopt_own_groups(out: &mut Output, at: &Place) {
     }
 }
 
-/// A list of names, or a string of them separated by commas.
+/// Parses a list of names, or a string of comma-separated names.
 fn names(node: &Node) -> Result<Vec<&str>> {
     let texts = node.one_or_more().into_iter().map(Node::text).collect::<Result<Vec<_>>>()?;
     Ok(texts

@@ -10,7 +10,8 @@ use crate::output::Output;
 use crate::parse::{Format, Parsed, translate};
 use crate::yaml::{Node, Result};
 
-/// A config with one `.network` file for each link that is in a network. Their names sort after those of a user's files.
+/// Translates network data into a config with one `.network` file for each link that is in a network. The names of
+/// these files sort after the names of a user's files.
 ///
 /// # Errors
 /// Fails if the source is not JSON. An invalid link, a bond or a VLAN is only a warning.
