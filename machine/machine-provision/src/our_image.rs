@@ -1,5 +1,5 @@
-//! Adopts a computer that runs our image. It has all programs and units, which its updates replace, so it only gets the
-//! machine's name, id and engine settings.
+//! Adopts a computer that runs our image. The image already has all programs and units, and its updates replace them,
+//! so the computer only gets the machine's name, id and engine settings.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -16,7 +16,8 @@ use crate::shell::quote;
 const CLOCK_TOLERANCE: Duration = Duration::from_mins(30);
 /// The empty file in a machine's directory that marks the machine as running our image.
 const MARK: &str = "hostos";
-/// The engine's settings from before the adoption, to which the machine's are added each time.
+/// The copy of the engine's settings from before the adoption. The machine's settings are merged into these each time
+/// they are installed.
 const FORMER_SETTINGS: &str = "/etc/docker/daemon.json.before-rmachine";
 
 /// Returns whether a machine that is reached over ssh runs our image, instead of our daemons on another system.
@@ -32,8 +33,8 @@ pub fn mark_our_image(machine: &MachineDir) -> Result<(), DriverError> {
     })
 }
 
-/// Returns whether a host runs our image. A computer on which 0.4.0 has installed a second copy of the daemons keeps
-/// that copy, and counts as another system.
+/// Returns whether a host runs our image. If release 0.4.0 installed a second copy of the daemons on the host, the host
+/// keeps that copy and does not count as running our image.
 pub(crate) fn is_on(shell: &Shell) -> Result<bool, DriverError> {
     holds(shell, &format!("grep -qsx ID=rmachine /etc/os-release && test ! -e /etc/systemd/system/{UNIT}"))
 }
@@ -84,8 +85,8 @@ fn correct_clock(shell: &Shell, session: &Session<'_>) -> Result<(), DriverError
     Ok(())
 }
 
-/// Drops the remote files from a config if the computer was installed with it, and so has fetched them itself. For an
-/// adopted computer they stay in the config, and are rejected.
+/// Drops the remote files from an Ignition config if the computer was installed with that config (`has_config`), and so
+/// has already fetched them. For an adopted computer the remote files stay in the config, and are rejected later.
 fn without_fetched_files(ignition: &[u8], has_config: bool) -> Vec<u8> {
     let Ok(mut config) = serde_json::from_slice::<serde_json::Value>(ignition) else {
         return ignition.to_vec();

@@ -1,8 +1,8 @@
 //! Finds out which machine owns a host before anything is written to it.
 //!
-//! Anyone with root's login can reach a host from another storage path, or under another name. This module prevents accidents,
-//! not attacks. An installation records its machine in [`OWNER_FILE`]. Releases up to 0.4.0 did not, so a new machine judges a host
-//! by the engine's certificates.
+//! Anyone with root's login can reach a host from another storage path, or under another name. This module prevents
+//! accidents, not attacks. An installation records its machine in [`OWNER_FILE`]. Releases up to 0.4.0 did not write
+//! that file, so the engine's certificates decide whether a host is free for a new machine.
 
 use std::fs;
 use std::path::Path;
@@ -15,8 +15,9 @@ use crate::login::is_from_docker_machine;
 
 /// The file that holds the id of the machine that the host was last installed as.
 const OWNER_FILE: &str = "/opt/rmachine/owner";
-/// The directory in the storage path with an empty file for each id given to an existing host. The file outlives its
-/// machine, which distinguishes a removed machine from one that a copy of the storage path created.
+/// The directory in the storage path that holds an empty file for each machine id given to an existing host. The file
+/// stays after its machine is removed. That distinguishes a machine removed here from a machine that was created in a
+/// copy of this storage path.
 const ADOPTED: &str = "adopted";
 
 /// The basis on which a machine may be installed on a host.
@@ -34,7 +35,8 @@ pub enum Claim {
 }
 
 impl Claim {
-    /// Infers the claim from whether there are programs to install, which only a new machine has.
+    /// Returns `Created` if there is a `hostbox` program to install, which is the case only for a new machine, and
+    /// `Installed` otherwise.
     pub(crate) fn by_programs(hostbox: Option<&Path>) -> Self {
         if hostbox.is_some() { Self::Created } else { Self::Installed }
     }
@@ -117,7 +119,8 @@ pub(crate) fn claim(shell: &Shell, session: &Session<'_>, claim: Claim) -> Resul
     shell.write(OWNER_FILE, 0o644, format!("{id}\n").as_bytes())
 }
 
-/// Returns the id of the host's machine, or an empty text. Up to 0.4.0, only the unit of a cluster's member named it.
+/// Returns the id of the host's machine, or an empty string. Releases up to 0.4.0 recorded the id only in the
+/// `fleet.service` of a cluster member.
 fn owner_id(shell: &Shell) -> Result<String, DriverError> {
     let output = shell.root(&format!(
         "if test -e {OWNER_FILE}; then cat {OWNER_FILE}
@@ -182,7 +185,8 @@ pub fn check_owner(shell: &Shell, machine: &MachineDir) -> Result<(), DriverErro
     .hint(format!("`rmachine ssh {name} hostname` shows its present name")))
 }
 
-/// Stops the former cluster's daemons, and keeps what the installation would replace. Containers, images and volumes stay.
+/// Stops the former cluster's daemons, and backs up the files that the installation would replace. Containers, images
+/// and volumes stay in place.
 fn set_aside(shell: &Shell, session: &Session<'_>, is_cluster_member: bool) -> Result<(), DriverError> {
     let directory = shell.root("mktemp -d /var/lib/rmachine-former-$(date -u +%Y%m%d)-XXXXXX")?;
     session.observer.notice(Event::Warning(format!(
@@ -205,7 +209,7 @@ fn set_aside(shell: &Shell, session: &Session<'_>, is_cluster_member: bool) -> R
     Ok(())
 }
 
-/// Returns the machine beside `machine` in its storage path whose engine has this certificate.
+/// Returns the name of the machine in the same storage path as `machine` whose engine has this certificate.
 fn holder_of(certificate: &str, machine: &MachineDir) -> Option<String> {
     let mut machines = fs::read_dir(machine.dir.parent()?).ok()?.flatten();
     let holder = machines.find(|entry| {

@@ -4,7 +4,8 @@
 use engine_options::Config;
 use serde_json::{Map, Value};
 
-/// The host's file, and the path of the machine's settings in its Ignition config.
+/// The path of the host's own settings file. The machine's Ignition config uses the same path for the machine's
+/// settings.
 pub(crate) const HOST_FILE: &str = "/etc/docker/daemon.json";
 /// The settings file that the engine reads.
 pub(crate) const OWN_FILE: &str = "/etc/docker/rmachine.json";

@@ -1,6 +1,6 @@
-//! Replaces the daemons on a host, and puts the old ones back if the new ones do not start.
+//! Replaces the daemons on a host, and restores the old daemons if the new ones do not start.
 //!
-//! The old program stays as `hostbox.previous` until the new one runs, so an interrupted upgrade can be repeated.
+//! The old program is kept as `hostbox.previous` until the new program runs, so an interrupted upgrade can be repeated.
 
 use std::path::Path;
 

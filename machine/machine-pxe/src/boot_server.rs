@@ -97,7 +97,7 @@ pub struct BootServer {
 }
 
 impl BootServer {
-    /// A server of this configuration, for amd64 machines.
+    /// Creates a server for amd64 machines.
     #[must_use]
     pub fn new(config: Config, groups: Groups, release: Release, host: Box<dyn Host>) -> Self {
         let mut server = Self::of_releases(config, groups, BTreeMap::new(), host);
@@ -105,7 +105,8 @@ impl BootServer {
         server
     }
 
-    /// A server for the machines of these architectures, each with its release and that release's directory.
+    /// Creates a server for machines of several architectures. Each architecture comes with its release and that
+    /// release's directory.
     #[must_use]
     pub fn of_releases(
         config: Config,
@@ -239,7 +240,7 @@ impl BootServer {
         });
     }
 
-    /// The address of a machine that waits for its approval.
+    /// Returns the temporary address of a machine that is waiting for approval, and assigns one if necessary.
     fn hold(&self, mac: Mac) -> Option<Ipv4Addr> {
         let hold = self.hold.as_ref()?;
         let address = hold.lock().unwrap_or_else(PoisonError::into_inner).address(mac, now())?;
@@ -455,14 +456,14 @@ impl BootServer {
         Ok(Answer::text(200, text))
     }
 
-    /// The config of a machine's profile alone, for a profile whose kernel arguments ask for it.
+    /// Serves only the Ignition config of a machine's profile, for profiles whose kernel arguments request that config.
     fn profile_ignition(&self, known: &Known, request: &Request) -> Result<Answer, String> {
         let text = self.template(request)?.ok_or("the machine's profile has no Ignition config")?;
         self.update(|inventory| inventory.served(known.mac, now()));
         Ok(Answer::ignition(text))
     }
 
-    /// The Ignition config that the profile of this request has, if it has one.
+    /// Returns the Ignition config of the profile that this request selects, if the profile has a config.
     fn template(&self, request: &Request) -> Result<Option<String>, String> {
         let selected = self.groups.choose(&request.labels).map_err(|error| error.to_string())?;
         let Some((group, profile)) = selected.filter(|(_, profile)| !profile.ignition_id.is_empty()) else {

@@ -124,7 +124,7 @@ impl Question {
         self.is_plain_uefi() && matches!(self.arch, 7 | 9)
     }
 
-    /// Whether the client would accept this address. A request may name another address.
+    /// Returns whether the client would accept this address. It would not if its DHCPREQUEST names a different address.
     pub(crate) fn wants(&self, address: Ipv4Addr) -> bool {
         self.kind == Kind::Discover || self.wanted.is_none_or(|wanted| wanted == address)
     }
@@ -156,7 +156,7 @@ impl Question {
         !self.is_ipxe && !self.is_http && self.arch >= 6
     }
 
-    /// What this client is to load, given where our script and our files are.
+    /// Returns what this client should load. `base` is the URL under which our script and files are served.
     #[must_use]
     pub fn loader(&self, base: &str) -> Loader {
         match (self.is_ipxe, self.is_http, self.arch) {
@@ -209,7 +209,7 @@ impl Question {
         self.finish(answer, server, loader)
     }
 
-    /// The answer to a request for a wrong address, after which the client starts again at once.
+    /// Builds the NAK for a request for a wrong address. The NAK makes the client start over at once.
     pub(crate) fn deny(&self, server: Ipv4Addr) -> Vec<u8> {
         let mut answer = self.packet.reply(MessageType::Nak, server);
         answer.flags = dhcp_packet::BROADCAST;

@@ -1,8 +1,9 @@
 //! matchbox's groups and profiles, read from its directories: `groups/*.json` and `profiles/*.json`. Templates are in
 //! [`crate::templates`].
 //!
-//! A group's selectors must all match; the group with the most selectors wins, and among equals the one whose selectors
-//! come last as text. A file that cannot be used is left out, and [`Groups::problems`] names it.
+//! A group matches a machine if all of its selectors match. The group with the most selectors wins, and a tie goes to
+//! the group whose selectors sort last as text. A file that cannot be used is left out, and [`Groups::problems`] names
+//! it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -34,7 +35,7 @@ pub struct Group {
     pub metadata: BTreeMap<String, Value>,
 }
 
-/// A group with the other keys of its file.
+/// The contents of a group's file: the group and any unknown keys.
 #[derive(Deserialize)]
 struct GroupFile {
     #[serde(flatten)]
@@ -220,7 +221,8 @@ impl Groups {
         })
     }
 
-    /// Whether there are groups, and all boot a kernel and a config of their own, so that none joins a cluster.
+    /// Returns whether there are groups and every group boots its own kernel and config, in which case no machine joins
+    /// a cluster.
     #[must_use]
     pub fn are_standalone(&self) -> bool {
         let is_standalone =

@@ -22,7 +22,8 @@ use crate::Mac;
 use crate::interface::Interface;
 use crate::sockets::Sockets;
 
-/// The HTTP port. A firewall must admit this number for UDP anyway, and no web server of the workstation uses it.
+/// The TCP port for HTTP. A firewall must allow the same number for UDP anyway, and it does not clash with a web server
+/// on the workstation.
 const HTTP_PORT: u16 = 4011;
 
 /// What a [`Server`] serves, and where.

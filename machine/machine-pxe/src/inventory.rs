@@ -1,5 +1,5 @@
 //! The inventory of machines that boot from the network: their approval, their progress and their one-time secrets. The
-//! server and the commands take turns to change its file. Time and randomness are passed in.
+//! server and the commands change its file under a lock. Time and randomness are passed in.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -239,7 +239,7 @@ impl Inventory {
         Ok(known.clone())
     }
 
-    /// The machine that got its last config for this secret.
+    /// Returns the machine that used this secret to fetch its latest config.
     pub(crate) fn booted_with(&mut self, secret: &str) -> Option<&mut Known> {
         let digest = Some(digest(secret));
         self.machines.values_mut().find(|known| known.spent == digest)
@@ -291,7 +291,8 @@ impl Known {
         self.installed.is_some()
     }
 
-    /// Whether its boot is complete: it has joined, or has the config of a profile that joins no cluster.
+    /// Returns whether the machine's boot is complete: it has joined the cluster, or has received the config of a
+    /// profile that joins no cluster.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.progress == Progress::Joined || self.did == HAS_PROFILE

@@ -1,4 +1,5 @@
-//! The kernel's ARP table. When a router serves DHCP, only this table shows which card has an address.
+//! Reads the kernel's ARP table. When a router serves DHCP, only this table shows which network card has a given IP
+//! address.
 
 use std::net::IpAddr;
 

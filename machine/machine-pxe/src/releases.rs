@@ -72,7 +72,8 @@ pub(crate) fn asset(name: &str, arch: Arch) -> String {
     if arch.is_amd64() { name.to_owned() } else { format!("{name}-{arch}") }
 }
 
-/// Where iPXE is looked for: in the storage path, for a build that the distribution lacks, then where packages put it.
+/// Returns the directories to search for iPXE: first the storage path, where the user can put a build that the
+/// distribution lacks, then the directories where packages install it.
 #[must_use]
 pub fn loader_dirs(store_root: &Path) -> Vec<PathBuf> {
     vec![store_root.join("ipxe"), "/usr/lib/ipxe".into(), "/boot".into(), "/usr/share/ipxe".into()]

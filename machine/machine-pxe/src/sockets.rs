@@ -49,7 +49,7 @@ pub(crate) trait Service: Sync {
     /// The answer to a message on port 67 or 4011.
     fn dhcp(&self, port: u16, message: &[u8]) -> Option<Vec<u8>>;
 
-    /// Whether a client that is answered is to start shim and GRUB.
+    /// Returns whether this client, if it gets an answer, should start shim and GRUB.
     fn starts_shim(&self, question: &Question) -> bool;
 
     /// Returns a file to serve over TFTP, or an error message for the client.
@@ -142,8 +142,8 @@ impl Sockets {
         });
     }
 
-    /// Serves DHCP. One thread reads both ports, port 67 first, so that a discover is known before the router's answer
-    /// to it.
+    /// Serves DHCP. One thread reads both ports and prefers port 67, so that it sees a client's DHCPDISCOVER before the
+    /// router's answer to it.
     fn serve_dhcp(&self, service: &dyn Service, stop: &AtomicBool) {
         let mut buffer = [0; 2048];
         let mut subleases = Subleases::new(self.address);
@@ -211,7 +211,7 @@ fn listener(address: Ipv4Addr, port: u16) -> io::Result<TcpListener> {
     Ok(listener)
 }
 
-/// Waits for a datagram, for one [`TURN`] at most.
+/// Waits up to one [`TURN`] for a datagram, and returns the index of the first readable socket.
 fn first_readable(sockets: &[&UdpSocket]) -> Option<usize> {
     let mut polled: Vec<_> =
         sockets.iter().map(|socket| PollFd::new(socket.as_fd(), PollFlags::POLLIN)).collect();

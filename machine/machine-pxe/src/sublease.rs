@@ -15,7 +15,8 @@ use dhcp_packet::{MessageType, Packet, option};
 use crate::dhcp::{Kind, Question};
 use crate::{Mac, shim};
 
-/// The number of exchanges beyond which earlier ones are forgotten. Firmware repeats an unfinished exchange.
+/// The number of tracked DHCP exchanges at which all are forgotten. That is harmless, because firmware repeats an
+/// unfinished exchange.
 const MAX_EXCHANGES: usize = 4096;
 const COPIED: [u8; 4] = [option::SUBNET_MASK, option::ROUTER, option::DNS, option::LEASE_TIME];
 
@@ -42,7 +43,7 @@ impl Subleases {
         Self { server, exchanges: BTreeMap::new() }
     }
 
-    /// Waits for the router's answer to this discover.
+    /// Records a DHCPDISCOVER, so that the router's offer can be matched to it later.
     pub(crate) fn begin(&mut self, discover: Question) {
         if self.exchanges.len() >= MAX_EXCHANGES {
             self.exchanges.clear();

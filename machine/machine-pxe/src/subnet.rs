@@ -88,7 +88,8 @@ impl Subnet {
         })
     }
 
-    /// The options of a lease. It never expires, since the address stays reserved and the server does not always run.
+    /// Returns the DHCP options of a lease. The lease never expires, since the address stays reserved and the server
+    /// does not always run.
     pub(crate) fn settings(&self) -> Vec<(u8, Vec<u8>)> {
         let gateway = [self.gateway];
         let name_servers = if self.name_servers.is_empty() { &gateway[..] } else { &self.name_servers };
@@ -100,7 +101,7 @@ impl Subnet {
         ]
     }
 
-    /// The answer to the machine that has `address`, without boot data.
+    /// Builds the DHCP reply, without boot data, for the machine that `address` is assigned to.
     pub(crate) fn lease(&self, request: &Packet, address: Ipv4Addr) -> Option<Vec<u8>> {
         if request.address(option::SERVER).is_some_and(|chosen| chosen != self.server) {
             return None;

@@ -21,7 +21,7 @@ const BLOCK: usize = 512;
 const MAX_BLOCK: usize = 1468;
 /// The maximum number of unacknowledged blocks in a pipelined transfer.
 const WINDOW: u64 = 16;
-/// The number of blocks after which a window that shrank from a loss grows by one.
+/// The number of blocks after which a window that shrank because of packet loss grows by one block.
 const GROWTH_INTERVAL: u64 = 2048;
 
 /// A request to read a file.
@@ -220,7 +220,7 @@ mod tests {
         [ACK.to_be_bytes(), number.to_be_bytes()].concat()
     }
 
-    /// Takes a whole file, acknowledging everything.
+    /// Downloads a whole file, acknowledging every block.
     fn fetch(read_request: &ReadRequest, content: &[u8]) -> Vec<u8> {
         let now = Instant::now();
         let (mut transfer, mut datagram) = Transfer::begin(read_request, content.into(), now);

@@ -59,7 +59,7 @@ pub fn serve(boot_server: &BootServer, stream: UnixStream, stop: &AtomicBool) ->
     server.out.stream.shutdown(std::net::Shutdown::Both)
 }
 
-/// A thread that reads frames; it ends with the connection.
+/// Starts a thread that reads frames into the returned channel. The thread ends when the connection closes.
 fn receive(stream: UnixStream) -> Receiver<Vec<u8>> {
     let (sender, receiver) = sync_channel(QUEUE);
     thread::spawn(move || {

@@ -6,7 +6,8 @@ use tokio::sync::mpsc::Receiver;
 
 use crate::{Session, SshError};
 
-/// The size of the input buffer. It fills the largest packets, so that an emulated machine has fewer packets to handle.
+/// The size of the input buffer. It is large enough to fill maximum-size packets, so that an emulated machine has fewer
+/// packets to handle.
 const INPUT_BUFFER: usize = 256 << 10;
 
 /// How a remote command ended.

@@ -15,8 +15,8 @@ use tokio::time::timeout;
 use crate::{Session, SshError};
 
 const OPEN_LIMIT: Duration = Duration::from_secs(20);
-/// The timeout of an SFTP request. A request waits behind up to 4 MiB of others, so the default of ten seconds would
-/// need 3 Mbit/s.
+/// The timeout of an SFTP request. A request can be queued behind up to 4 MiB of other requests, so the default of ten
+/// seconds would expire on links slower than 3 Mbit/s.
 const REQUEST_LIMIT: Duration = Duration::from_secs(300);
 /// The directory depth beyond which a loop is assumed.
 const DEPTH: usize = 64;
@@ -75,7 +75,8 @@ pub enum CopyError {
         /// The reason why the pattern cannot be copied.
         why: String,
     },
-    /// A name that would leave the directory it is copied into, or a loop.
+    /// A file's name would lead out of the target directory, or directories are nested so deeply that a loop is
+    /// assumed.
     #[error("`{0}` cannot be copied: its name is not valid, or it lies too deep")]
     Insane(String),
 }

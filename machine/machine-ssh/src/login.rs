@@ -82,8 +82,8 @@ async fn with_key(handle: &mut Handle<Client>, user: &str, key: &PrivateKey) -> 
     Ok(false)
 }
 
-/// Returns the hashes to sign with. OpenSSH accepts RSA keys with SHA-2 only since 8.8; servers that do not say what
-/// they accept may be too old for it.
+/// Returns the hashes to try for signing. Since 8.8, OpenSSH accepts RSA signatures only with SHA-2. A server that does
+/// not advertise what it accepts may be too old for SHA-2, so both kinds are tried.
 async fn hashes(handle: &Handle<Client>, algorithm: &Algorithm) -> Result<Vec<Option<HashAlg>>, SshError> {
     if !matches!(algorithm, Algorithm::Rsa { .. }) {
         return Ok(vec![None]);

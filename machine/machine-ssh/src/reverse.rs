@@ -69,7 +69,7 @@ impl Session {
     }
 }
 
-/// The origin that a server names when it opens a channel.
+/// The forward that a channel belongs to, as the server names it when it opens the channel.
 #[derive(PartialEq, Eq, Hash)]
 pub(crate) enum Origin {
     Port(String, u32),
@@ -100,7 +100,8 @@ impl Routes {
         self.table().contains_key(&Origin::Agent)
     }
 
-    /// Accepts or rejects a channel, without keeping the session waiting. The task ends with the channel.
+    /// Accepts or rejects a channel in a new task, so that the session does not wait. The task ends when the channel
+    /// closes.
     pub(crate) fn open(&self, origin: &Origin, channel: Channel<Msg>, reply: ChannelOpenHandle) {
         let route = self.table().get(origin).cloned().zip(Arc::clone(&self.room).try_acquire_owned().ok());
         tokio::spawn(async move {

@@ -54,7 +54,8 @@ pub enum ImageError {
         /// The format version in the manifest.
         found: u32,
     },
-    /// A name in the manifest leads out of the directory, or is missing from the list.
+    /// A file name in the manifest leads out of the directory, or the kernel or initramfs is missing from the
+    /// manifest's list of files.
     #[error("{} lists the file name `{name}`, which cannot be", path.display())]
     FileName {
         /// The manifest's path.

@@ -16,11 +16,12 @@ use crate::StoreError;
 pub struct Lock(#[expect(dead_code, reason = "held for its drop")] File);
 
 const POLL: Duration = Duration::from_millis(20);
-/// How long a wait for a lock lasts before it is reported.
+/// How long to wait for a lock before reporting the wait to the user.
 const REPORT_AFTER: Duration = Duration::from_secs(1);
 
 impl Lock {
-    /// Waits for a lock up to `limit`, or until `give_up` says so. `on_wait` is called once if that takes a while.
+    /// Takes the lock, waiting up to `limit` or until `give_up` returns true. `on_wait` is called once if the wait
+    /// takes a while.
     pub(crate) fn take(
         path: &Path,
         what: &str,

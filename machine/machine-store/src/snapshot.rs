@@ -1,5 +1,5 @@
-//! Snapshots of a machine: `snapshots/NAME/` in its directory, each with a disk of its own. None depends on another, so
-//! a lost or removed one affects nothing else.
+//! Snapshots of a machine. Each is a directory `snapshots/NAME/` in the machine's directory, with its own disk. No
+//! snapshot depends on another, so losing or removing a snapshot affects nothing else.
 
 use std::fs;
 use std::io;

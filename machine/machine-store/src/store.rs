@@ -12,7 +12,7 @@ use crate::file::{sync_dir, write_atomic, write_unsynced};
 use crate::{Lock, StoreError, draft};
 
 const CONFIG: &str = "config.json";
-/// Directory with a file for each name that a machine no longer has.
+/// The directory that holds a file for each former name of a renamed machine.
 const RENAMED: &str = "renamed";
 
 /// A directory with machines, keys and images.
@@ -224,8 +224,8 @@ impl Store {
         is_there(&self.machine(name))
     }
 
-    /// Returns whether a create was ended before it could write a record: there is a directory, with nothing in it or
-    /// with half a record.
+    /// Returns whether `create` was interrupted before it could write a record: the machine's directory exists, but is
+    /// empty or holds only a partly written record.
     #[must_use]
     pub fn is_unrecorded(&self, name: &MachineName) -> bool {
         let half = |entry: fs::DirEntry| {
@@ -361,7 +361,8 @@ pub fn is_there(path: &Path) -> Result<bool, StoreError> {
     }
 }
 
-/// Keeps docker-machine's record beside ours, which it cannot read. docker-machine does the same at its own upgrades.
+/// Backs up a record in docker-machine's format as `config.json.bak`, because docker-machine cannot read our format.
+/// docker-machine makes the same backup when it upgrades a record.
 fn keep_legacy(dir: &Path) -> Result<(), StoreError> {
     let config = dir.join(CONFIG);
     let backup = dir.join("config.json.bak");

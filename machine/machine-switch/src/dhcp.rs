@@ -17,7 +17,7 @@ const LEASE_SECONDS: u32 = 24 * 3600;
 /// The switch's own hardware address.
 pub(crate) const OWN: Mac = Mac([0x02, 0x72, 0x6d, 0x61, 0x63, 0x01]);
 
-/// Answers a frame that is a DHCP request for the switch, and returns whether the lease is new.
+/// Returns the reply to a frame that is a DHCP request for the switch, and whether the lease is new.
 pub(crate) fn answer(frame: &[u8], network: Network, leases: &mut Leases) -> Option<(Vec<u8>, bool)> {
     let request = request(frame)?;
     if request.address(option::SERVER).is_some_and(|server| server != network.switch()) {

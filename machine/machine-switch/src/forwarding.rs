@@ -19,7 +19,8 @@ pub enum Egress {
     Drop,
 }
 
-/// The maximum number of addresses in the table. A guest that invents more only makes the switch flood.
+/// The maximum number of addresses in the table. If a guest invents more addresses, the switch merely floods frames for
+/// them.
 const CAPACITY: usize = 4096;
 
 /// The switch's table of learned MAC addresses.

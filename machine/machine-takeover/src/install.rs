@@ -19,7 +19,7 @@ const LEASE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The time in which the user can react to a warning, before the disk is written.
 const READING_TIME: Duration = Duration::from_secs(15);
 
-/// Whether the disk is being written, or is finished.
+/// Returns whether the installer is writing the disk or has finished writing it.
 pub(crate) fn is_under_way(shell: &Shell) -> Result<bool, DriverError> {
     exists(shell, "under-way")
 }
@@ -54,7 +54,8 @@ pub(crate) fn install(shell: &Shell, record: &mut Record, session: &Session<'_>)
     }
 }
 
-/// Explains why the installer is idle after the connection broke. If it has no result, it never received the command.
+/// Returns the error for an installer that is idle after the connection broke. An installer without a result file never
+/// received the command.
 pub(crate) fn failure(shell: &Shell, record: &mut Record, session: &Session<'_>) -> DriverError {
     let read = format!("cd {DIRECTORY} && cat result log || printf 'untouched\\nthe connection broke'");
     let concluded = shell.run(&read).and_then(|output| conclude(&output, record, session));

@@ -1,4 +1,4 @@
-//! Copies the release to the old system, and makes that start our installer.
+//! Copies the release to the old system, and makes the old system start our installer.
 
 use hostos_api::manifest::{MANIFEST_FILE, SIGNATURE_FILE};
 use install_api::takeover::{CONFIG_FILE, KEXEC_FILE, OWN_CONFIG};

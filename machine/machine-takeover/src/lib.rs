@@ -1,8 +1,8 @@
 //! Replaces the Linux of a server with our image, over ssh and by kexec.
 //!
-//! The old system starts our installer in memory, with a watchdog that resets the server unless this workstation logs in.
-//! Only that login makes it write the disk. The result is a computer that runs our image, with the same address, ssh port
-//! and user, so every driver adopts it as it would any other.
+//! The old system starts our installer in memory, with a watchdog that resets the server unless this workstation logs
+//! in. The installer writes the disk only after that login. The result is a computer that runs our image, with the same
+//! address, ssh port and user, so every driver can adopt it like any other computer.
 //!
 //! The ssh host key shows which system is running. The next step is derived from that key and from a record in the
 //! machine's directory, so the command can safely be killed at any point.
@@ -28,7 +28,7 @@ use watch::Running;
 
 /// The decisions that a takeover leaves to the command that creates the machine.
 pub trait Request {
-    /// The first login on the old system.
+    /// Logs in to the old system for the first time.
     fn log_in(&self, session: &Session<'_>) -> Result<Shell, DriverError>;
 
     /// The address of the server's sshd, and the user there.

@@ -74,7 +74,7 @@ pub(crate) fn make(request: &dyn Request, session: &Session<'_>) -> Result<Optio
     Ok(Some(Plan { facts, image, disk: choice.disk, kept, directory }))
 }
 
-/// The drivers of an image. It fails for an image that cannot replace a running system.
+/// Returns the kernel drivers that an image lists. Fails if the image cannot replace a running system.
 pub fn drivers_of(image: &Image) -> Result<Drivers, DriverError> {
     let unusable = || DriverError::check(format!("the image {} cannot replace a running system", image.id));
     if !image.manifest.features.iter().any(|feature| feature == IMAGE_FEATURE) {

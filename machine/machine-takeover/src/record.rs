@@ -61,7 +61,7 @@ impl Record {
             .map_err(|error| DriverError::failed("the recorded ssh host key is damaged").source(error))
     }
 
-    /// Pins the new system's key in place of the old one's.
+    /// Pins the new system's ssh host key in place of the old system's key.
     pub(crate) fn finish(&mut self, machine: &MachineDir) -> Result<(), DriverError> {
         self.save(Stage::Installed, machine)?;
         let line = format!("{},* {}\n", machine.name, self.host_key.trim());

@@ -12,18 +12,19 @@ use crate::record::Record;
 use crate::{Request, install, last_line};
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// The length of a wait in timeouts. It must cover a shutdown, the installer's deadline, and the firmware's next boot.
+/// How long to wait, as a multiple of the session's `ready_limit`. The wait must cover a shutdown, the installer's
+/// deadline, and the firmware's next boot.
 const TIMEOUTS: u32 = 5;
 
 /// The system that the server is currently running.
 pub(crate) enum Running {
     /// The old system, after a restart.
     Old,
-    /// The old system, still in the boot that should have run kexec, with the output of that command.
+    /// The old system, which has not restarted since kexec was requested. Holds the output of the kexec command.
     NeverJumped(Vec<String>),
     /// Our installer, which is neither writing nor about to restart.
     Installer(Box<Shell>),
-    /// Our system, from the disk.
+    /// Our system, booted from the disk.
     Installed,
 }
 

@@ -11,7 +11,7 @@ use crate::MachineName;
 pub struct HostOptions {
     /// The engine's options.
     pub engine_options: EngineOptions,
-    /// The options by which the machine finds the others of its swarm.
+    /// The options by which the machine finds the other machines of its swarm.
     pub swarm_options: SwarmOptions,
     /// The paths of the machine's keys.
     pub auth_options: AuthOptions,
@@ -39,12 +39,12 @@ pub struct EngineOptions {
     pub registry_mirror: Vec<String>,
     /// Storage driver, or empty for the engine's choice.
     pub storage_driver: String,
-    /// Where the engine would be installed from; only machines without an image of ours use it.
+    /// The URL from which the engine would be installed. It applies only to machines that do not run our image.
     #[serde(rename = "InstallURL")]
     pub install_url: String,
 }
 
-/// How a machine finds the others of its cluster.
+/// How a machine finds the other machines of its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SwarmOptions {

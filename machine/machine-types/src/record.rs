@@ -8,8 +8,8 @@ use crate::{HostOptions, MachineName, legacy};
 /// The layout of `config.json` that this version writes. docker-machine's last was 3.
 pub const CONFIG_VERSION: u32 = 4;
 
-/// The layout of a machine whose driver data has the key `Arch`. It is the same as [`CONFIG_VERSION`] otherwise; the
-/// number makes release 0.2.0 refuse a machine that it would take for amd64.
+/// The layout version of a record whose driver data has the key `Arch`. The layout is otherwise the same as
+/// [`CONFIG_VERSION`]. The higher number makes release 0.2.0 reject the machine instead of mistaking it for amd64.
 pub const ARCH_CONFIG_VERSION: u32 = 5;
 
 /// The progress of `create`. Each step is idempotent, so an interrupted create starts over and skips finished work.

@@ -14,7 +14,7 @@ const THRESHOLD: u32 = 8;
 const PENALTY: u32 = 50;
 const LONGEST_SUSPENSION: Duration = Duration::from_secs(1);
 
-/// The requests since the last pause.
+/// The state of a burst, which is a run of requests without a pause between them.
 #[derive(Default)]
 pub(crate) struct Burst {
     count: u32,

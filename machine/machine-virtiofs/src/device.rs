@@ -27,8 +27,8 @@ const VERSION_1: u64 = 1 << 32;
 /// The number of rings: one for `FORGET`, and one for all other requests.
 const RINGS: usize = 2;
 const FORGETS: usize = 0;
-/// How long `FORGET` requests accumulate without kicks or interrupts. Each removed file causes one, and no program
-/// waits for it.
+/// How long `FORGET` requests are left to accumulate without kicks or interrupts. Each removed file causes such a
+/// request, and no program waits for it.
 const FORGET_DELAY: Duration = Duration::from_millis(20);
 /// The number of requests served from one ring before the other rings get a turn.
 const BATCH: usize = 64;
@@ -154,7 +154,7 @@ impl<H: FnMut(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> Reply> Device<H> {
         Ok(())
     }
 
-    /// Waits for one deferred reply, and passes it on.
+    /// Waits for one deferred reply, and passes it to the guest.
     fn finish_one(&mut self) -> io::Result<()> {
         let Finished { ring, chain, bytes } = self.deferred.take()?;
         let written = chain.reply.write(&self.memory, &bytes);

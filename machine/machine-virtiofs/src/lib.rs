@@ -28,8 +28,8 @@ pub enum Reply {
     Deferred(Box<dyn FnOnce() -> Vec<u8> + Send>),
 }
 
-/// Serves the device until QEMU ends. `handle` gets the buffers of each request and of its reply. They are the guest's
-/// own memory and may change at any time, so it must copy what it parses.
+/// Serves the device until QEMU ends. `handle` gets the buffers of each request and of its reply. The buffers are the
+/// guest's own memory and may change at any time, so `handle` must copy what it parses.
 ///
 /// # Errors
 /// QEMU does not follow the vhost-user protocol, or the guest's memory cannot be mapped.

@@ -75,7 +75,8 @@ impl Buffers {
         Ok(written)
     }
 
-    /// Lends these buffers and those of the `reply` to `handle`, which must keep the rule of [`crate::serve`].
+    /// Lends these buffers and the buffers of `reply` to `handle`, which must copy what it parses (see
+    /// [`crate::serve`]).
     pub(crate) fn lend<T>(
         &self,
         reply: &Self,

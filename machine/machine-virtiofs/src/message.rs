@@ -31,7 +31,8 @@ pub(crate) const SET_VRING_ENABLE: u32 = 18;
 const HEADER: usize = 12;
 /// Flags: version 1, and "this is a reply".
 const REPLY_FLAGS: u32 = 0b101;
-/// The base protocol has this many memory regions, each with a descriptor.
+/// The maximum number of descriptors in a message. The base protocol allows this many memory regions, each with a
+/// descriptor.
 const MAX_FILES: usize = 8;
 const MAX_PAYLOAD: usize = 4096;
 

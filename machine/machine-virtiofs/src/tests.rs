@@ -26,7 +26,7 @@ const REPLIES: u64 = 0x5000;
 /// A back end that echoes requests in upper case, and defers the reply to requests that begin with `slow`.
 struct Backend {
     socket: UnixStream,
-    /// Stands in for both event descriptors.
+    /// The socket that serves as both event descriptors.
     events: UnixStream,
     thread: JoinHandle<std::io::Result<()>>,
 }
@@ -77,7 +77,8 @@ impl Backend {
         }
     }
 
-    /// Stops the ring as for a pause, ends, and returns the number of requests taken.
+    /// Stops the ring as QEMU does when the machine pauses, shuts the back end down, and returns the number of requests
+    /// that it took.
     fn stop(mut self) -> u8 {
         self.send(GET_VRING_BASE, &[1], None);
         let mut reply = [0; 20];

@@ -11,8 +11,8 @@ const MAX_IDLE: usize = 4;
 
 struct Job<T> {
     work: Box<dyn FnOnce() -> T + Send>,
-    /// The only sender to the worker thread, which returns it with the result. The thread exits when the sender is
-    /// dropped.
+    /// The only sender to the worker thread. The thread hands the sender back with the result, and exits when the
+    /// sender is dropped.
     worker: Sender<Self>,
 }
 

@@ -25,7 +25,8 @@ const MOUNT_LIMIT: Duration = Duration::from_secs(20);
 const STATE_LIMIT: Duration = Duration::from_secs(5);
 /// The unit that mounts shared directories on the machine.
 const UNIT: &str = "directories.service";
-/// The key directories in the user's home, which a machine cannot reach through a share of a parent directory.
+/// The directories in the user's home that hold keys. A machine cannot reach them through a share of a parent
+/// directory.
 const KEYS: [&str; 2] = [".ssh", ".gnupg"];
 
 /// The state of a share.
@@ -62,7 +63,8 @@ pub fn run(context: &Context, name: &MachineName, number: Option<u32>) -> Result
     }
 }
 
-/// Returns the directories that no share leads into, with and without symbolic links resolved.
+/// Returns the directories that are hidden from shares (the key directories and the store), both with and without
+/// symbolic links resolved.
 pub(crate) fn closed(store: &Path) -> Vec<PathBuf> {
     let home = std::env::var_os("HOME").map(PathBuf::from);
     let homes = home.iter().flat_map(|home| home.canonicalize().into_iter().chain([home.clone()]));
@@ -109,7 +111,7 @@ pub fn report_missing(machine: &Machine, observer: &dyn Observer) {
     }
 }
 
-/// Has a machine load its virtiofs driver now, so that its first share is as fast as later ones.
+/// Makes a machine load its virtiofs driver now, so that mounting its first share is as fast as mounting later shares.
 pub(crate) fn warm_up(context: &Context, name: &MachineName) {
     if let Ok(machine) = Machine::load(context, name) {
         // Without it the first share takes a little longer.
@@ -122,8 +124,8 @@ pub(crate) fn on_demand(machine: &Machine) -> Vec<Directory> {
     machine.driver.directories().into_iter().filter(Directory::is_on_demand).collect()
 }
 
-/// Makes a file or directory visible on a running machine, also after restarts, and returns its path there. `path` is
-/// canonical. It takes the machine's lock, unless the machine sees the path already.
+/// Makes a file or directory visible on a running machine, also after restarts, and returns its path there. `path` must
+/// be canonical. Takes the machine's lock, unless the machine already sees the path.
 pub(crate) fn share(
     context: &Context,
     name: &MachineName,
@@ -243,7 +245,7 @@ pub fn detach(
     Ok(())
 }
 
-/// Returns whether the machine uses virtiofs. A server that has ended is replaced.
+/// Returns whether the machine uses virtiofs, and restarts its file server if that has exited.
 fn has_server(context: &Context, machine: &mut Machine, observer: &dyn Observer) -> Result<bool, Failure> {
     let mut has_server = client::is_listening(&machine.place);
     if !has_server {

@@ -1,7 +1,8 @@
 //! Lets installed machines boot from their disks, even if the network comes first in their boot order.
 //!
-//! `hostos install` reports a finished installation with the secret of its boot. From then on the server ignores the
-//! machine's firmware. All firmware copes with getting no answer, but not all copes with a boot loader that exits.
+//! `hostos install` reports a finished installation, identifying itself with the secret of that boot. From then on the
+//! server ignores the machine's firmware. The server stays silent because all firmware copes with getting no answer,
+//! whereas some firmware does not cope with a boot loader that exits.
 
 use super::{BootServer, UNREADABLE, now};
 use crate::{Answer, Known, install};

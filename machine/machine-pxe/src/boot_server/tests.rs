@@ -319,7 +319,7 @@ fn simultaneous_downloads_share_one_copy_of_a_file_until_it_changes() {
     }
 }
 
-/// Boots the machine up to its config, which its system fetches from `system`. Returns the boot's secret.
+/// Boots the machine until it fetches its config from the address `system`. Returns the boot's secret.
 fn boot_from(server: &BootServer, system: Ipv4Addr) -> String {
     let script = body(&server.http(&format!("/ipxe?mac={MAC}"), MINE.into()));
     let secret = script.split_once("secret=").expect("a secret").1[..32].to_owned();

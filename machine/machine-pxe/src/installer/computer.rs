@@ -10,7 +10,7 @@ use uuid::Uuid;
 use crate::Mac;
 use crate::dhcp::Question;
 
-/// Beyond this number, computers that are not picked are forgotten.
+/// The number of tracked computers beyond which those that are not picked are forgotten.
 const MAX_COMPUTERS: usize = 4096;
 
 /// A computer that has requested a network boot.
@@ -146,7 +146,7 @@ impl Computers {
         self.heard.iter_mut().find(|computer| computer.mac == mac)
     }
 
-    /// The picked computer that matches.
+    /// Returns the first picked computer for which `matches` is true.
     pub(super) fn served(&mut self, matches: impl Fn(&Computer) -> bool) -> Option<&mut Computer> {
         self.heard.iter_mut().find(|computer| matches(computer) && self.picked.contains(&computer.mac))
     }

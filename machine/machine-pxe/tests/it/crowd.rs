@@ -26,7 +26,8 @@ const SERVER: Ipv4Addr = Ipv4Addr::LOCALHOST;
 const TIMEOUT: Option<Duration> = Some(Duration::from_secs(120));
 const LOADER_SIZE: usize = 75_000;
 const KERNEL_SIZE: usize = 1 << 20;
-/// An initramfs size beyond a socket's buffers, so that the server must hold the file while the client does not read.
+/// The size of the initramfs. It exceeds a socket's buffers, so the server must hold the file while the client is not
+/// reading.
 const INITRAMFS_SIZE: usize = 8 << 20;
 
 #[test]
@@ -84,7 +85,7 @@ impl Host for OpenCluster {
     }
 }
 
-/// A release, and iPXE as in a storage path.
+/// Creates a directory that holds a release, and an iPXE loader where a storage path would have it.
 fn files() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir(dir.path().join("ipxe")).unwrap();
@@ -102,7 +103,7 @@ fn files() -> tempfile::TempDir {
     dir
 }
 
-/// Boots all clients. None reads its initramfs before the server is sending to all of them.
+/// Boots all clients. No client reads its initramfs before the server has begun sending to all clients.
 fn boot_all() {
     let before = peak_memory();
     let loading = at_once(clients(), |client| {
@@ -157,7 +158,7 @@ struct Client {
 }
 
 impl Client {
-    /// Takes the steps of a BIOS and of iPXE, up to the script that names the kernel.
+    /// Makes the requests that a BIOS and iPXE would make, and returns the script that names the kernel.
     fn script(&self) -> String {
         assert_eq!(self.tftp(&self.boot_file(b"BIOS")), LOADER_SIZE);
         let script = self.text(&self.boot_file(b"iPXE"));
@@ -208,7 +209,7 @@ impl Client {
         text
     }
 
-    /// The unread body of a successful answer.
+    /// Sends a GET that must succeed, and returns a reader at the start of the response's body.
     fn get(&self, url: &str) -> BufReader<TcpStream> {
         let url = Url::parse(url).unwrap();
         let address = |ip, port| SockaddrIn::from(SocketAddrV4::new(ip, port));

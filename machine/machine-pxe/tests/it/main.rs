@@ -15,7 +15,7 @@ use machine_pxe::{BootServer, Config, Host, Known, Release};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, bind, setsockopt, socket, sockopt};
 use serde_json::Value;
 
-/// The process in whose network namespace the clients are.
+/// The environment variable with the id of the process whose network namespace the clients use.
 const CLIENTS: &str = "MACHINE_PXE_CLIENTS";
 const SERVER: Ipv4Addr = Ipv4Addr::new(10, 9, 0, 2);
 const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 9, 0, 20);

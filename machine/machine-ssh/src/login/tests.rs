@@ -39,7 +39,7 @@ impl Handler for Server {
         Ok(())
     }
 
-    /// Prints the command.
+    /// Echoes the command back as its output.
     async fn exec_request(
         &mut self,
         id: russh::ChannelId,
@@ -77,7 +77,7 @@ async fn serve(public: PublicKey) -> SocketAddr {
     address
 }
 
-/// Logs in with this file at a server that knows its public half.
+/// Logs in with the private key in `file` to a server that accepts the key in `public`.
 async fn log_in(file: &Path, public: &Path, agent: Option<&Path>) -> Result<(), SshError> {
     let line = std::fs::read_to_string(public).expect("a public key");
     let address = serve(PublicKey::from_openssh(&line).expect("a public key")).await;

@@ -1,7 +1,8 @@
 //! Writes the file that starts a store's machines at login. It is a systemd user unit, or an XDG autostart entry if
 //! there is no systemd.
 //!
-//! A unit is enabled by its symbolic link, as `systemctl --user enable` would: that needs no running user manager.
+//! The unit is enabled by creating the symbolic link that `systemctl --user enable` would create, which works without a
+//! running user manager.
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
@@ -55,7 +56,8 @@ impl Entry {
         self.paths().iter().try_for_each(|path| remove_file(path))
     }
 
-    /// Returns the paths of the unit's link, the unit, and the desktop entry. Each store has its own.
+    /// Returns the paths of the unit's link, the unit, and the desktop entry. Each store has its own set of these
+    /// files.
     fn paths(&self) -> [PathBuf; 3] {
         let store = self.store.canonicalize().unwrap_or_else(|_| self.store.clone());
         let digest = Sha256::digest(store.as_os_str().as_bytes());

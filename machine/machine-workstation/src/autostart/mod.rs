@@ -64,7 +64,8 @@ pub fn check(context: &Context, machine: &Machine, enabled: bool) -> Result<(), 
     Entry::of(context.store.root())?.text().map(drop)
 }
 
-/// Turns autostart on or off for a machine, and for the other members of its cluster: one alone would have no quorum.
+/// Turns autostart on or off for a machine and for the other members of its cluster, because a single member would have
+/// no quorum.
 pub fn set(context: &Context, machine: &Machine, enabled: bool) -> Result<(), Failure> {
     check(context, machine, enabled)?;
     let name = &machine.record.name;
@@ -111,7 +112,7 @@ pub fn running(context: &Context) -> Vec<MachineName> {
         .collect()
 }
 
-/// Replaces this process by `rmachine start` for the machines that a login starts, unless all of them run.
+/// Replaces this process with `rmachine start` for the autostart machines, unless all of them are already running.
 pub fn start(context: &Context) -> Result<ExitCode, Failure> {
     let machines = wanted(context);
     let names: Vec<_> =

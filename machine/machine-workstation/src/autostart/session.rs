@@ -1,9 +1,9 @@
-//! Ties local machines to the user's login, where systemd manages it.
+//! Ties local machines to the user's login, if systemd manages the login.
 //!
-//! A command that starts machines first moves itself into a scope of the user's manager. Unlike a service, a scope
-//! keeps the groups and variables of the shell. It outlives the terminal or editor, and is stopped after the user's last
-//! session; the `watcher` turns that into a shutdown. Every background process belongs there: one that stays in
-//! a session keeps the user logged in.
+//! A command that starts machines first moves itself into a scope of the user's systemd manager. Unlike a service, a
+//! scope keeps the groups and variables of the shell. The scope outlives the terminal or editor, and is stopped after
+//! the user's last session. The `watcher` then shuts the machine down. Every background process belongs in such a
+//! scope, because a process that stays in a session keeps the user logged in.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -27,7 +27,7 @@ pub fn enter() {
     });
 }
 
-/// Keeps a background process in the scope or service that it is already in.
+/// Makes later calls of [`enter`] do nothing, so that a background process stays in its current scope or service.
 pub(crate) fn stay() {
     ENTERED.call_once(|| {});
 }

@@ -1,5 +1,5 @@
-//! The workstation's end of the control channel of `hostos_api::shares`: tells the machine which binds to have, and
-//! keeps its answer. A machine that is paused or silent blocks only the thread that writes to it.
+//! The workstation's end of the control channel of `hostos_api::shares`. It sends the machine the desired bind mounts,
+//! and stores the machine's answer. A machine that is paused or silent blocks only the thread that writes to it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufReader, Write as _};
@@ -87,7 +87,8 @@ impl Channel {
         self.change(|dialogue| dialogue.send(order));
     }
 
-    /// Requests these binds, unless the machine has them. If `entry` failed, the machine tries again.
+    /// Requests these bind mounts from the machine, unless they were already requested. If mounting `entry` failed, the
+    /// request is sent again so that the machine retries.
     pub(super) fn order(&self, binds: Vec<Bind>, entry: Option<u32>) {
         self.change(|dialogue| {
             let has_failed = entry.is_some_and(|entry| matches!(dialogue.state(entry), State::Refused(_)));

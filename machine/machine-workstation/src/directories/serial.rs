@@ -24,15 +24,16 @@ use workstation_os::connect_in;
 use super::{MOUNT_LIMIT, State, UNIT, closed};
 use crate::autostart;
 
-/// Time for a restarting machine to come back before a server ends.
+/// How long a server waits for a restarting machine to come back before it exits.
 const IDLE: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long to wait for a server to connect to its machine.
 const START_LIMIT: Duration = Duration::from_secs(10);
-/// The marker without which the mounting unit does not start on a machine that booted without shared directories.
+/// The marker file that enables the mounting unit. Without it, the unit does not start on a machine that booted without
+/// shared directories.
 const WANTED: &str = "/run/directories";
 
-/// Returns where a server writes its [`State`]. It keeps the file locked.
+/// Returns the path of the file in which a server writes its [`State`]. The server keeps the file locked.
 fn state_file(dir: &Path, number: u32) -> PathBuf {
     dir.join(format!("directory-{number}.json"))
 }

@@ -1,8 +1,8 @@
-//! The process behind a machine's virtiofs device. The driver starts it with QEMU, in
-//! the machine's directory, and it ends with QEMU.
+//! The process behind a machine's virtiofs device. The driver starts it with QEMU, in the machine's directory, and it
+//! ends with QEMU.
 //!
-//! The server serves what the machine's record lists and nothing else: a command changes the record, then asks it to
-//! read that again. Only the workstation's user can reach its socket.
+//! The server serves only what the machine's record lists. A command changes the record, then asks the server to read
+//! the record again. Only the workstation's user can reach the server's socket.
 
 use std::io::{self, BufReader, Write as _};
 use std::os::fd::AsFd as _;
@@ -27,10 +27,10 @@ use super::channel::Channel;
 use super::client::{REPLY_LIMIT, Request};
 use super::{MOUNT_LIMIT, State, closed};
 
-/// How long to wait for QEMU, which starts at the same time, to listen.
+/// How long to wait for QEMU to listen. QEMU starts at the same time as the server.
 const CONNECT_LIMIT: Duration = Duration::from_secs(30);
 const CONNECT_INTERVAL: Duration = Duration::from_millis(2);
-/// How long to wait for the machine to unmount a share, which is not served any more in any case.
+/// How long to wait for the machine to unmount a share. The share is no longer served even if the wait times out.
 const UNMOUNT_LIMIT: Duration = Duration::from_secs(3);
 /// How long to wait for the machine to notice earlier changes of files.
 const SETTLE_LIMIT: Duration = Duration::from_secs(2);
@@ -85,7 +85,8 @@ struct Shares {
 #[derive(Default)]
 struct Table {
     entries: Vec<Entry>,
-    /// The shares that the record lists, each with the entry through which the machine sees it, or why there is none.
+    /// The shares that the record lists, each with the id of the entry through which the machine sees it, or the reason
+    /// why it has no entry.
     listed: Vec<(Directory, Result<u32, String>)>,
     next_id: u32,
 }
@@ -214,7 +215,7 @@ impl Shares {
         Ok(())
     }
 
-    /// Returns the entry of a share, which is added if there is none.
+    /// Returns the id of a share's entry, and adds the entry if it does not exist yet.
     fn serve(&self, table: &mut Table, share: &Directory, closed: &[PathBuf]) -> Result<u32, String> {
         if let Some(entry) = table.entries.iter().find(|entry| entry.serves(share)) {
             return Ok(entry.id);

@@ -1,8 +1,8 @@
 //! Makes the user's ssh agent available to containers at `/run/host-services/ssh-auth.sock`, on machines where the user
 //! has enabled it.
 //!
-//! That socket is the machine's own, so that it exists before containers start and outlives our ssh session. The
-//! machine relays its connections to a second socket, which the companion forwards to the agent.
+//! The machine itself listens on that socket, so the socket exists before containers start and outlives our ssh
+//! session. The machine relays its connections to a second socket, which the companion forwards to the agent.
 
 use std::ffi::OsString;
 use std::io::ErrorKind;
@@ -23,8 +23,8 @@ use tokio::time::{sleep, timeout};
 
 use super::{Request, call_companion};
 
-/// The file in a machine's directory that holds the path of the agent's socket. Its presence is the user's consent, so
-/// it is in no clone or export.
+/// The file in a machine's directory that holds the path of the agent's socket. Its presence records the user's
+/// consent, so clones and exports leave it out.
 const FILE: &str = "ssh-agent";
 const LIMIT: Duration = Duration::from_secs(30);
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -118,7 +118,8 @@ fn start_command() -> String {
     )
 }
 
-/// Forwards the agent while it is allowed, until the machine ends. `checks` signals that the file may have changed.
+/// Forwards the agent while the user allows it, until the machine stops. `checks` signals that the consent file may
+/// have changed.
 pub(super) async fn serve(target: Target, mut boots: watch::Receiver<usize>, mut checks: mpsc::Receiver<()>) {
     loop {
         let agent = recorded(Path::new("."));

@@ -1,7 +1,7 @@
 //! Decides whether a container may start although one of its ports is in use on this workstation.
 //!
-//! Several machines of a store may publish the same fixed port, which then moves for all but the first. Any other
-//! conflict refuses the start.
+//! Several machines of a store may publish the same fixed port. All but the first machine then get a different port
+//! number on the workstation. Any other conflict prevents the start.
 
 use std::path::PathBuf;
 use std::time::Duration;

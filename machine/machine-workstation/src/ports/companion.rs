@@ -1,7 +1,9 @@
-//! The companion of a running machine: keeps the ports of this workstation in step with what its containers publish and
-//! with `rmachine port add`. It ends with the machine's QEMU. If the companion ends first, QEMU keeps the ports that it
-//! listens on itself, and the next companion takes them over. It follows the engine's events, and relays connections
-//! itself only where QEMU cannot serve them.
+//! The companion process of a running machine. It keeps the open ports of this workstation in sync with the ports that
+//! the machine's containers publish and those from `rmachine port add`. It follows the engine's events, and relays
+//! connections itself only where QEMU cannot serve them.
+//!
+//! The companion exits with the machine's QEMU. If the companion exits first, the ports that QEMU itself listens on
+//! stay open, and the next companion takes them over.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -40,7 +42,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for the engine's first report of published ports.
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// Runs the companion of a machine, unless it has one.
+/// Runs the companion of a machine, unless a companion is already running.
 pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
     // Away from the terminal: its Ctrl-C is not meant for us. A leader of a group cannot do this, but
     // then a user started us by hand.
@@ -100,13 +102,14 @@ struct State {
     /// The task that is answering claims, if any.
     answers: JoinSet<()>,
     name: MachineName,
-    /// Whether the machine is in a cluster. Members run the same units, so a taken port is moved to another number.
+    /// Whether the machine is in a cluster. Members run the same units and so publish the same ports, which is why a
+    /// taken port is moved to another number.
     is_member: bool,
     table: Table,
     store: Store,
     /// The machine's API server, if it runs Kubernetes.
     api_server: watch::Sender<Option<ApiServer>>,
-    /// The ports that Kubernetes' Services publish, if this is the machine that serves them here.
+    /// The ports that Kubernetes Services publish, if this machine is the one that forwards them to the workstation.
     services: Bindings,
 }
 

@@ -44,7 +44,7 @@ pub(super) enum Change {
     Starting(String),
     /// A container started, ended or was renamed.
     Other(String),
-    /// Starting containers wait for an answer, or containers in the host's network listen on other ports.
+    /// Starting containers are waiting for an answer, or the ports that host-network containers listen on have changed.
     Status(Status),
 }
 
@@ -52,7 +52,7 @@ pub(super) enum Change {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Status {
-    /// Containers that are about to publish ports, by the number for their [`Answer`].
+    /// The containers that are about to publish ports, keyed by the claim number that their [`Answer`] must carry.
     pub(super) claims: BTreeMap<u64, Value>,
     /// The list of containers in the host's network.
     pub(super) listeners: Value,
@@ -116,7 +116,8 @@ impl Engine {
     }
 }
 
-/// Reports changes until the machine ends. An engine that is gone is waited for; `starts` signals that it is back.
+/// Reports changes until the machine stops, and reconnects if the engine goes away. `starts` signals that the engine
+/// has started again.
 pub(super) async fn follow(url: String, keys: &Path, mut starts: Receiver<usize>, changes: Sender<Change>) {
     let mut pause = FIRST_PAUSE;
     loop {

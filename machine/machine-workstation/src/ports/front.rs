@@ -14,8 +14,8 @@ use machine_driver::PortTable;
 
 use super::listener::{Backend, Listener};
 
-/// Where QEMU listens behind the companion. No user's forward has this address, so a new companion recognises these
-/// forwards.
+/// The address on which QEMU listens when the companion relays to it. Users' forwards never have this address, so a new
+/// companion can recognise these forwards.
 pub(super) const BACKEND: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 82, 77, 1));
 /// The number of attempts to get a free port, which another program may take first.
 const ATTEMPTS: usize = 8;
@@ -24,7 +24,7 @@ const ATTEMPTS: usize = 8;
 #[derive(Default)]
 pub(super) struct Front {
     listeners: Vec<Listener>,
-    /// QEMU's port behind the listeners, if QEMU does not have the forward itself.
+    /// The QEMU forward that the listeners relay to, or `None` if QEMU serves the user's forward directly.
     pub(super) backend: Option<Forward>,
     /// A note for the user, or empty.
     pub(super) note: String,
@@ -39,7 +39,8 @@ impl Front {
         front
     }
 
-    /// Serves the forward in QEMU's place. If that fails, QEMU gets it back.
+    /// Takes a forward's port over from QEMU, and relays it to a backend port of QEMU. On failure, QEMU's forward is
+    /// restored.
     pub(super) fn instead(ports: &mut dyn PortTable, forward: &Forward) -> Result<Self, DriverError> {
         let backend = open_backend(ports, forward)?;
         let listen = listen(forward.protocol, SocketAddr::new(BACKEND, backend.host_port));
@@ -97,7 +98,7 @@ impl Front {
 
 pub(super) const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// Returns a function that opens listeners which lead to `to`.
+/// Returns a function that opens a listener on a given address and relays its traffic to `to`.
 fn listen(protocol: Protocol, to: SocketAddr) -> impl Fn(SocketAddr) -> io::Result<Listener> {
     let backend = Backend::new(to);
     move |address| match protocol {

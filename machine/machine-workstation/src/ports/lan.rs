@@ -9,8 +9,8 @@ use machine_control::machine::Machine;
 
 use super::{Request, call_companion};
 
-/// The setting's marker file in a machine's directory. Its presence is the user's consent, so it is in no clone or
-/// export.
+/// The setting's marker file in a machine's directory. Its presence records the user's consent, so clones and exports
+/// leave it out.
 const FILE: &str = "lan-ports";
 
 /// Returns whether the machine in this directory has the setting.

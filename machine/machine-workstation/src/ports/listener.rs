@@ -25,10 +25,10 @@ const ATTEMPT: Duration = Duration::from_millis(2);
 const CONNECT_LIMIT: Duration = Duration::from_secs(60);
 /// The maximum number of UDP clients of one port; datagrams of further clients are dropped.
 const UDP_CLIENTS: usize = 1024;
-/// A client is forgotten after this long without a reply.
+/// How long a UDP client is remembered after the last reply to it.
 const UDP_IDLE: Duration = Duration::from_secs(90);
 
-/// An open port. Connections that it accepted outlive it, so that a container's last answer arrives whole.
+/// An open port. Accepted connections outlive the listener, so that a container's last response arrives complete.
 pub(super) struct Listener {
     pub(super) address: SocketAddr,
     task: JoinSet<()>,
@@ -94,7 +94,7 @@ async fn accept<F: Future<Output = ()> + Send + 'static>(
     }
 }
 
-/// A loopback port whose backlog may be 1.
+/// A loopback port that connections are relayed to. Its listen backlog may be as small as 1.
 pub(super) struct Backend {
     address: SocketAddr,
     /// The lock that serialises connecting. Handshakes that overlap could be half completed, and then wait a second for
@@ -173,7 +173,8 @@ mod tests {
     use super::*;
 
     const ANY: &str = "127.0.0.1:0";
-    /// A connect time that proves that no SYN was dropped. The kernel repeats a dropped SYN after a second.
+    /// The connect time below which no SYN can have been dropped, since the kernel repeats a dropped SYN only after a
+    /// second.
     const NOT_DROPPED: Duration = Duration::from_millis(950);
 
     /// Starts an echo server that has a backlog of 1, like QEMU. It answers once the client has stopped sending.
