@@ -1,6 +1,7 @@
-//! Builds a release of this checkout (`vm`, or `metal` if named) as `cargo xtask image` does, for work
-//! on the image itself. A second argument names a directory of static programs to use instead of building them,
-//! and a third the kernel series.
+//! Builds a release of this checkout as `cargo xtask image` does, for work on the image itself.
+//!
+//! The optional first argument is the flavor, `vm` (the default) or `metal`. The second names a directory of static
+//! programs to use instead of building them, and the third names the kernel series.
 
 use std::path::{Path, PathBuf};
 

@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs, io};
 
-/// The functions that `src/terminal_speed.rs` replaces. The crate `libc` requests symbol versions of them that only a
-/// shared glibc has.
+/// The functions that `src/terminal_speed.rs` replaces. The `libc` crate links to symbol versions of these functions
+/// that exist only in a shared glibc.
 const REPLACED: [(&str, &str); 5] = [
     ("cfgetispeed", "hostbox_get_speed"),
     ("cfgetospeed", "hostbox_get_speed"),
@@ -89,7 +89,8 @@ fn install_wrapper(lld_dir: &Path) -> io::Result<PathBuf> {
     Ok(dir)
 }
 
-/// The directory of the finished program. How far below its `build` directory `OUT_DIR` is depends on Cargo's version.
+/// Returns the directory of the finished program. The depth of `OUT_DIR` below that directory's `build` varies with
+/// Cargo's version.
 fn profile_dir() -> PathBuf {
     let out_dir = PathBuf::from(variable("OUT_DIR"));
     out_dir.ancestors().find(|dir| dir.join("build").is_dir()).unwrap_or(&out_dir).to_owned()

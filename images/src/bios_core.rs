@@ -1,6 +1,6 @@
 //! Builds GRUB for BIOS as a small core, followed by uncompressed modules that the core loads by sector number.
 //!
-//! A core is always compressed, and with all modules inside, unpacking it is a fifth of GRUB's time.
+//! A core is always compressed. If it held all modules, decompressing it would take a fifth of GRUB's run time.
 
 use std::fs;
 use std::io;
@@ -11,7 +11,8 @@ use std::process::Command;
 const BUILT_IN: [&str; 2] = ["biosdisk", "part_gpt"];
 /// The modules that the script of `boot-disk` needs. The signed GRUB for UEFI has them built in.
 const MODULES: &str = "fat normal linux16 loadenv test echo minicmd serial terminal sleep regexp";
-/// The commands that run the script of `boot-disk`. It is on the booted disk, where the signed GRUB expects it.
+/// The GRUB commands that run the script of `boot-disk`. The script is on the booted disk, where the signed GRUB
+/// expects it.
 const TO_THE_SCRIPT: &str =
     "regexp --set=1:drive '^([^,]*),' $root\nset root=$drive,gpt2\nset prefix=($root)/EFI/debian\n";
 
@@ -24,7 +25,7 @@ const SECTOR: usize = 512;
 /// The space reserved for the core, in bytes.
 const CORE_BYTES: usize = 64 << 10;
 
-/// The content of the first partition. `program` is grub-mkimage, `directory` has the modules.
+/// Builds the content of the first partition. `program` is grub-mkimage, and `directory` holds GRUB's modules.
 pub(crate) fn build(program: &Command, directory: &Path) -> io::Result<Vec<u8>> {
     let dependencies = fs::read_to_string(directory.join("moddep.lst"))?;
     let mut order = BUILT_IN.to_vec();

@@ -1,5 +1,5 @@
-//! Compresses the blocks of a root on all CPUs, ahead of the squashfs writer, which would use one. Blocks of the
-//! previous build are reused.
+//! Compresses the blocks of a root filesystem on all CPUs before the squashfs writer runs, because the writer would use
+//! only one CPU. Blocks of the previous build are reused.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 
 /// The precompressed blocks, by the hash of their content. Any other block is compressed on demand.
 ///
-/// backhand's own support for zstd would add zstd's legacy formats to the programs of the image.
+/// backhand's own zstd support is not used, because it would add zstd's legacy formats to the programs of the image.
 #[derive(Default)]
 pub(crate) struct Blocks {
     known: Mutex<HashMap<[u8; 32], Vec<u8>>>,

@@ -10,7 +10,7 @@ const FILE: u32 = 0o100_000;
 const LINK: u32 = 0o120_000;
 const CHAR: u32 = 0o020_000;
 
-/// The archive of `tree`: owned by root, dated 1970, inode numbers counted up.
+/// Returns `tree` as an archive. All members are owned by root, are dated 1970, and have consecutive inode numbers.
 pub(crate) fn write(tree: &Tree) -> Vec<u8> {
     let mut out = Vec::new();
     for (index, (path, entry)) in tree.iter().enumerate() {
@@ -27,7 +27,8 @@ pub(crate) fn write(tree: &Tree) -> Vec<u8> {
     out
 }
 
-/// An archive of one file whose content begins at `offset`. Its name is padded with zeros, which the format allows.
+/// Returns an archive of one file whose content begins at `offset`. The file's name is padded with zeros to reach that
+/// offset, which the format allows.
 pub(crate) fn write_aligned(name: &str, content: &[u8], offset: usize) -> Vec<u8> {
     let name = name.to_owned() + &"\0".repeat(offset - HEADER - name.len() - 1);
     let mut out = Vec::new();
@@ -36,7 +37,8 @@ pub(crate) fn write_aligned(name: &str, content: &[u8], offset: usize) -> Vec<u8
     out
 }
 
-/// Returns the content of the file `name` in the first archive of `archive`, or `None` if that is damaged.
+/// Returns the content of the file `name` in the first of the concatenated archives in `archive`, or `None` if that
+/// archive is damaged.
 pub(crate) fn find<'a>(mut archive: &'a [u8], name: &str) -> Option<&'a [u8]> {
     loop {
         let (found, content, rest) = next(archive)?;

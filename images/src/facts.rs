@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 /// The environment variable through which the compiler passes the commit to the programs.
 const COMMIT: &str = "RMACHINE_COMMIT";
 const TIME: &str = "RMACHINE_COMMIT_TIME";
-/// The number of digits that are shown of a commit's hash.
+/// The number of digits of the commit hash to show.
 const SHOWN: usize = 12;
 
 /// The commit and its date, as far as they are known.

@@ -49,7 +49,8 @@ impl Firmware {
             .collect()
     }
 
-    /// Uncompressed archives for the start of an initramfs; empty without microcode.
+    /// Returns the CPU microcode as uncompressed archives for the start of an initramfs. The result is empty if there
+    /// is no microcode.
     pub(crate) fn microcode(&self) -> Result<Vec<u8>, ModulesError> {
         let mut archives = Vec::new();
         for (dir, name) in MICROCODE {

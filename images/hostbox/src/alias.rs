@@ -1,4 +1,5 @@
-//! Finds the program that was started under a name of the user's, as by `ln -s /bin/sh dash` or `exec -a worker sleep`.
+//! Finds the intended program when this executable was started under a name that the user chose, as with `ln -s /bin/sh
+//! dash` or `exec -a worker sleep`.
 #![allow(unsafe_code, reason = "only the C library has the path that was given to execve")]
 
 use std::ffi::{CStr, OsStr, c_char};
@@ -8,7 +9,7 @@ use std::path::{Path, PathBuf};
 /// The maximum number of symlinks to follow, as in the kernel.
 const MAX_LINKS: usize = 40;
 
-/// The links through which this executable was started, in their order. `own` is the first argument.
+/// Returns the chain of symlinks through which this executable was started, in the order followed. `own` is `argv[0]`.
 pub(crate) fn links(own: &Path) -> Vec<PathBuf> {
     let Ok(executable) = std::env::current_exe() else { return Vec::new() };
     // If a script was executed, the first argument is the path of its interpreter.

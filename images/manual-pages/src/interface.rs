@@ -10,7 +10,7 @@ const RELEASED: &str = concat!(
     include_str!("../../../tests/released/25b80520/commands.txt"),
 );
 
-/// Fails with the list of what these programs lack.
+/// Fails if `programs` lack anything that an earlier release had. The error lists what is missing.
 pub(crate) fn check(programs: Vec<Command>) -> Result<()> {
     let missing = missing(RELEASED, programs);
     ensure!(

@@ -1,7 +1,9 @@
-//! Writes help pages, man pages and completions, all from the clap definitions. `cargo xtask docs` and `release` run it.
+//! Writes help pages, man pages and completions, all from the clap definitions. `cargo xtask docs` and `release` run
+//! it.
 //!
-//! The help page of a program is committed beside it (`help.txt`), so that a reviewer sees what a user will see. This is
-//! a program of its own because it links all others: it is built with them, in whichever profile is being built.
+//! Each program's help page is committed beside its source (`help.txt`), so that a reviewer sees what a user will see.
+//! This generator is a separate program because it links all the other programs. It is built together with them, in
+//! whichever profile is being built.
 
 mod interface;
 

@@ -25,7 +25,7 @@ use std::process::ExitCode;
 use options::Request;
 use posix_regex::Encoding;
 
-/// gawk's exit codes.
+/// gawk's exit code for an invalid command line or program.
 const INVALID: u8 = 1;
 const FAILED: u8 = 2;
 /// The exit code of a process killed by SIGPIPE.

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-/// A shared byte string. A sole owner extends it in place, so `all = all $0` takes linear time.
+/// A shared byte string. A string with only one owner is extended in place, so `all = all $0` takes linear time.
 pub(crate) type Text = Rc<Vec<u8>>;
 
 #[derive(Debug, Clone, Default)]

@@ -49,7 +49,7 @@ pub(crate) async fn send_request(
     Ok(response)
 }
 
-/// Waits for the server, but not beyond `limit`.
+/// Waits for the server's `reply`, and fails with a timeout if that takes longer than `limit`.
 pub(crate) async fn within<T>(
     limit: Option<Duration>,
     reply: impl Future<Output = T>,

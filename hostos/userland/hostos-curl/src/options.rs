@@ -1,4 +1,4 @@
-//! The command line, with curl's names for everything.
+//! The command-line options, which have the same names as in curl.
 
 use std::cell::RefCell;
 use std::ffi::OsString;
@@ -263,7 +263,7 @@ pub(crate) struct OutputOptions {
     pub(crate) disable: bool,
 }
 
-/// Where a download continues.
+/// The position from which a download resumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Resume {
     At(u64),
@@ -365,7 +365,8 @@ impl Options {
     }
 }
 
-/// Sorts the values of one option, followed by those of another, into the order of the command line.
+/// Sorts the values of the two options `ids` into command-line order. `values` must yield all values of the first
+/// option, then all values of the second.
 fn in_order<T>(matches: &ArgMatches, ids: [&str; 2], values: impl Iterator<Item = T>) -> Vec<T> {
     let indices = ids.into_iter().flat_map(|id| matches.indices_of(id).into_iter().flatten());
     let mut values: Vec<_> = indices.zip(values).collect();
@@ -393,8 +394,8 @@ fn data(matches: &ArgMatches) -> Vec<Data> {
     found.into_iter().map(|(_, data)| data).collect()
 }
 
-/// Returns whether a list of `--proto` allows a scheme: `+NAME` adds to what is allowed, `-NAME` removes, `=NAME`
-/// replaces.
+/// Returns whether the protocol list of `--proto` allows a scheme. In the list, `+NAME` adds a protocol, `-NAME`
+/// removes one, and `=NAME` allows only that one.
 pub(crate) fn allows(protocols: Option<&str>, scheme: &str) -> bool {
     protocols.unwrap_or_default().split(',').fold(true, |is_allowed, item| {
         let name = item.trim_start_matches(['+', '-', '=']);
@@ -414,7 +415,8 @@ pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "expected a proper numerical parameter".to_owned())
 }
 
-/// Returns whether a URL stands for several, as with `{a,b}` or `[1-9]`. JSON and IPv6 addresses do not count.
+/// Returns whether a URL is a glob that expands to several URLs, as with `{a,b}` or `[1-9]`. JSON and IPv6 addresses do
+/// not count.
 fn has_glob(url: &str) -> bool {
     [('{', ',', '}'), ('[', '-', ']')].into_iter().any(|(open, separator, close)| {
         let mut groups = url.split(open).skip(1).filter_map(|rest| rest.split_once(close));

@@ -96,8 +96,8 @@ impl Output {
         self.regular_file().map_or(Ok(()), fs::remove_file)
     }
 
-    /// Returns the output path if it is a regular file. Excludes `/dev/stdout`, whose target does not belong to the
-    /// transfer.
+    /// Returns the output path if it is a regular file. Excludes paths such as `/dev/stdout`, because the transfer does
+    /// not own the file behind them.
     fn regular_file(&self) -> Option<&Path> {
         self.path.as_deref().filter(|path| path.is_file() && path.parent() != Some(Path::new("/dev")))
     }

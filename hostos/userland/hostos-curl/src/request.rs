@@ -17,7 +17,7 @@ use crate::options::{Data, DataKind, Options, TimeCondition};
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) method: String,
-    /// Whether the user chose the method, which a redirect then does not change.
+    /// Whether the user chose the method. If so, a redirect does not change the method.
     pub(crate) chosen: bool,
     pub(crate) headers: Vec<(String, String)>,
     /// The names of the headers to omit.

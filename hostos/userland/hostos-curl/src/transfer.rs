@@ -107,7 +107,7 @@ pub(crate) async fn one(
     }
 }
 
-/// Completes or removes the file after the last try.
+/// Completes or removes the output file after the last attempt.
 fn conclude(
     options: &Options,
     outcome: Result<(), TransferError>,

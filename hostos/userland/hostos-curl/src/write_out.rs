@@ -13,7 +13,7 @@ use crate::error::TransferError;
 pub(crate) struct Stats {
     pub(crate) start: Instant,
     pub(crate) method: String,
-    /// The URL on the command line, and its number there.
+    /// The URL as it was given on the command line.
     given: String,
     pub(crate) index: usize,
     pub(crate) url: String,

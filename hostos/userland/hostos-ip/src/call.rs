@@ -213,7 +213,7 @@ impl Call {
         Ok(())
     }
 
-    /// Returns whether things of this family are to be shown.
+    /// Returns whether entries of this address family should be shown.
     pub(crate) fn takes(&self, family: Family) -> bool {
         self.family.is_none_or(|wanted| wanted == family)
     }

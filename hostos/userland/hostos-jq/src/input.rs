@@ -43,7 +43,7 @@ pub(crate) fn name() -> String {
     INPUTS.with_borrow(|inputs| inputs.name.clone().unwrap_or_else(|| "<stdin>".to_owned()))
 }
 
-/// Returns whether a file could not be opened, which has been reported.
+/// Returns whether any input file was skipped because it could not be opened. The error has already been reported.
 pub(crate) fn has_skipped_files() -> bool {
     INPUTS.with_borrow(|inputs| inputs.has_skipped)
 }

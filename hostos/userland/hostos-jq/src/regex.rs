@@ -4,7 +4,7 @@ use onig::{MatchParam, Regex, RegexOptions, Region, SearchOptions, Syntax};
 
 use crate::value::{Error, Outcome, Value};
 
-/// An array of the matches, with offsets in characters.
+/// Returns an array of the matches, with offsets counted in characters.
 pub(crate) fn matches(input: &Value, pattern: &Value, flags: &Value) -> Outcome {
     let text = input.text().map_err(|_| input.error("cannot be matched, as it is not a string"))?;
     let flags = if flags.is_true() { flags.text()? } else { "" };

@@ -1,4 +1,5 @@
-//! The lines of several files as one stream. It reads ahead only when asked whether a line is the last.
+//! Reads the lines of several files as one stream. The stream reads ahead only when the caller asks whether a line is
+//! the last.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Seek as _};
@@ -12,7 +13,7 @@ use crate::options::Options;
 #[derive(Clone)]
 pub(crate) struct Line {
     pub(crate) text: Vec<u8>,
-    /// False for the last line of a file that lacks its newline.
+    /// Whether the line ended in a newline. False only for a file's last line, if its newline is missing.
     pub(crate) is_terminated: bool,
 }
 
@@ -27,11 +28,11 @@ pub(crate) struct Input<'a> {
     /// The file of the line that was read last.
     pub(crate) name: &'a Path,
     pub(crate) line_number: u64,
-    /// Whether a file could not be opened, which has been reported.
+    /// Whether any file was skipped because it could not be opened. The error has already been reported.
     pub(crate) has_skipped: bool,
 }
 
-/// Standard input without the standard library's buffer.
+/// Returns standard input as a file, bypassing the standard library's buffer.
 pub(crate) fn stdin() -> io::Result<File> {
     io::stdin().as_fd().try_clone_to_owned().map(File::from)
 }

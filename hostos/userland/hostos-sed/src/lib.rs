@@ -23,7 +23,7 @@ use in_place::Replacement;
 use input::Input;
 use options::{Options, Request};
 
-/// GNU's exit codes.
+/// GNU sed's exit code for an invalid command line or script.
 const INVALID: u8 = 1;
 const UNREADABLE_INPUT: u8 = 2;
 const FAILED: u8 = 4;

@@ -1,4 +1,4 @@
-//! A file that lines are written to. A line that lacked its newline gets one only if something follows it.
+//! An output file of sed. If an input line had no newline, the newline is added only when more output follows.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};

@@ -9,7 +9,7 @@ use crate::substitute::Substitution;
 #[derive(Default)]
 pub(crate) struct Script {
     pub(crate) commands: Vec<Command>,
-    /// The files of `w`, `W` and `s///w`, each once. They are emptied before the first line is read.
+    /// The output files of `w`, `W` and `s///w`, without duplicates. They are truncated before the first line is read.
     pub(crate) outputs: Vec<PathBuf>,
 }
 

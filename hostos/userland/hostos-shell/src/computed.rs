@@ -11,7 +11,7 @@ use shell_core::{Bytes, print};
 use crate::shell::Shell;
 use crate::sys::{self, process, time};
 
-/// The variables that are computed on each read. `unset` turns such a variable into an ordinary one.
+/// The variables that are computed on each read. `unset` turns a computed variable into an ordinary variable.
 const COMPUTED: &[(&str, fn(&mut Shell) -> Value)] = &[
     ("BASHOPTS", |shell| options(shell, SHOPT)),
     ("BASHPID", |_| text(process::own_id())),
@@ -92,7 +92,7 @@ impl Shell {
             .unwrap_or_default()
     }
 
-    /// Brings the stored value up to date, for code that reads it directly.
+    /// Recomputes the stored value of the computed variable `name`, for code that reads the stored value directly.
     pub(crate) fn refresh(&mut self, name: &str) {
         if self.state.variables.has(name, Attribute::Computed) {
             self.state.variables.entry(name).value = self.compute(name);

@@ -8,8 +8,8 @@ use crate::sys::fd;
 
 /// The lowest descriptor that the shell may allocate. Lower numbers are reserved for scripts.
 pub(crate) const FIRST_FREE: RawFd = 10;
-/// The lowest private descriptor, if the limit on open files allows. This lets `{name}>file` get the same numbers as in
-/// bash.
+/// The lowest number of a private descriptor, if the limit on open files allows. Leaving the numbers below it free
+/// gives `{name}>file` the same numbers as in bash.
 const FIRST_PRIVATE: RawFd = 30;
 
 #[derive(Default)]
@@ -19,9 +19,9 @@ pub(crate) struct Descriptors {
     pub(crate) terminal: Option<RawFd>,
     /// Each redirected descriptor, with a copy of the original if it was open.
     saved: Vec<(RawFd, Option<RawFd>)>,
-    /// The pipes of process substitutions, until their command ends.
+    /// The pipes of process substitutions. Each stays open until the command that uses it ends.
     pub(crate) substitutions: Vec<RawFd>,
-    /// Set by `exec`, whose redirections are not undone.
+    /// Whether the current command's redirections are permanent. The `exec` builtin sets this.
     pub(crate) keeps_redirects: bool,
 }
 

@@ -20,7 +20,7 @@ pub(crate) enum Unwind {
     Failed(i32),
     /// An error that has not been reported yet. [`Shell::reported`] turns it into `Abandon` or `Exit`.
     Error(Error),
-    /// Continue with the next command of the input.
+    /// Abandon the current command, and continue with the next command of the input.
     Abandon(i32),
     /// Return to the prompt, because Control-C was pressed in an interactive shell.
     Interrupt,
@@ -56,9 +56,11 @@ impl Shell {
         })
     }
 
-    /// Exits the shell for `set -e`. As in bash, the `EXIT` trap runs where the command failed, with its redirections,
-    /// `$@` and `FUNCNAME`. Two constructs are unwound first and then call this method again: the innermost redirected
-    /// function or builtin, and evaluated text outside functions.
+    /// Exits the shell for `set -e`. As in bash, the `EXIT` trap runs where the command failed, with that command's
+    /// redirections, `$@` and `FUNCNAME`.
+    ///
+    /// There are two exceptions: the innermost function or builtin that was called with redirections, and evaluated
+    /// text outside functions. The shell first unwinds out of these, and then calls this method again.
     pub(crate) fn exit_after_failure(&mut self, status: i32) -> Unwind {
         if !self.traps.has(EXIT) || self.is_in_trap(EXIT) {
             return Unwind::Exit(status);
@@ -76,7 +78,8 @@ impl Shell {
         Unwind::Exit(self.run_exit_trap(status))
     }
 
-    /// Reports an error that only fails the command `name`.
+    /// Reports a non-fatal error under the command's `name` and converts it to a status, so that only this command
+    /// fails.
     pub(crate) fn contained(&self, name: &str, outcome: Outcome) -> Outcome {
         match outcome {
             Err(Unwind::Error(error)) if !error.is_fatal && !signal::is_urgent_pending() => {

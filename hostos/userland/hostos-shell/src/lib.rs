@@ -28,9 +28,10 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 use std::process::ExitCode;
 
-/// Runs the shell. The arguments start with its name.
+/// Runs the shell. The first argument is the shell's name.
 ///
-/// It forks, and takes over the signals and children of the process, so call it from a `main` without other threads.
+/// The shell forks, and takes over the signals and children of the process, so call this function from a `main` without
+/// other threads.
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let words: Vec<_> = args.into_iter().map(OsString::into_vec).collect();
     ExitCode::from(startup::run(&words) as u8)

@@ -47,7 +47,8 @@ pub(crate) struct Shell {
     pub(crate) getopts_offset: usize,
     /// Whether `set` has replaced `$@` outside a function. If so, `source FILE ARG` does not restore `$@`.
     pub(crate) has_set_arguments: bool,
-    /// Kept here while `read` waits, so that a fatal signal restores the terminal too.
+    /// The guard for the terminal settings that `read` has changed. It is stored here while `read` waits, so that the
+    /// terminal is also restored after a fatal signal.
     pub(crate) changed_terminal: Option<crate::builtins::ChangedTerminal>,
 }
 
@@ -64,9 +65,10 @@ pub(crate) struct Position {
     pub(crate) subshells: usize,
     /// Whether an enclosing command has redirected standard input. Background commands then keep that input.
     pub(crate) has_redirected_input: bool,
-    /// This process is running a function or builtin that was called with redirections.
+    /// Whether this process is running a function or builtin that was called with redirections.
     pub(crate) is_in_redirected_call: bool,
-    /// This process is running `-c`, `eval`, `source`, a trap, a substitution, or the simple command that it was forked for.
+    /// Whether this process is running `-c`, `eval`, `source`, a trap, a substitution, or the simple command that it
+    /// was forked for.
     pub(crate) is_in_text: bool,
     /// The depth of `eval`, `source` and substitutions, which `set -x` shows.
     pub(crate) evaluations: usize,

@@ -18,7 +18,7 @@ use crate::options::Settings;
 /// The connection limit for each local port, and for all remote ports together. Further connections wait.
 pub(crate) const MAX_CONNECTIONS: usize = 256;
 
-/// A connection to a port of the server.
+/// An incoming connection to a forwarded port on the server (`-R`).
 pub(crate) struct Incoming {
     pub(crate) port: u32,
     pub(crate) channel: Channel<Msg>,

@@ -119,7 +119,7 @@ impl Codec {
         if self == Self::Xz { Err(no_xz_encoder()) } else { Ok(()) }
     }
 
-    /// Compresses what `write` writes.
+    /// Calls `write`, and compresses its output.
     pub(crate) fn encode<T>(
         self,
         out: &mut dyn Write,

@@ -1,5 +1,5 @@
-//! Corrects uutils' `cp --parents`, which gives new parents the default mode, and copies a directory that is named by an
-//! absolute path onto itself. Every other command line goes to uutils as it is.
+//! Works around two bugs in uutils' `cp --parents`: it gives new parent directories the default mode, and it copies a
+//! directory that is named by an absolute path onto itself. All other command lines go to uutils unchanged.
 
 use std::ffi::OsString;
 use std::fs::DirBuilder;

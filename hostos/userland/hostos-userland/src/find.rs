@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use findutils::find::{Dependencies, StandardDependencies, find_main};
 
-/// The tests and actions whose operand is any text, and so may look like a test.
+/// The tests and actions that take arbitrary text as their operand. Such an operand may itself look like a test.
 const WITH_TEXT: &str =
     "-name -iname -lname -ilname -path -ipath -wholename -iwholename -regex -iregex -printf";
 

@@ -1,4 +1,4 @@
-//! util-linux's `getopt`: puts a script's options first, each as a quoted word of its own.
+//! util-linux's `getopt`: reorders a script's arguments so that the options come first, each as a separate quoted word.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -109,7 +109,8 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Returns the long options that `NAME[=VALUE]` may mean, each with its colons.
+    /// Returns the long options that `NAME[=VALUE]` may abbreviate. Each is a name and the trailing colons of its
+    /// declaration, which say whether it takes a value.
     fn candidates(&self, text: &str) -> Vec<(&'a str, &'a str)> {
         let given = text.split('=').next().unwrap_or_default();
         let declared = self.call.longoptions.iter().flat_map(|list| list.split([',', ' ', '\t', '\n']));

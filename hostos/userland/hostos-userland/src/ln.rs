@@ -57,7 +57,7 @@ fn settings(matches: &ArgMatches) -> Option<Settings> {
     })
 }
 
-/// Returns the target and the name of each link; none if the operands fit no form of the command.
+/// Returns the target and the name of each link, or `None` if the operands fit no form of the command.
 fn links(matches: &ArgMatches) -> Option<Vec<(PathBuf, PathBuf)>> {
     let operands: Vec<&Path> = matches.get_many::<OsString>("files")?.map(Path::new).collect();
     let may_enter = !matches.get_flag("no-target-directory");

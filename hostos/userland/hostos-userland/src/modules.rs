@@ -158,7 +158,8 @@ fn remove(call: &Call, name: &str) -> Result<(), String> {
     }
 }
 
-/// The modules of a kernel, as depmod's tables list them. They stay text, since a call looks up only a few names.
+/// The modules of a kernel, as depmod's tables list them. The tables are kept as unparsed text, since each run looks up
+/// only a few names.
 #[derive(Default)]
 struct Tree {
     base: PathBuf,

@@ -1,4 +1,5 @@
-//! Perl's `shasum`, which installers call because macOS has it. In a list, each sum's length decides its algorithm.
+//! Perl's `shasum`, which install scripts call because macOS has it. When a list of checksums is verified, the length
+//! of each checksum determines its algorithm.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, BufRead as _, Write as _};

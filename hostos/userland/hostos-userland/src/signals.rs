@@ -20,7 +20,8 @@ pub(crate) fn kill(args: std::vec::IntoIter<OsString>) -> i32 {
     uu_kill::uumain(args.into_iter())
 }
 
-/// Runs `timeout`, correcting `-s KILL`: uutils spares the command's children and exits as after any other signal.
+/// Runs `timeout`, and corrects its handling of `-s KILL`. On its own, uutils leaves the command's children running and
+/// returns the same exit code as for any other signal.
 pub(crate) fn timeout(args: std::vec::IntoIter<OsString>) -> i32 {
     let matches = uu_timeout::uu_app().try_get_matches_from(args.clone());
     let started = Instant::now();
@@ -37,7 +38,7 @@ pub(crate) fn timeout(args: std::vec::IntoIter<OsString>) -> i32 {
     128 + libc::SIGKILL
 }
 
-/// Returns the time limit, if there is one and its signal is KILL.
+/// Returns the time limit if there is one and the signal to send is KILL.
 fn kills_after(matches: &clap::ArgMatches) -> Option<Duration> {
     let signal = signal_by_name_or_value(matches.get_one::<String>(uu_timeout::options::SIGNAL)?)?;
     let limit = matches.get_one::<String>(uu_timeout::options::DURATION)?;

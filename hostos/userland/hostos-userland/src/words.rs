@@ -3,7 +3,7 @@
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
 
-/// Puts the options in an environment variable before those of the command line.
+/// Inserts the options from the environment variable `name` before the command-line options.
 pub(crate) fn with_variable(mut args: Vec<OsString>, name: &str) -> Result<Vec<OsString>, clap::Error> {
     let value = std::env::var_os(name).unwrap_or_default();
     if value.as_bytes().iter().any(|byte| br#"'"\"#.contains(byte)) {

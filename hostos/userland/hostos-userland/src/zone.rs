@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use jiff::fmt::strtime::{BrokenDownTime, Config, PosixCustom};
 use jiff::tz::TimeZone;
 
-/// The machine's zone: a link to a file of [`ZONES`], as systemd wants it.
+/// The symlink that selects the machine's time zone. It points to a file in [`ZONES`], as systemd requires.
 const LOCAL: &str = "/etc/localtime";
 
 /// The directory that holds one file for each known time zone.

@@ -52,7 +52,8 @@ pub(crate) fn compile(node: &Node, groups: usize, options: Options) -> Result<Pr
 }
 
 impl Program {
-    /// Compiles a node. `work` counts nodes, because even a node that yields no step takes time to repeat.
+    /// Compiles a node. `work` counts the compiled nodes to limit the compile time, because repeating a node takes time
+    /// even if the node produces no instructions.
     fn add(&mut self, node: &Node, work: &mut usize) -> Result<(), PatternError> {
         *work += 1;
         if *work > MAX_STEPS {

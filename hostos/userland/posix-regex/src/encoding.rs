@@ -1,6 +1,7 @@
 //! Character encodings. A character is either a single byte or a UTF-8 sequence.
 
-/// A byte that is not part of a valid sequence has the code `INVALID + byte`, above all of Unicode.
+/// The base code for invalid bytes. A byte that is not part of a valid sequence has the code `INVALID + byte`, which is
+/// above all Unicode code points.
 pub(crate) const INVALID: u32 = 0x11_0000;
 
 /// The encoding that maps bytes to characters.
@@ -86,7 +87,7 @@ impl Encoding {
         self.known(code).and_then(|c| only(c.to_lowercase())).unwrap_or(code)
     }
 
-    /// Returns the character, if the locale knows its properties.
+    /// Converts `code` to a `char` if the locale defines its properties. The C locale does so only for ASCII.
     pub(crate) fn known(self, code: u32) -> Option<char> {
         char::from_u32(code).filter(|c| c.is_ascii() || self == Self::Utf8)
     }

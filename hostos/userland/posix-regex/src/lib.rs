@@ -1,8 +1,8 @@
 //! POSIX regular expressions with GNU's extensions, for `sed`, `awk` and the shell's `=~`.
 //!
-//! Engines of Perl's family read brackets differently and stop at the first alternative that fits. Here a match is
-//! the leftmost and then the longest one; among equally long ones, groups are filled greedily from the left, as by
-//! glibc. Patterns and texts are bytes, which need not be valid UTF-8.
+//! Perl-style engines read brackets differently and stop at the first alternative that matches. This engine finds the
+//! leftmost-longest match. If several matches are equally long, groups are filled greedily from the left, as in glibc.
+//! Patterns and texts are bytes, which need not be valid UTF-8.
 //!
 //! A pattern is parsed (`parse`), compiled to instructions (`compile`) and run (`search`). Without back-references, a
 //! search takes time proportional to the text's length times the pattern's length. The caller must replace escapes such
@@ -123,8 +123,8 @@ impl Regex {
         Ok(self.find_at(text, from)?.map(|_| Captures { offsets: self.scratch.borrow().best.clone() }))
     }
 
-    /// Returns the matches that a global substitution replaces: they do not overlap, and no empty one directly follows
-    /// another match.
+    /// Returns the matches that a global substitution replaces. The matches do not overlap, and an empty match never
+    /// directly follows another match.
     pub fn captures_iter(&self, text: &[u8]) -> impl Iterator<Item = Result<Captures, SearchError>> {
         let mut from = 0;
         let mut last_end = None;
@@ -185,7 +185,8 @@ pub fn brackets_length(text: &[u8]) -> Option<usize> {
     }
 }
 
-/// Returns the test for a class such as `alpha`, for other kinds of patterns that have `[[:alpha:]]`.
+/// Returns the predicate for a character class such as `alpha`. This is for other pattern languages that also support
+/// `[[:alpha:]]`.
 pub fn character_class(name: &[u8]) -> Option<fn(char) -> bool> {
     set::class(name)
 }

@@ -56,7 +56,7 @@ impl Set {
         set
     }
 
-    /// Returns the length of the first character of `text`, if that is in the set.
+    /// Returns the length of the first character of `text` if that character is in the set.
     #[inline]
     pub(crate) fn accept(&self, text: &[u8]) -> Option<usize> {
         let &byte = text.first()?;

@@ -20,7 +20,7 @@ impl From<Bytes> for Item {
     }
 }
 
-/// Performs an assignment that is a command of its own.
+/// Performs an assignment that stands alone, without a command after it.
 pub fn perform(host: &mut dyn Host, assignment: &Assignment) -> Result<()> {
     let Element { subscript, appends, value } = &assignment.element;
     if let [Part::Array(elements)] = &value.parts[..] {
@@ -87,7 +87,7 @@ fn store_elements(host: &mut dyn Host, place: &Place<'_>, elements: &[Element], 
 }
 
 /// Expands the elements into fully quoted text for [`array`]. `declare` receives arrays in this form, because their
-/// values must be expanded before it shadows any variable.
+/// values must be expanded before `declare` shadows any variable.
 pub(crate) fn quoted_array(host: &mut dyn Host, elements: &[Element], is_associative: bool) -> Result<Bytes> {
     let quoted = |item: Item| {
         let operator: &[u8] = if item.appends { b"]+=" } else { b"]=" };

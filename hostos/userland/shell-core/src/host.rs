@@ -28,7 +28,7 @@ pub struct State {
     pub pid: i32,
     /// The PID of the last background process (`$!`).
     pub last_background: Option<i32>,
-    /// The nesting depth of evaluations of variable values.
+    /// The current depth of nested evaluations, as when a variable's value is itself an expression.
     pub(crate) depth: usize,
 }
 
@@ -68,7 +68,7 @@ pub trait Host {
     fn computed(&mut self, name: &str) -> Value;
     /// Notifies the host of an assignment, since assigning to some variables has side effects.
     fn assigned(&mut self, name: &str);
-    /// Returns the names in a directory, without `.` and `..`; none if it cannot be read.
+    /// Returns the names in a directory, without `.` and `..`. The list is empty if the directory cannot be read.
     fn directory(&self, path: &[u8]) -> Vec<Bytes>;
     /// Returns the result of `test -LETTER PATH`.
     fn test_file(&self, letter: u8, path: &[u8]) -> bool;

@@ -2,8 +2,8 @@
 //! tests that compare it with bash 5.2.
 //!
 //! [`parse`] turns text into the tree of [`ast`], one command at a time, since a command may change how the next is
-//! read. [`expand`] turns words into arguments. What that needs from outside, such as the output of a command or the
-//! names in a directory, comes from a [`Host`].
+//! read. [`expand`] turns words into arguments. A [`Host`] supplies everything that expansion needs from outside, such
+//! as the output of a command or the names in a directory.
 //!
 //! Words and values are bytes. The locale's encoding matters only where characters are counted or compared.
 

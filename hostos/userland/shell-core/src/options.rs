@@ -195,7 +195,7 @@ impl Options {
         self.bits & (1 << flag as u8) != 0
     }
 
-    /// Changes an option, and those that it implies.
+    /// Turns an option on or off, together with the options that it implies.
     pub fn set(&mut self, flag: Flag, on: bool) {
         if self.is_on(flag) == on {
             return;
@@ -211,7 +211,7 @@ impl Options {
         }
     }
 
-    /// Takes the values of one family from `saved`.
+    /// Restores the options of `family` to their values in `saved`.
     pub fn restore(&mut self, family: &Family, saved: Self) {
         family.flags.iter().for_each(|&(_, flag)| self.set(flag, saved.is_on(flag)));
     }

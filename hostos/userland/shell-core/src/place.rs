@@ -209,8 +209,8 @@ impl<'a> Place<'a> {
     }
 }
 
-/// Evaluates a subscript or the value for an integer variable. On an error here, bash abandons `-c` and every sourced
-/// file, so `set -e` must not ignore the error.
+/// Evaluates a subscript, or the value for an integer variable. Errors are not marked as arithmetic errors, which `set
+/// -e` ignores, because on an error here bash abandons `-c` and every sourced file.
 fn integer(host: &mut dyn Host, text: &[u8]) -> Result<i64> {
     arithmetic::evaluate(host, text).map_err(|error| Error { is_arithmetic: false, ..error })
 }

@@ -74,7 +74,7 @@ impl<'a> Reference<'a> {
         }
     }
 
-    /// Reads the reference that starts a text, and returns the rest too.
+    /// Parses the reference at the start of `text`. Returns the reference and the remaining text.
     pub(crate) fn leading(text: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let name = leading_name(text)?;
         let rest = &text[name.len()..];

@@ -62,7 +62,8 @@ impl<'a> Interpreter<'a> {
         options.assignments.iter().try_for_each(|(name, value)| self.assign_by_name(name, value))
     }
 
-    /// Performs an assignment from the command line. A variable that the program never mentions has no storage.
+    /// Performs an assignment from the command line. Does nothing for a variable that the program never mentions,
+    /// because such a variable has no storage.
     pub(super) fn assign_by_name(&mut self, name: &str, value: &[u8]) -> Result<()> {
         let Some(index) = self.program.globals.get_index_of(name) else { return Ok(()) };
         self.store(&Place::Variable(Variable::Global(index)), Value::input(value))

@@ -121,7 +121,8 @@ pub(super) fn exec(shell: &mut Shell, words: &[Bytes]) -> Outcome {
     if shell.is_interactive() || shell.is_on(Flag::ExecFail) { Ok(status) } else { Err(Unwind::Exit(status)) }
 }
 
-/// Makes a program's path absolute, as for `$0` after `exec`, unless `directory` no longer leads to the program.
+/// Makes a program's path absolute by prefixing `directory`, as for `$0` after `exec`. Returns `path` unchanged if the
+/// absolute path would not lead to the same file.
 pub(super) fn absolute(directory: &[u8], path: Bytes) -> Bytes {
     if path.starts_with(b"/") {
         return path;

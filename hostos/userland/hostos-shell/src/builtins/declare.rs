@@ -102,7 +102,7 @@ struct Declaration<'a> {
     target: Reference<'a>,
     appends: bool,
     value: Option<&'a [u8]>,
-    /// The value was written in unquoted parentheses.
+    /// Whether the value is an array literal, that is, was written in unquoted parentheses.
     is_array: bool,
     /// Whether the builtin is `export` or `readonly`, which create no local variable.
     only_marks: bool,

@@ -128,7 +128,7 @@ pub(crate) fn find(name: &[u8]) -> Option<&'static Builtin> {
         .map(|index| &BUILTINS[index])
 }
 
-/// Runs a step of the builtin `name` for each operand. It continues after an error, and returns the worst status.
+/// Calls `step` for each operand of the builtin `name`. Continues after an error, and returns the highest status.
 fn for_each(
     shell: &mut Shell,
     name: &str,

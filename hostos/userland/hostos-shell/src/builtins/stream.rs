@@ -15,7 +15,8 @@ use crate::sys::{self, fd};
 pub(super) struct Stream {
     pub(super) fd: RawFd,
     pub(super) delimiter: u8,
-    /// Whether more than a byte may be read at once: a file can be wound back, but a pipe cannot.
+    /// Whether more than one byte may be read at a time. This is safe for a file, where the stream can seek back, but
+    /// not for a pipe.
     pub(super) reads_ahead: bool,
     pub(super) deadline: Option<Instant>,
     pub(super) has_timed_out: bool,

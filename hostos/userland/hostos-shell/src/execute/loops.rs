@@ -16,7 +16,7 @@ use crate::sys::fd;
 enum Round {
     Run,
     End,
-    /// End with status 1.
+    /// End the loop with status 1.
     Fail,
 }
 

@@ -154,7 +154,8 @@ impl Shell {
         judge(self, status, had_trap)
     }
 
-    /// Applies `set -e`, and the trap on `ERR` if that was set before the command.
+    /// Handles a command's failure: runs the `ERR` trap if it was set before the command (`had_trap`), and exits under
+    /// `set -e`.
     fn judge(&mut self, status: i32, had_trap: bool) -> Outcome {
         if status == 0 || self.position.conditions > 0 {
             return Ok(status);

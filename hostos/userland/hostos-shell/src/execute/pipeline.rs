@@ -43,7 +43,8 @@ impl Shell {
         statuses.iter().copied().rfind(|&status| status != 0 || !self.is_on(Flag::PipeFail)).unwrap_or(0)
     }
 
-    /// Forks the first `count` commands. If more follow, it also returns the pipe that they are to read.
+    /// Forks the first `count` commands of a pipeline, and returns their PIDs. If more commands follow, also returns
+    /// the pipe from which the next command reads.
     pub(super) fn start_stages(
         &mut self,
         commands: &[Rc<Command>],

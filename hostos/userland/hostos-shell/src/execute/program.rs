@@ -41,7 +41,7 @@ impl Shell {
         Ok(self.wait_foreground(&[pid], || fields.join(&b' '))[0])
     }
 
-    /// Returns whether this process has nothing left to do after a program.
+    /// Returns whether a program may replace this process, because the shell has nothing left to do after the program.
     pub(super) fn may_replace(&self, turn: Turn) -> bool {
         turn == Turn::Only || (turn == Turn::Last && self.traps.is_empty() && !self.is_interactive())
     }
@@ -61,7 +61,7 @@ impl Shell {
         Ok(self.wait_foreground(&[pid], || fields.join(&b' '))[0])
     }
 
-    /// Replaces this process. If that fails, it reports why and returns the status.
+    /// Replaces this process with a program. If that fails, reports the reason and returns the exit status.
     pub(crate) fn exec(&self, path: &[u8], fields: &[Bytes], environment: &[Bytes]) -> i32 {
         let mut error = process::exec(path, fields, environment);
         if error.raw_os_error() == Some(libc::ENOEXEC) {

@@ -17,7 +17,8 @@ use crate::shell::Shell;
 use crate::sys::{self, fd, signal};
 
 impl Shell {
-    /// Applies redirections, and returns the mark for undoing them. If one fails, that is reported and all are undone.
+    /// Applies redirections, and returns the mark for undoing them. If a redirection fails, reports the error and
+    /// undoes them all.
     pub(super) fn redirect(&mut self, redirects: &[Redirect], turn: Turn) -> Outcome<Option<usize>> {
         let mark = self.descriptors.mark();
         let Err(unwind) = redirects.iter().try_for_each(|redirect| self.apply(redirect)) else {
@@ -90,7 +91,7 @@ impl Shell {
         self.descriptors.save(number).map_err(|error| sys::error("redirection", error))
     }
 
-    /// Gives the descriptor from `open` the number that the redirection requests.
+    /// Calls `open`, and moves the new descriptor to the number that the redirection requests.
     fn install(
         &mut self,
         redirect: &Redirect,

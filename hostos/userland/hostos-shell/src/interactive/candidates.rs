@@ -12,7 +12,7 @@ use crate::flow::Outcome;
 use crate::shell::Shell;
 use crate::sys::{self, signal};
 
-/// The letters that stand for `-A NAME`.
+/// The option letters that abbreviate `-A NAME`, each with its action name.
 const ACTIONS: [(u8, &str); 10] = [
     (b'a', "alias"),
     (b'b', "builtin"),

@@ -18,9 +18,9 @@ const USUAL_SIZE: i64 = 1000;
 #[derive(Default)]
 pub(crate) struct History {
     pub(crate) lines: Vec<String>,
-    /// How many of the last lines are not in the file.
+    /// The number of recent lines that have not been saved to the history file.
     unsaved: usize,
-    /// How many lines of the file are known.
+    /// The number of lines that the history file had when this shell last read or wrote it.
     in_file: usize,
 }
 

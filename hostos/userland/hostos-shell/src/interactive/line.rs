@@ -88,7 +88,7 @@ impl Line {
         self.text.extend(rest);
     }
 
-    /// Returns this line and starts the next.
+    /// Returns the text of this line, and resets the state for the next line.
     pub(crate) fn finish(&mut self) -> String {
         let text = self.text();
         self.drop_text();

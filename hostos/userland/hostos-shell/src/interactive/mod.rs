@@ -24,7 +24,8 @@ use crate::sys::process::Progress;
 
 /// The default prompt, which looks like `core@host ~ $`.
 const PROMPT: &str = r"\u@\h \w \$ ";
-/// With `ignoreeof`, this many ends of input in a row still end the shell, since the terminal may be gone.
+/// The number of consecutive end-of-file inputs after which the shell exits despite `ignoreeof`, since the terminal may
+/// be gone.
 const MAX_IGNORED_ENDS: usize = 10;
 
 #[derive(Default)]
@@ -35,7 +36,7 @@ pub(crate) struct Session {
     pub(crate) completions: BTreeMap<Bytes, Flags>,
     /// The options of the completion in progress, for `compopt`.
     pub(crate) completing: Option<Flags>,
-    /// The terminal's settings after the last program that ended by itself.
+    /// The terminal's settings as the last program that exited normally left them.
     modes: Option<Termios>,
     commands: usize,
 }
@@ -73,7 +74,8 @@ impl Shell {
         self.end_job_control();
     }
 
-    /// Keeps the terminal's settings after a program such as `stty`, and repairs them after one that was killed.
+    /// Saves the terminal's settings after a program such as `stty` (`keeps` is true), or restores the saved settings
+    /// after a program that was killed.
     pub(crate) fn settle_terminal(&mut self, keeps: bool) {
         let Some(terminal) = self.descriptors.terminal else { return };
         match &self.session.modes {

@@ -24,7 +24,8 @@ pub(crate) struct Jobs {
     /// Whether the job list was inherited from the parent shell, so that `$(jobs -p)` works. Inherited jobs cannot be
     /// waited for.
     pub(crate) is_inherited: bool,
-    /// The last process substitution, which a bare `wait` includes while it is `$!`.
+    /// The PID of the last process substitution. `wait` without operands also waits for this process, as long as `$!`
+    /// refers to it.
     pub(crate) last_substitution: Option<Pid>,
     background: VecDeque<Pid>,
     /// Whether this is a shell with a terminal, or a subshell in that shell's process group.
@@ -71,7 +72,7 @@ impl Jobs {
         }
     }
 
-    /// Keeps the status of a child that nothing waits for yet.
+    /// Registers a background child, so that its status is kept for a later `wait`.
     pub(crate) fn remember(&mut self, pid: Pid) {
         self.drop_inherited();
         self.background.push_back(pid);

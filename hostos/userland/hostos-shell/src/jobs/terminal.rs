@@ -8,8 +8,8 @@ use crate::shell::Shell;
 use crate::sys::process::Pid;
 use crate::sys::{fd, signal};
 
-/// The maximum number of attempts to wait for the foreground. An orphaned process group is never stopped, and would
-/// loop forever.
+/// The maximum number of times that the shell stops itself to wait until it is in the foreground. The kernel never
+/// stops an orphaned process group, so without a limit such a shell would loop forever.
 const MAX_STOPS: usize = 16;
 
 pub(super) fn set_group(pid: Pid, group: Pid) {
@@ -37,7 +37,8 @@ impl Shell {
         false
     }
 
-    /// Keeps a descriptor of the terminal if the shell is in its foreground.
+    /// Stores a descriptor for the terminal if the shell is in the terminal's foreground process group. Returns whether
+    /// the shell has such a descriptor.
     pub(crate) fn find_terminal(&mut self) -> bool {
         if self.descriptors.terminal.is_none() && tcgetpgrp(std::io::stderr()) == Ok(getpgrp()) {
             self.descriptors.terminal = descriptors::private_copy(2).ok();

@@ -43,7 +43,8 @@ impl Shell {
         self.jobs.progress(pids)
     }
 
-    /// Waits for a pipeline in the foreground, and returns the status of each process. If it stops, it becomes a job.
+    /// Waits for a pipeline in the foreground, and returns the status of each process. A pipeline that is stopped
+    /// becomes a job.
     pub(crate) fn wait_foreground(&mut self, pids: &[Pid], text: impl FnOnce() -> Bytes) -> Vec<i32> {
         let progress = self.wait_for(pids);
         let statuses = self.statuses(pids);
@@ -81,7 +82,8 @@ impl Shell {
         pids.iter().map(|&pid| self.jobs.progress(&[pid]).status()).collect()
     }
 
-    /// Waits for background processes. The error is a signal that ended the wait early.
+    /// Waits for background processes until `is_done` returns true. If a signal ends the wait early, returns its number
+    /// as the error.
     pub(crate) fn wait_until(&mut self, is_done: impl Fn(&Jobs) -> bool) -> Result<(), i32> {
         let blocked = signal::Blocked::all();
         loop {

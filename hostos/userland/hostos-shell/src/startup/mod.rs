@@ -17,7 +17,7 @@ use crate::sys::signal::{self, Action};
 use crate::sys::{self, fd};
 use crate::{descriptors, lookup};
 
-/// The release of bash that this shell behaves like, for scripts that check.
+/// The bash version that this shell behaves like. It is reported to scripts that check the version.
 pub(crate) const VERSION: [&str; 3] = ["5", "2", "15"];
 
 pub(crate) fn run(words: &[Bytes]) -> i32 {

@@ -48,7 +48,7 @@ pub(crate) fn copy_to(fd: RawFd, target: RawFd) -> io::Result<()> {
     check(unsafe { libc::dup2(fd, target) }).map(drop)
 }
 
-/// Gives a descriptor another number, under which programs inherit it.
+/// Moves `fd` to the number `target`. Programs inherit the new descriptor.
 pub(crate) fn move_to(fd: RawFd, target: RawFd) -> io::Result<()> {
     if fd == target {
         return control(fd, libc::F_SETFD, 0).map(drop);
@@ -69,7 +69,7 @@ pub(crate) fn pipe() -> io::Result<(RawFd, RawFd)> {
     Ok(ends.into())
 }
 
-/// A descriptor from which `text` can be read. It needs no writable directory.
+/// Returns a descriptor from which `text` can be read. This needs no writable directory.
 pub(crate) fn holding(text: &[u8]) -> io::Result<RawFd> {
     if text.len() <= libc::PIPE_BUF {
         let (reader, writer) = pipe()?;
@@ -88,7 +88,7 @@ pub(crate) fn seek_back(fd: RawFd, distance: usize) -> io::Result<()> {
     check(unsafe { libc::lseek(fd, -(distance as i64), libc::SEEK_CUR) }).map(drop)
 }
 
-/// Appends up to `max_bytes` bytes. Any signal interrupts it.
+/// Reads up to `max_bytes` bytes and appends them to `out`. Any signal interrupts the read.
 pub(crate) fn read_once(fd: RawFd, out: &mut Bytes, max_bytes: usize) -> io::Result<usize> {
     out.reserve(max_bytes);
     // SAFETY: there is room for `max_bytes` bytes, and the kernel initialises as many as it returns.
@@ -99,7 +99,8 @@ pub(crate) fn read_once(fd: RawFd, out: &mut Bytes, max_bytes: usize) -> io::Res
     }
 }
 
-/// Appends up to `max_bytes` bytes. Waits for input even if another process has made the descriptor non-blocking.
+/// Reads up to `max_bytes` bytes and appends them to `out`. Waits for input even if another process has made the
+/// descriptor non-blocking.
 pub(crate) fn read(fd: RawFd, out: &mut Bytes, max_bytes: usize) -> io::Result<usize> {
     blocking(fd, libc::POLLIN, || read_once(fd, out, max_bytes))
 }
@@ -154,7 +155,7 @@ fn poll(fd: RawFd, events: i16, milliseconds: i32) -> io::Result<bool> {
     Ok(check(unsafe { libc::poll(&mut libc::pollfd { fd, events, revents: 0 }, 1, milliseconds) })? > 0)
 }
 
-/// Lends a descriptor to a function of nix.
+/// Passes a raw descriptor to `call` as the `BorrowedFd` that nix's functions require.
 pub(crate) fn lend<T>(fd: RawFd, call: impl FnOnce(BorrowedFd<'_>) -> nix::Result<T>) -> nix::Result<T> {
     if fd < 0 {
         return Err(nix::Error::EBADF);
@@ -171,7 +172,7 @@ pub(crate) fn is_regular_file(fd: RawFd) -> bool {
     lend(fd, |fd| nix::sys::stat::fstat(fd)).is_ok_and(|file| file.st_mode & libc::S_IFMT == libc::S_IFREG)
 }
 
-/// Rows and columns, if the terminal knows them.
+/// Returns the terminal's size as rows and columns, if it is known.
 pub(crate) fn terminal_size(fd: RawFd) -> Option<(u16, u16)> {
     let mut size = libc::winsize { ws_row: 0, ws_col: 0, ws_xpixel: 0, ws_ypixel: 0 };
     // SAFETY: the kernel fills in the structure that it is given.

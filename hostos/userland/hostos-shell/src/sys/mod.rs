@@ -49,7 +49,7 @@ fn check<T: PartialEq + From<i8>>(result: T) -> io::Result<T> {
     if result == T::from(-1) { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
-/// Repeats a call that a signal interrupts, unless that signal is to end the command.
+/// Repeats a call that a signal interrupts, unless that signal must abort the current command.
 pub(crate) fn retry<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match call() {

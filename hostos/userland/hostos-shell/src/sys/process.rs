@@ -65,7 +65,7 @@ pub(crate) fn wait(flags: i32) -> io::Result<Option<(Pid, Progress)>> {
     Ok((pid > 0).then_some((pid, progress)))
 }
 
-/// Replaces this process, or returns why it could not.
+/// Replaces this process with a program. Returns only on failure, with the error.
 pub(crate) fn exec(path: &[u8], arguments: &[Bytes], environment: &[Bytes]) -> io::Error {
     let Err(error) = nix::unistd::execve(&c_string(path), &c_strings(arguments), &c_strings(environment));
     error.into()

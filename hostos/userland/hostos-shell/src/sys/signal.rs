@@ -84,7 +84,7 @@ pub(crate) fn send(pid: Pid, signal: i32) -> io::Result<()> {
     super::check(unsafe { libc::kill(pid, signal) }).map(drop)
 }
 
-/// Ends the process so that its parent sees the signal.
+/// Terminates this process with `signal`, so that the parent sees a death by that signal.
 pub(crate) fn die(signal: i32) -> ! {
     set_action(signal, Action::Default);
     // If this fails, or PID 1 survives it, the status says the same.

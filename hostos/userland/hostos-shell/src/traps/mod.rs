@@ -112,7 +112,8 @@ impl Shell {
         outcome
     }
 
-    /// Runs commands that the script did not call, and preserves the state of the script's last command.
+    /// Runs commands that the script did not call itself, such as a trap. Afterwards restores the state that the
+    /// script's last command left, such as `$?`, `$_` and `PIPESTATUS`.
     pub(crate) fn unnoticed<T>(&mut self, run: impl FnOnce(&mut Self) -> T) -> T {
         let saved = (self.state.status, self.substitution_status, self.stage_statuses.clone());
         let last_argument = self.variable("_").unwrap_or_default().to_vec();

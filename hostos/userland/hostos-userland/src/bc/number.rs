@@ -1,4 +1,4 @@
-//! Decimal numbers with bc's rules for the scale of a result. Digits beyond it are cut off, never rounded.
+//! Decimal numbers with bc's rules for the scale of a result. Digits beyond the scale are truncated, never rounded.
 
 use num_bigint::{BigInt, Sign};
 

@@ -31,7 +31,7 @@ pub(crate) fn cmp(_args: Vec<OsString>) -> ExitCode {
 #[derive(Debug, Default)]
 struct More {
     recursive: bool,
-    /// A file that is missing counts as empty.
+    /// Whether a missing file counts as empty.
     new_file: bool,
     text: bool,
     ignored: Ignored,

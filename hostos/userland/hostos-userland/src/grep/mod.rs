@@ -66,7 +66,7 @@ struct Walk<'a> {
     call: &'a Grep,
     searcher: Searcher<'a>,
     output: (u64, u64),
-    /// The directories that are being read.
+    /// The device and inode of each directory that is being read, for detecting loops.
     parents: Vec<(u64, u64)>,
     has_match: bool,
     has_failed: bool,

@@ -104,7 +104,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Returns the members of `\h` or `\v`.
+    /// Returns the characters that `\h` or `\v` matches, as the contents of a character class.
     fn spaces(&self, letter: char) -> String {
         let (narrow, wide) = match letter {
             'h' | 'H' => (r"\t\x{20}\x{a0}", r"\x{1680}\x{180e}\x{2000}-\x{200a}\x{202f}\x{205f}\x{3000}"),

@@ -41,7 +41,7 @@ struct Lines {
     reader: BufReader<File>,
     end: u8,
     detects_binary: bool,
-    /// A NUL was seen. From then on NUL ends a line too, so that a disk image is not one long line.
+    /// Whether a NUL byte has been read. From then on NUL also ends a line, so that a disk image is not one long line.
     is_binary: bool,
     count: usize,
     offset: usize,
@@ -102,7 +102,7 @@ pub(super) struct Searcher<'a> {
     has_printed: bool,
     /// The number of the line that would continue the group printed last.
     adjacent: Option<usize>,
-    /// A line of this file was not printed, because it is not text.
+    /// Whether a line of this file was suppressed because it is not text.
     has_withheld: bool,
 }
 

@@ -1,4 +1,5 @@
-//! hexdump's formats. Each is a list of units, `COUNT/BYTES "TEXT"`, and each is applied to the same block of input.
+//! hexdump's format strings. A format is a list of units of the form `COUNT/BYTES "TEXT"`. All formats are applied to
+//! the same block of input.
 
 const ESCAPES: [(char, char); 8] = [
     ('0', '\0'),

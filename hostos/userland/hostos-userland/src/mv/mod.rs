@@ -37,7 +37,7 @@ pub(crate) fn run(args: std::vec::IntoIter<OsString>) -> i32 {
     code
 }
 
-/// Each source with its new path.
+/// Returns each source with its new path.
 fn pairs(matches: &ArgMatches) -> Option<Vec<(&Path, PathBuf)>> {
     let mut sources: Vec<&Path> = matches.get_raw("files")?.map(Path::new).collect();
     let named = matches.get_one::<OsString>("target-directory");
@@ -53,7 +53,8 @@ fn pairs(matches: &ArgMatches) -> Option<Vec<(&Path, PathBuf)>> {
     (sources.len() == 1 && named.is_none()).then(|| vec![(sources[0], target.to_owned())])
 }
 
-/// Returns the mount and the device of the directory that holds `path`. A rename can change neither.
+/// Returns the mount ID and the device of the directory that holds `path`. A rename works only if both are the same for
+/// the source and the target.
 fn mount_of(path: &Path) -> Option<(u64, u32, u32)> {
     let stat = rustix::fs::statx(CWD, path.parent()?.join("."), AtFlags::empty(), StatxFlags::MNT_ID).ok()?;
     Some((stat.stx_mnt_id, stat.stx_dev_major, stat.stx_dev_minor))
@@ -157,7 +158,7 @@ impl<'a> Mover<'a> {
     }
 }
 
-/// Refuses the names that a rename refuses within one filesystem.
+/// Rejects the paths that a rename within one filesystem would also reject, such as `.` and `..`.
 fn check_names(from: &Path, to: &Path, source: &Metadata) -> io::Result<()> {
     let last = from.as_os_str().as_bytes().rsplit(|byte| *byte == b'/').find(|part| !part.is_empty());
     if matches!(last, None | Some(b"." | b"..")) {

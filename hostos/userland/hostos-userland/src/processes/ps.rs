@@ -197,7 +197,7 @@ const COLUMNS: &[Column] = &[
     Column { name: "vsz", heading: "VSZ", right: true, show: |it| (it.size / 1024).to_string() },
 ];
 
-/// Returns the selected columns with their headings. The error is an unknown column name.
+/// Returns the selected columns with their headings. If a column is unknown, returns its name as the error.
 fn columns(call: &Call, bsd: Option<&str>) -> Result<Vec<(&'static Column, String)>, String> {
     let mut wanted: Vec<String> = Vec::new();
     for list in &call.format {

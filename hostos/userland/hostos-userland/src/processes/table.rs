@@ -12,7 +12,7 @@ pub(super) struct Process {
     pub(super) uid: u32,
     pub(super) gid: u32,
     pub(super) state: char,
-    /// Device number of its terminal, 0 if it has none.
+    /// The device number of the process's terminal, or 0 if it has none.
     pub(super) terminal: u32,
     pub(super) nice: i32,
     pub(super) threads: u32,

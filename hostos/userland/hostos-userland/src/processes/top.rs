@@ -168,7 +168,8 @@ impl Keys {
         Some(Self { original_settings: before })
     }
 
-    /// Returns whether `q` is pressed before `delay` is over. Any other key shows the next table at once.
+    /// Waits up to `delay` for a key, and returns whether `q` was pressed. Any other key ends the wait, so that the
+    /// next table appears at once.
     fn is_end(&self, delay: Duration) -> bool {
         let stdin = io::stdin();
         let limit = PollTimeout::try_from(delay).unwrap_or(PollTimeout::MAX);

@@ -1,4 +1,4 @@
-//! `who`. There is no utmp: a login is a session that has a terminal of the host.
+//! `who`. The machine has no utmp, so any session with one of the host's terminals counts as a login.
 
 use std::ffi::OsString;
 use std::fs;

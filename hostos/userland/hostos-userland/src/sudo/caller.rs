@@ -18,8 +18,8 @@ const SERVICE: &str = "/proc/self";
 /// The umask bits that are always set, so that a caller cannot make the command's files writable by others.
 const LEAST_UMASK: u32 = 0o022;
 
-/// Gives this thread the caller's namespaces, bounding set, working directory, umask and priority for good, and returns
-/// the directory's name. It fails for a caller that may not gain privileges.
+/// Permanently applies the caller's namespaces, bounding set, working directory, umask and priority to this thread.
+/// Returns the path of the working directory. Fails if the caller may not gain privileges.
 pub(super) fn enter_sandbox(peer: UnixCredentials) -> io::Result<PathBuf> {
     // Unlike its number, the descriptor never comes to mean another process.
     let handle = File::open(format!("/proc/{}", peer.pid()))?;

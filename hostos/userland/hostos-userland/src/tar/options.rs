@@ -350,7 +350,7 @@ impl Tar {
             .or(Codec::ALL.into_iter().find(is_named))
     }
 
-    /// Returns whether an option before this position on the command line excludes the path.
+    /// Returns whether `path` is excluded by an option that comes before position `before` on the command line.
     pub(super) fn excludes(&self, path: &Path, before: usize) -> bool {
         self.exclusions
             .iter()
@@ -413,7 +413,8 @@ fn runs(path: &Path) -> impl Iterator<Item = PathBuf> {
         .flat_map(|start| (0..start.iter().count()).map(move |first| start.iter().skip(first).collect()))
 }
 
-/// Converts the traditional form `tar xfz FILE` to dashed options. Its values follow in the order of their letters.
+/// Converts the traditional form `tar xfz FILE` to dashed options. In that form, the option values follow in the order
+/// of the option letters.
 fn with_dashes(mut args: Vec<OsString>) -> Vec<OsString> {
     let first = args.get(1).and_then(|word| word.to_str()).filter(|word| !word.starts_with('-'));
     let Some(letters) = first.map(str::to_owned) else { return args };

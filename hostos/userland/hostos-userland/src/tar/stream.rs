@@ -63,7 +63,7 @@ pub(super) fn create(call: &Tar) -> io::Result<File> {
     }
 }
 
-/// Compresses what `produce` writes.
+/// Calls `produce`, and writes its output to the archive, compressed if requested.
 pub(super) fn write<T>(
     call: &Tar,
     mut file: File,

@@ -132,8 +132,9 @@ impl Unpacker<'_> {
         Ok(())
     }
 
-    /// Returns whether a directory of the archive exists already. A link to one is normally replaced, but the host's
-    /// `/opt` and its like are links in a read-only root.
+    /// Returns whether a directory from the archive already exists at `path`. A symlink to a directory normally does
+    /// not count, and is replaced. It does count on a read-only filesystem, because host paths such as `/opt` are
+    /// symlinks in the read-only root.
     fn is_directory(&self, member: &Member<'_>, path: &Path) -> bool {
         let is_read_only =
             |parent: &Path| statvfs(parent).is_ok_and(|it| it.flags().contains(FsFlags::ST_RDONLY));

@@ -84,7 +84,7 @@ fn kind_of(node: &Node) -> SFlag {
     SFlag::from_bits_truncate(node.metadata.mode()) & SFlag::S_IFMT
 }
 
-/// Copies to a path that is missing, or is an empty directory.
+/// Applies a copy line: copies `source` to `path` if `path` is missing or is an empty directory.
 fn copy_line(root: &Root, line: &Line, source: &Path, path: &Path) -> Result<()> {
     let Some(source) = root.follow(source, false)? else { return Ok(()) };
     let (parent, name) = root.parent(path, true)?.ok_or(ErrorKind::NotFound)?;

@@ -16,7 +16,7 @@ use etc_files::{Disk, Files};
 
 use node::Root;
 
-/// `EX_DATAERR` and `EX_CANTCREAT`, as systemd uses them.
+/// The exit code for invalid configuration lines: `EX_DATAERR`, as in systemd.
 const INVALID_LINES: u8 = 65;
 const NOT_APPLIED: u8 = 73;
 
@@ -176,7 +176,8 @@ fn expand(text: &str) -> io::Result<String> {
     Ok(expanded)
 }
 
-/// The configuration directories are below the root; files that the command line names are not.
+/// Reads the configuration directories below the selected root. Files named on the command line are read from their
+/// paths as given.
 impl Files for Call {
     fn read(&self, path: &str) -> io::Result<String> {
         match path {

@@ -152,7 +152,7 @@ impl Root {
         Ok(found)
     }
 
-    /// Returns the paths that a pattern stands for.
+    /// Returns the paths that a glob pattern expands to.
     pub(super) fn matching(&self, pattern: &str) -> Vec<PathBuf> {
         pattern.split('/').skip(1).fold(vec![PathBuf::from("/")], |paths, part| {
             let below = |path: &PathBuf| {

@@ -1,4 +1,5 @@
-//! Splits the input of `xargs` into items. It reads no further than an item's end, so a slow producer delays nothing.
+//! Splits the input of `xargs` into items. It never reads beyond the end of an item, so each item is available at once
+//! even if the producer is slow.
 
 use std::io::{self, BufRead, Read as _};
 

@@ -116,7 +116,7 @@ struct Commands<'a> {
     options: &'a Options,
     running: HashSet<Pid>,
     code: ExitCode,
-    /// No further command may start.
+    /// Whether `xargs` has stopped, so that no further command may start.
     has_stopped: bool,
 }
 
@@ -156,8 +156,8 @@ impl Commands<'_> {
         Ok(())
     }
 
-    /// Reaps a child and returns whether one had exited. The child may be inherited from the program that this process
-    /// ran before.
+    /// Reaps a child, and returns whether any child had exited. The child may not be one of our commands, because this
+    /// process can inherit children from the program that it ran before `exec`.
     fn reap(&mut self, how: WaitOptions) -> io::Result<bool> {
         let Some((pid, status)) = rustix::process::wait(how)? else { return Ok(false) };
         let is_ours = self.running.remove(&pid);

@@ -115,7 +115,7 @@ pub enum Condition {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Redirect {
-    /// The descriptor that changes, unless there is a `variable`.
+    /// The descriptor to redirect. Unused if `variable` is set.
     pub descriptor: i32,
     /// The name in `{name}>file`.
     pub variable: Option<Bytes>,

@@ -67,7 +67,7 @@ pub(crate) enum Part {
     },
     /// The parentheses of `a=(…)`.
     Array(Vec<Element>),
-    /// A `${…}` that is an error only if it is expanded.
+    /// A malformed `${…}`, which causes an error only when it is expanded.
     Invalid(Bytes),
 }
 

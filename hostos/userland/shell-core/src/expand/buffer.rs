@@ -45,7 +45,7 @@ impl Buffer {
         }
     }
 
-    /// Appends quoted text, which makes a field even if it is empty.
+    /// Appends quoted text. Even empty quoted text creates a field.
     pub(super) fn push_quoted(&mut self, text: &[u8]) {
         match text.is_empty() && self.purpose == Purpose::Fields {
             true => self.push(&[0], Mark::Empty),

@@ -60,7 +60,8 @@ pub fn matching_paths(host: &dyn Host, pattern: &[u8]) -> Vec<Bytes> {
     paths
 }
 
-/// Returns the paths in `directory` that match one component. Before the last component they end with a slash.
+/// Returns the paths in `directory` that match one component of a pattern. Unless the component is the last, each path
+/// ends with a slash.
 fn entries(host: &dyn Host, directory: &[u8], pattern: &Pattern, is_last: bool) -> Vec<Bytes> {
     let path = |name: Bytes| [directory, &name, if is_last { b"" } else { b"/" }].concat();
     if let Some(name) = pattern.literal() {

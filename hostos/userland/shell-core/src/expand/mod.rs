@@ -149,8 +149,8 @@ pub fn document(host: &mut dyn Host, document: &Document) -> Result<Bytes> {
     if document.is_quoted { Ok(body.to_vec()) } else { template(host, body) }
 }
 
-/// Expands an arithmetic expression. Evaluation expands subscripts again, so values in them are quoted: any key
-/// works in `count[$key]++`, and none is run as a command.
+/// Expands an arithmetic expression. Values inside subscripts are quoted, because evaluation expands subscripts a
+/// second time. As a result, any key works in `count[$key]++`, and a key is never run as a command.
 pub fn expression<'a>(host: &mut dyn Host, word: &'a Word) -> Result<Cow<'a, [u8]>> {
     if let Some(text) = word.literal() {
         return Ok(text.into());

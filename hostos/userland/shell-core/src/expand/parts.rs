@@ -29,7 +29,7 @@ impl<'a> Expander<'a> {
         Self { host, out: Buffer::new(purpose), tildes, saw_empty_list: false }
     }
 
-    /// Appends parts whose literal text gets the mark `literal`.
+    /// Appends the parts of a word, and marks their literal text with the mark `literal`.
     pub(super) fn parts(&mut self, parts: &[Part], literal: Mark) -> Result<()> {
         let mark = if literal == Mark::Quoted { Mark::Quoted } else { Mark::Expanded };
         for (index, part) in parts.iter().enumerate() {

@@ -30,7 +30,8 @@ pub const KEYWORDS: &[&str] = &[
 
 /// Where a script's lines come from, and the settings that affect how they are read.
 pub trait Input {
-    /// Returns the next line with its line break, or none at the end. `continues` says that a command has begun.
+    /// Returns the next line with its line break, or `None` at the end of input. `continues` is true if the line
+    /// continues an unfinished command.
     fn line(&mut self, continues: bool) -> Option<Bytes>;
 
     /// Returns the replacement for a word at the start of a command.

@@ -152,7 +152,7 @@ impl Pattern {
         ends.into_iter().collect()
     }
 
-    /// Returns the position after the character at `at`, if the node accepts that.
+    /// Returns the position after the character at `at` if the node accepts that character.
     fn step(&self, node: &Node, text: &[u8], at: usize) -> Option<usize> {
         let (code, length) = self.syntax.encoding.first(&text[at..])?;
         let contains = |member: &Member| match *member {

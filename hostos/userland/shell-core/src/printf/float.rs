@@ -1,5 +1,6 @@
-//! `%f`, `%e` and `%g`. Bash converts to a `long double` with 64 significant bits, which an `f64` would round
-//! differently. So the decimal digits are rounded directly, and only a tie looks at the binary value.
+//! Formats `%f`, `%e` and `%g`. Bash converts the number to a `long double` with 64 significant bits, and an `f64`
+//! would round differently. This module therefore rounds the decimal digits directly, and consults the binary value
+//! only to break a tie.
 
 use crate::text::take_while;
 

@@ -1,4 +1,4 @@
-//! The flags, width and precision of one conversion. They count bytes, as in C.
+//! The flags, width and precision of one conversion. As in C, the width and precision count bytes.
 
 use crate::Bytes;
 

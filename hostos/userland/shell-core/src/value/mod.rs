@@ -95,7 +95,7 @@ impl Value {
         item.map(Vec::as_slice)
     }
 
-    /// Returns the string or an element, which is created if it is missing.
+    /// Returns the string or the element at `key`, creating it if it is missing.
     pub(crate) fn entry(&mut self, key: Option<&Key>) -> &mut Bytes {
         match (self, key) {
             (Self::Text(text), _) => text,

@@ -36,7 +36,7 @@ impl Table {
         self.buckets.get(&self.bucket(key))?.iter().find(|entry| entry.0 == key).map(|entry| &entry.1)
     }
 
-    /// Returns the value of a key, which is added if it is new.
+    /// Returns the value for `key`, adding the key if it is new.
     pub fn entry(&mut self, key: &[u8]) -> &mut Bytes {
         if self.count >= self.width * 2 {
             self.width *= 4;
