@@ -41,8 +41,8 @@ pub fn raised() -> Option<Duration> {
     TIMEOUT.get().copied().filter(|timeout| *timeout > DEFAULT)
 }
 
-/// Scales a fixed timeout in proportion to the user's timeout. The result never shrinks, and grows at most to the
-/// user's timeout.
+/// Scales a fixed timeout in proportion to the user's timeout. The result is never less than `usual`, and scaling never
+/// raises it above the user's timeout.
 #[must_use]
 pub fn scaled(usual: Duration) -> Duration {
     raised().map_or(usual, |timeout| scale(usual, timeout))

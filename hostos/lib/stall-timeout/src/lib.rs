@@ -1,4 +1,5 @@
-//! A timeout that starts again with each sign of progress, so that a slow link never ends an upload.
+//! A timeout that restarts with each sign of progress, so that an upload never times out merely because the link is
+//! slow.
 //!
 //! A download does not need this: give each read a timeout.
 

@@ -1,6 +1,7 @@
-//! Decodes text files as people save them: with a byte order mark, as UTF-16 (what `>>` in Windows PowerShell
-//! writes), with CRLF. All of them give the same text as a clean UTF-8 file with LF. Every configuration file that a
-//! user writes is read through this crate. It never guesses a legacy code page: the error names the place instead.
+//! Decodes text files in the forms in which people save them: with a byte order mark, as UTF-16 (which `>>` in Windows
+//! PowerShell writes), or with CRLF. All forms give the same text as a plain UTF-8 file with LF. Every configuration
+//! file that a user writes is read through this crate. It never guesses a legacy code page: the error gives the line of
+//! the invalid byte instead.
 
 mod spelling;
 
@@ -99,8 +100,8 @@ fn utf8(bytes: &[u8]) -> Result<&str, DecodeError> {
     })
 }
 
-/// Decodes UTF-16. An ASCII line that a program appended cannot be mistaken for an entry: it has no NUL bytes, so it
-/// decodes to characters that no setting contains.
+/// Decodes UTF-16. If a program appended an ASCII line to the file, that line cannot be mistaken for a setting: it has
+/// no NUL bytes, so it decodes to characters that no setting contains.
 fn utf16(bytes: &[u8], encoding: &'static str, unit: fn([u8; 2]) -> u16) -> Result<String, DecodeError> {
     let pairs = bytes.chunks_exact(2);
     let rest = pairs.remainder();

@@ -1,4 +1,4 @@
-//! The exponential backoff for all retries. Pure.
+//! The exponential backoff for all retries. It does no I/O.
 //!
 //! Each attempt doubles the pause before the next one, up to a limit. A rejection is treated like no response, and does
 //! not bring the next attempt forward. Only success or a new carrier resets the backoff.

@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use crate::dhcp::message::class_prefix;
 use crate::file::{Dhcp6Start, Match, NetworkFile, Prefix, StaticAddress, StaticRoute, mac};
 
-/// dracut's other arguments for the network.
+/// The network arguments of dracut that are not supported. They cause a warning.
 const UNSUPPORTED: [&str; 6] = ["bond", "bridge", "ifname", "rd.route", "team", "vlan"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

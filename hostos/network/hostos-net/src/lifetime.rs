@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-/// The minimum lease time, so that a server that grants no time cannot cause a flood of requests.
+/// The minimum lease time, so that a server that grants very short leases cannot cause a flood of requests.
 const SHORTEST_LEASE: Duration = Duration::from_secs(20);
 const SHORTEST_RENEWAL: Duration = Duration::from_secs(2);
-/// The maximum lease time, which means "infinite" in both protocols. A damaged file may hold a larger value.
+/// The maximum lease time, which means "infinite" in both protocols. Larger values, which a damaged lease file may
+/// hold, are reduced to it.
 const LONGEST_LEASE: Duration = Duration::from_secs(u32::MAX as u64);
 
 #[derive(Clone, Copy, Debug)]
@@ -18,8 +19,8 @@ pub(crate) struct Lifetime {
 }
 
 impl Lifetime {
-    /// Computes the deadlines from a server's renewal, rebinding and lease times, which began `age` ago. A zero leaves
-    /// the choice to the client.
+    /// Computes the deadlines from the renewal, rebinding and lease times that a server granted `age` ago. A renewal or
+    /// rebinding time of zero selects the client's default.
     pub(crate) fn new(
         renew: Duration,
         rebind: Duration,

@@ -49,8 +49,8 @@ pub struct Link {
     pub mac: Vec<u8>,
     /// Whether this is an Ethernet card, real or emulated, rather than a virtual link.
     pub physical: bool,
-    /// Whether the interface is up and has a carrier, so that packets can be sent. The kernel's running flag follows up
-    /// to a second later, because it batches such events.
+    /// Whether the interface is up and has a carrier, so that packets can be sent. This can be true up to a second
+    /// before the kernel sets its running flag, because the kernel batches such events.
     pub carrier: bool,
 }
 
@@ -183,7 +183,7 @@ impl Links {
         Ok(())
     }
 
-    /// Removes the addresses that the kernel formed from an advertised prefix of 64 bits.
+    /// Removes the addresses that the kernel autoconfigured from an advertised /64 prefix.
     pub(crate) async fn remove_formed(&self, link: &Link, prefix: Ipv6Addr) -> Result<(), NetworkError> {
         let failed =
             |source| NetworkError::Request { what: format!("take {prefix}/64 from {}", link.name), source };

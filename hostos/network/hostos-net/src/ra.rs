@@ -1,5 +1,6 @@
 //! Reads the name servers and search domains in router advertisements (RFC 8106). The kernel itself adds the advertised
-//! addresses and routes. We read those only to remove them when the link moves to another network.
+//! addresses and routes. This module reads the prefixes and routes only so that they can be removed when the link moves
+//! to another network.
 
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, Ipv6Addr, SocketAddrV6};
@@ -95,7 +96,7 @@ pub(crate) enum Name {
     Domain(String),
 }
 
-/// A route that the kernel takes from an advertisement. One without a router is a prefix of the link itself.
+/// A route that the kernel takes from an advertisement. A route without a router is an on-link prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Route {
     pub(crate) network: Ipv6Addr,
@@ -104,7 +105,7 @@ pub(crate) struct Route {
 }
 
 impl Route {
-    /// Whether an address with this prefix needs the same route.
+    /// Returns whether this is the on-link route for the network of `prefix`.
     pub(crate) fn belongs_to(&self, prefix: Prefix) -> bool {
         let IpAddr::V6(address) = prefix.address else { return false };
         let common = (address.to_bits() ^ self.network.to_bits()).leading_zeros();
@@ -149,7 +150,7 @@ fn routes(message: &[u8], sender: Ipv6Addr) -> Vec<Route> {
     listed.filter(|route| !route.network.is_unicast_link_local()).chain([default]).collect()
 }
 
-/// The address that begins with these bytes.
+/// Builds an IPv6 address from its leading bytes, filling the rest with zeros.
 fn padded(bytes: &[u8]) -> Ipv6Addr {
     std::array::from_fn::<u8, 16, _>(|index| bytes.get(index).copied().unwrap_or(0)).into()
 }
@@ -166,7 +167,7 @@ impl Listener {
     /// first advertisement arrives at once.
     ///
     /// # Errors
-    /// IPv6 is unavailable, or the process lacks permission to listen.
+    /// Fails if IPv6 is unavailable, or if the process lacks permission to listen.
     pub fn open(link: &str) -> io::Result<Self> {
         let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
         let fd = socket(AddressFamily::Inet6, SockType::Raw, flags, SockProtocol::IcmpV6)?;

@@ -14,7 +14,7 @@ use crate::ra;
 
 /// The metric that the kernel gives to the prefixes of a link.
 const PREFIX_METRIC: u32 = 256;
-/// In a request to remove a route, this matches every metric.
+/// The metric that matches every metric in a request to remove a route.
 const ANY_METRIC: u32 = 0;
 
 impl Links {

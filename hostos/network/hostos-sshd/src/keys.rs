@@ -20,8 +20,8 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// fleetd's audit socket. Each datagram has four lines: user, address, action and refusal.
 const AUDIT_SOCKET: &str = "/run/fleet-audit.sock";
 
-/// A key line that fleetd manages for a user of the cluster. It ends with `ID rmachine-user=NAME`. Unlike with other
-/// lines, removing it closes its open connections.
+/// A line of authorized keys that fleetd manages for a user of the cluster. It ends with `ID rmachine-user=NAME`.
+/// Removing such a line also closes the open connections that logged in with it, which is not the case for other lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UserLine {
     path: PathBuf,
@@ -36,7 +36,8 @@ impl UserLine {
         Some(Self { path: path.to_owned(), id: words.next_back()?.to_owned(), name })
     }
 
-    /// Adds a login to the cluster's audit log. It does not wait, since an administrator may come to repair fleetd.
+    /// Adds a login to the cluster's audit log. It never waits for fleetd, since an administrator may be logging in to
+    /// repair fleetd.
     pub(crate) fn report_login(&self, account: &str, peer: IpAddr) {
         let message = format!("{}\n{}\nssh: log in as {account}\n", self.name, peer.to_canonical());
         let sent = UnixDatagram::unbound().and_then(|socket| {

@@ -51,7 +51,7 @@ pub(crate) async fn open(
     }
 }
 
-/// Whether a configured address stands for `address`.
+/// Returns whether a configured listen address, which may be a wildcard, matches `address`.
 pub(crate) fn covers(configured: SocketAddr, address: SocketAddr) -> bool {
     let is_wildcard = configured.ip().is_unspecified() && configured.is_ipv4() == address.is_ipv4();
     configured.port() == address.port() && (is_wildcard || configured.ip() == address.ip())

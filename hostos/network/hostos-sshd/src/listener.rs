@@ -18,7 +18,7 @@ use crate::accounts::Account;
 use crate::forward::{self, CONNECTIONS};
 use crate::identity::with_rights_of;
 
-/// Only root may listen below this port.
+/// The lowest port on which users other than root may listen.
 const FIRST_FREE_PORT: u16 = 1024;
 
 /// The maximum number of listeners per client.

@@ -12,14 +12,14 @@ use tokio::time::sleep;
 /// output open for ever.
 pub(crate) const SILENCE: Duration = Duration::from_secs(5);
 
-/// How long to wait for more terminal output after the program has exited. A terminal's processes get SIGHUP when their
-/// session ends.
+/// How long to wait for more terminal output after the program has exited. The wait is short because a terminal's
+/// processes get SIGHUP when their session ends.
 pub(crate) const TERMINAL_SILENCE: Duration = Duration::from_millis(500);
 
-/// Relays output until it ends, until the client accepts no more, or until it has been idle for `silence` with `ended`
-/// true.
+/// Relays output until it ends or the client accepts no more. Once `ended` is true, also stops if no output arrives for
+/// `silence`.
 ///
-/// Only the wait for output counts as silence, not the wait for the client.
+/// Time spent waiting for a slow client does not count towards `silence`.
 pub(crate) async fn relay<R: AsyncRead + Unpin>(
     from: Option<R>,
     to: &ChannelWriteHalf<Msg>,

@@ -45,7 +45,8 @@ pub(crate) enum ServeError {
 struct Server {
     options: Arc<Options>,
     key: PrivateKey,
-    /// The addresses from `sshd_config` at startup, if that file determines them. The supervisor may listen on more.
+    /// The listen addresses that `sshd_config` had at startup, unless the command line overrides them. The supervisor
+    /// may listen on more addresses, but connections to those are refused.
     addresses: Option<Vec<SocketAddr>>,
     limit: Limit,
     state: Mutex<(Watched, Startups)>,
@@ -156,7 +157,8 @@ async fn converse(stream: TcpStream, admitted: Admitted, server: Arc<Server>) {
     }
 }
 
-/// Closes a connection on drop. This is needed because dropping a session's handle does not end its task.
+/// A guard that closes a connection on drop. It is needed because dropping a session's handle does not end the
+/// session's task.
 struct Closer {
     stream: std::net::TcpStream,
 }
@@ -186,7 +188,7 @@ fn log_end(peer: SocketAddr, ended: Result<(), russh::Error>) {
 mod tests {
     use super::*;
 
-    /// russh's default ends a connection after ten idle minutes.
+    /// Checks that an idle connection stays open, although russh by default ends it after ten minutes.
     #[tokio::test]
     async fn only_tcp_keepalive_ends_a_silent_connection() {
         let dir = tempfile::tempdir().expect("a directory");

@@ -1,8 +1,8 @@
 //! Relays the client's input to a program, no matter how slowly the program reads.
 //!
-//! The ssh library hands data over faster than it is consumed and stops the whole connection when a
-//! channel's small queue is full, which would also stop the program's own output. So data waits here,
-//! up to a limit, and only beyond that limit the connection waits.
+//! The ssh library may deliver data faster than the program consumes it. When a channel's small queue is full, the
+//! library stalls the whole connection, including the program's own output. So this module buffers the data, and the
+//! connection stalls only when the buffer reaches its limit.
 
 use std::collections::VecDeque;
 use std::io;

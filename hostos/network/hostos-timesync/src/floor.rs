@@ -36,7 +36,8 @@ fn floor_of(build_date: &Path, kept: &Path) -> SystemTime {
     if sane { built.max(kept) } else { built }
 }
 
-/// Stores the current time as the earliest time for the next start. A failure loses only that record.
+/// Stores the current time as the lower bound for the clock at the next boot. A failure is harmless, because only this
+/// update is lost.
 pub fn keep_floor() {
     keep(Path::new(KEPT));
 }

@@ -16,7 +16,8 @@ use crate::standstill::{Reading, Standstill};
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The interval between checks for a pause of the machine, and thus how long the clock may be wrong after one.
+/// The interval between checks for whether the machine was paused. It is also how long the clock may be wrong after a
+/// pause.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A source of time servers. It is consulted before each query, since the network may have learnt of new servers.

@@ -1,4 +1,5 @@
-//! Kiss-o'-death packets (RFC 5905, section 7.4), with which servers request fewer queries or none. Pure.
+//! Handles kiss-o'-death packets (RFC 5905, section 7.4), with which servers request fewer queries or none. It does no
+//! I/O.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -5,11 +5,11 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-/// Creates `localtime` and `timezone` in `etc` unless a config has. `localtime` links to UTC in `/usr/share/zoneinfo`,
-/// and `timezone` holds the zone's name.
+/// Creates `localtime` and `timezone` in `etc`, unless a config has provided them. `localtime` links to UTC in
+/// `/usr/share/zoneinfo`, and `timezone` holds the zone's name.
 ///
 /// # Errors
-/// One of the two files cannot be written.
+/// Fails if either file cannot be written.
 pub fn keep_zone(etc: &Path) -> io::Result<()> {
     let link = etc.join("localtime");
     let text = etc.join("timezone");

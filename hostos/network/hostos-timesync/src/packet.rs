@@ -1,7 +1,7 @@
 //! Encodes and decodes SNTP packets. It uses no socket or clock.
 //!
-//! NTP timestamps count seconds since 1900 in 32 bits, and wrap in 2036. They are decoded to the matching time that is
-//! nearest to `floor`.
+//! NTP timestamps count seconds since 1900 in 32 bits, and wrap in 2036, so one timestamp stands for several times.
+//! Decoding picks the time that is nearest to the caller's `floor`.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -75,7 +75,7 @@ pub fn reply(packet: &[u8], cookie: u64, floor: SystemTime) -> Result<Reply, Bad
     Ok(Reply { received: time(received, floor), sent: time(sent, floor), stratum })
 }
 
-/// Decodes an NTP timestamp to the matching time that is nearest to `floor`.
+/// Decodes an NTP timestamp. Since timestamps wrap, picks the era that puts the result nearest to `floor`.
 fn time(wire: u64, floor: SystemTime) -> SystemTime {
     let middle = floor.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() + TO_UNIX;
     let count = wire >> 32;

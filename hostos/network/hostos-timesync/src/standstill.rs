@@ -1,5 +1,5 @@
 //! Detects that the machine was paused, or that its host was suspended. The machine's own clocks stop then, while the
-//! hardware clock keeps running. Pure.
+//! hardware clock keeps running. This module does no I/O.
 
 use std::time::{Duration, SystemTime};
 

@@ -1,8 +1,8 @@
-//! Work that may block (waiting for a device, mounting, swapping off) runs in a process of its own: the
-//! supervisor's loop never waits for a disk or a server.
+//! Runs work that may block, such as waiting for a device, mounting or turning swap off, in a separate process. The
+//! supervisor's loop therefore never waits for a disk or a server.
 //!
-//! The process is a copy of the supervisor and executes nothing else. What it writes on standard error goes to
-//! the journal as the unit's own output.
+//! The process is a fork of the supervisor and executes no other program. Its standard error goes to the journal as the
+//! unit's own output.
 #![allow(unsafe_code, reason = "fork and the calls behind it have no safe form")]
 
 use std::os::fd::{AsRawFd as _, OwnedFd};

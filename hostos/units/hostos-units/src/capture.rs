@@ -32,7 +32,7 @@ struct Capture {
     line: Vec<u8>,
 }
 
-/// Longer lines are cut into pieces.
+/// The maximum length of a line, in bytes. Longer lines are cut into pieces.
 const LONGEST_LINE: usize = 48 * 1024;
 /// The number of bytes to read from one process before serving the other processes.
 const TURN: usize = 64 * 1024;

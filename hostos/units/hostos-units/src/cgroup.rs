@@ -15,7 +15,7 @@ pub(crate) struct Cgroups {
     root: Option<PathBuf>,
     pub(crate) events: Inotify,
     watches: HashMap<WatchDescriptor, UnitId>,
-    /// The cgroup directories, each with a controller that is enabled for its children.
+    /// The controllers that have already been enabled, each with the cgroup directory for whose children it is enabled.
     enabled: HashSet<(PathBuf, &'static str)>,
     default_tasks: String,
 }
@@ -157,8 +157,8 @@ fn write_settings(path: &Path, settings: &[(&'static str, String)]) -> Vec<Strin
     settings.iter().filter_map(failed).collect()
 }
 
-/// Writes a default value to a cgroup file. A missing file is not an error: the kernel only lacks a controller that the
-/// unit did not request.
+/// Writes a default value to a cgroup file. A missing file is not an error: it only means that the kernel lacks a
+/// controller, which the unit did not request anyway.
 fn write_default(path: &Path, value: &str) {
     if let Err(error) = fs::write(path, value)
         && path.exists()

@@ -54,8 +54,8 @@ pub(crate) fn create(base: &Path, name: &str, mode: u32, owner: Owner) -> io::Re
     Ok(differs.then_some(directory))
 }
 
-/// Changes the owner of a tree, without following links or entering other mounts. The top changes last, so the next
-/// start completes a change that was interrupted.
+/// Changes the owner of a tree, without following links or entering other mounts. The top directory changes last, so
+/// that the next start of the unit notices an interrupted change and completes it.
 pub(crate) fn hand_over(directory: &OwnedFd, owner: Owner) -> io::Result<()> {
     change_owner(directory, owner.uid.map(Uid::from_raw), owner.gid.map(Gid::from_raw), 0)
 }

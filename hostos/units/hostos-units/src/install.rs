@@ -258,8 +258,8 @@ pub(crate) fn state(
     "disabled".into()
 }
 
-/// A lazy cache of the `.wants` and `.requires` directories. Finding these directories lists every unit file, so many
-/// units share the result.
+/// A lazy cache of the `.wants` and `.requires` directories. Finding these directories means scanning past every unit
+/// file, so the result is shared between units.
 #[derive(Debug, Default)]
 pub(crate) struct LinkDirectories {
     paths: OnceCell<Vec<PathBuf>>,

@@ -12,7 +12,8 @@ use crate::journal::{Entry, RateLimit, Settings, Transport, Writer};
 pub(crate) struct Log {
     pub(crate) journal: Writer,
     console: Option<PathBuf>,
-    /// Where `journal+console` goes on a machine, unless `console` is set.
+    /// The kernel's consoles, which receive the output of units with `journal+console`. They are used only by PID 1,
+    /// and only if `console` is not set.
     kernel_consoles: Option<Consoles>,
     /// The time of the next sync of the journal.
     sync_at: Option<Moment>,

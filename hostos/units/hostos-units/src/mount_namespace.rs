@@ -94,8 +94,8 @@ impl Staging {
         }
     }
 
-    /// Applies the plan's restrictions. All subtrees are cloned before any is mounted over, so an exempt subtree keeps
-    /// the host's flags and no flag has to be cleared.
+    /// Applies the plan's restrictions. All subtrees are cloned before any clone is mounted. So an exempt subtree
+    /// inside a restricted one keeps the host's flags, and no flag has to be cleared.
     fn restrict(&self, plan: &MountPlan) -> Result<(), String> {
         let mut parts = Vec::new();
         for (path, restriction) in &plan.restrictions {

@@ -5,7 +5,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// The hard limit of a unit without `LimitNOFILE=`, as in systemd.
 const DEFAULT_HARD: u64 = 524_288;
 
-/// The limits that the supervisor was started with.
+/// The limits of open files that the supervisor was started with.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OpenFiles {
     soft: u64,

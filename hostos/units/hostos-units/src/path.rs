@@ -71,7 +71,7 @@ impl Watches {
         }
     }
 
-    /// Returns the units whose paths changed, each with whether the change alone triggers the unit.
+    /// Returns the units whose paths changed, each with a flag that is true if the change alone triggers the unit.
     pub(crate) fn changed(&self) -> Vec<(UnitId, bool)> {
         let mut touched: Vec<(UnitId, bool)> = Vec::new();
         while let Ok(events) = self.inotify.read_events() {

@@ -167,8 +167,8 @@ fn forbidden(confinement: &Confinement) -> Result<Rules, BackendError> {
 const CLONE_NEWTIME: i32 = 0x80;
 const SCHED_DEADLINE: i32 = 6;
 
-/// Returns the rules for system calls that take their arguments in memory, where a filter cannot inspect them. Programs
-/// fall back to the older calls.
+/// Returns the rules that reject system calls whose arguments are in memory, where a filter cannot inspect them.
+/// Programs then fall back to the older calls.
 fn unsupported(confinement: &Confinement) -> Rules {
     let mut rules = Rules::default();
     if confinement.forbidden_namespaces != 0 {

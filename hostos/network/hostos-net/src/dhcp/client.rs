@@ -35,7 +35,7 @@ pub(crate) enum Output {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Disconnected,
-    /// Asks whether the last address is right for this network.
+    /// The client is asking whether its last address is valid on this network.
     Confirming {
         address: Ipv4Addr,
         until: Instant,

@@ -24,7 +24,8 @@ pub(super) fn broadcast(payload: &[u8]) -> Vec<u8> {
     [ip, udp].concat()
 }
 
-/// The payload of a UDP datagram. UDP's checksum is not verified, because virtual cards deliver it unfinished.
+/// Returns the payload of a UDP datagram. The UDP checksum is not verified, because virtual network cards may deliver
+/// packets before it has been computed.
 pub(super) fn payload(datagram: &[u8]) -> Option<&[u8]> {
     let first @ 0x45..=0x4F = *datagram.first()? else { return None };
     let (ip, udp) = datagram.split_at_checked(usize::from(first & 0xF) * 4)?;

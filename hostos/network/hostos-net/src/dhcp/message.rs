@@ -273,8 +273,8 @@ impl Message {
         Some(std::str::from_utf8(self.packet.option(code)?).ok()?.trim_end_matches('\0'))
     }
 
-    /// Returns the domains in the domain name option. It is meant for one, but servers put several into it. All must be
-    /// safe to write into our files.
+    /// Returns the domains in the domain name option. The option is meant for a single domain, but some servers list
+    /// several. The result is empty unless all of them are safe to write into our files.
     fn domains(&self) -> Vec<String> {
         let words = self.text(option::DOMAIN).unwrap_or_default().split(' ').filter(|word| !word.is_empty());
         words.map(|word| is_name(word).then(|| word.to_owned())).collect::<Option<_>>().unwrap_or_default()

@@ -108,7 +108,8 @@ pub async fn hold(
     run(&mut client, link, &mut None).await
 }
 
-/// Runs the client until it gains or loses a lease. `failure` is why its last request was not sent.
+/// Runs the client until it gains or loses a lease. If the last request could not be sent, `failure` is set to the
+/// error.
 async fn run(
     client: &mut Client,
     link: &Link,

@@ -1,7 +1,7 @@
 //! The DHCP client port of one interface, which need not have an address.
 //!
-//! A packet socket hears answers that the IP stack would drop: those to another address, and those that fail
-//! `rp_filter`. It costs a little for every packet of the link, so it is open only during an exchange.
+//! A packet socket receives replies that the IP stack would drop, because they are sent to another address or fail
+//! `rp_filter`. Such a socket adds a small cost to every packet on the link, so it is open only during an exchange.
 #![allow(unsafe_code, reason = "nix has no safe constructor for a link-layer address")]
 
 use std::io;
@@ -45,8 +45,8 @@ const ANSWERS: [sock_filter; 10] = [
 pub(crate) struct Socket {
     /// A packet socket, wrapped as a `UdpSocket` for reading.
     packets: Option<UdpSocket>,
-    /// The socket for renewals, which need routing. While it is open, the kernel does not reject their replies with
-    /// ICMP.
+    /// The socket for renewals, which need routing. Keeping it open stops the kernel from rejecting the server's
+    /// replies with ICMP.
     unicast: Option<std::net::UdpSocket>,
 }
 

@@ -140,7 +140,8 @@ impl NetDev {
         self.options.get(&option).is_some_and(|value| value.iter().any(|byte| *byte != 0))
     }
 
-    /// Returns the options that would make the kernel reject this bond, each with its unmet requirement.
+    /// Returns the options that the kernel would reject for this bond, each with its attribute number and the setting
+    /// that it requires.
     fn without_effect(&self) -> Vec<(&'static str, u16, &'static str)> {
         let mut found = Vec::new();
         if self.kind != "bond" {

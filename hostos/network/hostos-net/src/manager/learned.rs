@@ -12,8 +12,8 @@ use crate::resolver;
 /// The maximum number of name servers that glibc's resolver reads.
 const MAX_SERVERS: usize = 3;
 
-/// QEMU's IPv6 name server. Only QEMU's other name server knows the workstation's names, and musl uses whichever
-/// answers first.
+/// QEMU's IPv6 name server, which a local machine omits from `resolv.conf`. Only QEMU's IPv4 name server knows the
+/// workstation's names, and musl uses whichever server answers first.
 const QEMU_SERVER6: Ipv6Addr = Ipv6Addr::new(0xfec0, 0, 0, 0, 0, 0, 0, 3);
 
 /// The DNS and time settings from one source on one link.

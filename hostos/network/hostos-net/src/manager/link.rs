@@ -26,8 +26,8 @@ use crate::ra::{Listener, Route};
 use crate::routes::greet;
 use crate::{Lease, LeaseStore, dhcp, dhcp6, sleep_until};
 
-/// The number of carrier polls after a link is brought up, and the pause between them. The kernel may delay the carrier
-/// event by a second, and the boot must not wait for that.
+/// How many times the carrier is polled after a link is brought up, and the pause between polls. Polling is needed
+/// because the kernel may delay the carrier event by a second, which would slow down the boot.
 const FIRST_CARRIER: (u32, Duration) = (100, Duration::from_millis(10));
 
 /// What the tasks of all links share.
@@ -43,9 +43,9 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    /// Records a link's leased network. If two cards share a network, an unplugged card must leave the traffic to the
-    /// other. A card that is alone on its network keeps its routes, or packets for a private network would go to the
-    /// default gateway.
+    /// Records a link's leased address. If several cards are on the same network, makes the kernel ignore a card's
+    /// routes while it is unplugged, so that another card takes the traffic. A card that is alone on its network keeps
+    /// its routes, because packets for a private network would otherwise go to the default gateway.
     fn note_network(&self, link: &str, lease: &Lease) {
         let mut leased = self.leased.lock().unwrap_or_else(PoisonError::into_inner);
         leased.insert(link.to_owned(), lease.address);
@@ -55,8 +55,8 @@ impl Shared {
         }
     }
 
-    /// Records a link's advertised prefixes, so that an unplugged card leaves the traffic to another card on the same
-    /// network.
+    /// Records a link's advertised prefixes. If several cards have the same prefix, makes the kernel ignore a card's
+    /// routes while it is unplugged, so that another card takes the traffic.
     fn note_prefixes(&self, link: &str, routes: &[Route]) {
         let prefixes: Vec<Route> = routes.iter().copied().filter(|route| route.router.is_none()).collect();
         if prefixes.is_empty() {
@@ -147,7 +147,7 @@ struct Task<'a> {
     links: Links,
     /// The link as the kernel last described it.
     link: Link,
-    /// The MTU from before any lease.
+    /// The link's original MTU, which is restored when a lease's MTU no longer applies.
     own_mtu: Option<u32>,
     state: LinkState,
     routers: Option<Listener>,

@@ -43,7 +43,7 @@ use self::running::Running;
 /// How much longer to wait for a lease once a router has provided an IPv6 address.
 const LEASE_AFTER_IPV6: Duration = Duration::from_secs(10);
 
-/// The placeholder index for the card that a machine without cards is waiting for. No link has this index.
+/// The placeholder index that a machine without any network card waits for. No real link has this index.
 const MISSING_LINK: u32 = 0;
 
 /// The paths of the files that the network manager writes.
@@ -112,7 +112,7 @@ pub struct Network {
     hopes: BTreeSet<u32>,
     /// Links that request a lease.
     leased: BTreeSet<String>,
-    /// An IPv6 address of a link whose lease is still to come.
+    /// The IPv6 address of a link that is still waiting for its DHCPv4 lease. It is used if no lease arrives in time.
     fallback: Option<Online>,
     warnings: Vec<String>,
     running: Arc<Mutex<Running>>,
@@ -317,7 +317,7 @@ impl Network {
         self.learned.note(Source::Workstation, "", Facts { domains, ..Facts::default() });
     }
 
-    /// The name that a server gives the machine.
+    /// Returns the host name that a server has assigned to the machine.
     #[must_use]
     pub fn hostname(&self) -> Option<String> {
         self.learned.hostname()

@@ -13,8 +13,8 @@ use crate::links::{Links, NetworkError};
 /// The maximum depth of stacked links, such as a bridge on a VLAN on a bond.
 const MAX_ROUNDS: usize = 6;
 
-/// Changes the links from the configuration `old` to `configuration`, and returns them. Only links that `may_join`
-/// become ports.
+/// Creates and deletes virtual links to get from the configuration `old` to `configuration`, and returns all links.
+/// Only links for which `may_join` is true become ports.
 pub(super) async fn build(
     links: &Links,
     configuration: &Configuration,

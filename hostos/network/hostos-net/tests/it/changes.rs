@@ -133,7 +133,8 @@ fn slow_a_moved_cable_leaves_its_prefix(client: Client) {
     shows(NAMES, &[], &["fe80::1"]);
 }
 
-/// The first network has only IPv6, and the second only IPv4.
+/// Checks that the routes follow when two cards swap networks. The first network has only IPv6, and the second only
+/// IPv4.
 fn slow_two_cables_are_swapped(client: Client) {
     enter();
     let _router = radvd(&["prefix fd00:1::/64 {}; route fd99::/48 {};"]);

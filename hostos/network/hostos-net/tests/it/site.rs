@@ -128,8 +128,8 @@ impl Client {
     }
 }
 
-/// Runs our manager with the files in /run/network and this kernel command line. /run/thread leads to its thread in
-/// /proc, and /run/changed has the address that it last reported as new.
+/// Runs our manager with the files in /run/network and this kernel command line. /run/thread is a link to the manager's
+/// thread in /proc, and /run/changed holds the address from its latest report of a change.
 pub(crate) fn ours(command_line: &str) -> Running {
     let (mut configuration, mut warnings) = Configuration::below(&["/run/network".into()]);
     warnings.extend(configuration.add_command_line(command_line));

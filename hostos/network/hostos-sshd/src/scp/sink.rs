@@ -152,7 +152,7 @@ impl Sink {
 }
 
 /// Copies `size` bytes, and reads them all even if writing fails, since the client sends them anyway. The outer error
-/// is the client's, and the inner error the file's.
+/// is a failure to read from the client, and the inner error is a failure to write the file.
 fn copy(from: &mut impl Read, to: &mut File, size: u64) -> io::Result<io::Result<()>> {
     let mut buffer = vec![0; 64 * 1024];
     let mut left = size;

@@ -6,7 +6,7 @@ use std::process::Command;
 use crate::config::run;
 use crate::server::{Server, make_key, stdout};
 
-/// A server that does not know the client's key.
+/// Starts a server on which the client's key is not authorized, and creates a CA key.
 fn start() -> Option<Server> {
     let server = Server::start()?;
     fs::remove_file(server.path("home/.ssh/authorized_keys")).expect("it was written");

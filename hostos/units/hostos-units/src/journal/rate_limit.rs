@@ -23,7 +23,8 @@ pub(crate) struct RateLimit {
 #[derive(Debug)]
 struct Window {
     ends: Moment,
-    /// Errors are counted separately, so that chatter does not hide them.
+    /// The number of error messages. Errors are counted separately, so that a flood of other messages does not get them
+    /// dropped.
     errors: u32,
     others: u32,
     dropped: u64,

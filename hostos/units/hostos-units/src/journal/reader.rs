@@ -29,7 +29,7 @@ impl Stored {
     }
 }
 
-/// The criteria that select records.
+/// The criteria by which records are selected.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Filter {
     /// The patterns of unit names to select. Empty selects all units.

@@ -9,7 +9,7 @@ use units_core::Options;
 
 use super::rate_limit::Rate;
 
-/// The default size of an in-memory journal. The journal keeps this much even on a small or full disk.
+/// The default size of an in-memory journal. A small or full disk does not shrink the journal below this size either.
 const SMALL: u64 = 64 << 20;
 
 /// The settings from `journald.conf` and its drop-ins.

@@ -1,4 +1,4 @@
-//! Deletes old files on request. The newest one stays, because it is being written.
+//! Deletes old journal files on request. The newest file is always kept, because it is being written.
 
 use std::path::Path;
 use std::time::Duration;

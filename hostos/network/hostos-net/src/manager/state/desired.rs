@@ -43,7 +43,8 @@ impl Setting {
     }
 }
 
-/// Returns the link's settings in an order in which they can be added. A static route may need a leased address.
+/// Returns the link's settings in an order in which they can be added. Static routes come last, because they may depend
+/// on a leased address.
 pub(super) fn settings(
     file: &NetworkFile,
     grant: Option<&Grant>,

@@ -35,8 +35,8 @@ const CARRIER: Duration = Duration::from_secs(10);
 pub(super) const LEASE: Duration = Duration::from_secs(30);
 /// How long to wait for a DHCP server before falling back to a stored lease that is still valid.
 const LEASE_KNOWN: Duration = Duration::from_secs(8);
-/// The number of attempts for a setting that the kernel rejects. After that, it is retried only when something else
-/// changes.
+/// The maximum number of attempts to apply a setting that the kernel rejects. After that, the setting is retried only
+/// when something else changes.
 const RETRIES: u32 = 5;
 
 /// The status of a link as reported by the kernel.
@@ -83,7 +83,7 @@ pub(super) enum Action {
     StoredLease,
 }
 
-/// How far the link has come since it was set up.
+/// The stage of a link's start-up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Start {
     AwaitsCarrier {
@@ -91,7 +91,7 @@ enum Start {
     },
     /// The missing carrier has been reported.
     Unplugged,
-    /// A stored lease is not used yet.
+    /// The link is waiting for a DHCP server, and does not fall back to a stored lease yet.
     AwaitsLease {
         until: Instant,
     },
@@ -107,7 +107,7 @@ pub(super) struct LinkState {
     dhcp: dhcp::client::Client,
     dhcp6: dhcp6::client::Client,
     routers: Routers,
-    /// No server has confirmed the lease, so the cable may lead to another network.
+    /// Whether no server has confirmed the lease, in which case the cable may now lead to another network.
     is_lease_doubted: bool,
     /// The address of the stored lease, which an earlier configuration may have left on the link.
     inherited: Option<Ipv4Addr>,
@@ -376,8 +376,8 @@ impl LinkState {
         }
     }
 
-    /// Reports the link's main address: the first static address, and also the leased address unless the static one is
-    /// IPv4.
+    /// Reports the link's main address, which is its first static address. If there is no static address, or the first
+    /// one is IPv6, the leased address is reported as well.
     fn announce(&self, added: &[IpAddr], actions: &mut Vec<Action>) {
         let first = self.file.addresses.first().map(|address| address.prefix);
         if let Some(prefix) = first.filter(|prefix| added.contains(&prefix.address)) {
