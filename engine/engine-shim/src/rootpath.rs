@@ -13,7 +13,7 @@ use std::path::Path;
 use crate::sys;
 
 const INSIDE: u64 = sys::RESOLVE_IN_ROOT | sys::RESOLVE_NO_MAGICLINKS;
-/// How many missing entries and dangling links one path may lead through.
+/// The maximum number of missing entries and dangling links that are handled while resolving one path.
 const MAX_STEPS: u32 = 512;
 pub(crate) const NETWORK_FILES: [&str; 3] = ["/etc/hostname", "/etc/hosts", "/etc/resolv.conf"];
 
@@ -89,10 +89,11 @@ impl SafeRoot {
         self.make(path.as_ref(), Entry::File, &mut 0)
     }
 
-    /// Returns a handle on which `source` can be mounted, created if it is missing.
+    /// Returns a handle to the mount point for `source`, and creates the mount point if it is missing.
     ///
-    /// Links are followed, unless one of the network's files in `/etc` is a link itself. Such a link usually leads into
-    /// `/run`, where a later mount would hide the file, and a build would leave a mount point in its layer.
+    /// Symbolic links are followed, except when a network file in `/etc` is itself a link. Such a link usually points
+    /// into `/run`. If it were followed, a later mount on `/run` would hide the file, and a build would leave a mount
+    /// point in its layer.
     pub fn make_mount_point(&self, path: &str, source: BorrowedFd<'_>) -> io::Result<OwnedFd> {
         if sys::fstat(source)?.st_mode & libc::S_IFMT == libc::S_IFDIR {
             self.make_directory(path)

@@ -24,10 +24,11 @@ use crate::wire::{Kind, Reply, Request};
 const LINGER: Duration = Duration::from_secs(30);
 /// The number of finished exec sessions whose exit codes are kept.
 const REMEMBERED: usize = 256;
-/// The delay before the shim leaves the engine's cgroup. The move can take ten milliseconds, longer than a short
-/// program runs.
+/// The delay between the program's start and the shim's move out of the engine's cgroup. The move is delayed because it
+/// can take ten milliseconds, which is longer than a short program runs.
 const LEAVE_SERVICE_AFTER: Duration = Duration::from_millis(100);
-/// How long a prepared program waits for a new engine after the engine that prepared it is gone.
+/// How long a container that was prepared but not started waits for a new engine after its engine has gone. The
+/// container is then killed.
 const UNCLAIMED: Duration = Duration::from_secs(10);
 const STORE_RETRY: Duration = Duration::from_secs(1);
 const BUFFER: usize = 256 * 1024;
@@ -124,9 +125,11 @@ impl Server {
         }
     }
 
-    /// Stores the exit status. While that fails, as on a full `/run`, the shim keeps running and serves the status
-    /// itself; otherwise a restarted engine would report a kill. The attempts end when an engine has received the
-    /// status and removed the state directory.
+    /// Stores the exit status in the state directory.
+    ///
+    /// While the write fails, for example on a full `/run`, the shim keeps running and serves the status itself.
+    /// Otherwise a restarted engine would report that the container was killed. The shim stops retrying when an engine
+    /// has received the status and removed the state directory.
     fn store_exit(&mut self) {
         let Some(exit) = &self.sessions[MAIN].exit else { return };
         self.store_exit_at = match status::store_exit(exit) {

@@ -14,12 +14,14 @@ use crate::wire::Exit;
 pub(crate) const STDIN_ROOM: usize = 256 * 1024;
 /// The initial capacity of a pipe.
 const PIPE: usize = 64 * 1024;
-/// The capacity to which a full pipe is enlarged, to reduce switches between the program and the shim. Pipes do not
-/// start this large, because once a user exceeds the kernel's quota, all its new pipes are tiny, even in containers.
+/// The capacity to which a full pipe is enlarged, to reduce context switches between the program and the shim. Pipes do
+/// not start this large because the kernel limits each user's total pipe capacity. A user who exceeds that limit gets
+/// only tiny new pipes, even in containers.
 const LARGE_PIPE: i32 = 512 * 1024;
-/// How long a terminal may hold back its last output after the program's end.
+/// How long to wait for a terminal's remaining output after the program has exited.
 const TERMINAL_GRACE: Duration = Duration::from_millis(250);
-/// How long dockerd waits for the output of an exec session's children.
+/// How long an exec session waits for output from child processes after its own process has exited. dockerd waits
+/// equally long.
 const CHILDREN_GRACE: Duration = Duration::from_secs(2);
 
 /// How long a session without a terminal outlasts its process, while other processes hold its output open.
@@ -196,8 +198,8 @@ impl Session {
         }
     }
 
-    /// Checks whether the process group is empty. Call this often between the exit of the process and the end of the
-    /// session.
+    /// Updates `has_group` by checking whether the process group still has members. Call this often between the exit of
+    /// the process and the end of the session.
     pub(crate) fn check_group(&mut self) {
         self.has_group = self.has_group && sys::kill(-self.pid, 0).is_ok();
     }

@@ -75,8 +75,7 @@ fn counter(path: &std::path::Path, keys: &[&str]) -> u64 {
     pairs.filter(|(key, _)| keys.contains(key)).filter_map(|(_, number)| number.parse::<u64>().ok()).sum()
 }
 
-/// Moves the shim out of the engine's own cgroups. Done late, because it can
-/// take the kernel ten milliseconds.
+/// Moves the shim out of the engine's own cgroups. The shim does this late, because the move can take ten milliseconds.
 pub fn leave_service(cgroup: &Cgroup) {
     for file in &cgroup.shim_files {
         let _ = std::fs::write(file, "0");

@@ -18,13 +18,13 @@ impl Clock {
         self.write(out, sys::now());
     }
 
-    /// Reads the time for the lines of one piece of output, which all arrived together.
+    /// Reads the current time, which is then used for all lines in one chunk of output, since they arrived together.
     pub(crate) fn read(&mut self) {
         self.next = sys::now();
     }
 
-    /// Writes the time that was last read, adding a nanosecond for each line. Log collectors drop equal lines with
-    /// equal times.
+    /// Writes the time that was last read, advanced by one nanosecond for each line. The times must differ because log
+    /// collectors drop lines that have the same text and time.
     pub(crate) fn write_next(&mut self, out: &mut Vec<u8>) {
         self.write(out, self.next);
         self.next += 1;

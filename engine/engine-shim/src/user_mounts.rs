@@ -24,7 +24,7 @@ const PROC_TARGETS: [&str; 11] = [
     "/proc/sys/crypto/fips_enabled",
 ];
 
-/// Mounts `source`, or a new tmpfs without one, and returns the mount.
+/// Mounts `source`, or a new tmpfs if `source` is `None`, and returns the mount.
 ///
 /// A tmpfs stays writable, because mount points may have to be created in it.
 pub(crate) fn attach(root: &SafeRoot, mount: &Mount, source: Option<OwnedFd>) -> Result<OwnedFd, Failure> {
@@ -67,8 +67,8 @@ fn set_options(mount: &Mount, tree: &OwnedFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns whether the mount targets a permitted path in `/proc`. Any other path in `/proc` would defeat the masks, and
-/// is an error.
+/// Returns whether the mount targets a permitted path in `/proc`. Any other target in `/proc` is an error, because a
+/// mount there would defeat the masking of paths.
 fn may_cover_proc(mount: &Mount, source_is_proc: impl Fn() -> bool) -> Result<bool, Failure> {
     let why = match lexical(&mount.target).as_str() {
         "/proc" if source_is_proc() => return Ok(true),

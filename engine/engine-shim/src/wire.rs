@@ -77,7 +77,7 @@ pub fn parse_header(bytes: [u8; HEADER]) -> Result<(Kind, usize), String> {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
 pub enum Request {
-    /// Let the prepared program run. Answered when it was exec'd, or failed.
+    /// Runs the prepared program. The reply is sent once the exec has succeeded or failed.
     Start,
     /// Query the container's state.
     State,
@@ -90,8 +90,8 @@ pub enum Request {
         stdout: bool,
         stderr: bool,
     },
-    /// Run a further process. With any stream requested, the connection
-    /// becomes its stream after the reply.
+    /// Runs an additional process in the container. If any stream is requested, the connection carries that process's
+    /// streams after the reply.
     Exec {
         spec: Box<ExecSpec>,
         stdin: bool,
@@ -167,7 +167,7 @@ pub struct Exit {
 
 /// The file the exit is written to, in the state directory.
 pub const STATUS_FILE: &str = "exit.json";
-/// The file with the started container's [`Started`].
+/// The file in which the shim stores [`Started`] once the container has started.
 pub const STARTED_FILE: &str = "started.json";
 pub const SPEC_FILE: &str = "spec.json";
 pub const SOCKET_FILE: &str = "shim.sock";

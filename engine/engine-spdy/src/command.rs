@@ -1,7 +1,8 @@
 //! The protocol of exec and attach, `channel.k8s.io` in versions 1 to 5.
 //!
-//! There is a stream each for stdin, stdout, stderr, the outcome (`error`) and a terminal's size (`resize`). Version 3
-//! added sizes, 4 the outcome as JSON with the exit code, and 5 the end of stdin on a WebSocket.
+//! It has one stream each for stdin, stdout, stderr, the outcome (`error`) and the terminal size (`resize`). Version 3
+//! added the terminal size. Version 4 sends the outcome as JSON with the exit code. Version 5 can signal the end of
+//! stdin on a WebSocket.
 
 use std::io;
 use std::time::Duration;
@@ -97,8 +98,8 @@ async fn open_streams(connection: &mut Connection, wanted: [bool; 5]) -> io::Res
 }
 
 impl Input {
-    /// Returns the client's next event, or an error once it has disconnected. Keep calling until then, because this
-    /// also answers pings. Not cancel-safe.
+    /// Returns the client's next event, or an error once the client has disconnected. Keep calling this until it fails,
+    /// because it also answers pings. Not cancel-safe.
     pub async fn next(&mut self) -> io::Result<Event> {
         loop {
             match self.connection.next().await? {

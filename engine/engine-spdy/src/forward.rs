@@ -30,7 +30,7 @@ const PROTOCOLS: Protocols = Protocols {
 const MAX_CONNECTIONS: usize = 1024;
 /// The maximum number of ports on a WebSocket, whose stream numbers have one byte.
 pub const MOST_PORTS: usize = 127;
-/// The number of chunks buffered for one connection before it blocks all the others.
+/// The number of chunks buffered for one connection. A full buffer blocks all other connections of the client.
 const BACKLOG: usize = 4;
 
 /// Connects to a port.
@@ -160,7 +160,8 @@ fn are_pair(one: &Headers, other: &Headers) -> bool {
     one.request_id == other.request_id && one.port == other.port && one.stream_type != other.stream_type
 }
 
-/// Relays a connection until the forwarded port has finished sending, at which point clients close the connection.
+/// Relays one connection in both directions until the server on the forwarded port has finished sending. Clients close
+/// the connection at that point.
 async fn carry(
     mut socket: TcpStream,
     mut pieces: mpsc::Receiver<Vec<u8>>,

@@ -1,4 +1,5 @@
-//! SPDY's header blocks. All blocks of one direction are one zlib stream, flushed after each.
+//! Encodes and decodes SPDY's header blocks. All blocks sent in one direction form a single zlib stream, which is
+//! flushed after each block.
 
 use std::io;
 
@@ -12,7 +13,7 @@ const LONGEST: usize = 16 * 1024;
 /// The flag of a zlib header which says that a dictionary's id follows.
 const HAS_DICTIONARY: u8 = 0x20;
 
-/// The headers of a new stream that Kubernetes uses. An absent header is empty.
+/// The headers that Kubernetes sends when it opens a stream. An absent header is an empty string.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Headers {
     pub stream_type: String,

@@ -105,7 +105,7 @@ impl Sender {
         Ok(())
     }
 
-    /// Resolves when all that is queued now has been written, or lost.
+    /// Waits until every frame that is currently queued has been written or lost.
     pub(crate) async fn flush(&self) {
         let marker = Arc::new(Semaphore::new(1));
         if self.push(&marker, Vec::new()).await.is_ok() {

@@ -22,7 +22,7 @@ const HEADERS: u32 = CONTROL | 8;
 pub(crate) const FIN: u8 = 1;
 const REFUSED_STREAM: u32 = 3;
 
-/// Data is read in pieces of this size, and no control frame may be longer.
+/// The size of the chunks in which data is read, and the maximum length of a control frame.
 const PIECE: usize = 32 * 1024;
 
 /// Encodes a frame. `kind` is a stream ID or a control frame type. The payload must be shorter than 16 MiB.

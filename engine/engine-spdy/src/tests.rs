@@ -22,7 +22,7 @@ const SPDY: &str = "Upgrade: SPDY/3.1\r\nX-Stream-Protocol-Version: v5.channel.k
 const WEBSOCKET: &str =
     "Upgrade: websocket\r\nSec-WebSocket-Key: a2V5\r\nSec-WebSocket-Protocol: v4.channel.k8s.io";
 
-/// A server whose `/exec` echoes stdin and sizes and exits with 3, and whose `/PORT` forwards to that port.
+/// A test server. `/exec` echoes stdin and terminal sizes, and exits with code 3. `/PORT` forwards to that port.
 struct Server;
 
 impl Handler for Server {

@@ -105,7 +105,8 @@ impl Swarm {
         exchange(stream, request).await
     }
 
-    /// Passes on `init`, `join` or `leave`. fleetd runs afterwards only if the node is in a swarm.
+    /// Forwards an `init`, `join` or `leave` request to fleetd. Afterwards, fleetd keeps running only if the node is in
+    /// a swarm.
     ///
     /// # Errors
     /// Fails if fleetd cannot be started or does not respond.
@@ -132,7 +133,8 @@ impl Swarm {
         response
     }
 
-    /// Whether the host's own fleetd runs this engine's tasks now.
+    /// Returns whether this engine's tasks are currently run by the host's own fleetd, rather than by a fleetd that the
+    /// engine started.
     pub async fn is_hosted(&self) -> bool {
         !self.is_member() && UnixStream::connect(self.run_dir.join("cluster.sock")).await.is_ok()
     }
@@ -154,7 +156,7 @@ impl Swarm {
         }
     }
 
-    /// Whether `init` or `join` made this engine a node.
+    /// Returns whether this engine has become a swarm node through `init` or `join`.
     fn is_member(&self) -> bool {
         self.state_dir.join("node.json").exists()
     }

@@ -1,4 +1,5 @@
-//! Finds, starts and stops the engine's fleetd. It has a process group of its own and outlives a killed engine.
+//! Finds, starts and stops the engine's fleetd. fleetd runs in its own process group, and keeps running if the engine
+//! is killed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -47,8 +48,8 @@ impl Swarm {
         self.shut_down_within(Duration::ZERO).await;
     }
 
-    /// Stops fleetd and kvd, allowing `for_tasks` for the node's tasks to stop. fleetd stops the tasks through the
-    /// engine's API, unless no other node would replace them.
+    /// Stops fleetd and kvd, and allows the node's tasks the time `for_tasks` to stop. fleetd stops the tasks through
+    /// the engine's API, but leaves them running if no other node would replace them.
     pub async fn shut_down_within(&self, for_tasks: Duration) {
         self.closed.store(true, Ordering::Relaxed);
         // Never released: a request that is still in flight must not start fleetd again.

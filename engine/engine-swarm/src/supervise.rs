@@ -1,4 +1,5 @@
-//! Keeps fleetd running while the node is in a swarm. The stream of the swarm's events ends when fleetd does.
+//! Keeps fleetd running while the node is in a swarm. The swarm's event stream ends when fleetd exits, which is how an
+//! exit is detected.
 
 use std::time::Duration;
 

@@ -35,7 +35,7 @@ impl Error {
         Error::new(StatusCode::FORBIDDEN, message)
     }
 
-    /// 404. When a create fails with it, clients pull the image and retry.
+    /// Creates a 404 error. When creating a container fails with this status, clients pull the image and retry.
     pub fn missing(message: impl Into<String>) -> Error {
         Error::new(StatusCode::NOT_FOUND, message)
     }

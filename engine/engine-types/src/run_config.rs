@@ -91,7 +91,7 @@ where
     Ok(Option::<T>::deserialize(deserializer)?.unwrap_or_default())
 }
 
-/// A command given as one string or as a list.
+/// Deserialises a command that is given either as one string or as a list.
 fn string_or_list<'de, D: serde::Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Vec<String>>, D::Error> {

@@ -1,9 +1,8 @@
 //! The description of a container that a shim runs, in kernel terms.
 //!
-//! `engined` writes a [`Spec`] as `spec.json` into the container's state
-//! directory. Everything that needs knowledge of images, networks or policy has
-//! been decided before; nothing here is looked up by name except the user, who
-//! can only be found inside the container's root.
+//! `engined` writes a [`Spec`] as `spec.json` into the container's state directory. By then, it has decided everything
+//! that needs knowledge of images, networks or policy. The shim looks up only the user by name, because users are
+//! defined inside the container's root.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -120,7 +119,7 @@ pub enum Namespace {
     Join(PathBuf),
 }
 
-/// A user namespace: ranges of (inside, outside, count).
+/// The ID mappings of a user namespace. Each range is (first ID inside, first ID outside, count).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UserNamespace {

@@ -32,10 +32,12 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 pub use version::built_from;
 
-/// Threads for requests; the work itself is done by the kernel, the shims, and the blocking pool.
+/// The number of threads that serve requests. Few are needed, because the kernel, the shims and the blocking pool do
+/// the actual work.
 const WORKERS: usize = 2;
-/// The maximum number of threads for file work. Idle threads exit. A followed log or a stalled upload holds a thread,
-/// so the limit exceeds the number of connections, and clients cannot exhaust the pool.
+/// The maximum number of threads for blocking file I/O. Idle threads exit. Each followed log or stalled upload occupies
+/// a thread, so the limit is higher than the maximum number of connections, which keeps clients from exhausting the
+/// pool.
 const BLOCKING: usize = 2 * listen::CONNECTIONS + 512;
 
 /// Runs the engine until it is signalled to stop.

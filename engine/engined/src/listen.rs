@@ -29,7 +29,8 @@ use crate::supervisor::{Socket, Sockets};
 /// cannot lock out local clients.
 pub(crate) const CONNECTIONS: usize = 4096;
 const METRICS_CONNECTIONS: usize = 256;
-/// The maximum number of CRI connections. critest opens two per test case and closes none.
+/// The maximum number of CRI connections. It is high because critest opens two connections per test case and never
+/// closes them.
 const CRI_CONNECTIONS: usize = 4096;
 const HANDSHAKE: Duration = Duration::from_secs(15);
 /// The size of a socket's send buffer, in bytes.
@@ -37,7 +38,7 @@ const SEND_ROOM: usize = 512 * 1024;
 /// How long requests in flight may take to end when the engine stops.
 const DRAIN: Duration = Duration::from_secs(2);
 
-/// How long an engine that was killed a moment ago may still hold its socket.
+/// How long to wait for a recently killed engine to release its socket.
 const DYING: Duration = Duration::from_secs(1);
 
 /// The registered port of Docker's API without TLS.
@@ -54,7 +55,7 @@ pub(crate) enum Listener {
     Cri(UnixListener, PathBuf),
 }
 
-/// Opens every socket, so that a mistake shows before anything is served.
+/// Opens every socket, so that a configuration error is reported before anything is served.
 pub(crate) fn open(config: &Config) -> anyhow::Result<Vec<Listener>> {
     let acceptor = config.tls.as_ref().map(acceptor).transpose()?;
     let mut passed = Sockets::take()?;
@@ -119,8 +120,8 @@ pub(crate) fn open(config: &Config) -> anyhow::Result<Vec<Listener>> {
     Ok(open)
 }
 
-/// Adds IPv6 listeners for sockets on 0.0.0.0, as dockerd does, since some servers have only IPv6. A firewall may not
-/// expect this, so it applies only to sockets that verify their clients.
+/// Adds IPv6 listeners for sockets on 0.0.0.0, as dockerd does, because some servers have only IPv6. A firewall may not
+/// cover IPv6, so only sockets that verify their clients get such a listener.
 fn add_ipv6(open: &mut Vec<Listener>) {
     let twin = |listener: &Listener| {
         let Listener::Tcp(socket, Some(acceptor)) = listener else { return None };

@@ -21,7 +21,7 @@ impl Stop {
     }
 }
 
-/// Receives SIGHUP, which would end the process otherwise.
+/// Returns a stream of SIGHUP signals. Without this handler, SIGHUP would terminate the process.
 pub(crate) fn hangups() -> std::io::Result<Signal> {
     signal(SignalKind::hangup())
 }

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use engine_core::timestamp;
 
-/// The version that clients see. It names the Docker release whose API is served, because clients gate features on it.
-/// Monitoring programs accept only one word after the plus.
+/// The engine version that clients see. It names the Docker release whose API is served, because clients enable
+/// features by version. The suffix after `+` is a single word, because monitoring programs accept nothing else.
 pub(crate) const ENGINE: &str = "28.2.2+rmachine";
 /// The text of `engined --version`.
 pub(crate) const PRODUCT: &str = concat!(env!("CARGO_PKG_VERSION"), ", serves Docker API 1.24 to 1.50");
@@ -21,7 +21,7 @@ pub fn built_from(commit: Option<&'static str>, seconds: Option<&'static str>) {
     SOURCE.get_or_init(|| (commit, seconds));
 }
 
-/// What `--version` prints under dockerd's name, in the form that scripts parse.
+/// Returns the output of `--version` when the program is invoked as dockerd, in the format that scripts parse.
 pub(crate) fn of_dockerd() -> String {
     format!("Docker version {ENGINE}, build {}", commit())
 }

@@ -11,10 +11,10 @@ use crate::sample::{Key, MACHINE, Sample, Subject};
 use crate::usage::{Usage, sum};
 
 pub(crate) const SAMPLE_SECONDS: u64 = 10;
-/// Fifteen minutes of samples, and six hours of their means.
+/// The history's resolutions: fifteen minutes of raw samples, and six hours of one-minute means.
 const TIERS: [Tier; 2] = [Tier { step: SAMPLE_SECONDS, points: 90 }, Tier { step: 60, points: 360 }];
-/// The number of full-length histories to keep, which take 2.4 MiB. Beyond that, ended subjects are evicted first, and
-/// then histories are shortened.
+/// The number of full-length histories that fit into the memory budget of 2.4 MiB. When there are more, the histories
+/// of units and containers that have ended are evicted first, and then the remaining histories are shortened.
 const WHOLE_HISTORIES: usize = 200;
 
 struct Tier {

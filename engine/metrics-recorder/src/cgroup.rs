@@ -1,5 +1,5 @@
 //! Reads the counters and limits of a v1 or v2 cgroup. Only the required files are read, because even an idle machine
-//! does this for every unit six times a minute.
+//! samples every unit six times a minute.
 
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;

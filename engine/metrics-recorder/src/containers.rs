@@ -115,7 +115,8 @@ impl Engine {
     }
 }
 
-/// The cgroup that is named after the container; its first process may have moved further down.
+/// Returns the cgroup that is named after the container. The container's first process, `pid`, may have moved to a
+/// descendant of that cgroup.
 fn cgroup_of(id: &str, pid: u32) -> Option<Cgroup> {
     let text = procfs::read(format!("/proc/{pid}/cgroup"))?;
     let (parent, rest) = text.lines().find_map(|line| line.splitn(3, ':').nth(2)?.split_once(id))?;

@@ -1,10 +1,10 @@
 //! Measures a machine, its units and its containers, and keeps six hours of history in memory.
 //!
-//! Metrics come from cgroups and `/proc`, and the engine only lists its containers. The recorder therefore also works
-//! with systemd and dockerd. Nothing is written to disk or to the cluster's store.
+//! Metrics come from cgroups and `/proc`, and the engine is used only to list its containers. The recorder therefore
+//! also works with systemd and dockerd. Nothing is written to disk or to the cluster's store.
 //!
-//! The scheduler's leader fetches counters only for what is autoscaled. The engine records too, because a machine
-//! outside a cluster runs no fleetd.
+//! The scheduler's leader fetches counters only for autoscaled workloads. The engine also runs a recorder, because a
+//! machine outside a cluster runs no fleetd.
 
 mod archive;
 mod cgroup;

@@ -48,7 +48,8 @@ fn filesystem(directory: &Path) -> Option<(f64, f64)> {
     Some((bytes(stat.blocks().saturating_sub(stat.blocks_free())), bytes(stat.blocks_available())))
 }
 
-/// The traffic of a process; unknown if it shares the machine's network.
+/// Returns the network traffic of a process. The values are unknown if the process shares the machine's network
+/// namespace.
 pub(crate) fn traffic(pid: u32) -> Usage {
     if has_own_network(pid) { network(&pid.to_string(), |link| link != "lo") } else { Usage::default() }
 }
@@ -83,7 +84,7 @@ pub(crate) fn disk_io(pid: u32) -> Option<f64> {
     sum(["read_bytes:", "write_bytes:"].map(|key| field(&text, key)))
 }
 
-/// Seconds since boot: comparable across restarts of this process.
+/// Returns the seconds since boot, which stay comparable across restarts of this process.
 pub(crate) fn uptime() -> f64 {
     ClockId::CLOCK_MONOTONIC.now().map_or(0.0, |now| std::time::Duration::from(now).as_secs_f64())
 }

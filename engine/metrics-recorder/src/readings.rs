@@ -52,8 +52,8 @@ fn of_task(container: &Container, service: &str) -> Option<Instance> {
     })
 }
 
-/// Returns the instance for a unit. A unit that runs containers is measured only by those containers, because their
-/// limits do not cover the docker client.
+/// Measures a unit as an instance of the template `prefix`. If the unit runs containers, only those containers are
+/// measured, because their limits do not apply to the unit's docker client.
 fn of_unit(unit: &Unit, prefix: &str, containers: &[Container]) -> Option<Instance> {
     let number = unit.name.strip_prefix(prefix)?.strip_suffix(".service")?.to_owned();
     let containers = unit.containers(containers);

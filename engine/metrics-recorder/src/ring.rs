@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use crate::usage::{FIGURES, Usage};
 
-/// The figures of one time slot. NaN marks a gap, and takes half the space of an `Option`.
+/// The metric values of one time slot. A missing value is NaN, because an `Option` would take twice the space.
 type Point = [f32; FIGURES];
 /// The number of points by which the buffer grows. Doubling would waste up to half of the memory.
 const GROWTH: usize = 30;

@@ -23,7 +23,8 @@ pub(crate) struct Sample {
     pub(crate) subjects: BTreeMap<Key, Subject>,
 }
 
-/// A machine, unit or container. Only containers have an id, and perhaps a unit or a swarm service.
+/// A machine, unit or container that is measured. Only a container has an id, and only a container may belong to a unit
+/// or a swarm service.
 #[derive(Default)]
 pub(crate) struct Subject {
     pub(crate) id: String,
@@ -86,7 +87,7 @@ impl Sample {
     }
 }
 
-/// Reads `METRIC@:PORT/PATH`.
+/// Parses a setting of the form `METRIC@:PORT/PATH` into the scrape that fetches a workload's request counter.
 fn request_counter(setting: &str, pid: u32) -> Option<Scrape> {
     let (selector, endpoint) = setting.rsplit_once('@')?;
     Some(Scrape {

@@ -1,6 +1,8 @@
-//! Fetches metrics that workloads export, from the loopback of their own network namespaces. So no port needs to be
-//! published, and a task on an overlay is reached like any other.
-//! It also means that a policy cannot name a host.
+//! Fetches the metrics that workloads export.
+//!
+//! Each request goes to the loopback interface inside the workload's own network namespace. No port needs to be
+//! published, and a task on an overlay network is reached like any other. It also means that an autoscaling policy
+//! cannot name a host to scrape.
 
 use std::fs::File;
 use std::time::{Duration, Instant};

@@ -71,7 +71,7 @@ pub fn take_inherited(fd: RawFd) -> io::Result<OwnedFd> {
     inherited.try_clone_to_owned()
 }
 
-/// Closes every descriptor from `first` on, for a process that owns none of them.
+/// Closes descriptor `first` and all higher descriptors. Nothing in the process may own any of these descriptors.
 pub fn close_from(first: u32) {
     // SAFETY: the caller never uses or drops its descriptors again.
     unsafe { libc::syscall(libc::SYS_close_range, first, u32::MAX, 0) };

@@ -8,7 +8,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
 use super::check;
 
-/// Turns on `lo` of this network namespace; the kernel gives it 127.0.0.1.
+/// Brings up `lo` in the current network namespace. The kernel assigns it the address 127.0.0.1.
 pub fn set_loopback_up() -> io::Result<()> {
     let socket =
         rustix::net::socket_with(AddressFamily::INET, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?;

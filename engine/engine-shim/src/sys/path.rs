@@ -11,7 +11,7 @@ use rustix::io::Errno;
 
 use super::{CWD, check};
 
-/// Refuse to leave the directory: `..` and absolute links stay inside.
+/// Treats the directory as the root, so that `..` and absolute links resolve inside it.
 pub const RESOLVE_IN_ROOT: u64 = 0x10;
 /// Rejects paths that would leave the directory.
 pub const RESOLVE_BENEATH: u64 = 0x08;

@@ -38,7 +38,8 @@ struct CloneArgs {
     cgroup: u64,
 }
 
-/// Lets this thread run on every CPU that its cpuset has, now or later.
+/// Resets this thread's CPU affinity, so that it may run on every CPU in its cpuset, including CPUs that are added
+/// later.
 pub(crate) fn reset_cpu_affinity() -> io::Result<()> {
     const MAX_CPUS: usize = 8192;
     let mask = [u8::MAX; MAX_CPUS / 8];

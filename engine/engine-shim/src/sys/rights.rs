@@ -59,7 +59,8 @@ pub fn get_capabilities(header: &[u32; 2], data: &mut [u32; 6]) -> io::Result<()
     check(unsafe { libc::syscall(libc::SYS_capget, header.as_ptr(), data.as_mut_ptr()) }).map(drop)
 }
 
-/// Joins the session keyring of this name, which is created if necessary, and lets root find it again.
+/// Joins the named session keyring, creating it if necessary. Also sets the keyring's permissions so that root can look
+/// it up again.
 pub(crate) fn join_session_keyring(name: &str) -> io::Result<()> {
     /// All permissions for the keyring's possessor; view, read, search and link for its owner.
     const PERMISSIONS: c_long = 0x3f1b_0000;

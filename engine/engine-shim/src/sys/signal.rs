@@ -6,7 +6,7 @@ use std::os::fd::OwnedFd;
 
 use super::{check, owned};
 
-/// Blocks `SIGCHLD` and returns a descriptor that becomes readable instead.
+/// Blocks `SIGCHLD`, and returns a descriptor that becomes readable when that signal arrives.
 pub fn child_signal_fd() -> io::Result<OwnedFd> {
     // SAFETY: all-zero is a valid, empty set.
     let mut set: libc::sigset_t = unsafe { std::mem::zeroed() };
@@ -56,7 +56,7 @@ pub struct SignalSet {
     raw: libc::sigset_t,
 }
 
-/// Blocks every signal, to be taken by [`wait_signal`].
+/// Blocks every signal, and returns the set to pass to [`wait_signal`].
 pub fn block_all_signals() -> io::Result<SignalSet> {
     // SAFETY: all-zero is a valid set; the process has one thread.
     unsafe {

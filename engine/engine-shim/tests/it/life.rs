@@ -253,7 +253,8 @@ async fn a_killed_shim_takes_its_container_along() {
     rig.runtime.remove(&spec.id).await.unwrap();
 }
 
-/// Cron jobs write to the log through `/proc/1`, and scripts read the container's environment there.
+/// The init process must not look special, because cron jobs write to the log through `/proc/1`, and scripts read the
+/// container's environment there.
 #[tokio::test]
 async fn an_init_looks_like_any_program_of_the_container() {
     let Some(rig) = rig() else { return };

@@ -14,7 +14,7 @@ use serde::de::IgnoredAny;
 use super::call::{ApiError, ApiResult, Call};
 use super::{golang, progress};
 
-/// Applies `CMD …`, `ENV …` and so on.
+/// Applies Dockerfile instructions such as `CMD` and `ENV` to `config`.
 pub(super) fn apply_changes(mut config: RunConfig, changes: &[String]) -> Result<RunConfig, ApiError> {
     engine_build::apply_changes(&mut config, changes).map_err(|e| ApiError::bad(e.to_string()))?;
     Ok(config)
@@ -75,7 +75,8 @@ pub(super) async fn build(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     .await
 }
 
-/// Handles `POST /build/cancel`. Only version 2 builds have IDs, but every build ends when its client disconnects.
+/// Handles `POST /build/cancel`. Only BuildKit (version 2) builds have an ID to cancel them by. Any build is also
+/// cancelled when its client disconnects.
 pub(super) async fn cancel(_: &Daemon, call: &mut Call<'_>) -> ApiResult {
     match call.query.text("id") {
         "" => return Err(ApiError::bad("build ID not provided")),

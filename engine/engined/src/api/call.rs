@@ -99,7 +99,7 @@ impl Call<'_> {
         }
     }
 
-    /// Reads a platform parameter in JSON, as the endpoints for stored images take it.
+    /// Parses a query parameter that holds a platform as JSON, the format that the endpoints for stored images use.
     pub(crate) fn platform(&self, key: &str) -> Result<Option<engine_image::Platform>, ApiError> {
         let parse = |text| {
             serde_json::from_str(text).map_err(|e| ApiError::bad(format!("failed to parse platform: {e}")))

@@ -57,7 +57,7 @@ pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> A
     call.ok_json(&body).await
 }
 
-/// The length of the shortest JSON object with a field.
+/// The length of `{"a":1}`, the shortest JSON object with a field. A start request with a longer body is rejected.
 const SHORTEST_JSON: u64 = 7;
 
 pub(super) async fn start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
@@ -147,8 +147,8 @@ pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Ap
     call.empty(StatusCode::NO_CONTENT).await
 }
 
-/// Waits for a container. The wait is in effect once the headers are sent, so a client that has received them may start
-/// the container.
+/// Waits for a container to stop or be removed. The waiter is registered before the response headers are sent, so a
+/// client that has received the headers can start the container without missing its exit.
 pub(super) async fn wait(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let condition = call.query.text("condition").to_owned();
     if !matches!(condition.as_str(), "" | "not-running" | "next-exit" | "removed") {

@@ -104,7 +104,8 @@ fn created(image: &Image) -> i64 {
     engine_image::config::unix_seconds(&image.config.created)
 }
 
-/// Returns an image's creation time in nanoseconds, since a script can create several images per second.
+/// Returns an image's creation time in nanoseconds. Seconds are too coarse, because a script can create several images
+/// per second.
 fn moment(image: &Image) -> Nanos {
     timestamp::parse(&image.config.created).unwrap_or(Nanos::MIN)
 }

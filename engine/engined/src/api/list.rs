@@ -139,7 +139,8 @@ impl Lines<'_> {
         line.end()
     }
 
-    /// Returns the image name that the container was created from, or the image ID if the name has since moved.
+    /// Returns the name of the image that the container was created from, or the image's ID if that name no longer
+    /// refers to it.
     fn shown_image<'r>(&mut self, record: &'r Record) -> &'r str {
         let name = &record.config.image;
         let store = self.d.image_store();

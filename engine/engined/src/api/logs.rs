@@ -122,7 +122,8 @@ pub(super) async fn replay(
     writer.flush().await
 }
 
-/// Reads the files, and follows the last one while `watched` runs. Blocking.
+/// Reads the log files and sends their lines to `out`. If `watched` is given, follows the last file until that
+/// container stops. This function blocks.
 fn read(
     path: &Path,
     wanted: &Wanted,

@@ -13,12 +13,13 @@ use tokio::sync::mpsc;
 
 use super::call::{ApiResult, Call};
 
-/// The number of bytes queued for a slow client beyond which progress bars are dropped. Build output is dropped at a
-/// higher limit.
+/// The limit on the bytes queued for a slow client. Above it, progress bar updates are dropped. Build output is dropped
+/// at a higher limit.
 const MAX_BEFORE_BARS: usize = 64 << 10;
 const MAX_BEFORE_OUTPUT: usize = 64 << 20;
 
-/// A failure in two forms: an HTTP status for before the stream has begun, and a final object for afterwards.
+/// A failure that can be reported in two ways: as an HTTP status if the stream has not begun, or else as the stream's
+/// last object.
 pub(super) struct StreamError {
     pub(super) error: Error,
     pub(super) event: Event,
@@ -38,7 +39,7 @@ pub(super) struct Reporter {
     is_clipping: AtomicBool,
 }
 
-/// A progress line that counts as queued until it is dropped.
+/// A progress line that waits to be sent. Its length counts toward the queued bytes until this value is dropped.
 struct Queued {
     line: Vec<u8>,
     waiting: Arc<AtomicUsize>,

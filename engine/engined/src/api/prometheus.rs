@@ -13,7 +13,7 @@ use engine_host::host;
 use super::Api;
 use crate::version;
 
-/// Upper ends of the buckets, in seconds: Prometheus' defaults, as dockerd has them.
+/// The upper bounds of the histogram buckets, in seconds. These are Prometheus' defaults, which dockerd also uses.
 const BUCKETS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 /// The container actions that dockerd times. They are listed so that every series exists from the start.
 const ACTIONS: [&str; 5] = ["changes", "commit", "create", "delete", "start"];

@@ -189,7 +189,8 @@ mod tests {
         }
     }
 
-    /// `UPDATE_GOLDEN=1` rewrites the table. Endpoints between our own programs are left out.
+    /// Checks the manual's table of endpoints, which omits the endpoints that only our own programs call.
+    /// `UPDATE_GOLDEN=1` rewrites the table.
     #[test]
     fn the_manual_lists_every_endpoint() {
         const HEAD: &str = "| method | path | note |\n| --- | --- | --- |\n";

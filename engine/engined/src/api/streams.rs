@@ -21,7 +21,7 @@ use super::detach::DetachKeys;
 
 const RAW: &str = "application/vnd.docker.raw-stream";
 const MULTIPLEXED: &str = "application/vnd.docker.multiplexed-stream";
-/// How long the end of a terminal's stream waits for the container's exit to be recorded.
+/// How long to wait for the container's exit to be recorded before ending a terminal's stream.
 const EXIT_RECORD: Duration = Duration::from_secs(2);
 /// How long a client may keep sending input after its stream has ended.
 const LATE_INPUT: Duration = Duration::from_secs(60);
@@ -136,7 +136,7 @@ impl Attaching {
         Ok(Attaching { container, streams, options, live, logs, attached })
     }
 
-    /// Joins the connection and the program until one of them ends.
+    /// Relays between the client's connection and the program until either ends.
     pub(super) async fn relay(self, d: &Arc<Daemon>, mut raw: Raw) -> ApiResult {
         let Attaching { container, streams, options, live, logs, attached } = self;
         if logs {
@@ -161,7 +161,7 @@ impl Attaching {
     }
 }
 
-/// Waits for the program, keeping what the client types meanwhile (up to a bound).
+/// Waits for the program to start, and buffers a limited amount of the client's input in the meantime.
 async fn wait_for_program(
     mut coming: tokio::sync::oneshot::Receiver<SessionStream>,
     raw: &mut Raw,

@@ -46,8 +46,8 @@ async fn request_of(call: &mut Call<'_>) -> Result<Request<Bytes>, ApiError> {
     request.body(body.into()).map_err(|error| ApiError::bad(error.to_string()))
 }
 
-/// Adds the default advertise address to a request body. Returns `None` if the body already has one, or is invalid,
-/// which fleetd reports.
+/// Adds the default advertise address to a request body. Returns `None` if the body already has an address or is
+/// invalid. fleetd reports an invalid body itself.
 fn with_advertise_addr(body: &[u8], address: &str) -> Option<Bytes> {
     const KEY: &str = "AdvertiseAddr";
     let mut fields: serde_json::Map<_, _> = serde_json::from_slice(body).ok()?;

@@ -29,7 +29,7 @@ pub(super) struct PendingNames {
 }
 
 impl PendingNames {
-    /// Waits for earlier requests for this name.
+    /// Waits until earlier requests for this name have finished, and returns a guard that blocks later requests for it.
     pub(super) async fn take_turn(&self, name: &str) -> OwnedMutexGuard<()> {
         let mut all = self.locks.lock().await;
         all.retain(|_, queue| queue.strong_count() > 0);

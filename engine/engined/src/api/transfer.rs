@@ -11,7 +11,7 @@ use tokio::io::AsyncReadExt;
 use super::call::{ApiError, ApiResult, Call};
 use super::progress;
 
-/// Bodies are handed on in pieces of this size.
+/// The size of the chunks in which bodies are passed on.
 const PIECE: usize = 256 * 1024;
 
 /// Returns the request body as a blocking reader, which fails if the client disconnects early.

@@ -42,7 +42,7 @@ pub(super) fn warnings(daemon: &Daemon, host: &str, mounts: &[Mounted]) -> Vec<S
     mounts.iter().filter(|mount| mount.is_bind() && is_unshared(&mount.source)).filter_map(warning).collect()
 }
 
-/// Whether a container runs with the engine's socket mounted.
+/// Returns whether a container may be an API client, because it is running with the engine's socket mounted.
 fn may_be_client(container: &Container) -> bool {
     let record = container.view();
     record.check_alive().is_ok() && record.mounts.iter().any(|mount| mount.source.ends_with("docker.sock"))

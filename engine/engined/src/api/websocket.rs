@@ -16,7 +16,7 @@ use tokio::sync::Mutex;
 use super::call::{ApiError, ApiResult, Call};
 use super::streams::{Attaching, Raw};
 
-/// Bytes are carried in pieces of this size.
+/// The size of the chunks in which bytes are relayed.
 const PIECE: usize = 32 * 1024;
 
 pub(super) async fn attach(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {

@@ -1,4 +1,5 @@
-//! `/_node/workstation`: the calls of a local machine's companion. `engine_daemon::workstation` describes their purpose.
+//! Handles `/_node/workstation`, which is called by the companion process that opens a local machine's ports on the
+//! workstation. `engine_daemon::workstation` describes the purpose of the calls.
 
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use http::StatusCode;
 use super::call::{ApiResult, Call};
 use super::node::body;
 
-/// Sends a line with the status, now and after each change.
+/// Streams the status to the companion process as JSON lines: one immediately, and one after each change.
 pub(super) async fn attach(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let (mut status, mut work) = d.attach_workstation();
     let mut reply = call.ex.stream(StatusCode::OK, "application/json").await?;

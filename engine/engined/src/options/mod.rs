@@ -30,7 +30,7 @@ pub(crate) enum OptionsError {
     Value(String),
 }
 
-/// Reads flags and file.
+/// Loads the settings from the flags and the configuration file.
 pub(crate) fn load(args: Vec<std::ffi::OsString>) -> Result<(Config, BuilderConfig), OptionsError> {
     let flags = flags::parse(args)?;
     let named = flags.config_file.is_some();

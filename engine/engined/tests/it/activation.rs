@@ -74,7 +74,7 @@ fn ping(mut stream: impl Read + Write) -> String {
     answer
 }
 
-/// Simulates a `docker-tcp.socket` whose `Service=` is the engine's usual service.
+/// Simulates a `docker-tcp.socket` unit whose `Service=` names the engine's usual service.
 #[test]
 fn a_socket_unit_alone_is_enough() {
     if !test_kit::can_unshare(&["-n", "-m"]) {

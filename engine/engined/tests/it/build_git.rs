@@ -5,7 +5,7 @@ use std::process::Stdio;
 use crate::current_client::Workstation;
 use crate::engine;
 
-/// `app.git`, whose `version` is 1 at the tag `v1` and 2 on its branch.
+/// A script that creates the repository `app.git`. Its file `version` contains 1 at the tag `v1`, and 2 on its branch.
 const REPOSITORY: &str = r"
 git init -q -b main app; ln -s app/.git app.git; cd app; mkdir sub; git config user.name test; git config user.email test
 printf 'FROM scratch\nCOPY . /\n' | tee Dockerfile >sub/Dockerfile; echo 1 >version; echo sub >sub/version

@@ -112,7 +112,8 @@ fn a_build_gets_nothing_of_a_different_one() {
     assert!(pulled.contains("does not match the specified platform"), "{pulled}");
 }
 
-/// Writes an OCI layout with the image `bare:1`, which has no history, and an attachment that is not an archive.
+/// A script that writes an OCI layout. The layout holds the image `bare:1`, which has no history, and an attachment
+/// that is not an archive.
 const LAYOUT: &str = r#"set -e
 mkdir -p layout/blobs/sha256
 blob() {

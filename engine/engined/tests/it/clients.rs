@@ -6,7 +6,7 @@ use std::process::Command;
 
 use crate::engine::{self, Engine};
 
-/// The unpacked packages of Debian that hold the SDK and docker-compose.
+/// Returns the directory of unpacked Debian packages that hold the SDK and docker-compose.
 fn packages() -> Option<PathBuf> {
     let program = engine::find("docker-compose")?;
     let packages = program.parent()?.parent()?.join("lib/python3/dist-packages");
@@ -17,7 +17,8 @@ fn clients() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients")
 }
 
-/// Debian's Python with the clients' packages; in the engine's network, so that bridges can be reached.
+/// Returns a command that runs Debian's Python with the clients' packages. It runs in the engine's network namespace,
+/// so that it can reach the bridges.
 fn python(engine: &Engine, packages: &Path) -> Command {
     let mut command = engine.inside("/usr/bin/python3");
     command.env("PYTHONPATH", packages).args(["-W", "ignore"]);
@@ -27,7 +28,7 @@ fn python(engine: &Engine, packages: &Path) -> Command {
     command
 }
 
-/// Starts an engine with busybox, unless something is missing here.
+/// Starts an engine with the busybox image. Returns `None` if a prerequisite is missing.
 fn set_up() -> Option<(Engine, PathBuf)> {
     let packages = engine::needs(&["busybox", "docker-compose", "nsenter"]).and_then(|()| {
         packages().ok_or_else(|| "docker-compose is there, but its Python packages are not beside it".into())

@@ -5,7 +5,7 @@ use test_kit::{contains, equal};
 use crate::engine::Engine;
 use crate::killed::{eventually, set_up};
 
-/// Runs a line in the engine's directory, with the newest API version.
+/// Runs a shell command in the engine's directory, with the newest API version.
 fn run(engine: &Engine, line: &str) -> String {
     engine.must(&format!("set -e; cd {}; unset DOCKER_API_VERSION; {line}", engine.dir.path().display()))
 }
@@ -144,7 +144,8 @@ fn forwarding_is_on_at_the_first_response_and_a_foreign_dnat_keeps_the_source() 
     eventually("it logs the client", || contains(&run(&engine, "docker logs web 2>&1"), "172.30.0.3:"));
 }
 
-/// Exits with the result of `socketcall(SYS_SOCKET, {AF_INET, SOCK_STREAM, 0})`, as glibc calls it on i386.
+/// The assembly source of a program that exits with the result of `socketcall(SYS_SOCKET, {AF_INET, SOCK_STREAM, 0})`,
+/// which is how glibc creates a socket on i386.
 #[cfg(target_arch = "x86_64")]
 const SOCKETCALL: &str = ".globl _start; _start:
     push $0; push $1; push $2; mov %esp, %ecx; mov $1, %ebx; mov $102, %eax; int $0x80

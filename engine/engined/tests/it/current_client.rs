@@ -74,7 +74,8 @@ impl Workstation {
         fs::write(path, text).expect("it is ours");
     }
 
-    /// A shell in the engine's network, with none of the variables that older clients need.
+    /// Returns a shell command that runs in the engine's network namespace, without the environment variables that
+    /// older clients need.
     pub(crate) fn shell(&self, line: &str) -> Command {
         let usual = std::env::var_os("PATH").unwrap_or_default();
         let path = std::iter::once(self.clients.clone()).chain(std::env::split_paths(&usual));
@@ -86,7 +87,7 @@ impl Workstation {
         command
     }
 
-    /// Runs a line that must succeed, and returns what it printed to stdout, without the line end.
+    /// Runs a shell command that must succeed, and returns its stdout without the final newline.
     pub(crate) fn must(&self, line: &str) -> String {
         let (succeeded, out, err) = self.run(line);
         assert!(succeeded, "{line}\n{out}{err}\n--- engine\n{}", self.engine.log());

@@ -26,7 +26,7 @@ ln -s one link; ln -s tree/sub tree-link; ln -s ../../one tree/sub/up; chown 123
 tar='tar --format=ustar --sort=name --mtime=@0 --owner=5 --group=6 --numeric-owner'
 $tar -cf plain.tar one tree/sub; $tar -c two | gzip -n >packed.tgz; echo 'not a tar' >fake.tar";
 
-/// The case whose Dockerfile has an ignore file of its own, and that file.
+/// The name of the case whose Dockerfile has its own ignore file, and the contents of that file.
 const OWN_IGNORE: (&str, &str) = ("ignore-file-of-the-dockerfile", "*\n!tree/sub\n**/*.md\n!one\n");
 
 /// The files that a container has in addition to those of its image.
@@ -44,7 +44,8 @@ const CONTAINER_FILES: [&str; 11] = [
     "sys",
 ];
 
-/// The number of cases per bake. Starting a client takes longer than most builds.
+/// The number of cases built by one `buildx bake`. Cases are batched because starting a client takes longer than most
+/// builds.
 const BATCH: usize = 10;
 
 struct Case {
@@ -148,7 +149,8 @@ fn cases(text: &str) -> Vec<Case> {
     format!("\n{text}").split("\n=== ").skip(1).map(case).collect()
 }
 
-/// An engine with the context, a web server for it, and a socket that stands for an ssh agent.
+/// An engine together with the build context, a web server for the context, and a socket that stands in for an SSH
+/// agent.
 struct Bench {
     workstation: Workstation,
     server: std::process::Child,
@@ -224,7 +226,7 @@ impl Bench {
         self.describe(name)
     }
 
-    /// The image and the archive that a case has built.
+    /// Describes the image and the archive that a case has built.
     fn describe(&self, name: &str) -> String {
         let get = |what: &str| -> Value {
             let request = format!("GET /v1.41/images/{name}/{what}");

@@ -1,7 +1,7 @@
 //! A fixture that runs an engine with its own network namespace, mount namespace and directories, and cleans up
 //! afterwards.
 //!
-//! A process that only sleeps holds the namespaces, so that an engine that was killed can be started again.
+//! A separate sleeping process keeps the namespaces alive, so that a killed engine can be started again in them.
 
 use std::fs;
 use std::io;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use test_kit::Wait;
 pub(crate) use test_kit::installed as find;
 
-/// Why a test with docker's client 28 cannot run here.
+/// Returns the reason why a test with version 28 of Docker's client cannot run here, if there is one.
 pub(crate) fn missing() -> Option<String> {
     if let Err(reason) = needs(&["docker", "busybox"]) {
         return Some(reason);
@@ -286,7 +286,8 @@ fn end(mut child: Child) {
     let _ = child.wait();
 }
 
-/// Returns a `PATH` with the `bin` beside the program's `sbin`, where dockerd finds its containerd.
+/// Returns a `PATH` that includes the `bin` directory next to the program's `sbin` directory, because dockerd finds its
+/// containerd there.
 fn path_with_siblings(program: &Path) -> String {
     let beside = program.parent().and_then(Path::parent).map(|p| p.join("bin")).unwrap_or_default();
     format!("{}:{}", beside.display(), std::env::var("PATH").unwrap_or_default())

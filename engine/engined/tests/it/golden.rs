@@ -35,7 +35,8 @@ const WIRE: Transcript = Transcript { script: "wire", expected: "wire.expected",
 /// The minimum number of lines in a script.
 const LEAST: usize = 80;
 
-/// Commands that return before the container's program has acted. The next line may look at what it did.
+/// The commands that return before the container's program has acted, although the script's next line may depend on
+/// what the program did.
 const ASYNCHRONOUS: [&str; 6] = ["run -d", "exec -d", " start ", " restart ", "/start", "kill"];
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -66,7 +67,7 @@ fn script(name: &str) -> Vec<Step> {
     steps
 }
 
-/// Runs a line with `programs` first in `PATH`, and returns its output, errors and exit code as text.
+/// Runs a script line with `programs` first in `PATH`, and returns its stdout, stderr and exit code as text.
 pub(crate) fn perform(engine: &Engine, line: &str, programs: Option<&Path>) -> String {
     let done = engine.shell_with(line, programs);
     let dir = engine.dir.path().display().to_string();

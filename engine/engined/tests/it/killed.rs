@@ -1,4 +1,4 @@
-//! An engine that is killed at any moment loses no container, log line or exit code, and leaves nothing half done.
+//! Tests that killing the engine at any moment loses no container, log line or exit code, and leaves nothing half done.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -91,7 +91,7 @@ fn the_address_of_a_container_is_on_disk_before_it_runs() {
     assert_eq!(engine.must(&format!("docker start -a {id}")), "1");
 }
 
-/// Work that is under way when the engine dies.
+/// The workloads that are running when the engine is killed, each as a name and a shell command.
 const WORKLOADS: [(&str, &str); 7] = [
     ("create", "while :; do docker create busybox true; done"),
     ("run", "while :; do docker run --rm busybox echo x; docker run -d busybox sleep 0.1; done"),
@@ -139,7 +139,7 @@ fn a_kill_in_the_middle_leaves_nothing_half() {
     drop(registry);
 }
 
-/// The engine blocks on a FIFO after it has changed the interfaces, and before it saves the record.
+/// The test uses a FIFO to block the engine after it has changed the interfaces and before it saves the record.
 #[test]
 fn a_kill_during_connect_or_disconnect_leaves_record_and_interfaces_alike() {
     let Some(mut engine) = set_up(&["busybox", "nsenter"]) else { return };
@@ -170,7 +170,7 @@ fn a_kill_during_connect_or_disconnect_leaves_record_and_interfaces_alike() {
     }
 }
 
-/// A directory in the place of a file makes its write fail.
+/// The test makes a write fail by putting a directory at the file's path.
 #[test]
 fn a_network_change_that_fails_costs_no_interface_of_the_user() {
     let Some(mut engine) = set_up(&["busybox", "nsenter"]) else { return };
@@ -273,7 +273,7 @@ fn mounts(engine: &Engine) -> Vec<String> {
     table.lines().filter_map(shown).collect()
 }
 
-/// An image of a few layers, in a file and in the registry.
+/// Creates an image with a few layers, and stores it in a file and in the registry.
 fn prepare_big(engine: &Engine) {
     engine.must(
         "printf 'FROM busybox\\nRUN head -c 9000000 /dev/urandom >/a\\nRUN head -c 9000000 /dev/urandom >/b\\n' | docker build -q -t big -",
@@ -284,7 +284,7 @@ fn prepare_big(engine: &Engine) {
     engine.must("docker rmi big 127.0.0.1:5000/big && docker image prune -f");
 }
 
-/// Returns the number of repetitions: `STRESS` if it is set, or else `few`, which fits into CI.
+/// Returns the number of repetitions: `STRESS` if it is set, or else `few`, which is small enough for CI.
 fn times(few: usize) -> usize {
     std::env::var("STRESS").ok().and_then(|n| n.parse().ok()).unwrap_or(few)
 }

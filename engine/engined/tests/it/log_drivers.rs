@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::engine::{self, Engine};
 
-/// Prints what arrives at a UDP port, then at a TCP port.
+/// A script that prints what it receives on a UDP port, and then what it receives on a TCP port.
 const SERVER: &str = "
 import socket
 socket.setdefaulttimeout(30)

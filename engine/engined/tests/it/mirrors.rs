@@ -19,7 +19,7 @@ struct World {
 }
 
 impl World {
-    /// An engine configured with its mirror by these flags, or by this daemon.json.
+    /// Starts an engine whose mirror is configured by `flags` or by `settings`, the contents of its daemon.json.
     fn new(program: &Path, flags: &[&str], settings: &str) -> World {
         let engine = Engine::start_with(program, flags, settings).expect("the engine starts");
         let dir = engine.dir.path();
@@ -54,7 +54,7 @@ impl World {
         self.mirror.as_ref().expect("it runs")
     }
 
-    /// Puts an image with a layer of its own into registries, and keeps nothing of it in the engine.
+    /// Pushes an image with a unique layer to the registries on `ports`, and then removes the image from the engine.
     fn publish(&self, name: &str, ports: &[u16]) {
         let dir = self.engine.dir.path().display();
         let engine = &self.engine;

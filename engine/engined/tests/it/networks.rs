@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::engine::{self, Engine};
 
-/// A container that serves its files, /etc/hostname among them, on port 80 of both families.
+/// The arguments for a container that serves its files, including /etc/hostname, on port 80 over IPv4 and IPv6.
 const SERVE: &str = "busybox httpd -f -p '[::]:80' -h /etc";
 
 fn start(flags: &[&str]) -> Option<Engine> {

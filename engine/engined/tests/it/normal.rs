@@ -4,7 +4,8 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-/// The replacement rules. They are compiled once, because in a debug build that takes longer than most commands.
+/// The replacement rules. They are compiled only once, because in a debug build compiling them takes longer than most
+/// commands.
 static RULES: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
     let rules = [
         (r"time=\S+ level", "time=T level"),

@@ -1,4 +1,5 @@
-//! Compares engine-cli with the stock client: it runs the golden script, and must print what the transcript has.
+//! Compares engine-cli with the stock client. engine-cli runs the golden script, and its output must match the recorded
+//! transcript.
 
 use std::fmt::Write as _;
 use std::os::unix::fs::symlink;

@@ -1,4 +1,4 @@
-//! Acknowledged changes survive any kind of engine exit, and a move of the data root.
+//! Tests that acknowledged changes survive any kind of engine exit, and a move of the data root.
 
 use std::os::fd::OwnedFd;
 
@@ -8,8 +8,8 @@ use test_kit::equal;
 use crate::engine::Engine;
 use crate::killed::set_up;
 
-/// Returns a descriptor of the engine's lock file, like the one that a child inherits if the engine is killed while
-/// spawning it.
+/// Returns a duplicate of the engine's lock file descriptor. A child process holds such a duplicate if the engine is
+/// killed while spawning it.
 fn inherited_lock(engine: &Engine) -> OwnedFd {
     let directory = format!("/proc/{}/fd", engine.pid());
     let is_lock =

@@ -126,7 +126,7 @@ fn unpack(archive: &Path, dir: &Path) {
     assert!(done.success(), "could not unpack {}", archive.display());
 }
 
-/// A digest of all there is in a directory: names, owners, modes, times, attributes, links, contents.
+/// Returns a digest of everything in a directory: names, owners, modes, times, attributes, links and contents.
 fn archived(dir: &Path) -> String {
     const LINE: &str = "tar --xattrs --xattrs-include='*' --numeric-owner --sort=name \
         --pax-option=exthdr.name=%d/%f,delete=atime,delete=ctime -C \"$1\" -c . | sha256sum";

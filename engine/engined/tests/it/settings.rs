@@ -1,5 +1,5 @@
-//! Tests the effects of flags and daemon.json on containers, networks and the engine. The tests beside the table of
-//! options check which flags are accepted.
+//! Tests the effects of flags and daemon.json on containers, networks and the engine. The unit tests in `src/options`
+//! check which flags are accepted.
 
 use std::path::Path;
 use std::process::Command;

@@ -6,7 +6,8 @@ use std::os::unix::net::UnixStream;
 use crate::engine::Engine;
 use crate::killed::set_up;
 
-/// Stops the engine once it has begun to answer `requests`, and returns whether it waited until its timeout.
+/// Stops the engine once it has begun to answer `requests`, and returns whether the shutdown was delayed for the full
+/// timeout.
 fn is_held_up_by(engine: &mut Engine, requests: &[&str]) -> bool {
     let send = |request| {
         let mut stream = UnixStream::connect(engine.socket()).unwrap();

@@ -2,7 +2,8 @@
 
 use crate::killed::set_up;
 
-/// A copy of a loop device's file holds only what the file system has written to the device.
+/// Simulates the power cut by copying a loop device's backing file, which holds only what the file system has written
+/// to the device.
 #[test]
 fn a_loaded_image_outlives_a_power_cut_right_after_the_reply() {
     let Some(mut engine) = set_up(&["busybox", "nsenter", "mkfs.ext4"]) else { return };

@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 use crate::engine::Engine;
 use crate::normal::normalise;
 
-/// Sends a line's request and reports what came back.
+/// Sends the request that a script line describes, and returns the response as text.
 pub(crate) fn perform(engine: &Engine, line: &str) -> String {
     let (line, shaped) = line.strip_prefix("shape ").map_or((line, false), |line| (line, true));
     let mut words = line.splitn(3, ' ');
@@ -107,7 +107,7 @@ pub(crate) fn head(engine: &Engine, path: &str) -> String {
     answer
 }
 
-/// The body of the answer to a request that must succeed. Cheaper than starting a client.
+/// Sends a request that must succeed, and returns the response body. This is cheaper than starting a client.
 pub(crate) fn fetch(engine: &Engine, request: &str, json: &str) -> Vec<u8> {
     let mut stream = UnixStream::connect(engine.socket()).expect("it is served");
     stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a socket");

@@ -8,7 +8,7 @@ use test_kit::{Daemon, Wait};
 
 use crate::engine::{Engine, needs};
 
-/// Logs each status, and refuses the ports 7001 and 7100.
+/// A script that simulates the background process. It logs each status, and refuses to forward the ports 7001 and 7100.
 const COMPANION: &str = r#"
 import json, os, subprocess
 def post(path):
@@ -35,7 +35,7 @@ fn local_machine() -> Option<Engine> {
     Some(engine)
 }
 
-/// A server in the engine's network. It ends with the `timeout` around it.
+/// Starts a server in the engine's network namespace. The server runs under `timeout`, which eventually ends it.
 fn spawn(engine: &Engine, words: &[&str]) -> Daemon {
     let mut command = engine.inside("setpriv");
     Daemon::spawn(command.arg("--pdeathsig=KILL").args(words).current_dir(engine.dir.path())).unwrap()

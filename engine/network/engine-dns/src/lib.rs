@@ -1,12 +1,12 @@
 //! The DNS resolver for containers. It runs as a separate process that outlives the engine.
 //!
-//! The engine describes each container and each overlay network as an [`Entry`] and hands it to a [`Resolver`],
-//! which starts the process when the first container needs it. The process ([`run`]) answers on 127.0.0.11 inside
-//! each container, also while no engine runs, and exits after the last container. On a machine on a workstation it
-//! stays, and serves the workstation's names to the whole machine.
+//! The engine describes each container and each overlay network as an [`Entry`] and hands it to a [`Resolver`], which
+//! starts the process when the first container needs it. The process ([`run`]) answers on 127.0.0.11 inside each
+//! container, even while no engine is running, and exits after the last container has exited. If the machine runs on a
+//! workstation, the process keeps running and serves the workstation's names to the whole machine.
 //!
 //! The engine and the resolver talk over a unix socket: one JSON line per change, answered by an empty line or an error
-//! message. The resolver may be of an earlier release than the engine, so fields may be added but never changed.
+//! message. The resolver may be from an earlier release than the engine, so fields may be added but never changed.
 
 mod directory;
 mod entry;

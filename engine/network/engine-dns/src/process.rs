@@ -24,7 +24,7 @@ use crate::workstation;
 
 /// The interval between checks for orphaned containers that have exited.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the process waits for another container after the last one.
+/// How long the process waits for a new container before it exits, once it has no containers left.
 const LINGER: Duration = Duration::from_secs(5);
 
 /// Runs the resolver process. Its standard input is the listening socket.
@@ -51,10 +51,10 @@ struct Process {
     workstation: Option<workstation::Served>,
 }
 
-/// The sockets in one container.
+/// The resolver's sockets in one container.
 struct Served {
     _server: DnsServer,
-    /// The inode of its network namespace.
+    /// The inode of the container's network namespace.
     namespace: u64,
     /// Whether the engine that would report the container's exit is gone.
     orphaned: bool,
@@ -102,7 +102,8 @@ impl Process {
         }
     }
 
-    /// Waits for `event`. `limit` applies only if the process would then have to exit or to sweep.
+    /// Waits for `event`. The timeout `limit` applies only if the process has something to do when it expires: exit
+    /// because it is idle, or check for orphaned containers that have exited.
     async fn wait<T>(&self, limit: Duration, event: impl Future<Output = T>) -> Result<T, Elapsed> {
         if self.is_idle() || self.has_orphans() { timeout(limit, event).await } else { Ok(event.await) }
     }

@@ -16,7 +16,7 @@ use crate::entry::Change;
 use crate::{Entry, workstation};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// Keeps a process that dies at once from being restarted in a tight loop.
+/// The delay before the resolver process is restarted. It prevents a tight loop if the process dies immediately.
 const RESTART_DELAY: Duration = Duration::from_millis(200);
 
 /// A handle to the resolver process, which starts only when a container needs it. Clones share one process.
@@ -73,7 +73,7 @@ impl Resolver {
         reply?.map_or(Ok(()), |message| Err(io::Error::other(message)))
     }
 
-    /// Connects again and sends all entries, unless nothing needs a resolver.
+    /// Reconnects to the resolver process and sends it all entries. Does nothing if no entry needs a resolver.
     fn connect(&self, state: &mut State) -> io::Result<()> {
         state.connection = None;
         if state.entries.iter().all(|(key, entry)| entry.client.is_none() && key != workstation::KEY) {

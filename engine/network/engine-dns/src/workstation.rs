@@ -26,8 +26,8 @@ pub(crate) struct Served {
     _guards: [PrivateLink; 2],
 }
 
-/// Starts the name server. Also closes QEMU's network to neighbours, because QEMU forwards datagrams from any source to
-/// the workstation's loopback.
+/// Starts the name server. Also stops neighbouring hosts from routing into QEMU's network, because QEMU forwards
+/// datagrams from any source to the workstation's loopback.
 pub(crate) fn serve() -> io::Result<Served> {
     let guard = |subnet| PrivateLink::guard(subnet).map_err(io::Error::other);
     let guards = [guard(Subnet::new(INTERCEPTION.server, 24))?, guard(Subnet::new(SERVER6, 64))?];
@@ -52,7 +52,8 @@ impl Names for Workstation {
         [vec![INTERCEPTION.bypass.into()], others, vec![SERVER6.into()]].concat()
     }
 
-    /// Returns a delay short enough to reach a third upstream before clients, which see only one server, time out.
+    /// Returns the delay before the next upstream server is queried. Clients see only one server and cannot fail over
+    /// themselves, so the delay is short enough to reach a third upstream server before they time out.
     fn head_start(&self) -> Duration {
         Duration::from_millis(1500)
     }

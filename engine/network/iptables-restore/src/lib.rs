@@ -10,7 +10,7 @@ use nix::net::if_::{if_indextoname, if_nametoindex};
 /// The maximum size of a rules file, in bytes.
 const LARGEST: u64 = 1 << 20;
 
-/// Runs the program that the first argument names.
+/// Runs as `iptables-restore` or `ip6tables-restore`, depending on the program name in `args[0]`.
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let words: Vec<String> = args.iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
     let ipv6 = words[0].ends_with("ip6tables-restore");

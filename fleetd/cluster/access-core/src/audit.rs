@@ -1,7 +1,8 @@
-//! The entries of the audit log, and its bounds.
+//! The entries of the audit log, and its size limits.
 //!
-//! The log has six parts, each with a limit of its own. So neither a flood of refusals, nor a busy CI job, a worker, a
-//! script that logs in by ssh or an import of keys can push out what administrators did.
+//! The log has six parts, each with its own limit. The record of what administrators did therefore cannot be pushed out
+//! by a flood of other entries, whether from refused requests, a busy CI job, a worker, a script that logs in by ssh,
+//! or an import of keys.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -23,13 +24,13 @@ const MAX_WAITING: usize = 2000;
 const REFUSALS_PER_MINUTE: usize = 60;
 const MINUTE: i64 = 60_000_000;
 
-/// One request. It holds neither headers nor a body, where secrets would be.
+/// The record of one request. It omits the headers and the body, which may contain secrets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Entry {
     /// Microseconds since 1970.
     pub time: i64,
-    /// A user's name, or in parentheses a caller that is not a user.
+    /// The user's name. A caller that is not a user is named in parentheses.
     pub user: String,
     pub role: Option<Role>,
     /// The caller's address; empty for a socket of the machine.

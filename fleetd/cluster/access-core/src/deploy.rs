@@ -1,7 +1,7 @@
-//! Decides which services and networks the role `deploy` may manage. They must not have access to a host.
+//! Decides which services and networks the role `deploy` may manage: only those that give no access to a host.
 //!
-//! Each check returns the first field that needs an administrator. The specs are taken apart without `..`, so that a
-//! new field does not compile until it has been judged here.
+//! Each check returns the first field that needs an administrator. The specs are destructured without `..`, so that
+//! adding a field is a compile error until this module handles it.
 
 use std::collections::BTreeSet;
 

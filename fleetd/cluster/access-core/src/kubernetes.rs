@@ -46,8 +46,8 @@ pub fn namespace(name: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": {POLICY_LABEL: "baseline"}}})
 }
 
-/// Checks that an existing namespace has the baseline policy. It may hold privileged pods, so only an administrator may
-/// add the policy.
+/// Checks that an existing namespace has the baseline policy. The policy is not added automatically: the namespace may
+/// hold privileged pods, so an administrator must add it.
 pub fn check_namespace(name: &str, namespace: &Value) -> Result<(), String> {
     if matches!(namespace["metadata"]["labels"][POLICY_LABEL].as_str(), Some("baseline" | "restricted")) {
         return Ok(());

@@ -1,8 +1,9 @@
-//! The one table of what each role may request. Whatever it does not list needs an administrator.
+//! The single table of what each role may request. Any request that is not listed needs an administrator.
 //!
-//! fleetd enforces the rows of its own port. The other rows state what the store's rules, `authorized_keys` and the CAs
-//! amount to. rmachine's test `moto::access` tries every row with every kind of credential, and compares the rows with the
-//! routers' sources and the open ports. A test here compares them with the manual.
+//! fleetd enforces the rows for its own port. The other rows only describe the access that results from the store's
+//! rules, `authorized_keys` and the CAs. rmachine's test `moto::access` tries every row with every kind of credential,
+//! and compares the rows with the routers' source code and the open ports. A test in this module compares the rows with
+//! the manual.
 
 #[cfg(test)]
 mod tests;
@@ -51,7 +52,8 @@ pub struct Row {
     pub api: Api,
     /// The lowest role that may send these requests, or `None` if no user may.
     pub role: Option<Role>,
-    /// Whether the keys in the storage path that created the cluster allow these requests.
+    /// Whether the cluster's creator may send these requests, using the keys in the storage path from which the cluster
+    /// was created.
     pub is_open_to_creator: bool,
     /// Whether a worker's certificate allows these requests for a machine other than itself.
     pub is_open_to_workers: bool,
@@ -193,8 +195,8 @@ impl Row {
     }
 }
 
-/// Checks that a role may send a request. The error names the required role. Routes meant only for machines reject
-/// administrators in their own handlers.
+/// Checks that a role may send a request. The error names the required role. Routes that are meant only for machines
+/// pass this check for administrators, and their handlers reject the request.
 pub fn permit(role: Role, api: Api, method: &str, path: &str) -> Result<(), String> {
     if role == Admin {
         return Ok(());

@@ -1,7 +1,8 @@
-//! The users of a cluster: one document in the store, of which each machine keeps a copy.
+//! The users of a cluster. They are stored as one document in the store, and each machine keeps a copy.
 //!
-//! Copies are [merged](Users::merge), never replaced. A restore therefore brings back neither a removed user nor a spent
-//! token, and loses no user who was added since. The document holds no secret, so workers may read it.
+//! Copies are [merged](Users::merge), never replaced. Restoring a backup therefore brings back neither a removed user
+//! nor a spent token, and keeps the users who were added after the backup. The document holds no secret, so workers may
+//! read it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,10 +17,11 @@ pub const KEY: &str = "/_rmachine/cluster/public/users";
 pub(crate) const DAY: i64 = 86_400;
 /// The prefix of the serial number of every user certificate: `rmuser01` in hexadecimal.
 const ID_PREFIX: &str = "726d757365723031";
-/// These limits keep the document below the store's limit for a value.
+/// The maximum number of users. Together with the related limits, it keeps the document below the store's size limit
+/// for a value.
 const MAX_USERS: usize = 400;
 const MAX_REMOVED: usize = 10_000;
-/// A reusable token keeps the keys of its latest logins.
+/// The maximum number of ssh keys per user. A user with a reusable token keeps the keys from the most recent logins.
 const MAX_SSH_KEYS: usize = 16;
 
 /// A user's id, which is also the serial number of its certificates.
@@ -67,8 +69,8 @@ pub enum State {
     Invited,
     Active,
     Expired,
-    /// The user was added under a former CA. A rotation invalidates all credentials, because a thief of the old key may
-    /// have added users.
+    /// The user was added under a former CA. Rotating the CA invalidates all credentials, because someone who stole the
+    /// old key may have added users.
     FormerCa,
 }
 
@@ -210,8 +212,10 @@ impl Users {
         }
     }
 
-    /// Removes a user and returns the revoked ids. A caller who is not a user holds the cluster's own keys, and so
-    /// remains an administrator.
+    /// Removes a user and returns the revoked ids.
+    ///
+    /// If the caller is a user (`by_user`), the removal fails unless another active administrator remains. Any other
+    /// caller holds the cluster's own keys, and so keeps administrator access anyway.
     pub fn remove(
         &mut self,
         name: &str,
@@ -245,7 +249,7 @@ impl Users {
 mod tests {
     use super::*;
 
-    /// The secret of each token is its user's name.
+    /// Adds a user whose token has the user's name as its secret.
     fn invite(users: &mut Users, name: &str) -> Result<(), String> {
         let id = new_id([(users.present.len() + users.removed.len()) as u8; 12]);
         users.add(&id, &NewUser::new(name, Role::Admin), name, "ca", 0)

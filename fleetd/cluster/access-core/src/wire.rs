@@ -50,7 +50,7 @@ impl FromStr for Token {
 pub struct NewUser {
     pub name: String,
     pub role: Role,
-    /// Where the role `deploy` works in Kubernetes. The default is the user's name.
+    /// The Kubernetes namespace in which a user with the role `deploy` works. The default is the user's name.
     pub namespace: Option<String>,
     /// How long the credential stays valid without being used.
     #[serde(default = "default_life")]
@@ -84,7 +84,7 @@ impl NewUser {
     }
 }
 
-/// A user's name follows the rule for Kubernetes' namespaces, since it may become one.
+/// Checks a user's name. The name must be a valid Kubernetes namespace name, because it may be used as one.
 pub fn check_name(name: &str) -> Result<(), String> {
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     if (1..=63).contains(&name.len()) && name.bytes().all(is_allowed) && name.trim_matches('-') == name {
@@ -116,9 +116,9 @@ pub struct Listed {
 #[non_exhaustive]
 pub struct LoginRequest {
     pub secret: String,
-    /// A certificate signing request in PEM, of which only the key counts.
+    /// A certificate signing request in PEM. Only its public key is used.
     pub request: String,
-    /// A public Ed25519 key in OpenSSH's format. Only an administrator's is kept.
+    /// A public Ed25519 key in OpenSSH's format. It is stored only if the user is an administrator.
     pub ssh_key: Option<String>,
 }
 

@@ -1,12 +1,13 @@
-//! The rules of scheduled backups. fleetd applies them, with the files and buckets of `backup-store`.
+//! The rules for scheduled backups. fleetd applies these rules, and uses `backup-store` for files and buckets.
 //!
 //! Each manager keeps snapshots of the store on its own disk, and the leader also uploads encrypted snapshots. The
 //! names in the directory and in the bucket are the only record of past backups, so no state is lost in a restart, a
 //! change of leader or a restore.
 //!
-//! Each upload's name contains two ids. The *swarm id* belongs to the data: a new cluster with the settings of a lost
-//! cluster uploads nothing until a restore has given it that id. The *uploader id* belongs to the machines: a cluster
-//! counts and deletes only its own uploads, because a restored copy cannot know whether the original still runs.
+//! Each upload's name contains two ids. The *swarm id* identifies the data. A new cluster that has the settings of a
+//! lost cluster uploads nothing until a restore has given it the lost cluster's swarm id. The *uploader id* identifies
+//! the set of machines. A cluster counts and deletes only its own uploads, because a restored copy cannot know whether
+//! the original cluster is still running.
 
 pub mod names;
 pub mod report;

@@ -1,7 +1,7 @@
 //! Decides when a backup is due, when to retry a failed backup, and when a backup counts as late.
 //!
-//! The date decides what is due and what is late, so a restart of fleetd hides nothing. Only a machine that has just booted gets
-//! time to catch up.
+//! Both "due" and "late" are computed from the wall clock, so restarting fleetd does not hide a late backup. Only a
+//! machine that has just booted gets a grace period to catch up.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ const CLOCK_SKEW: i64 = 300;
 pub struct Schedule {
     newest: Option<i64>,
     due_since: Option<Duration>,
-    /// For how long a backup had been due at `due_since`.
+    /// How long a backup had already been overdue at the time `due_since`.
     backlog: Duration,
     failure: Option<String>,
     retry_delay: Duration,

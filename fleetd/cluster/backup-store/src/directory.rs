@@ -24,7 +24,7 @@ pub fn list() -> Result<Vec<Backup>> {
     Ok(backups)
 }
 
-/// Adds a backup of the time `now`, and then deletes those that have expired.
+/// Adds a backup with the timestamp `now`, and then deletes the expired backups.
 pub async fn add(client: &Client, now: i64, keep: usize) -> Result<()> {
     prepare()?;
     let name = names::file(now);
@@ -36,7 +36,8 @@ pub async fn add(client: &Client, now: i64, keep: usize) -> Result<()> {
         .try_for_each(|old| remove(&old.name))
 }
 
-/// An encrypted archive of the store as it is now. The files have no names, so a crash leaves nothing behind.
+/// Returns an encrypted archive of the store's current contents. The temporary files have no names, so a crash leaves
+/// nothing behind.
 pub async fn pack(client: &Client, keys: Keys, recipient: String) -> Result<File> {
     prepare()?;
     let temporary =

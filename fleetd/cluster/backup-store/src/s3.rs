@@ -72,7 +72,8 @@ impl S3 {
         bail!("{location} has too many other objects; give the backups a prefix of their own")
     }
 
-    /// Uploads a whole file. Its digest is signed, so that the server can refuse a damaged one.
+    /// Uploads a whole file. The request's signature includes the file's digest, so that the server can reject a
+    /// damaged upload.
     pub async fn put(&self, name: &str, file: std::fs::File) -> Result<()> {
         let mut file = tokio::fs::File::from_std(file);
         let size = file.metadata().await?.len();
@@ -102,7 +103,7 @@ impl S3 {
             .with_context(|| format!("could not delete {name}"))
     }
 
-    /// Writes and deletes an empty object.
+    /// Checks access to the bucket by writing and deleting an empty object.
     pub async fn probe(&self) -> Result<()> {
         self.call(Method::PUT, &self.path(PROBE)).await.context("could not upload")?;
         self.delete(PROBE).await

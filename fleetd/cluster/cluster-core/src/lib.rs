@@ -34,7 +34,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// Returns the role for the node's next certificate, given its current role.
+    /// Returns the role for the node's next certificate: the `assigned` role if there is one, or else the current role.
     #[must_use]
     pub fn next(self, assigned: Option<Self>) -> Self {
         assigned.unwrap_or(self)

@@ -1,5 +1,7 @@
-//! Changes to the members of the store. A new member is a learner until it has caught up, so one that cannot be reached
-//! never costs the quorum. Each plan follows from the member list alone, and so can be repeated after a failure.
+//! Plans changes to the members of the store.
+//!
+//! A new member is a learner until it has caught up, so an unreachable new member cannot break the quorum. Each plan is
+//! computed from the member list alone, and can therefore be repeated after a failure.
 
 use std::collections::BTreeMap;
 
@@ -50,15 +52,15 @@ pub enum Change {
     Update(u64, String),
 }
 
-/// Finds a node's member. Once started, a standalone node's member is found by the node id, since its address may pass
-/// to another node.
+/// Finds a node's member. Once a standalone node's member has started, it is matched only by node id, because its
+/// address may be reassigned to another node.
 #[must_use]
 pub fn find<'a>(members: &'a [Member], kind: Kind, id: &str, url: &str) -> Option<&'a Member> {
     members.iter().find(|it| it.name == id || (kind == Kind::Hosted || it.name.is_empty()) && it.is_at(url))
 }
 
-/// Finds the id of a node's member using the machines' claims. A claim takes precedence over a URL, which may have
-/// passed to another machine.
+/// Finds the id of a node's member, using the member ids that the machines have claimed. A claim takes precedence over
+/// a URL, because the URL may have been reassigned to another machine.
 #[must_use]
 pub fn find_by_claims(
     members: &[Member],
@@ -72,7 +74,8 @@ pub fn find_by_claims(
     claimed.or_else(|| find(&free, kind, id, url)).map(|it| it.id)
 }
 
-/// Adds a node like [`add_node`], except that a member claimed by another machine loses only its URL.
+/// Adds a node like [`add_node`], with one exception. If another machine has claimed the member at that URL, the member
+/// is moved to a placeholder URL instead of being removed.
 #[must_use]
 pub fn add_beside_claims(
     members: &[Member],

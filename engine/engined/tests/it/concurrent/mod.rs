@@ -73,7 +73,7 @@ fn start_engine() -> Engine {
     engine
 }
 
-/// Two images that share a layer above busybox, in the registry and as archives.
+/// Creates two images that share a layer on top of busybox, and stores both in the registry and as archives.
 fn prepare_images(engine: &Engine) -> Inputs {
     let run = |line: &str| engine.must(&format!("cd {} && {line}", engine.dir.path().display()));
     let read = |name: &str| fs::read(engine.dir.path().join(name)).expect("it was written");

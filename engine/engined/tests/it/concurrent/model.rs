@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-/// Identifies a container before its ID is known. The container has the key as a label.
+/// Identifies a container before its ID is known. The key is stored in a label of the container.
 pub(super) type Key = u32;
 
 /// The engine's state as reported by its list endpoints.
@@ -87,8 +87,8 @@ pub(super) fn check(before: &State, steps: &[(Step, Outcome)], after: &State) ->
     Ok(())
 }
 
-/// Whether a failed step explains a refusal. As in Docker, a start or connect blocks the removal of its container and
-/// networks until it fails.
+/// Returns whether the step `failed` explains why the step `refused` was refused. As in Docker, a start or connect that
+/// eventually fails blocks the removal of its container and networks while it is in progress.
 fn holds_up(failed: &Step, refused: &Step) -> bool {
     match (failed, refused) {
         (Step::Start(started), Step::Remove(removed)) => started == removed,

@@ -1,4 +1,5 @@
-//! Reads the state of an engine at rest, and compares what it lists with the kernel and the disk.
+//! Reads the state of an idle engine, and compares the objects that it lists with what exists in the kernel and on
+//! disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -12,7 +13,7 @@ use super::model::{Container, State};
 use super::requests::{REPOSITORY, SUBNET};
 use crate::engine::Engine;
 
-/// Names, subnets and addresses that have an owner.
+/// The names, subnets and addresses seen so far, to detect any that were allocated twice.
 #[derive(Default)]
 struct Taken {
     values: BTreeSet<String>,
@@ -146,7 +147,7 @@ fn interfaces(pid: impl Display, prefix: &str) -> BTreeSet<String> {
     names.filter(|name| name.starts_with(prefix)).map(str::to_owned).collect()
 }
 
-/// A path of the engine's mount namespace.
+/// Returns a path through which the test can reach `path` in the engine's mount namespace.
 fn inside(engine: &Engine, path: &Path) -> PathBuf {
     format!("/proc/{}/root{}", engine.pid(), path.display()).into()
 }

@@ -16,7 +16,7 @@ const NAMES: [&str; 4] = ["web", "worker", "proxy", "store"];
 const NETWORKS: [&str; 3] = ["front", "middle", "rear"];
 const VOLUMES: [&str; 2] = ["logs", "uploads"];
 const TAGS: [&str; 3] = ["a", "b", "local"];
-/// Refusals that Docker answers with 400 or 500.
+/// The error messages of refusals that Docker reports with status 400 or 500.
 const REFUSALS: [&str; 3] = ["with the same name", "port is already allocated", "is not connected to"];
 
 pub(super) struct Inputs {

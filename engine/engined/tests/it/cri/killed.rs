@@ -1,5 +1,5 @@
-//! The engine is killed after, or during, each call of a pod's life. The test then continues as kubelet does: it lists
-//! what exists, and repeats the call.
+//! Tests killing the engine during or after each call in a pod's life cycle. The test then continues as kubelet does:
+//! it lists what exists, and repeats the call.
 
 use std::fs;
 use std::time::Duration;
@@ -35,7 +35,8 @@ fn at_any_moment_of_a_call_nothing_runs_twice_and_nothing_is_left() {
 
 struct Kubelet {
     node: Node,
-    /// The delay from the start of a call to the kill. With `None`, the kill follows the response.
+    /// The delay from the start of a call until the engine is killed. With `None`, the engine is killed after it has
+    /// responded.
     kill_after: Option<Duration>,
     interrupted: usize,
 }
@@ -107,7 +108,7 @@ impl Kubelet {
         }
     }
 
-    /// Makes a call, kills the engine and starts it again. `None` if the kill came first.
+    /// Makes a call, kills the engine and starts it again. Returns `None` if the engine was killed before it responded.
     fn call<R>(&mut self, call: impl FnOnce(&Node) -> Result<R, Status>) -> Option<R> {
         let engine = Pid::from_raw(self.node.engine.pid() as i32);
         let response = std::thread::scope(|scope| {

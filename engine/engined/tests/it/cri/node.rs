@@ -49,7 +49,7 @@ impl Node {
         Some(node)
     }
 
-    /// An engine that no kubelet has configured.
+    /// Starts a node without giving it a pod address range, as if no kubelet had configured the engine.
     pub(crate) fn start_without_range(programs: &[&str]) -> Option<Node> {
         if let Err(reason) = engine::needs(&[programs, &["busybox"]].concat()) {
             must_run::skip(&reason);

@@ -1,8 +1,8 @@
 //! Lists and deletes the kernel's conntrack entries.
 //!
-//! A tracked connection keeps its first NAT translation for as long as packets arrive. So a client that keeps sending
-//! would always reach a container's former address, or nothing at all. A TCP client would retransmit for a quarter of
-//! an hour.
+//! A tracked connection keeps its first NAT translation for as long as packets arrive. Unless the entry is deleted, the
+//! packets of a client that keeps sending would continue to go to a container's former address, or nowhere. A TCP
+//! client would retransmit for a quarter of an hour.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -61,8 +61,8 @@ fn direction(nested: &[u8], protocol: Protocol) -> Option<(SocketAddr, SocketAdd
     Some((SocketAddr::new(addresses[0]?, ports[0]), SocketAddr::new(addresses[1]?, ports[1])))
 }
 
-/// Lists the UDP conntrack entries, then deletes the stale ones. This takes about ten milliseconds, however few there
-/// are.
+/// Lists the UDP conntrack entries, and deletes those that `is_stale` selects. This takes about ten milliseconds even
+/// if there are few entries.
 pub fn forget(ipv6: bool, mut is_stale: impl FnMut(&Connection) -> bool) -> Result<(), NetError> {
     forget_where(ipv6, Protocol::Udp, &mut |connection, _| is_stale(connection))
 }

@@ -44,8 +44,8 @@ pub enum NetError {
     AddressOutside { address: IpAddr },
     #[error("Bind for {ip}:{port} failed: port is already allocated")]
     PortAllocated { ip: IpAddr, port: u16 },
-    /// A host port could not be bound. The message is Docker's, which programs search for. It includes `cause`, so that
-    /// is not a `#[source]`.
+    /// A host port could not be bound. The message matches Docker's, because programs search for that text. `cause` is
+    /// part of the message, so it is not marked `#[source]`.
     #[error("Error starting userland proxy: listen {protocol}{family} {address}: bind: {reason}", family = if .address.is_ipv4() { 4 } else { 6 }, reason = reason(.cause))]
     PortInUse { protocol: Protocol, address: SocketAddr, cause: io::Error },
     #[error("all ports are allocated")]

@@ -19,7 +19,7 @@ pub fn hosts(ipv6: bool, entries: &[(String, String)]) -> String {
     text
 }
 
-/// Applies to `current`, a hosts file that its container may have edited, the changes from `old` to `new`.
+/// Applies the differences between `old` and `new` to `current`, a hosts file that the container may have edited.
 #[must_use]
 pub fn merge_hosts(current: &str, old: &str, new: &str) -> String {
     if current == old {
@@ -37,7 +37,7 @@ pub fn hostname(name: &str) -> String {
     format!("{name}\n")
 }
 
-/// Whether a server can be reached only through an interface that is named with it, as in `fe80::53%eth0`.
+/// Returns whether a server's address must be qualified with an interface, as in `fe80::53%eth0`.
 pub(crate) fn needs_zone(server: IpAddr) -> bool {
     matches!(server, IpAddr::V6(server) if server.is_unicast_link_local())
 }

@@ -34,16 +34,16 @@ pub fn default_sources() -> Vec<Source> {
     (17..=31).map(|second| source(172, second, 16, 16)).chain([source(192, 168, 16, 20)]).collect()
 }
 
-/// The first subnet of the wanted family that overlaps nothing in `used` (networks and
-/// the host's own routes). On a workstation's machine it also avoids the workstation's routes.
+/// Returns the first subnet of the wanted family that overlaps nothing in `used`, which holds the existing networks and
+/// the host's own routes. If the machine runs on a workstation, the subnet also avoids the workstation's routes.
 pub fn pick_subnet(sources: &[Source], used: &[Subnet], ipv6: bool) -> Result<Subnet, NetError> {
     let routes = super::workstation::network().routes.into_iter();
     let routes: Vec<_> = routes.map(|(address, prefix)| Subnet::new(address, prefix)).collect();
     pick_around(sources, used, routes, ipv6)
 }
 
-/// Picks a subnet that avoids the workstation's routes. If a VPN routes all private ranges, the widest routes are
-/// ignored, since they are the least likely to be full.
+/// Picks a subnet that avoids the workstation's routes. If the routes cover every candidate, as when a VPN routes all
+/// private ranges, the widest routes are ignored first, because they are the most likely to contain unused addresses.
 fn pick_around(
     sources: &[Source],
     used: &[Subnet],

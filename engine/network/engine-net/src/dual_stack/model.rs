@@ -68,14 +68,15 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// Returns the containers' default gateway: the bridge, or an auxiliary address with one of Docker's names for a
-    /// router.
+    /// Returns the containers' default gateway. This is the bridge's address, or an auxiliary address under one of the
+    /// names that Docker reserves for a router.
     #[must_use]
     pub fn router(&self) -> Option<IpAddr> {
         self.auxiliary.get(self.router_name()).copied().or(self.gateway)
     }
 
-    /// Leaves the bridge without an address. Containers still route by the gateway, which another device may have.
+    /// Removes the gateway address from the bridge, which leaves the bridge without an address. Containers still use
+    /// that address as their default gateway, since another device may have it.
     pub fn take_gateway_off_bridge(&mut self) {
         if let Some(gateway) = self.gateway.take() {
             self.auxiliary.entry(self.router_name().into()).or_insert(gateway);

@@ -25,7 +25,7 @@ use crate::dual_stack::{bridge, readiness, route};
 pub struct Netns {
     path: PathBuf,
     file: File,
-    /// A route socket that lives in the namespace.
+    /// A routing netlink socket that was opened inside the namespace.
     inside: Mutex<Socket>,
 }
 
@@ -119,7 +119,8 @@ impl Netns {
         self.configure_or_delete(&mut host, port, endpoint, routes)
     }
 
-    /// Connects to a bridge in the namespace of the socket `host`.
+    /// Connects this namespace to a bridge. The bridge is in the namespace in which the netlink socket `host` was
+    /// opened.
     pub(crate) fn plug_into(
         &self,
         host: &mut Socket,

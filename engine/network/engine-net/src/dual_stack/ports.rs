@@ -16,8 +16,8 @@ use crate::dual_stack::error::NetError;
 use crate::dual_stack::model::Protocol;
 use crate::dual_stack::relay::Relay;
 
-/// How long a released socket may stay open: the relay's task has a copy until its runtime drops it, and so has a new
-/// child process until it executes its program.
+/// How long a socket may stay open after its port was released. The relay's task holds a copy of the socket until the
+/// runtime drops the task, and a newly forked child holds a copy until it executes its program.
 const CLOSING: Duration = Duration::from_secs(2);
 
 /// The ports this engine has published.

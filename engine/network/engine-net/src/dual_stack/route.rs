@@ -92,8 +92,8 @@ pub(crate) fn add_veth(veth: &Veth<'_>) -> Message {
     message
 }
 
-/// Limits a veth to one queue in each direction. By default the kernel creates a queue for each CPU and then removes
-/// the extra ones, which visits the sysfs of every container.
+/// Limits a veth to one queue in each direction. By default, the kernel creates a queue for each CPU and then removes
+/// the extra queues, and each removal has to visit the sysfs of every container.
 fn use_one_queue(link: &mut Message) {
     for kind in [libc::IFLA_NUM_TX_QUEUES, libc::IFLA_NUM_RX_QUEUES] {
         link.attribute(kind, &1u32.to_ne_bytes());
@@ -271,7 +271,7 @@ pub(crate) fn routed_subnets(socket: &mut Socket) -> Result<Vec<crate::dual_stac
     Ok(found)
 }
 
-/// Ignores the error that something exists already.
+/// Treats an "already exists" error as success.
 pub(crate) fn unless_there(result: Result<(), NetlinkError>) -> Result<(), NetlinkError> {
     match result {
         Err(error) if error.errno() == Some(libc::EEXIST) => Ok(()),
@@ -284,9 +284,10 @@ pub(crate) fn open() -> Result<Socket, NetlinkError> {
         .map_err(|error: io::Error| NetlinkError::new("open a netlink socket", error))
 }
 
-/// Returns the index of an interface in this thread's namespace. This is fast only if the interface exists: otherwise
-/// the kernel runs modprobe twice. `/sys/class/net` is no alternative, since it shows the namespace of the process that
-/// mounted it.
+/// Returns the index of an interface in this thread's namespace.
+///
+/// This is fast only if the interface exists, because otherwise the kernel runs modprobe twice. `/sys/class/net` cannot
+/// be used instead, since it shows the namespace of the process that mounted it.
 #[allow(unsafe_code, reason = "if_nametoindex has no std wrapper")]
 pub(crate) fn index_of_name(name: &str) -> Option<u32> {
     let name = std::ffi::CString::new(name).ok()?;

@@ -8,8 +8,8 @@ use engine_net::dual_stack::{Netns, load_host_firewall};
 use crate::rig::{self, HOST, HOST6, Host, Rig, WORLD, rig};
 use crate::{firewall, port};
 
-/// The rules to test. They go into `INPUT` unless they start with a table and a chain, and `NO` means reject. Each is
-/// tried on the ports 80, 81, 82 and 80.
+/// The rules to test. A rule goes into `INPUT` unless it starts with a table and a chain. `NO` stands for rejecting the
+/// packet. Each case is tested by connecting to the ports 80, 81 and 82, and then to 80 again.
 const CASES: &[&str] = &[
     "-p tcp --dport 81 NO",
     "-p tcp ! --dport 81: NO",

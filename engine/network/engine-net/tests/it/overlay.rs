@@ -52,7 +52,8 @@ fn container(rig: &Rig, overlay: &Overlay, number: u8) -> Host {
     Host { namespace: Arc::new(namespace), address: address(number), address6: None }
 }
 
-/// This machine has the balancer .10 and the containers .1 and .2; the other has .20 and .3.
+/// Returns the test topology. This machine has the balancer .10 and the containers .1 and .2. The other machine has the
+/// balancer .20 and the container .3.
 fn topology(backends: &[u8]) -> Topology {
     let service = Service {
         id: "web".into(),
@@ -75,7 +76,7 @@ fn two_machines(rig: &Rig) -> (Overlay, [Host; 3]) {
     (here, containers)
 }
 
-/// The containers that answer six connections, sorted.
+/// Makes six connections, and returns the sorted numbers of the containers that answered.
 fn spread(client: &Host, address: Ipv4Addr, port: u16) -> String {
     let mut answers: Vec<_> = (0..6).map(|_| client.request(address, port).unwrap()).collect();
     answers.sort();

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::message::{self, Code, HEADER, Question, TRUNCATED};
 
 const SOA: u16 = 6;
-/// The pseudo-record of EDNS, which has flags in place of a TTL.
+/// The type of the EDNS pseudo-record, whose TTL field holds flags instead.
 const OPT: u16 = 41;
 /// EDNS options that do not affect an answer: cookie, keepalive and padding.
 const HOP_BY_HOP: [u16; 3] = [10, 11, 12];
@@ -81,7 +81,7 @@ pub(super) struct Cache {
 }
 
 impl Cache {
-    /// The response, with its age subtracted from its TTLs.
+    /// Returns the cached response, with its age subtracted from its TTLs.
     pub(super) fn get(&self, key: &Key, now: Instant) -> Option<Vec<u8>> {
         let entry = self.newer.get(key).or_else(|| self.older.get(key))?;
         let age = now.saturating_duration_since(entry.stored);
@@ -117,8 +117,8 @@ struct Entry {
     lifetime: Duration,
 }
 
-/// The offset and value of each TTL; `None` if the response must not be stored. A negative one needs an SOA record, whose
-/// last field limits its TTL (RFC 2308).
+/// Returns the offset and value of each TTL in a response, or `None` if the response must not be cached. A negative
+/// response is cached only if it has an SOA record, whose last field limits the TTL (RFC 2308).
 fn cacheable_ttls(key: &Key, response: &[u8]) -> Option<Vec<(usize, u32)>> {
     if !key.is_answered_by(response) || response[2] & TRUNCATED != 0 {
         return None;

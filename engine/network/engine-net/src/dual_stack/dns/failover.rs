@@ -5,10 +5,12 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// SERVFAIL and REFUSED, after which the C library and dockerd try the next server too.
+/// The response codes SERVFAIL and REFUSED, after which the next server is tried. The C library and dockerd do the
+/// same.
 const FAILURES: [u8; 2] = [2, 5];
 
-/// Starts each exchange when an earlier one fails, or after `head_start`. Each must have a deadline of its own.
+/// Returns the first successful answer among `exchanges`. The next exchange starts when an earlier one fails, or when
+/// `head_start` has elapsed. Each exchange must enforce its own deadline.
 pub(super) async fn first_answer<F>(exchanges: Vec<F>, head_start: Duration) -> Option<Vec<u8>>
 where
     F: Future<Output = Option<Vec<u8>>> + Send + 'static,

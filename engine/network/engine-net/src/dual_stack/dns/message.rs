@@ -1,5 +1,5 @@
-//! The minimum of DNS parsing that answering one question needs. `simple-dns` rejects questions of unknown types, which
-//! a forwarder must pass on.
+//! A minimal DNS parser, sufficient to answer a query with one question. The `simple-dns` crate is unsuitable because
+//! it rejects questions of unknown types, which a forwarder must pass on.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 const PER_CLIENT: usize = 256;
-/// The total usage from which only clients that use less than [`GUARANTEED`] are admitted.
+/// The total usage at which the resolver counts as busy. A busy resolver admits only clients whose usage is below
+/// [`GUARANTEED`].
 const BUSY: usize = 1024;
 const GUARANTEED: usize = 12;
 /// The overall limit. It leaves room for the guaranteed share of each address in a node's pod range.

@@ -45,7 +45,8 @@ pub trait Names: Send + Sync + 'static {
     fn named_servers(&self) -> Vec<IpAddr> {
         Vec::new()
     }
-    /// The whole answer for a lower-case name in a zone of ours. It takes precedence over the methods above.
+    /// Returns the complete answer for a lower-case name in a zone that this server is authoritative for. The answer
+    /// takes precedence over the results of the other lookup methods.
     fn zone_answer(&self, _name: &str, _kind: u16) -> Option<Answer> {
         None
     }
@@ -76,7 +77,7 @@ pub struct Interception {
     pub server: Ipv4Addr,
     /// The address of this host to which the clients' queries are redirected.
     pub local: Ipv4Addr,
-    /// An unused address under which this host still reaches the server.
+    /// An otherwise unused address through which this host can still reach the real name server.
     pub bypass: Ipv4Addr,
 }
 
@@ -84,7 +85,7 @@ pub struct Interception {
 #[derive(Debug)]
 pub struct DnsServer {
     tasks: JoinSet<()>,
-    /// Owns the rules of an interception.
+    /// The netlink socket that owns the interception's firewall rules. Closing it removes the rules.
     _rules: Option<Socket>,
 }
 
@@ -103,8 +104,9 @@ impl DnsServer {
         Self::serve(UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?, names, namespace.path())
     }
 
-    /// Answers in place of a name server, for this host and its containers. Port 53 stays free for containers to
-    /// publish. Once this is dropped, or the process dies, queries reach the server again. Needs a tokio runtime.
+    /// Intercepts and answers the queries that this host and its containers send to a name server. Port 53 stays free
+    /// for containers to publish. Once the returned value is dropped, or the process dies, queries reach the real
+    /// server again. Needs a tokio runtime.
     pub fn intercept(addresses: Interception, names: Arc<dyn Names>) -> io::Result<Self> {
         let udp = std::net::UdpSocket::bind((addresses.local, 0))?;
         let tcp = std::net::TcpListener::bind((addresses.local, 0))?;
@@ -343,7 +345,8 @@ impl Resolver {
     }
 }
 
-/// The interface through which the host reaches a link-local server. Its number changes when a card is plugged in again.
+/// Returns the index of the interface through which the host reaches a link-local server. The index changes when a
+/// network card is plugged in again.
 fn host_interface(server: IpAddr) -> Option<u32> {
     if !files::needs_zone(server) {
         return None;
@@ -388,7 +391,7 @@ async fn query_tcp(server: SocketAddr, query: &[u8], namespace: Option<&Path>) -
     Ok(answer)
 }
 
-/// Opens a socket in a pinned namespace, or else in that of this process.
+/// Opens a socket in the pinned network namespace `namespace`, or in this process's namespace if that is `None`.
 fn open_in<T: Send>(namespace: Option<&Path>, open: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     match namespace {
         Some(path) => netns::inside(&std::fs::File::open(path)?, open),

@@ -45,7 +45,8 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// Adds the addresses of an upstream response under the name that was queried, whichever aliases led to them.
+    /// Adds the addresses from an upstream response as records of the queried name, ignoring any aliases that led to
+    /// them.
     pub(super) fn add_addresses(&mut self, question: &Question, response: &[u8]) {
         let Some((header, mut rest)) = response.split_at_checked(question.end) else { return };
         for _ in 0..u16::from_be_bytes([header[6], header[7]]) {
@@ -64,7 +65,8 @@ pub(super) fn query(name: &str, kind: u16) -> Vec<u8> {
     [&header[..], &encode_name(name), &kind.to_be_bytes(), &INTERNET.to_be_bytes()].concat()
 }
 
-/// A response as Docker's resolver gives it: records of the question's name and type, not authoritative, without EDNS.
+/// Builds a response in the style of Docker's resolver. It contains records of the question's name and type, is not
+/// authoritative, and has no EDNS record.
 pub(super) fn respond_plainly(
     query: &[u8],
     question: &Question,

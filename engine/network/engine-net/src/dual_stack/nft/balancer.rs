@@ -42,7 +42,7 @@ pub(crate) fn replace(services: &[Service]) -> Result<(), NetError> {
     transaction::commit(batch)
 }
 
-/// Lets containers exchange packets with these load balancers only, not with each other.
+/// Restricts containers to exchanging packets with these load balancers, so that they cannot reach each other.
 pub(crate) fn isolate(balancers: &[Ipv4Addr]) -> Result<(), NetError> {
     const SET: &str = "balancers";
     let family = Family::Bridge;

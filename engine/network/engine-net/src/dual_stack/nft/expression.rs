@@ -15,7 +15,7 @@ use crate::dual_stack::route::bytes;
 /// A condition or an action; a rule is a list of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Expression {
-    /// The input interface is this one or, with `false`, is another.
+    /// Matches if the input interface has this name. With `false`, matches every other interface.
     InputIs(String, bool),
     OutputIs(String, bool),
     /// The packet arrived through a bridge, as the packets of containers do.
@@ -36,7 +36,8 @@ pub(super) enum Expression {
     Established,
     /// The connection's destination was rewritten, by a published port or by another program's rule.
     Redirected,
-    /// Redirects the packet according to a map of published ports. Without a match, the next rule follows.
+    /// Redirects the packet according to a map of published ports. If the map has no entry for the packet, evaluation
+    /// continues with the next rule.
     RedirectBy(Set),
     /// A container is connecting to one of its own published ports.
     CallsItself,
@@ -49,8 +50,8 @@ pub(super) enum Expression {
     VniIs(u32),
     /// The datagram is long enough to contain a VNI.
     HasVni,
-    /// Redirects connections to the addresses of a map with the keys `0..count` in turn. Also changes the port if one
-    /// is given.
+    /// Redirects connections round-robin to the addresses in a map whose keys are `0..count`. Also changes the port if
+    /// one is given.
     RoundRobin {
         map: String,
         count: u32,
@@ -280,8 +281,8 @@ fn conntrack(list: &mut Message, key: u32, bits: u32) {
     compare(list, &[0; 4], false);
 }
 
-/// Appends a lookup of the key in the 4-byte registers, which also receive the value. The rule ends if the key is not
-/// found.
+/// Appends a set lookup whose key is in the 4-byte registers. For a map, `value` is the register that receives the
+/// result. Evaluation of the rule stops if the key is not found.
 fn look_up(list: &mut Message, set: &str, value: Option<u32>) {
     expression(list, "lookup", |data| {
         data.text(1, set).big(2, WORDS);

@@ -1,9 +1,14 @@
 //! Loads the host's own firewall from a file in `iptables-save` format.
 //!
-//! Each table of the file becomes a table `host-NAME` beside the engine's. A packet must pass both, so neither can
-//! flush or overrule the other. Some rules are added to `filter`, because such files count on them: the jump to
-//! `DOCKER-USER`, an exception from the policy of `FORWARD` for the engine's bridges, and two kinds of traffic that never
-//! meet `INPUT` on other systems: DHCPv4, and containers' DNS queries that the engine redirects to this host.
+//! Each table in the file becomes a table `host-NAME`, separate from the engine's table. A packet must pass both, so
+//! neither can flush or overrule the other.
+//!
+//! Such files rely on some rules that they do not contain, so these are added to `filter`:
+//!
+//! - The jump to `DOCKER-USER`.
+//! - An exception to the `FORWARD` policy for the engine's bridges.
+//! - Exceptions for two kinds of traffic that never pass through `INPUT` on other systems: DHCPv4, and the containers'
+//!   DNS queries that the engine redirects to this host.
 
 use iptables_rules::{Chain, Field, Ruleset, Step, Table, USER_CHAIN};
 

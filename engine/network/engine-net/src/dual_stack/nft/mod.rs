@@ -121,8 +121,8 @@ impl Firewall {
         wanted.refresh(&gone, &new)
     }
 
-    /// Declares that a subnet, such as the ingress network's, is also in use behind a bridge. Clients from that subnet
-    /// are masqueraded, or replies would never reach them.
+    /// Declares that a subnet, such as the ingress network's, is also in use behind a bridge. Outside clients with an
+    /// address in that subnet are masqueraded, because replies would otherwise never reach them.
     pub fn set_shadowed(&self, shadowed: Option<(String, Subnet)>) -> Result<(), NetError> {
         let mut wanted = self.lock();
         wanted.shadowed = shadowed;

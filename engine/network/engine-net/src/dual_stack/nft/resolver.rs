@@ -12,10 +12,12 @@ use super::transaction;
 use crate::dual_stack::netlink::Socket;
 use crate::dual_stack::{Interception, NetError, Subnet, model};
 
-/// The table in a container. It is separate from the firewall's table, which an engine inside the container writes.
+/// The name of the table inside a container. It is separate from the firewall's table, because an engine running inside
+/// the container would write that table.
 const TABLE: &str = "engine-dns";
 
-/// The table on the host. It is separate from `TABLE`, which an outer engine writes if this engine runs in a container.
+/// The name of the table on the host. It differs from `TABLE`, because an outer engine writes `TABLE` if this engine
+/// runs in a container.
 const HOST_TABLE: &str = "engine-dns-host";
 
 /// Redirects `port` of `address` to another port for each protocol, in the calling thread's namespace.
@@ -34,8 +36,9 @@ pub(crate) fn redirect(
     transaction::commit(batch)
 }
 
-/// Redirects queries for a name server to local ports while the returned socket is open. Access is limited to this host
-/// and its containers, because a neighbouring host could otherwise route packets to either address.
+/// Redirects the queries for a name server to local ports, for as long as the returned socket is open. Only this host
+/// and its containers get access. Without that restriction, a neighbouring host could route packets to the server's
+/// address or the local address.
 pub(crate) fn intercept(
     addresses: Interception,
     targets: [(model::Protocol, u16); 2],

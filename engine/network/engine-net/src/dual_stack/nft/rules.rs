@@ -193,9 +193,9 @@ fn forward(own: &[(&Network, &Pool)]) -> Vec<Vec<Expression>> {
     chain
 }
 
-/// Returns the rules that let containers of a bridge with icc off reach each other only through links. Such traffic is
-/// bridged, so the rules are in the bridge family. They match addresses, since not every kernel can match a bridge's
-/// name.
+/// Returns the rules for bridges with inter-container communication disabled, whose containers may reach each other
+/// only through links. Such traffic is bridged, so the rules belong to the bridge family. The rules match on addresses,
+/// because not every kernel can match a bridge's name.
 fn between_containers(networks: &[Network], links: &BTreeSet<Link>) -> Vec<Vec<Expression>> {
     let mut chain = Vec::new();
     for network in networks.iter().filter(|network| !network.icc) {

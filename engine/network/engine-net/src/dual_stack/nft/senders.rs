@@ -75,7 +75,8 @@ impl SenderFilter {
         transaction::remove(TABLE, &[Family::Ip, Family::Ip6])
     }
 
-    /// Some of the senders whose packets were dropped in the last two minutes, and since [`Self::install`].
+    /// Returns some of the senders whose packets were dropped in the last two minutes. Drops from before
+    /// [`Self::install`] are not included.
     pub fn dropped_senders(&self) -> Result<BTreeSet<IpAddr>, NetError> {
         let mut senders = BTreeSet::new();
         for &family in self.families() {

@@ -189,7 +189,8 @@ fn change_members(
     members: &Members<'_>,
     except: &Members<'_>,
 ) -> Vec<Message> {
-    /// The number of members that fit into one list, whose length has 16 bits. A chain's name takes up to 256 bytes.
+    /// The maximum number of members per message. The list's length field has 16 bits, and each member may include a
+    /// chain name of up to 256 bytes.
     const MAX_PER_MESSAGE: usize = 200;
     let adds = kind == NEW_ELEMENTS;
     let differing: Vec<_> =

@@ -284,7 +284,8 @@ fn elements(kind: u16, family: Family, published: &Published) -> Vec<Message> {
         .collect()
 }
 
-/// Builds the messages that add or delete elements. Several may be needed, since a list's length has 16 bits.
+/// Builds the messages that add or delete elements. Several messages may be needed, because the length field of an
+/// element list has only 16 bits.
 pub(super) fn change_set(
     table: &str,
     kind: u16,

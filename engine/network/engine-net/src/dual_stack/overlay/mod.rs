@@ -240,8 +240,8 @@ fn set_rules(old: Option<&Topology>, new: &Topology) -> Result<(), NetError> {
     Ok(())
 }
 
-/// Deletes the conntrack entries of backends that are gone, since a task lost with its machine closes no connection.
-/// The client's next segment is then balanced again, and its receiver answers with a reset.
+/// Deletes the conntrack entries of backends that are gone, because a task that was lost with its machine cannot close
+/// its connections. The client's next segment is then balanced to another backend, which answers with a reset.
 fn reset_clients_of(gone: &[Ipv4Addr]) {
     if !gone.is_empty()
         && let Err(error) = conntrack::forget_served_by(&gone.iter().copied().map(IpAddr::V4).collect())

@@ -36,7 +36,8 @@ impl Overlay {
         std::iter::from_fn(receive).take(MAX_ANSWERS).flatten().collect()
     }
 
-    /// Forgets the connections that these backends never answered, so that the next SYN of each is balanced again.
+    /// Deletes the conntrack entries of connections that these backends never answered, so that each retransmitted SYN
+    /// is balanced again.
     pub fn release_waiting_clients(&self, backends: &BTreeSet<IpAddr>) -> Result<(), NetError> {
         self.namespace.enter(|| conntrack::forget_unanswered(backends))
     }

@@ -1,10 +1,10 @@
 //! Manages an overlay's VXLAN device and the mapping from overlay addresses to machines.
 //!
-//! Nothing is learned or flooded: every remote address has permanent neighbour and forwarding entries, and the
-//! device answers ARP from them.
+//! Nothing is learned or flooded: every remote address has permanent neighbour and forwarding entries, and the device
+//! answers ARP from those entries.
 //!
-//! Offloaded packets keep their default size: BIG TCP speeds up a virtual IP, but makes VXLAN five times slower
-//! where the machine's own interface lacks it.
+//! The maximum size of offloaded packets is left at its default. BIG TCP would speed up traffic to a virtual IP, but it
+//! makes VXLAN five times slower if the machine's own interface does not support it.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -24,8 +24,9 @@ const IFLA_VXLAN_PROXY: u16 = 11;
 pub(crate) const IFLA_VXLAN_PORT: u16 = 15;
 const IFLA_VXLAN_LOCAL6: u16 = 17;
 const IFLA_BRPORT_LEARNING: u16 = 8;
-/// The flag that pins a forwarding entry to its port. Without it, one frame from an exited container's interface would
-/// divert its successor's traffic from the tunnel.
+/// The flag that pins a bridge forwarding entry to its port. An exited container's address may be reused on another
+/// machine. Without this flag, one frame from the old interface would divert that address's traffic away from the
+/// tunnel.
 const NTF_STICKY: u8 = 0x40;
 
 #[derive(Debug)]

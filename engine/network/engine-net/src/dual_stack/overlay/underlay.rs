@@ -58,8 +58,8 @@ impl Underlay {
         self.control.read()?.public_key.ok_or_else(|| NetError::NoInterface(DEVICE.into()))
     }
 
-    /// Exchanges packets with these machines and no others. `own` is the address by which they know this machine;
-    /// behind NAT the host does not have it.
+    /// Makes `peers` the only machines with which packets are exchanged. `own` is the address by which the peers know
+    /// this machine. Behind NAT, that is not an address of the host itself.
     pub fn set_peers(&mut self, own: IpAddr, peers: &BTreeMap<Key, IpAddr>) -> Result<(), NetError> {
         self.set_address(own)?;
         for change in self.control.read()?.changes(peers) {

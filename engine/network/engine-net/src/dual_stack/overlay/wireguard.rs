@@ -1,10 +1,12 @@
 //! Configures WireGuard devices over generic netlink (`linux/wireguard.h`), and computes the changes that a device
 //! needs.
 //!
-//! Overlays use WireGuard rather than IPsec because its handshakes replace keys and counters: no secret is shared,
-//! and a restart cannot repeat a nonce. The VXLAN sockets of encrypted overlays are in a namespace with no other
-//! link, so nothing depends on a firewall rule. Their stored VNI is out of range, so an older release cannot open
-//! them unencrypted.
+//! Overlays use WireGuard rather than IPsec because each WireGuard handshake creates fresh keys and counters. No secret
+//! is shared, and a restart cannot repeat a nonce.
+//!
+//! The VXLAN sockets of encrypted overlays are in a namespace whose only link is the WireGuard device, so encryption
+//! does not depend on a firewall rule. Encrypted overlays are stored with an out-of-range VNI, so that an older release
+//! cannot open them without encryption.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -37,8 +39,9 @@ const ALLOWED_FAMILY: u16 = 1;
 const ALLOWED_ADDRESS: u16 = 2;
 const ALLOWED_PREFIX: u16 = 3;
 
-/// The keepalive interval, which makes both sides start handshakes. So a session begins as soon as both have the
-/// other's key. It also resumes if one side's clock was set back, which makes that side's handshakes look like replays.
+/// The keepalive interval. Keepalives make both sides start handshakes, so a session begins as soon as each side has
+/// the other's key. A session also resumes after one side's clock was set back, although that side's own handshakes
+/// then look like replays.
 const KEEPALIVE_SECONDS: u16 = 25;
 
 /// A Curve25519 key.
@@ -142,7 +145,7 @@ impl Control {
         self.socket.batch(&mut [change_message(self.target, change, port)])
     }
 
-    /// Adds or changes a peer that has a whole range behind it.
+    /// Adds or updates a peer that is the gateway to a whole address range.
     pub(crate) fn set_gateway(
         &mut self,
         key: &Key,
@@ -252,7 +255,8 @@ mod tests {
         assert_eq!(device.changes(&desired.into()), expected);
     }
 
-    /// The kernel reports peers in the form in which it takes them.
+    /// The kernel reports peers in the same format in which they are set, so the test parses a request as if it were a
+    /// report.
     #[test]
     fn a_peer_that_was_set_needs_no_change() {
         let desired = BTreeMap::from([([1; 32], host(1)), ([2; 32], "2001:db8::2".parse().unwrap())]);

@@ -134,8 +134,8 @@ pub(super) fn forget_flows(ports: &[HostPort], gone: Option<Ipv4Addr>) {
     }
 }
 
-/// Picks the next free address in rotation, because other nodes may still send a Service's traffic to an address that
-/// was just freed.
+/// Picks the next free address after `last`, wrapping around at the end of the range. This delays the reuse of a freed
+/// address, to which other nodes may still send a Service's traffic.
 fn next_address(
     range: Subnet,
     last: Option<Ipv4Addr>,
@@ -159,8 +159,8 @@ fn remove_other_addresses(own: Option<(IpAddr, u8)>) -> Result<(), NetError> {
     Ok(())
 }
 
-/// Passes bridged packets through the firewall. A pod's reply to a neighbour that called it through a Service stays on
-/// the bridge, and must be translated there.
+/// Makes the kernel pass bridged packets through the firewall. When a pod calls another pod on the same node through a
+/// Service, the reply never leaves the bridge, but its address must still be translated.
 fn filter_bridged_packets() {
     const SETTING: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
     if bridged_packets_are_filtered(false) {

@@ -88,7 +88,7 @@ impl Network {
     }
 }
 
-/// The plugins of a list, or the only one of a plain configuration.
+/// Returns the plugins in a configuration file, which holds either a list of plugins or a single plugin.
 fn plugins(file: &Value) -> Result<Vec<Value>, &'static str> {
     let name = file["name"].as_str().ok_or("it has no `name`")?;
     let mut plugins = file["plugins"].as_array().cloned().unwrap_or_else(|| vec![file.clone()]);

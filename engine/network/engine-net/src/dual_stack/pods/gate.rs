@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{HostPort, Pod, PodError, SETTINGS_FILE, Settings, store};
 
-/// The reply that lets a pod in.
+/// The reply that allows a pod to be connected.
 pub const OPEN: &str = "open";
 /// How long to wait for kubed. This is longer than kubed takes to restart, and kubelet retries after a timeout.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -36,7 +36,7 @@ impl HostPorts {
         Ok(ports)
     }
 
-    /// Takes one port of [`HostPorts::reserve`]'s result.
+    /// Binds the sockets for one port, which must be in the form that [`HostPorts::reserve`] returns.
     pub(super) fn hold(&mut self, pod: &str, port: &HostPort) -> Result<(), PodError> {
         match self.bind(pod, port, ip_of(port)) {
             Err(PodError::HostPortTaken { .. }) if ip_of(port) == ANY => self.bind_each_address(pod, port),
@@ -80,8 +80,8 @@ impl HostPorts {
         }
     }
 
-    /// Returns the rules that redirect host ports to the pod at `target`. A host address applies only while the node
-    /// has it.
+    /// Returns the rules that redirect host ports to the pod at `target`. A rule for a specific host address matches
+    /// only while the node has that address.
     pub(super) fn redirects(&self, pod: &str, ports: &[HostPort], target: Ipv4Addr) -> Vec<Vec<Statement>> {
         let only = |ip: IpAddr| Some(DestinationIn(Subnet::new(ip, 32), true));
         let mut rules = Vec::new();

@@ -1,7 +1,8 @@
 //! The routes from this node to other nodes' pods: direct if the nodes share a link, otherwise through a VXLAN tunnel.
 //!
-//! In the tunnel each node has the first address of its range and the MAC address that follows from it, so nothing is
-//! learned or exchanged. Our routes carry a protocol number of their own, by which a later process finds them.
+//! Inside the tunnel, each node uses the first address of its pod range and a MAC address derived from that address, so
+//! no addresses need to be learned or exchanged. Our routes carry their own protocol number, so that a restarted
+//! process can find them.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -14,7 +15,7 @@ use crate::dual_stack::route::{self, IFLA_INFO_DATA, IFLA_INFO_KIND, POD_ROUTES}
 use crate::dual_stack::{NetError, Subnet};
 
 const TUNNEL: &str = "kube-vxlan";
-/// The port of swarm's overlays, which firewalls between members already allow.
+/// The tunnel's UDP port. Swarm's overlays use the same port, so firewalls between members already allow it.
 pub const PORT: u16 = 4789;
 /// The tunnel's VXLAN network identifier. Swarm's identifiers start at 4096.
 pub const VNI: u32 = 244;
@@ -66,7 +67,8 @@ pub enum Way {
     /// translate.
     Uplink,
     Unreachable,
-    /// Into the interface with this index, which selects the node itself.
+    /// Routes into the interface with this index. The interface, such as a WireGuard device, chooses the destination
+    /// node.
     Interface(u32),
 }
 
@@ -77,8 +79,8 @@ pub struct Routes {
 }
 
 impl Routes {
-    /// Sets the node's routes, and restores any that disappeared with their link. `own` is the node's range, without
-    /// which there is no tunnel. A route that fails does not block the others.
+    /// Sets the node's routes, and restores any that disappeared with their link. `own` is the node's pod range. If it
+    /// is `None`, no tunnel is set up. A route that fails does not block the others.
     pub fn set(
         &mut self,
         uplink: Uplink,

@@ -44,7 +44,7 @@ pub enum Statement {
     /// Matches at random, with a probability of one in this number.
     OneIn(u32),
     InSet(Key, String),
-    /// Goes to the chain that the named map has for the packet, if it has one.
+    /// Looks the packet up in the named map, and goes to the resulting chain if there is an entry.
     Dispatch(Key, String),
     /// Adds the source address to the named set, or renews it there. False if the set is full.
     Remember(String),
@@ -62,7 +62,7 @@ pub enum Statement {
     Accept,
     Drop,
     Goto(String),
-    /// Runs another chain. Unlike with `Goto`, the next rule follows if that chain has no verdict.
+    /// Runs another chain. Unlike `Goto`, evaluation continues with the next rule if that chain reaches no verdict.
     Jump(String),
     SourceBetween(RangeInclusive<Ipv4Addr>),
     DestinationBetween(RangeInclusive<Ipv4Addr>),
