@@ -39,7 +39,7 @@ pub enum KernelError {
 pub(crate) struct Kernel {
     /// The kernel release, as `uname -r` prints it.
     pub(crate) release: String,
-    /// The kernel's part of the release's version.
+    /// The part of the release's version that identifies the kernel: its Debian version and build date.
     pub(crate) stamp: String,
     pub(crate) image: Vec<u8>,
     /// The text of the lists that selected the modules.

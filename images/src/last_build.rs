@@ -30,7 +30,7 @@ struct Record {
 }
 
 impl LastBuild {
-    /// Examines the inputs as they are now. `settings` describes those that `options` does not name.
+    /// Records the current state of the build's inputs. `settings` describes the inputs that `options` does not cover.
     pub(crate) fn new(file: PathBuf, options: &Options, settings: &str) -> Self {
         let mut paths = vec![
             options.workspace().join("Cargo.lock"),
@@ -48,7 +48,7 @@ impl LastBuild {
         Self { file, inputs: format!("{options:?} {settings} {files:?}"), output: options.output.clone() }
     }
 
-    /// The release of the last build, if neither it nor any input has changed since.
+    /// Returns the release from the last build if neither that release nor any input has changed since.
     pub(crate) fn unchanged_release(&self) -> Option<Release> {
         let record: Record = serde_json::from_slice(&fs::read(&self.file).ok()?).ok()?;
         if record.inputs != self.inputs || record.output != fingerprint(&self.output) {

@@ -7,7 +7,7 @@ pub(crate) struct ModInfo {
     pub(crate) depends: Vec<String>,
     /// The modules to load before this module, if they exist.
     pub(crate) soft_before: Vec<String>,
-    /// Patterns of what the kernel requests when it needs this module, such as `rtnl-link-veth`.
+    /// The alias patterns under which the kernel requests this module, such as `rtnl-link-veth`.
     pub(crate) aliases: Vec<String>,
     /// The firmware files that the module may request.
     pub(crate) firmware: Vec<String>,
@@ -57,8 +57,8 @@ fn section<'a>(elf: &'a [u8], wanted: &str) -> Option<&'a [u8]> {
     elf.get(locate(elf, wanted)?.1)
 }
 
-/// Empties a module's type information, which only BPF programs that trace this very module use. A module that offers
-/// functions to BPF keeps it, since it does not load otherwise.
+/// Erases a module's BTF type information, which is used only by BPF programs that trace this module. A module that
+/// offers functions to BPF is left unchanged, because it does not load without that information.
 pub(crate) fn drop_type_information(elf: &mut [u8]) {
     let mut symbols = section(elf, ".strtab").unwrap_or_default().split(|byte| *byte == 0);
     if !symbols.any(|name| name.starts_with(b"register_btf_"))
@@ -69,7 +69,7 @@ pub(crate) fn drop_type_information(elf: &mut [u8]) {
     }
 }
 
-/// Where the header and the content of a section are.
+/// Returns the offset of the header of the section `wanted`, and the range of its content.
 fn locate(elf: &[u8], wanted: &str) -> Option<(usize, std::ops::Range<usize>)> {
     if !elf.starts_with(b"\x7fELF\x02\x01") {
         return None;

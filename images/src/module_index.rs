@@ -1,4 +1,5 @@
-//! The binary indexes of modules, for containers that mount `/lib/modules`: kmod's `modprobe` reads no text table.
+//! Writes the binary module indexes. Containers that mount `/lib/modules` need them, because kmod's `modprobe` does not
+//! read the text tables.
 //!
 //! An index is a trie. A reference to a node is its offset in the file, with flags for the parts that the node has: a
 //! prefix, a range of children, and values. Numbers have 32 bits and are big-endian; strings end with a zero.
@@ -16,7 +17,7 @@ const HAS_CHILDREN: u32 = 1 << 29;
 /// A key and one of its values.
 type Entry<'a> = (Vec<u8>, &'a str);
 
-/// The name and contents of each index. `present` has the paths of the modules that never need loading.
+/// Returns the file name and contents of each index. `present` yields the paths of the modules that never need loading.
 pub(crate) fn files<'a>(
     modules: &[&Module],
     present: impl Iterator<Item = &'a str>,
@@ -61,7 +62,8 @@ fn encode(mut entries: Vec<Entry<'_>>) -> Vec<u8> {
     file
 }
 
-/// Appends the node of sorted entries whose keys share `depth` bytes, after its children. Returns the reference to it.
+/// Appends the trie node for `entries` to `file`, after the node's children, and returns the reference to the node. The
+/// entries must be sorted, and their keys must share the first `depth` bytes.
 fn append_node(file: &mut Vec<u8>, entries: &[Entry<'_>], depth: usize) -> u32 {
     let [first, last] = [entries.first(), entries.last()].map(|it| it.map_or(&[][..], |it| &it.0[depth..]));
     let prefix = &first[..first.iter().zip(last).take_while(|(a, b)| a == b).count()];

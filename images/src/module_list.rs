@@ -29,7 +29,8 @@ pub(crate) struct Wanted {
 }
 
 impl Wanted {
-    /// Adds a list: `[section]` lines, words, `#` comments. Words of another architecture than `arch` are left out.
+    /// Adds the list in the file `path`, which consists of `[section]` lines, words and `#` comments. Words for
+    /// architectures other than `arch` are omitted.
     pub(crate) fn read(&mut self, path: &Path, arch: Arch) -> Result<(), ModulesError> {
         let text = fs::read_to_string(path)
             .map_err(|source| ModulesError::Read { path: path.to_owned(), source })?;

@@ -1,7 +1,7 @@
-//! Chooses kernel modules by list and puts them in an order in which each can be loaded.
+//! Selects kernel modules according to the module lists, and sorts them into load order.
 //!
-//! Modules of the vm flavor carry no signatures: its kernel requires none (and marks itself tainted), and the
-//! release's signature covers them. Metal keeps them for Secure Boot.
+//! Modules of the vm flavor carry no signatures. Its kernel does not require them (it marks itself tainted instead),
+//! and the release's signature covers the modules. The metal flavor keeps the module signatures for Secure Boot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -157,7 +157,7 @@ pub(crate) struct Module {
     pub(crate) content: Vec<u8>,
 }
 
-/// What the kernel's build appends to a module, after its signature.
+/// The marker that the kernel's build appends to a module, after the signature.
 const SIGNED: &[u8] = b"~Module signature appended~\n";
 /// The size of `struct module_signature`, which ends with the signature's length in big-endian order.
 const SIGNATURE_INFO: usize = 12;
@@ -203,8 +203,8 @@ fn needed_paths<'a>(module: &Module, modules: &[&'a Module]) -> Vec<&'a str> {
     all.into_iter().map(|at| modules[at].path.as_str()).collect()
 }
 
-/// `load.devices`, which `hostos_stage1::drivers` reads. A line for each driver has the files to load in their order,
-/// a tab, and the patterns of the devices that it drives.
+/// Renders `load.devices`, which `hostos_stage1::drivers` reads. Each driver has one line: the files to load in load
+/// order, a tab, and the patterns of the devices that the driver supports.
 pub(crate) fn device_table(drivers: &[Module], modules: &[&Module]) -> String {
     let mut table = String::new();
     for driver in drivers {
@@ -220,7 +220,7 @@ pub(crate) fn device_table(drivers: &[Module], modules: &[&Module]) -> String {
     table
 }
 
-/// `modules.devname` as depmod writes it: the device nodes whose opening loads a module.
+/// Renders `modules.devname` as depmod does. It lists the device nodes that load a module when they are opened.
 pub(crate) fn node_table(modules: &[&Module]) -> String {
     let line = |module: &&Module| {
         let alias = |prefix: &str| module.aliases.iter().find_map(|alias| alias.strip_prefix(prefix));

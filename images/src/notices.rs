@@ -1,8 +1,8 @@
-//! What a release contains, and under which licences. Its notices, its SBOM and the choice of sources to publish all
-//! come from this one list.
+//! Lists the components of a release and their licences. The release's notices, its SBOM and the choice of sources to
+//! publish all come from this one list.
 //!
-//! The texts are read from the crates, toolchain and packages that went into the build, so they cannot fall behind. A
-//! release carries the list among its files, because a rebuild with another kernel has nothing else to start from.
+//! The licence texts are read from the crates, toolchain and packages that went into the build, so they cannot become
+//! outdated. A release includes the list as a file, because a rebuild with another kernel has no other source for it.
 
 pub(crate) mod crates;
 pub(crate) mod debian;
@@ -21,9 +21,9 @@ use serde::{Deserialize, Serialize};
 pub use self::crates::PROGRAMS;
 pub use self::toolchain::c_library;
 
-/// The notices in a machine's root.
+/// The path of the notices in a machine's root filesystem.
 pub(crate) const IN_ROOT: &str = "usr/share/licenses/NOTICES.txt";
-/// The notices among the files of a release.
+/// The name of the file in a release that holds the notices as text.
 pub(crate) const TEXT_FILE: &str = "NOTICES.txt.zst";
 /// The file of a release that [`Notices`] is stored in.
 pub(crate) const LIST_FILE: &str = "components.json.zst";
@@ -54,7 +54,7 @@ pub struct Component {
     pub license: Option<String>,
     /// The package URL, by which scanners look up advisories.
     pub purl: Option<String>,
-    /// What else a recipient must know, such as how it was altered.
+    /// Any other information that a recipient must have, such as how the component was altered.
     pub note: Option<String>,
     /// The source packages that its licence requires a distributor to provide.
     pub sources: Vec<Source>,
@@ -147,7 +147,7 @@ impl Notices {
         selected
     }
 
-    /// The document for people: a list of the components, followed by the texts.
+    /// Renders the human-readable document: a list of the components, followed by the licence texts.
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut document = PREFACE.to_owned();
@@ -172,7 +172,7 @@ impl Notices {
         document
     }
 
-    /// Adds a component with its licence files, each as a name and a text. It must have at least one.
+    /// Adds a component with its licence files, each as a name and a text. `files` must not be empty.
     pub(crate) fn add(&mut self, mut component: Component, files: Vec<(String, String)>) -> io::Result<()> {
         for (name, text) in files.into_iter().flat_map(texts::split_off_apache_terms) {
             let text = text.trim_start_matches(['\r', '\n']).trim_end();
@@ -210,7 +210,7 @@ impl Notices {
         }
     }
 
-    /// The files that a release carries, by name.
+    /// Returns the notice files to include in a release, each as a name and its content.
     pub(crate) fn files(&self) -> io::Result<[(String, Vec<u8>); 2]> {
         Ok([
             (TEXT_FILE.to_owned(), zstd::bulk::compress(self.to_text().as_bytes(), ZSTD_LEVEL)?),

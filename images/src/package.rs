@@ -20,7 +20,7 @@ use mirror::Mirrors;
 pub use recent::expire_lists;
 pub use source::source_package;
 
-/// The release of Debian for whatever does not belong to a kernel series, such as the boot loader.
+/// The Debian release for all packages that do not belong to a kernel series, such as the boot loader.
 pub(crate) const BASE_SUITE: &str = "bookworm";
 
 /// Why a package could not be fetched.
@@ -95,8 +95,7 @@ impl Unpacked {
     }
 }
 
-/// The package that the meta package `meta` stands for: its first dependency whose name starts with
-/// `prefix`.
+/// Resolves the meta package `meta` to its first dependency whose name starts with `prefix`.
 pub(crate) fn resolve(meta: &str, prefix: &str, cache: &Path) -> Result<Package, PackageError> {
     let unknown = || PackageError::Unknown { name: meta.to_owned() };
     let text = show(meta, cache)?;
@@ -146,7 +145,8 @@ pub(crate) fn unpacked(
     Ok(dir)
 }
 
-/// The directory below `cache` with the files of Debian's package `name` for any of its architectures, such as `armhf`.
+/// Fetches Debian's package `name` for any Debian architecture, such as `armhf`. Returns the directory below `cache`
+/// that holds its files.
 pub fn foreign_package(
     name: &str,
     arch: &str,
@@ -166,7 +166,8 @@ pub(crate) enum Lists {
     Current,
 }
 
-/// A cache for the packages of one release and architecture of Debian. This call refreshes its lists as needed.
+/// Returns the cache directory for the packages of one Debian release and architecture, after refreshing its package
+/// lists as needed.
 pub(crate) fn of_suite(suite: &str, arch: &str, lists: Lists, cache: &Path) -> Result<PathBuf, PackageError> {
     let sources = apt_sources(suite, arch, cache);
     let cache = cache.join(if arch == "amd64" { suite.to_owned() } else { format!("{suite}-{arch}") });
@@ -191,7 +192,8 @@ pub(crate) fn of_suite(suite: &str, arch: &str, lists: Lists, cache: &Path) -> R
     Ok(cache)
 }
 
-/// A text that changes whenever the package lists of a suite do. They are refreshed first, unless they are recent.
+/// Returns a fingerprint that changes whenever the package lists of a suite change. The lists are refreshed first,
+/// unless they are recent.
 pub(crate) fn lists_version(suite: &str, arch: &str, cache: &Path) -> Result<String, PackageError> {
     let cache = of_suite(suite, arch, Lists::MayBeOld, cache)?;
     let lists = if mirror::has_index(&cache) { mirror::LISTS } else { "lists" };
@@ -205,7 +207,7 @@ fn lock(dir: &Path) -> io::Result<fs::File> {
     Ok(file)
 }
 
-/// Whether packages come through this host's apt. Otherwise fetching them needs `curl` and `gpgv`.
+/// Returns whether packages are fetched with this host's apt. Without apt, fetching them needs `curl` and `gpgv`.
 #[must_use]
 pub fn uses_apt(cache: &Path) -> bool {
     apt_sources(BASE_SUITE, hostos_api::Arch::NATIVE.name(), cache).is_some()

@@ -10,7 +10,7 @@ use hostos_api::Arch;
 use crate::release::signing_key;
 use crate::sign::{SignError, Signer};
 
-/// The target of everything that runs on a machine of this computer's architecture.
+/// The Rust target of the programs for machines that have this computer's architecture.
 pub const TARGET: &str = Arch::NATIVE.rust_target();
 
 /// The flag that makes the crate `getrandom` use the system call, which has the kernel gather entropy. In a static
@@ -18,7 +18,7 @@ pub const TARGET: &str = Arch::NATIVE.rust_target();
 /// virtio-rng.
 const RANDOM_BY_SYSTEM_CALL: &str = "--cfg=getrandom_backend=\"linux_getrandom\"";
 
-/// The terminal's sequence with which cargo removes its progress bar.
+/// The terminal escape sequence with which cargo erases its progress bar.
 const ERASE_LINE: &str = "\x1b[K";
 
 /// A build profile, which favours either fast programs or a fast build.
@@ -82,11 +82,11 @@ pub struct Programs {
 
 /// Builds the programs of the workspace at `workspace` in release mode.
 ///
-/// `CARGO_TARGET_DIR` is honoured. The flags differ from those of an ordinary build, and cargo keeps
-/// builds for an explicit target apart, so this does not throw anyone's other builds away.
+/// `CARGO_TARGET_DIR` is honoured. The flags differ from those of an ordinary build, but cargo stores builds for an
+/// explicit target separately, so this does not invalidate other builds.
 ///
-/// `also` names packages to build in the same call: what they share with the image's programs is
-/// then built once, with the same features.
+/// `also` names more packages to build in the same call. The dependencies that they share with the image's programs are
+/// then built only once, with the same features.
 pub fn build(
     workspace: &Path,
     also: &[&str],
@@ -160,13 +160,14 @@ pub fn cross_compiler(arch: Arch) -> String {
     format!("{}-linux-gnu-gcc", arch.uname())
 }
 
-/// The program of qemu-user that runs programs of `arch`, unless this computer runs them itself.
+/// Returns the qemu-user program that emulates `arch`, or `None` if this computer runs such programs natively.
 #[must_use]
 pub fn emulator(arch: Arch) -> Option<String> {
     (arch != Arch::NATIVE).then(|| format!("qemu-{}", arch.uname()))
 }
 
-/// Where the foreign standard library is if it was built from source. The directory exists only then.
+/// Returns the directory of a foreign standard library that was built from source. The directory exists only after such
+/// a build.
 #[must_use]
 pub fn sysroot(target: &Path) -> PathBuf {
     target.join("sysroot")

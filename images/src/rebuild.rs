@@ -18,7 +18,7 @@ use crate::squashfs::Packing;
 use crate::tree::{Node, Tree};
 use crate::{BuildError, Progress, Release, Series, initramfs, rootfs, series, sign, squashfs};
 
-/// What `image publish --version` adds to the command line.
+/// The prefix of the argument that `image publish --version` appends to the kernel command line.
 const OTHER_VERSION: &str = " rmachine.version=";
 
 /// Why a release cannot get another kernel.
@@ -36,7 +36,7 @@ pub enum RebuildError {
     Kernel(#[from] KernelError),
 }
 
-/// A release that was taken apart, and the kernel that it is to get.
+/// An unpacked release, and the new kernel for it.
 pub struct Rebuild {
     parts: Parts,
 }
@@ -55,7 +55,7 @@ struct Original {
 
 impl Rebuild {
     /// Reads the release in `dir`, refreshes the package lists in `cache`, and fetches the newest kernel of `series`,
-    /// by default of the release's own. Lists that cannot be refreshed are an error.
+    /// which defaults to the release's own series. Fails if the lists cannot be refreshed.
     pub fn prepare(
         dir: &Path,
         series: Option<Series>,
@@ -77,7 +77,8 @@ impl Rebuild {
         Ok(original.with(kernel))
     }
 
-    /// The version and flavour that the new release will have. Its list of files is still the old one.
+    /// Returns the manifest with the version and flavour of the new release. Its list of files still describes the old
+    /// release.
     #[must_use]
     pub fn manifest(&self) -> &Manifest {
         &self.parts.manifest

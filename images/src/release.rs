@@ -96,7 +96,8 @@ impl Options {
         }
     }
 
-    /// The workspace of the programs: the one that has the recipes, or else the one that has this crate.
+    /// Returns the workspace of the programs. This is the workspace that contains the recipes, or else the workspace
+    /// that contains this crate.
     pub(crate) fn workspace(&self) -> PathBuf {
         let is_in_workspace = self.recipes.join("hostbox/Cargo.toml").exists();
         let images = if is_in_workspace { &self.recipes } else { Path::new(env!("CARGO_MANIFEST_DIR")) };
@@ -104,7 +105,7 @@ impl Options {
     }
 }
 
-/// The key that `RMACHINE_SIGNING_KEY` names, or the one of this checkout.
+/// Returns the path of the signing key: the path in `RMACHINE_SIGNING_KEY`, or else this checkout's own key.
 #[must_use]
 pub fn signing_key(target: &Path) -> PathBuf {
     std::env::var_os(SIGNING_KEY).map_or(target.join("image/signing-key.pem"), PathBuf::from)
@@ -113,7 +114,7 @@ pub fn signing_key(target: &Path) -> PathBuf {
 /// Variable that names the signing key. Two builds give the same bytes only under the same key.
 const SIGNING_KEY: &str = "RMACHINE_SIGNING_KEY";
 
-/// The date of a release whose source has no history: 2026-11-01.
+/// The fallback release date, 2026-11-01, for a source tree whose commit date is unknown.
 const FLOOR: u32 = 1_793_491_200;
 
 fn commit_date(workspace: &Path) -> Option<u32> {
@@ -133,7 +134,7 @@ pub struct Release {
     pub dir: PathBuf,
     /// The manifest that lists the release's contents.
     pub manifest: Manifest,
-    /// Bytes of the root's parts before compression, largest first.
+    /// The uncompressed size in bytes of each part of the root, largest first.
     pub components: Vec<(String, u64)>,
 }
 
@@ -333,7 +334,8 @@ fn check_notices(
 pub(crate) struct Parts {
     /// The manifest, still without its list of files.
     pub(crate) manifest: Manifest,
-    /// Finished files; kernel, initramfs and notices are added or replaced.
+    /// The finished files by name. The kernel, initramfs and notices are added later, replacing any files of the same
+    /// name.
     pub(crate) files: BTreeMap<String, Vec<u8>>,
     pub(crate) root: Tree,
     pub(crate) date: u32,
@@ -343,7 +345,7 @@ pub(crate) struct Parts {
     pub(crate) notices: Notices,
 }
 
-/// Compresses and signs a release, and replaces the one in `output`.
+/// Compresses and signs a release, and replaces the release in `output` with it.
 pub(crate) fn finish(
     parts: Parts,
     output: &Path,
@@ -382,7 +384,8 @@ pub(crate) fn finish(
     Ok(Release { dir: output.to_owned(), manifest, components })
 }
 
-/// How much each file of programs, and all modules together, contribute to the root.
+/// Returns the uncompressed size of each part of the root, largest first. Each program is a part, and so are the kernel
+/// modules, the firmware and all other files.
 fn components(root: &Tree) -> Vec<(String, u64)> {
     let mut sizes: BTreeMap<&str, u64> = BTreeMap::new();
     for (path, entry) in root.iter() {

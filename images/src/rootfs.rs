@@ -82,14 +82,14 @@ const LINKS: &[(&str, &str)] = &[
 /// The files of the recipes that must not be world-readable.
 const SECRET: &[&str] = &["etc/shadow", "etc/gshadow"];
 
-/// The lists that the modules were chosen by, for a rebuild with another kernel.
+/// The path in the root of the lists that selected the kernel modules. A rebuild with another kernel reads them.
 pub(crate) const MODULE_LIST: &str = "usr/lib/rmachine/modules.list";
 
 /// The release information that is written into the root.
 pub(crate) struct Identity<'a> {
     pub(crate) version: &'a str,
     pub(crate) arch: Arch,
-    /// The release's date in seconds since 1970. A machine's clock is wrong if it is earlier.
+    /// The release's date in seconds since 1970. A machine's clock that shows an earlier time is wrong.
     pub(crate) date: u32,
 }
 
@@ -131,7 +131,7 @@ fn add_loader_links(arch: Arch, tree: &mut Tree) {
     tree.link(&format!("usr/lib/{cpu}-linux-gnu"), "../../var/opt/lib");
 }
 
-/// Mozilla's roots in PEM format, from which a machine writes its CA bundle.
+/// Returns Mozilla's root certificates in PEM format. A machine writes its CA bundle from them.
 fn public_roots() -> String {
     let mut pem = String::new();
     for certificate in webpki_root_certs::TLS_SERVER_ROOT_CERTS {

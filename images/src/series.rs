@@ -44,7 +44,8 @@ impl FromStr for Series {
     }
 }
 
-/// The kernel's part of a release's version, from the description that Debian's build leaves in `image`.
+/// Returns the part of a release's version that identifies the kernel. It is read from the description that Debian's
+/// build embeds in the kernel `image`.
 pub(crate) fn stamp(image: &[u8]) -> Option<String> {
     let (at, magic) = ARM64_MAGIC;
     if image.get(at..)?.starts_with(magic) {

@@ -14,7 +14,7 @@ use ed25519_dalek::{Signature, Signer as _, SigningKey, VerifyingKey};
 use hostos_api::manifest::{FORMAT, MANIFEST_FILE, Manifest, SIGNATURE_FILE};
 use sha2::{Digest, Sha256};
 
-/// Extension of the spare key's public half.
+/// The file extension of the spare key's public half.
 pub(crate) const SPARE_PUBLIC: &str = "spare.pub";
 
 /// Why the signing key is unavailable.
@@ -80,7 +80,7 @@ pub enum VerifyError {
     },
 }
 
-/// Signs what a release consists of.
+/// Signs the contents of a release.
 pub struct Signer {
     key: SigningKey,
 }

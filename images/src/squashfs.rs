@@ -28,7 +28,7 @@ pub(crate) struct Packing {
     pub(crate) cache: Option<PathBuf>,
 }
 
-/// The image of `tree`, every file dated `date` (seconds since 1970).
+/// Returns the squashfs image of `tree`, with every file dated `date` (seconds since 1970).
 pub(crate) fn write(tree: &Tree, date: u32, packing: &Packing) -> Result<Vec<u8>, BackhandError> {
     let level = packing.profile.zstd_level();
     let blocks = Blocks::compress_all(&blocks_of(tree, level), level, packing.cache.as_deref())?;
@@ -55,7 +55,7 @@ pub(crate) fn write(tree: &Tree, date: u32, packing: &Packing) -> Result<Vec<u8>
     Ok(out.into_inner())
 }
 
-/// The tree and the date of a root that [`write`] made.
+/// Reads an image that [`write`] created, and returns its tree and its date.
 pub(crate) fn read(image: &[u8]) -> Result<(Tree, u32), BackhandError> {
     static NONE: LazyLock<Blocks> = LazyLock::new(Blocks::default);
     let reader =

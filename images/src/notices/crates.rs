@@ -1,7 +1,8 @@
-//! The notices of the crates in the programs, of the C code inside them, and of the data that the root takes from crates.
+//! The notices of the crates in the programs, of the C code inside those crates, and of the data that the root takes
+//! from crates.
 //!
 //! `cargo metadata` combines the features of the whole workspace, and macros count as dependencies. The list therefore
-//! has a few crates that the programs do not contain, but it never lacks one.
+//! has a few crates that the programs do not contain, but it never misses a crate that they do contain.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,10 +15,10 @@ use serde::Deserialize;
 use super::toolchain::output;
 use super::{Component, Notices, Part, texts};
 
-/// The packages whose programs a release has.
+/// The Cargo packages whose programs are included in a release.
 pub const PROGRAMS: [&str; 4] = ["rmachine", "hostbox", "engine-shim", "hostos-stage1"];
 
-/// A C library of another project, of which a crate has a copy.
+/// A third-party C library that a crate bundles.
 struct Bundled {
     in_crate: &'static str,
     /// The library's name, which is also that of its directory in the crate.
@@ -43,9 +44,10 @@ const BUNDLED: [Bundled; 2] = [
         version_macros: ["ZSTD_VERSION_MAJOR", "ZSTD_VERSION_MINOR", "ZSTD_VERSION_RELEASE"],
     },
 ];
-/// These crates maintain their C code themselves, and their licence files cover it. ring's derives from BoringSSL.
+/// The crates that maintain their C code themselves, so that their own licence files cover it. ring's C code derives
+/// from BoringSSL.
 const OWN_C_CODE: [&str; 2] = ["blake3", "ring"];
-/// A crate that depends on one of these compiles or links C code.
+/// The crates that build or find C libraries. A crate that depends on one of them compiles or links C code.
 const C_BUILDERS: [&str; 3] = ["cc", "cmake", "pkg-config"];
 
 #[derive(Deserialize)]

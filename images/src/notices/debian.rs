@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use super::{Component, Part, Source, texts};
 use crate::package::field;
 
-/// Copyright files refer to these texts in `/usr/share/common-licenses`, which a machine does not have. The GFDL is
-/// left out, because no documentation is taken from the packages.
+/// The names of the texts in Debian's `/usr/share/common-licenses`, each with its SPDX ID. Copyright files refer to
+/// these texts, but a machine does not have that directory. The GFDL is left out, because no documentation is taken
+/// from the packages.
 const COMMON_LICENCES: [(&str, &str); 13] = [
     ("Apache-2.0", "Apache-2.0"),
     ("Artistic", "Artistic-1.0-Perl"),
@@ -28,7 +29,7 @@ const COMMON_LICENCES: [(&str, &str); 13] = [
 pub(crate) struct Control {
     fields: String,
     distribution: String,
-    /// The release of Debian. Packages of its derivatives have none.
+    /// The Debian release, or `None` for a package of a Debian derivative.
     suite: Option<String>,
 }
 
@@ -58,8 +59,9 @@ impl Control {
         Component { purl: Some(self.purl()), ..Component::new(part, name, self.version(), license) }
     }
 
-    /// The source packages that it was built from. The source of a signed or cross-compiled package has only
-    /// signatures or build scripts, and its code is in the version of `upstream` that `Built-Using` names.
+    /// Returns the source packages that this package was built from. The source of a signed or cross-compiled package
+    /// holds only signatures or build scripts. The actual code is then in the source package `upstream`, at the version
+    /// that `Built-Using` names.
     pub(crate) fn sources(&self, upstream: &str) -> Vec<Source> {
         let parse = |text: &str| {
             let (name, version) = text.split_once('(').unwrap_or((text, self.version()));
@@ -85,7 +87,7 @@ impl Control {
     }
 }
 
-/// A copyright file, and the texts that it refers to.
+/// Returns a copyright file together with the common licence texts that it refers to.
 pub(super) fn with_common_licences(copyright: &Path) -> io::Result<Vec<(String, String)>> {
     let text = texts::read(copyright)?;
     let mut files = Vec::new();

@@ -1,4 +1,4 @@
-//! Finds licence texts, and recognises those that are the same.
+//! Finds licence texts, and detects duplicates.
 
 use std::fs;
 use std::io;
@@ -8,12 +8,12 @@ use sha2::{Digest, Sha256};
 
 use super::cannot_read;
 
-/// A licence file has one of these words in its name.
+/// The words that identify a licence file when one of them occurs in its name.
 const WORDS: [&str; 8] =
     ["authors", "copying", "copyright", "licence", "license", "licenses", "notice", "unlicense"];
-/// Files with these extensions are code, whatever their name.
+/// The extensions of source code files, which are never licence files, whatever their name.
 const CODE: [&str; 7] = ["c", "h", "json", "py", "rs", "sh", "toml"];
-/// Nothing in these directories of a crate is compiled into a program.
+/// The directories of a crate whose contents are never compiled into a program.
 const NOT_LINKED: [&str; 3] = ["benches", "examples", "tests"];
 
 const APACHE_START: &str = "TERMS AND CONDITIONS FOR USE, REPRODUCTION, AND DISTRIBUTION";
@@ -61,14 +61,14 @@ pub(super) fn standard(expression: &str) -> Vec<(String, String)> {
         .collect()
 }
 
-/// Texts that differ only in white space have the same ID.
+/// Returns the ID of a licence text. Texts that differ only in white space have the same ID.
 pub(super) fn id(text: &str) -> String {
     let words: Vec<&str> = text.split_ascii_whitespace().collect();
     hex::encode(&Sha256::digest(words.join(" "))[..6])
 }
 
-/// Dozens of copies of the Apache License differ only in the lines around its terms, so the terms become a text of
-/// their own. Any other file is returned as it is.
+/// Splits a copy of the Apache License into two texts: its terms, and the lines around them. Dozens of copies differ
+/// only in those lines, so the terms need to be listed only once. Any other file is returned unchanged.
 pub(super) fn split_off_apache_terms((name, text): (String, String)) -> Vec<(String, String)> {
     let Some(start) = text.find(APACHE_START) else { return vec![(name, text)] };
     let Some(length) = text[start..].find(APACHE_END) else { return vec![(name, text)] };

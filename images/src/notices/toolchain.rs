@@ -122,7 +122,7 @@ fn installed_package(file: &Path) -> Option<Control> {
     Some(Control::installed(fields, value("ID=")?, value("VERSION_CODENAME=")))
 }
 
-/// Joins the values of C macros with dots.
+/// Builds a version number by joining the values that `header` defines for `macros` with dots.
 pub(super) fn version_in(header: &str, macros: &[&str]) -> io::Result<String> {
     let mut numbers = Vec::new();
     for name in macros {

@@ -35,7 +35,7 @@ APT::Get::AllowUnauthenticated "false";
 "#;
 const FETCHING: [&str; 5] = ["-q", "-o", "APT::Sandbox::User=root", "-o", "Acquire::http::Timeout=30"];
 
-/// The sources of `suite`, if this host has an apt that uses Debian's archive and its security archive.
+/// Returns the apt sources for `suite`, if this host has an apt that uses Debian's archive and its security archive.
 pub(super) fn host_sources(suite: &str, arch: &str, cache: &Path) -> Option<String> {
     let format =
         ["indextargets", "--format", "$(REPO_URI) $(LABEL)", "Origin: Debian", "Identifier: Packages"];
@@ -43,7 +43,8 @@ pub(super) fn host_sources(suite: &str, arch: &str, cache: &Path) -> Option<Stri
     sources(&String::from_utf8_lossy(&mirrors.stdout), suite, arch)
 }
 
-/// Brings the package lists in `cache` up to date, and returns whether all of them arrived. Those of the host stay as they are.
+/// Updates the package lists in `cache`, and returns whether all of them were downloaded. The host's own package lists
+/// are not changed.
 pub(super) fn refresh(
     sources: &str,
     suite: &str,
@@ -86,7 +87,7 @@ pub(super) fn unpack(archive: &Path, into: &Path) -> Result<(), PackageError> {
     Err(PackageError::Unpack { archive: archive.to_owned(), reason: last_line(&unpacked.stderr) })
 }
 
-/// The sources of `suite`. Each line of `mirrors` has an address and the label of its archive.
+/// Renders the apt sources for `suite`. Each line of `mirrors` has a mirror's address and the label of its archive.
 fn sources(mirrors: &str, suite: &str, arch: &str) -> Option<String> {
     let start = if arch == source::ARCH { "deb-src [".to_owned() } else { format!("deb [arch={arch} ") };
     let line = |label: &str, suffix: &str| {

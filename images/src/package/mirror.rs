@@ -1,8 +1,8 @@
-//! Debian's archive without apt. Debian signs `InRelease`, which has the digests of the package lists, and those lists
-//! have the digests of the packages. So a mirror need not be trusted.
+//! Accesses Debian's archive without apt. Debian signs `InRelease`, which has the digests of the package lists, and
+//! those lists have the digests of the packages. So a mirror need not be trusted.
 //!
-//! `curl` does the transfers: it knows the user's proxies and CAs, and every first build would wait for an HTTP client of
-//! ours to compile.
+//! `curl` does the transfers, because it already knows the user's proxies and CAs, and because an HTTP client of our
+//! own would add compile time to every first build.
 
 #[path = "../../../machine/machine-provision/src/emulation/download.rs"]
 mod download;

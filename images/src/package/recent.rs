@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use super::PackageError;
 
-/// This file in a suite's cache names the mirrors that its lists came from, and has the time of the refresh.
+/// The name of a marker file in a suite's cache. It records the time of the last refresh, and the mirrors that the
+/// lists came from.
 const MARKER: &str = "refreshed";
 const MAX_AGE: Duration = Duration::from_secs(60 * 60);
 

@@ -1,4 +1,5 @@
-//! Checks an archive's `InRelease`: its signature, with `gpgv`, and that it is the current one of the right release.
+//! Checks an archive's `InRelease` file: verifies its signature with `gpgv`, and checks that it is current and belongs
+//! to the right release.
 
 use std::fs;
 use std::path::Path;
@@ -61,7 +62,7 @@ pub(super) fn check_current(text: &str, suite: &str, now: SystemTime) -> Result<
     }
 }
 
-/// SHA-256 and size of a file that the text lists.
+/// Returns the SHA-256 digest and the size that the signed `text` lists for `path`.
 pub(super) fn listed<'a>(text: &'a str, path: &str) -> Option<(&'a str, u64)> {
     let (_, section) = text.split_once("\nSHA256:\n")?;
     let mut lines = section.lines().take_while(|line| line.starts_with(' '));

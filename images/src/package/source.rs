@@ -1,4 +1,5 @@
-//! Fetches Debian's source packages, checked against the same signed lists as its binary ones. Only a publication needs them.
+//! Fetches Debian's source packages, which are checked against the same signed lists as binary packages. Sources are
+//! needed only to publish a release.
 
 use std::fs::{self, File};
 use std::io;
@@ -8,13 +9,13 @@ use super::{Lists, PackageError, apt, mirror, of_suite};
 use crate::Progress;
 use crate::notices::Source;
 
-/// Debian's archive lists source packages like those of a further architecture with this name.
+/// The pseudo-architecture under which Debian's archive lists source packages.
 pub(super) const ARCH: &str = "source";
 
 /// Returns a tar archive of the files of a source package.
 ///
-/// It stays in the directory `sources` of `cache`, because Debian removes a version once it has been replaced. A file
-/// that the user has put there under the [right name](Source::file_name) is taken as it is.
+/// The archive is kept in the directory `sources` of `cache`, because Debian removes a version once it has been
+/// replaced. A file that the user has put there under the [right name](Source::file_name) is used as it is.
 pub fn source_package(
     source: &Source,
     cache: &Path,

@@ -1,51 +1,53 @@
-//! What openraft asks of the histogram crate that it names: counts in buckets that grow with the value.
+//! A minimal replacement for the histogram crate that openraft depends on. It counts values in buckets whose width
+//! grows with the value.
 //!
-//! The crate of this name on crates.io builds tables for sixteen widths as soon as it is first used, of
-//! which openraft needs one: 26 MB in every member, two thirds of an idle kvd. openraft keeps these
-//! histograms whether or not anyone reads them, so this crate takes that one's place (`[patch.crates-io]`
-//! in the workspace). It has what openraft calls and nothing else; drop it when upstream builds its tables
-//! when they are wanted.
+//! On first use, the crate of this name on crates.io builds tables for sixteen widths, although openraft needs only
+//! one. The tables take 26 MB in every member, two thirds of an idle kvd's memory. openraft keeps these histograms
+//! whether or not they are read, so this crate replaces the upstream crate (`[patch.crates-io]` in the workspace). It
+//! implements only what openraft calls. Remove it once upstream builds its tables on demand.
 
 use std::fmt;
 use std::marker::PhantomData;
 
-/// Each power of two is four buckets: a value is known to a quarter of its power of two.
+/// The number of bits that select a bucket within a power of two. Two bits give four buckets, so a value is recorded to
+/// within a quarter of its power of two.
 const SPLIT: u32 = 2;
 
-/// How often values were recorded, by size. `T` is what upstream attaches to a slot; nobody here does.
+/// Counts recorded values in buckets by size. `T` is the type of the data that the upstream crate attaches to a slot,
+/// and is unused here.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Histogram<T = ()> {
-    /// Counts; buckets behind the last one that counted something are not there.
+    /// The count of each bucket. Empty buckets at the end are omitted.
     buckets: Vec<u64>,
     samples: u64,
     attached: PhantomData<T>,
 }
 
-/// Values below which so many of the samples lie: the lower end of the bucket.
+/// The percentiles of the recorded values. Each is given as the lower bound of the bucket that contains it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PercentileStats {
     /// How many values were recorded.
     pub samples: u64,
-    /// 0.1 %.
+    /// The 0.1th percentile.
     pub p0_1: u64,
-    /// 1 %.
+    /// The 1st percentile.
     pub p1: u64,
-    /// 5 %.
+    /// The 5th percentile.
     pub p5: u64,
-    /// 10 %.
+    /// The 10th percentile.
     pub p10: u64,
-    /// Half of them.
+    /// The median.
     pub p50: u64,
-    /// 90 %.
+    /// The 90th percentile.
     pub p90: u64,
-    /// 99 %.
+    /// The 99th percentile.
     pub p99: u64,
-    /// 99.9 %.
+    /// The 99.9th percentile.
     pub p99_9: u64,
 }
 
 impl<T> Histogram<T> {
-    /// With nothing recorded.
+    /// Creates an empty histogram.
     #[must_use]
     pub const fn new() -> Self {
         Self { buckets: Vec::new(), samples: 0, attached: PhantomData }
@@ -66,7 +68,7 @@ impl<T> Histogram<T> {
         self.samples = self.samples.saturating_add(count);
     }
 
-    /// The percentiles of all that was recorded; zeros when nothing was.
+    /// Returns the percentiles of all recorded values. They are all zero if the histogram is empty.
     #[must_use]
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats {
@@ -82,7 +84,7 @@ impl<T> Histogram<T> {
         }
     }
 
-    /// Where `permille` of a thousand samples are behind.
+    /// Returns the lower bound of the bucket that contains the quantile `permille / 1000`.
     fn value_at(&self, permille: u128) -> u64 {
         let wanted = (u128::from(self.samples) * permille).div_ceil(1000);
         let mut seen = 0;
@@ -96,20 +98,20 @@ impl<T> Histogram<T> {
     }
 }
 
-/// Several histograms under their names, as openraft hands them to whoever draws them.
+/// A set of named histograms, which openraft passes to callers that want to display them.
 #[derive(Clone, Debug, Default)]
 pub struct AsciiChart {
     series: Vec<(String, Histogram)>,
 }
 
 impl AsciiChart {
-    /// Without any.
+    /// Creates a chart without any histograms.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// And one more.
+    /// Adds a named histogram to the chart.
     #[must_use]
     pub fn add(mut self, name: impl Into<String>, histogram: Histogram) -> Self {
         self.series.push((name.into(), histogram));

@@ -10,7 +10,7 @@ use tonic::codec::{BufferSettings, Codec};
 use tonic_prost::{ProstDecoder, ProstEncoder};
 
 const FIRST_BUFFER: usize = 512;
-/// The maximum size of a batch of a stream's messages that are sent together.
+/// The maximum number of bytes of a stream's messages that are batched into one send.
 const BATCH: usize = 32 << 10;
 
 pub(crate) struct SmallBuffers<Out, In>(PhantomData<(Out, In)>);

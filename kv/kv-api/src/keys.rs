@@ -11,7 +11,7 @@ pub enum KeyRange {
     One(Bytes),
     /// The keys from the first key (inclusive) to the second (exclusive).
     Half(Bytes, Bytes),
-    /// From this key on, to the end of the key space.
+    /// All keys from this key to the end of the key space.
     From(Bytes),
 }
 

@@ -20,7 +20,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
 /// What to compare, and for how long.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// etcd's program. The field keeps its released name.
+    /// The path of the etcd program. The field keeps the name that it had in earlier releases.
     pub elder: String,
     pub ours: String,
     pub rounds: usize,
@@ -45,7 +45,7 @@ pub enum CompareError {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Row {
     pub name: String,
-    /// etcd's figure. The field keeps its released name.
+    /// etcd's result. The field keeps the name that it had in earlier releases.
     pub elder: f64,
     pub ours: f64,
     pub aim: &'static str,

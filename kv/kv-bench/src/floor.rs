@@ -14,8 +14,8 @@ const WRITES: usize = 300;
 /// The approximate size of the log record for one put of the benchmark.
 const RECORD: usize = 352;
 
-/// Appends records to a file in `dir`, each with an `fdatasync`. The blocks are written beforehand, so that no sync
-/// waits for the file system's journal.
+/// Measures appending records to a file in `dir`, each followed by an `fdatasync`. The file's blocks are written
+/// beforehand, so that no sync waits for the file system's journal.
 pub(crate) fn fdatasync(dir: &Path) -> io::Result<Figures> {
     let path = dir.join("floor");
     let file = File::create(&path)?;

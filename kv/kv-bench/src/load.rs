@@ -39,7 +39,7 @@ pub enum LoadError {
     Server(#[from] Error),
 }
 
-/// Runs a load with `clients` at once over `conns` connections, for `secs`.
+/// Runs a load for the duration `secs`, with `clients` concurrent clients that share `conns` connections.
 ///
 /// # Errors
 /// Fails if the server does not answer at all.
@@ -125,7 +125,7 @@ pub(crate) async fn put_each(client: &Client, keys: std::ops::Range<usize>) -> R
     writers.collect::<JoinSet<_>>().join_all().await.into_iter().collect()
 }
 
-/// A lease renewed on one stream, as etcd's own client does.
+/// A stream on which a lease is renewed repeatedly, as etcd's own client does.
 struct Renewals {
     lease: i64,
     requests: mpsc::Sender<LeaseKeepAliveRequest>,

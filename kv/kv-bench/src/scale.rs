@@ -20,8 +20,8 @@ pub(crate) struct Steps {
 }
 
 impl Steps {
-    /// Runs `work` while `writer` puts one key after another. Records how long it took, how the puts fared, and the
-    /// largest member's memory at the end.
+    /// Runs `work` while `writer` puts one key after another. Records the duration of `work`, the results of the puts,
+    /// and the memory of the largest member at the end.
     pub(crate) async fn run(
         &mut self,
         name: &str,

@@ -28,7 +28,7 @@ pub enum ServersError {
     NotServing { program: String, limit: Duration, log: PathBuf },
 }
 
-/// Linux counts CPU time in hundredths of a second.
+/// The unit in which Linux reports CPU time: a hundredth of a second.
 const TICK: Duration = Duration::from_millis(10);
 
 struct Member {
@@ -107,7 +107,7 @@ impl Servers {
         self.members.iter().map(|member| member.client.clone()).collect()
     }
 
-    /// Starts a member, on its data if it has any.
+    /// Starts a member, with its existing data if it has any.
     pub(crate) fn boot(&mut self, at: usize) -> Result<(), ServersError> {
         let member = &self.members[at];
         let log = std::fs::File::options()
@@ -142,7 +142,7 @@ impl Servers {
         })
     }
 
-    /// Returns the bytes of all files of the members' data.
+    /// Returns the total size in bytes of the members' data files.
     pub(crate) fn stored(&self) -> u64 {
         fn below(dir: &Path) -> u64 {
             let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();

@@ -1,5 +1,5 @@
-//! A soak test: three members, writes of 1 KiB at a steady rate for a long time, and no member may fail. This is the load
-//! under which openraft#2116 was reported to panic within minutes, on machines of two cores.
+//! A soak test that sends 1 KiB writes to three members at a steady rate for a long time. No member may fail. Under
+//! this load, openraft was reported to panic within minutes on two-core machines (openraft#2116).
 
 use std::{
     path::PathBuf,

@@ -21,7 +21,8 @@ use crate::{
 };
 
 const CONNECTIONS: usize = 48;
-/// The number of versions of the key that a watcher has missed. Changes to other keys follow each version.
+/// The number of versions of the key that a watcher has missed. Each of these versions is followed by changes to other
+/// keys.
 const MISSED: usize = 10;
 const BETWEEN: usize = 200;
 const BURST: usize = 200;

@@ -6,7 +6,7 @@ use bytes::{Buf as _, Bytes};
 
 use crate::{BRANCH, IS_BUCKET, LEAF, MAGIC, PAGE, PAGE_HEAD, VERSION, checksum};
 
-/// A tree depth that no valid file reaches.
+/// The limit on the depth of a tree. No valid file reaches it.
 const HIGHEST: usize = 32;
 
 /// Reads the buckets of a bbolt file.

@@ -17,7 +17,7 @@ pub struct Bucket<'a> {
     pub pairs: Box<dyn Fn() -> io::Result<Pairs<'a>> + 'a>,
 }
 
-/// The file in pieces of one or more pages.
+/// An iterator over the file's contents, in pieces of one or more pages.
 pub type Pieces<'a> = Box<dyn Iterator<Item = io::Result<Bytes>> + 'a>;
 
 /// The layout of one leaf. A leaf with a single pair may span several pages.

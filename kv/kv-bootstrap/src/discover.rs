@@ -43,7 +43,7 @@ pub(crate) enum Role {
     Proxy,
 }
 
-/// Returns the initial members as `NAME=URL,…` and the cluster's token; `None` if no discovery is configured.
+/// Returns the initial members as `NAME=URL,…` and the cluster's token, or `None` if no discovery is configured.
 pub(crate) async fn cluster(config: &Config, role: Role) -> Result<Option<(String, String)>, BootstrapError> {
     let flags = &config.discovery_service;
     let (url, token, members) = match &config.discovery {

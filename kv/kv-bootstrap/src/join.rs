@@ -22,8 +22,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Fetches this member's identity from the other members. `is_new` means that it has no data, so it must never have
-/// participated.
+/// Fetches this member's identity from the other members. `is_new` means that this member has no data, which is allowed
+/// only if it has never participated in the cluster.
 pub(super) async fn fetch_identity(config: &Config, is_new: bool) -> Result<Identity, BootstrapError> {
     let client = crate::dial::to_peers(config).map_err(BootstrapError::Wire)?;
     let others: Vec<Vec<String>> = config

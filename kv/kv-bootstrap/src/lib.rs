@@ -66,7 +66,7 @@ pub enum BootstrapError {
 }
 
 impl BootstrapError {
-    /// Returns whether the discovery service had all members of its cluster before this one came.
+    /// Returns whether the cluster was already full when this member registered with the discovery service.
     pub fn is_cluster_full(&self) -> bool {
         matches!(self, Self::Discovery { reason, .. } if reason == discover::FULL)
     }
@@ -78,7 +78,7 @@ impl BootstrapError {
 pub struct Identity {
     pub cluster_id: u64,
     pub member_id: u64,
-    /// The initial members of its cluster; empty if it joined an existing one.
+    /// The initial members of the cluster. Empty if this member joined an existing cluster.
     pub initial_members: BTreeMap<u64, Peer>,
     /// Whether the other members have just confirmed that this member was added and has never participated.
     pub joined: bool,
@@ -171,8 +171,8 @@ fn initial_identity(ours: &[String], cluster: &BTreeMap<String, Vec<String>>, to
     Identity { cluster_id, member_id, initial_members, joined: false, kept: false }
 }
 
-/// Computes a member ID with etcd's formula, so the default flags give the familiar `8e9e05c52164694d`. `joined` makes
-/// the ID unique, because an ID must never be reused with an empty disk.
+/// Computes a member ID with etcd's formula, so the default flags give the familiar `8e9e05c52164694d`. `joined` is a
+/// nonce that makes the ID of an added member unique, because an ID must never be reused with an empty disk.
 pub fn member_id(urls: &[String], token: &str, joined: Option<u64>) -> u64 {
     let mut urls = urls.to_vec();
     urls.sort();
@@ -200,7 +200,7 @@ pub fn write(path: &Path, text: &[u8]) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// Users recognise the IDs of an etcd that is started without flags.
+    /// The IDs match those of an etcd that is started without flags, which users recognise.
     #[test]
     fn members_and_clusters_have_etcds_ids() {
         let urls = ["http://localhost:2380".to_owned()];

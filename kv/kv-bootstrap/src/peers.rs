@@ -1,5 +1,5 @@
-//! Queries the other members about this member. Only they can show whether an empty disk belongs to a new member or was
-//! replaced.
+//! Queries the other members about this member. Only they can tell whether an empty disk belongs to a new member or to
+//! a member whose disk was replaced.
 //!
 //! A member that restarts without its log would vote as if it had never acknowledged a write, so a quorum that includes
 //! it could lose acknowledged writes. A member without a log therefore does not participate until the other members
@@ -135,7 +135,7 @@ pub async fn is_new(
     Ok(answered == others.len() || is_quorum && waited >= WAIT_FOR_ALL)
 }
 
-/// Logs why members do not answer: they may be running, and refuse this member's certificate.
+/// Logs why members do not answer. A silent member may be running but rejecting this member's certificate.
 async fn report_silent(config: &Config, others: &[Vec<String>]) -> Result<(), BootstrapError> {
     let client = &dial::to_peers(config).map_err(BootstrapError::Wire)?;
     let ask = |url| async move { dial::get(&format!("{url}/members"), client, LIMIT).await.err() };
@@ -185,8 +185,8 @@ fn check_listing(identity: &Identity, urls: &[String], listing: &Listing) -> Res
     }
 }
 
-/// Returns the id that a cluster gave to the member with these peer URLs when it was added; an error if that id has
-/// taken part before. `Ok(None)`: the members do not agree (yet).
+/// Returns the cluster ID and member ID that the member with these peer URLs got when it was added. Returns `Ok(None)`
+/// if the members do not agree yet, and an error if that member has participated before.
 pub(crate) fn added(listings: &[Listing], urls: &[String]) -> Result<Option<(u64, u64)>, BootstrapError> {
     let mut ids = BTreeMap::<(u64, u64), bool>::new();
     for listing in listings {

@@ -52,7 +52,7 @@ struct Inner {
     names: Vec<String>,
     channels: Vec<Channel>,
     current: AtomicUsize,
-    /// See [`Client::prefer_first`].
+    /// Whether the client keeps using the first endpoint. See [`Client::prefer_first`].
     prefers_first: AtomicBool,
     interruptions: Interruptions,
     config: Config,
@@ -97,7 +97,7 @@ impl Client {
         self.inner.created_at
     }
 
-    /// Returns a client of only the `index`th endpoint, for status calls and the like.
+    /// Returns a client that uses only the endpoint at `index`, for status calls and the like.
     #[must_use]
     pub fn pinned(&self, index: usize) -> Self {
         let Inner { names, channels, config, .. } = &*self.inner;
@@ -178,8 +178,8 @@ impl Client {
         }
     }
 
-    /// Switches to the next endpoint, unless another caller has switched since `turn`. Otherwise three calls that fail
-    /// together on one of three endpoints would cycle back to it.
+    /// Switches to the next endpoint, unless another caller has switched since the failover counter was `turn`.
+    /// Otherwise, with three endpoints, three calls that fail together would cycle back to the failed endpoint.
     pub(crate) fn move_on_from(&self, turn: usize) {
         if !self.inner.prefers_first.load(Ordering::Relaxed) {
             let _ = self.inner.current.compare_exchange(turn, turn + 1, Ordering::Relaxed, Ordering::Relaxed);
@@ -194,7 +194,8 @@ impl Client {
         self.inner.current.store(0, Ordering::Relaxed);
     }
 
-    /// Switches to the endpoint of `turn`, which has responded when the current endpoint did not.
+    /// Switches to the endpoint that the failover counter value `turn` selects. Call this when that endpoint has
+    /// responded and the current endpoint has not.
     pub(crate) fn move_to(&self, turn: usize) {
         self.prefer_none();
         self.inner.current.store(turn, Ordering::Relaxed);
@@ -388,7 +389,7 @@ fn worth_another_try(kind: Kind, status: &Status) -> bool {
     }
 }
 
-/// Returns whether a call failed before anything of it was sent, so that it may be made again.
+/// Returns whether a call failed before any part of it was sent, so that it is safe to retry.
 #[must_use]
 pub fn never_sent(status: &Status) -> bool {
     let mut cause = status.source();

@@ -1,7 +1,7 @@
 //! Lets the frames of an HTTP/2 connection accumulate, so that many go out in one system call.
 //!
-//! A woken connection moves to the end of its worker's queue, and the stream below HTTP/2 disables vectored writes. If
-//! either measure is missing, a put makes one system call for each watcher.
+//! This takes two measures: a woken connection moves to the end of its worker's queue, and the stream below HTTP/2
+//! disables vectored writes. If either measure is missing, a put makes one system call for each watcher.
 
 use std::{
     future::Future,
@@ -41,7 +41,7 @@ impl<F: Future> Future for Yielding<F> {
     }
 }
 
-/// Spawns the tasks of a client's connection as [`Yielding`] ones.
+/// An executor that wraps each task of a client's connection in [`Yielding`].
 pub(crate) struct YieldingExecutor;
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for YieldingExecutor {

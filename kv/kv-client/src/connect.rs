@@ -45,8 +45,8 @@ pub struct Channel {
 }
 
 impl Channel {
-    /// Makes calls require a leader, so that a partitioned member rejects them at once. Otherwise it would hold them
-    /// until they time out, although another member could respond.
+    /// Makes calls require a leader, so that a partitioned member rejects them at once. Otherwise that member would
+    /// hold the calls until they time out, although another member could respond.
     pub(crate) fn needing_a_leader(mut self) -> Self {
         self.needs_leader = true;
         self
@@ -103,8 +103,8 @@ pub async fn stream(endpoint: &str, config: &Config) -> Result<io::Result<Box<dy
     Ok(parse(endpoint, config)?.open(HTTP1, config.connect_timeout).await)
 }
 
-/// Opens a connection like [`stream`], but only to a member of the store. Like [`channel`], it rejects a cluster's
-/// worker.
+/// Opens a connection like [`stream`], but only to a member of the store. Like [`channel`], it rejects a server that is
+/// only a worker of the cluster.
 ///
 /// # Errors
 /// Fails in the same cases as [`stream`].

@@ -34,7 +34,7 @@ impl Ownership {
 }
 
 impl Client {
-    /// Waits until we lead the election `name`, with `value` for others to see.
+    /// Waits until we are the leader of the election `name`, and publishes `value` to other clients.
     ///
     /// # Errors
     /// Fails if the lease is lost while waiting, or the cluster refuses.
@@ -113,8 +113,8 @@ impl Client {
         Ok(Ownership { key, fence })
     }
 
-    /// Returns when no key under the name is older than ours. Watches only the next older one, so that a
-    /// resignation wakes one waiter, not all.
+    /// Waits until no key under `name` is older than our key. Watches only the next older key, so that a resignation
+    /// wakes only one waiter.
     async fn wait_for_older(&self, name: &str, ours: &Ownership) -> Result<()> {
         let prefix = Bytes::from(format!("{name}/"));
         loop {

@@ -114,7 +114,7 @@ fn broken(url: &str, error: &dyn std::error::Error) -> FetchError {
     FetchError::Broken { url: url.to_owned(), reason: add_causes(error.to_string(), error) }
 }
 
-/// `scheme://host:port` of a URL.
+/// Returns the `scheme://host:port` part of a URL.
 fn endpoint(url: &str) -> Result<String, FetchError> {
     let bad = || FetchError::Url(url.to_owned());
     let uri: Uri = url.parse().map_err(|_| bad())?;

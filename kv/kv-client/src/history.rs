@@ -1,8 +1,9 @@
-//! Recognises a store that has gone back in time: one restored from a backup, or rebuilt from a member that was behind.
+//! Detects a store that was rolled back, because it was restored from a backup or rebuilt from a member that was
+//! behind.
 //!
 //! The store's revision does not always reveal a rollback, since new writes raise it again. Neither do the cluster ID
-//! and term. The content does: a watch can continue after revision N only if the range, read at N, equals what the
-//! watcher saw then.
+//! and term. Only the content is reliable: a watch can continue after revision N only if the range, read at N, equals
+//! what the watcher saw then.
 
 use std::{
     collections::HashMap,
@@ -11,7 +12,7 @@ use std::{
 
 use kv_api::mvccpb::{Event, KeyValue, event::EventType};
 
-/// The hash of each pair in a range, by the hash of its key.
+/// A summary of a range's contents, which maps the hash of each key to the hash of its key-value pair.
 pub(crate) struct Content {
     hashes: HashMap<u64, u64>,
 }

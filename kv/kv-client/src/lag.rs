@@ -17,7 +17,7 @@ pub struct Lag {
 }
 
 impl Lag {
-    /// The lag that is worth reporting, because it exceeds an election or a member's restart.
+    /// The threshold for reporting a lag. It is longer than an election or a member's restart takes.
     pub const NOTABLE: Duration = Duration::from_secs(5);
 }
 

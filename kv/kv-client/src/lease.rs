@@ -136,7 +136,7 @@ struct Renewals {
 }
 
 impl Renewals {
-    /// Opens a stream with its first renewal; also returns the lease's remaining seconds.
+    /// Opens a stream and sends the first renewal. Returns the lease's remaining seconds and the stream.
     async fn open(channel: Channel, turn: usize, id: i64) -> std::result::Result<(i64, Self), Status> {
         let (requests, queue) = mpsc::channel(1);
         requests.try_send(LeaseKeepAliveRequest { id }).expect("a new channel has room");
@@ -168,7 +168,7 @@ impl LeaseKeeper {
         *self.is_lost.borrow()
     }
 
-    /// Returns when the lease is lost.
+    /// Waits until the lease is lost.
     pub async fn lost(&self) -> Error {
         let _ = self.is_lost.clone().wait_for(|lost| *lost).await;
         Error::LeaseLost(self.id)
@@ -211,7 +211,8 @@ async fn renew_until_lost(client: &Client, id: i64, ttl: Duration) {
     }
 }
 
-/// The first answer to a renewal, and when its request was sent. `None` if there is none by the `deadline`.
+/// Renews a lease. Returns the first response and the time at which its request was sent, or `None` if no response
+/// arrives by the `deadline`.
 ///
 /// After `limit` without a reply, other endpoints are tried. The first request stays open meanwhile, because its
 /// endpoint may only be slow, and a new stream would be slower still.

@@ -59,7 +59,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Which of etcd's errors this is, if it is one.
+    /// Returns the kind of etcd error, or `None` if this is not one of etcd's errors.
     #[must_use]
     pub fn kind(&self) -> Option<ErrorKind> {
         match self {

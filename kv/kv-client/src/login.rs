@@ -53,8 +53,8 @@ impl Client {
         self.call(Kind::Read, log_in).await
     }
 
-    /// As [`Client::log_in`], but this client and its clones use the token, and log in again when it has expired.
-    /// They keep the password after an error too, since authentication may be turned on later.
+    /// Logs in like [`Client::log_in`], and makes this client and its clones use the token and log in again when it
+    /// expires. The password is kept even if the login fails, since authentication may be turned on later.
     pub async fn stay_logged_in(&self, user: &str, password: &str) -> Result<HeaderValue> {
         let request = AuthenticateRequest { name: user.to_owned(), password: password.to_owned() };
         let login = self.channel().login;

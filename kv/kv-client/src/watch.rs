@@ -91,14 +91,14 @@ pub enum WatchError {
     Canceled(String),
 }
 
-/// A running watch. Dropping it cancels.
+/// A running watch. Dropping this value cancels the watch.
 pub struct Watcher {
     client: Client,
     position: Position,
     /// The hashes of the watched range, kept only for [`Client::read_and_watch`].
     content: Option<Content>,
     stream: Option<Stream>,
-    /// The task that reconnects. It makes progress however often [`Watcher::next`] is cancelled.
+    /// The task that reconnects the watch. It keeps running even if [`Watcher::next`] is cancelled repeatedly.
     reconnecting: JoinSet<Result<Stream, WatchError>>,
     /// Events of a revision whose remaining fragments are still to come.
     partial: Vec<Event>,
@@ -124,7 +124,7 @@ struct Stream {
 }
 
 impl Client {
-    /// Starts a watch and waits until the server has it, so that later writes are certain to be seen.
+    /// Starts a watch and waits until the server confirms it, so that later writes are certain to be seen.
     ///
     /// The watch detects a restored store by a changed cluster ID or a lower revision. Callers that keep a copy of the
     /// range should use [`Client::read_and_watch`].
