@@ -31,15 +31,16 @@ pub(crate) enum Verdict {
     NotYet(Option<String>),
 }
 
-/// Why a unit with this content has failed on some machine. The original fleetd cannot tell.
+/// Returns why a unit with this content has failed on some machine. Returns `None` if it has not, or if the server is
+/// the original fleetd, which does not report failures.
 pub(crate) async fn failure(client: &Client, name: &str, hash: &str) -> Option<String> {
     let mut reports = client.why(name).await.ok()?.reports?.into_iter();
     Some(reports.find(|report| report.hash == hash && report.outcome == Outcome::Failed)?.sentence)
 }
 
 impl Awaited {
-    /// Begins to await `unit`, which has its state from before the start and its new content. A simple service is
-    /// active immediately, so it must stay active for `steady`.
+    /// Begins to wait for `unit`, which must hold the new content and the states from before the start. A simple
+    /// service is active immediately, so it counts as running only once it has stayed active for `steady`.
     pub(crate) fn new(unit: &Unit, steady: Duration) -> Self {
         let options = UnitOptions(unit.options.clone());
         let is_job = options.values("Service", "Type").next_back() == Some("oneshot");

@@ -2,7 +2,8 @@
 
 use command_guide::Groups;
 
-/// The commands of the help page; others are listed under the last heading.
+/// The headings of the help page, each with its commands. Commands that are missing here are listed under the last
+/// heading.
 pub(crate) const GROUPS: Groups = &[
     ("Start here", &["start", "list-units", "journal", "why", "scale", "update", "stop", "destroy"]),
     (

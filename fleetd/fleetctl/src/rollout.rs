@@ -1,4 +1,5 @@
-//! Begins a rollout and follows it. If fleetd is too old to store it, this process performs the same steps.
+//! Begins a rollout and follows its progress. If fleetd is too old to store rollouts, fleetctl performs the steps
+//! itself.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,7 @@ use crate::settling::{POLL_INTERVAL, observe};
 /// How long fleetd or its store may be unavailable before the command gives up. The update itself continues.
 const OUTAGE_LIMIT: Duration = Duration::from_secs(30);
 
-/// Who performs a rollout.
+/// The side that performs a rollout's steps: the cluster, or this process.
 pub(crate) enum Runner {
     Cluster(Progress),
     Client { rollout: Box<Rollout>, timers: Timers, began: Instant },

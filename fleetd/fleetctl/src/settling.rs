@@ -10,7 +10,8 @@ use crate::error::CliError;
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Reads the cluster, with the explanation of the unit that `awaited` names.
+/// Reads the cluster's units and their states. If `awaited` returns a unit's name, also fetches the `why` explanation
+/// of that unit.
 pub(crate) async fn observe(
     client: &Client,
     awaited: impl FnOnce(&Cluster) -> Option<String>,

@@ -57,7 +57,8 @@ pub(crate) fn ssh_options(global: &Global) -> Vec<String> {
     words
 }
 
-/// The variable that is set when `ssh` runs fleetctl as its askpass program. It says where to read the answer.
+/// The environment variable that is set when `ssh` runs fleetctl as its askpass program. Its value is the path from
+/// which to read the answer.
 const ANSWERS: &str = "FLEETCTL_ANSWERS";
 
 /// Returns the environment that makes fleetctl the askpass program of `ssh`. `ssh` normally prompts on the terminal,

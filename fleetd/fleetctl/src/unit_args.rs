@@ -55,7 +55,7 @@ pub(crate) fn read_with_warnings(
     Ok((options, fleet_unit::lint(name, &text)))
 }
 
-/// The content of the file that an argument means, if there is one.
+/// Reads the unit file that an argument refers to. Returns `None` if the file does not exist.
 pub(crate) fn file_content(arg: &str, name: &UnitName) -> Result<Option<UnitOptions>, CliError> {
     let file = with_type(arg);
     if file.exists() { read_new_unit(&file, name).map(Some) } else { Ok(None) }

@@ -28,7 +28,7 @@ use crate::metrics::Metrics;
 use crate::neighbours::Neighbours;
 
 const PAUSE: Duration = Duration::from_millis(500);
-/// Changes of state that come close together are published together.
+/// The window in which state changes are collected, so that they are published together.
 const DEBOUNCE: Duration = Duration::from_millis(50);
 /// The maximum age of the assignments on which a start may rely.
 const FRESH: Duration = Duration::from_secs(1);
@@ -241,7 +241,8 @@ impl<M: UnitManager> Agent<M> {
         Ok(convergence)
     }
 
-    /// The units that are still stopping, here or on their previous machine, and those whose start must wait for one of them.
+    /// Returns the units that must not start yet: units that are still stopping, here or on their previous machine, and
+    /// units whose start must wait for such a unit.
     async fn held_back(
         &mut self,
         starts: &[UnitName],

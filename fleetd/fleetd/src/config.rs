@@ -74,7 +74,7 @@ pub struct Config {
     pub agent_ttl: Duration,
     /// The directory in which the machine records its units.
     pub units_directory: PathBuf,
-    /// Items on a page of the API.
+    /// The number of items on one page of an API listing.
     pub token_limit: u16,
     /// This machine never schedules.
     pub disable_engine: bool,
@@ -98,7 +98,7 @@ pub struct Config {
     pub warnings: Vec<String>,
 }
 
-/// Who runs the units of a machine.
+/// The program that runs a machine's units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnitManagerKind {
     /// The host's own supervisor if its socket exists, and otherwise systemd.

@@ -45,7 +45,7 @@ impl Credentials {
         credentials
     }
 
-    /// Returns when all files are there.
+    /// Waits until all files exist.
     pub(crate) async fn complete(&mut self) {
         let mut logged = false;
         while let Some(missing) = self.files.iter().flatten().find(|file| !file.exists()) {

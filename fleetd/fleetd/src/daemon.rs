@@ -106,7 +106,7 @@ async fn serve_session(
     Ok(ended)
 }
 
-/// A session with the tasks that look after the machine's certificates.
+/// Starts a session, together with the tasks that maintain the machine's certificates.
 async fn start_session(
     config: &Config,
     cli: &Cli,
@@ -149,7 +149,8 @@ async fn start_session(
     Ok(session)
 }
 
-/// Chooses the machine's address again when it is gone, unless a reload has set one.
+/// Detects a new address whenever the machine has lost the address that it publishes, unless the configuration now sets
+/// `public_ip`.
 async fn follow_address(published: watch::Sender<MachineRecord>, cli: Cli) {
     loop {
         tokio::time::sleep(ADDRESS_INTERVAL).await;

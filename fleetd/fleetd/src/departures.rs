@@ -1,7 +1,8 @@
-//! The machines that units have left, and on which they may still be stopping.
+//! Tracks the machines that units have left, and on which they may still be stopping.
 //!
-//! An assignment names the machine that its agent must wait for. The schedule alone cannot tell which that is if the unit had no
-//! machine for a moment, was destroyed and submitted again, or moved twice.
+//! A unit's assignment names the previous machine, which must release the unit before the new agent starts it. The
+//! schedule alone cannot identify that machine if the unit was briefly unassigned, was destroyed and submitted again,
+//! or moved twice.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +25,8 @@ impl Departures {
         self.by_unit.entry(unit.clone()).or_default().push((machine.to_owned(), Instant::now()));
     }
 
-    /// Makes each arriving unit wait for the earliest machine that still reports it, and records the departing units.
+    /// Makes each newly assigned unit wait for the earliest of its former machines that still reports the unit, and
+    /// records the machines that units leave in `moves`.
     pub(crate) async fn amend(
         &mut self,
         moves: &mut [Move],

@@ -1,7 +1,7 @@
 //! Notices when this machine cannot run work: its disk has failed, or its unit manager is gone.
 //!
 //! The machine then gives up its registration, and counts as lost until the fault ends. Schedulers of every release
-//! understand that, and the agent stops the units that have moved as soon as it can.
+//! know how to handle a lost machine. As soon as it can, the agent stops the units that have moved elsewhere.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;

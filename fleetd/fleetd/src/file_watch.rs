@@ -23,7 +23,8 @@ pub(crate) struct FileWatch {
 }
 
 impl FileWatch {
-    /// Watches what these paths lead to now. Call it before examining the files, so that no change is missed.
+    /// Watches the files to which these paths currently resolve. Call this before examining the files, so that no
+    /// change is missed.
     pub(crate) fn renew<'a>(&mut self, mut files: impl Iterator<Item = &'a PathBuf>) {
         self.watches_all = files.all(|file| self.add(file).is_some());
     }

@@ -22,7 +22,7 @@ impl FormatGate {
         Self { registry, open: Arc::default() }
     }
 
-    /// Queries the store unless the format is known to be good.
+    /// Checks the store's format, unless it is already known to be supported.
     pub(crate) async fn check(&self) -> Result<(), FormatError> {
         if !*self.open.borrow() {
             self.registry.check_format().await?;

@@ -1,5 +1,5 @@
-//! Finds what keeps this machine from doing its part. Every check looks at the present state, so a problem
-//! disappears with its cause.
+//! Finds the problems that keep this machine from working in the cluster. Every check looks at the present state, so a
+//! problem disappears with its cause.
 
 use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use crate::config::Config;
 use crate::faults::Faults;
 
 const STORE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A disk is full when its free space is below both 5% and this number of bytes.
+/// The free-space threshold in bytes. A disk counts as full when its free space is below both this and 5%.
 const FULL_BYTES: u64 = 256 << 20;
 /// Where the engine, the store and fleetd keep their data.
 const DATA_DIRECTORIES: [&str; 3] = ["/var/lib/docker", "/var/lib/kv", "/var/lib/fleet"];
@@ -28,7 +28,7 @@ pub(crate) struct Checks {
     certificates: Vec<PathBuf>,
     pub(crate) directories: Vec<PathBuf>,
     pub(crate) faults: watch::Sender<Faults>,
-    /// The last advertised address that an interface had.
+    /// The most recent advertised address that was actually found on a local interface.
     local_address: Mutex<Option<IpAddr>>,
 }
 
@@ -105,8 +105,8 @@ fn are_neighbours(one: IpAddr, other: IpAddr) -> bool {
     matches!((one, other), (IpAddr::V4(one), IpAddr::V4(other)) if one.octets()[..3] == other.octets()[..3])
 }
 
-/// Checks the validity of a certificate file. In a chain the first certificate must be valid, and in a CA bundle any
-/// one.
+/// Checks the validity of a certificate file. In a chain, the first certificate must be valid. In a CA bundle, at least
+/// one certificate must be.
 fn certificate(file: &Path, now: OffsetDateTime) -> Option<Problem> {
     let all: Vec<_> = CertificateDer::pem_file_iter(file).ok()?.flatten().collect();
     let all: Vec<_> =

@@ -80,7 +80,7 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Translates the original fleetd's spellings `-config` and `version` for clap.
+/// Translates the original fleetd's arguments `-config` and `version` to the spellings that clap expects.
 fn as_here(arg: OsString) -> OsString {
     match arg.to_str() {
         Some("version" | "-version") => "--version".into(),

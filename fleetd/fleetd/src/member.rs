@@ -1,4 +1,4 @@
-//! The machine's registration: one lease for all its keys, which is granted again whenever it is lost.
+//! Keeps the machine registered. All of the machine's keys share one lease, which is granted again whenever it is lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +13,8 @@ pub type LeaseView = watch::Receiver<Option<Arc<LeaseKeeper>>>;
 const PAUSE: Duration = Duration::from_millis(500);
 /// How often a removed machine checks whether it was readmitted.
 const REMOVED_PAUSE: Duration = Duration::from_secs(10);
-/// How often to check whether another registration of this id has expired. Usually it is from this machine's previous
-/// boot.
+/// How often to check whether a conflicting registration of this machine's id has expired. Such a registration usually
+/// comes from the machine's previous boot.
 const TWIN_PAUSE: Duration = Duration::from_secs(1);
 
 /// Keeps the machine registered until it is cancelled. Losing the lease does not stop any unit.
@@ -40,7 +40,8 @@ pub async fn keep(
     }
 }
 
-/// Keeps the record registered under one lease. When that ends, returns the pause before the next attempt.
+/// Keeps the record registered under one lease. When the registration ends, returns how long to wait before the next
+/// attempt.
 async fn hold(
     registry: &Registry,
     id: &str,
@@ -74,8 +75,8 @@ async fn hold(
     }
 }
 
-/// Waits until a restore of the store has lost the machine's record, or has attached it to an old lease with which it
-/// would expire.
+/// Waits until the store is restored to a state in which the machine's record is missing, or is attached to an old
+/// lease that will expire.
 async fn until_reverted(
     registry: &Registry,
     id: &str,

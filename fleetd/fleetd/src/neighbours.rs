@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(3);
 /// The minimum time between two queries.
 const QUERY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The daemons of the machines that the store is on.
+/// The fleetd daemons on the machines that host the store.
 pub struct Neighbours {
     api: Api,
     addresses: Vec<String>,

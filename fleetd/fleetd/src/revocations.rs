@@ -69,8 +69,8 @@ async fn follow(registry: &Registry, api: &Api, file: &Path) -> Result<()> {
     }
 }
 
-/// Returns the CAs that sign lists, of which there are two during a root rotation. It works even if swarm mode does
-/// not.
+/// Returns the CAs that sign revocation lists: normally one, and two during a root rotation. If swarm mode cannot
+/// provide them, falls back to the CA whose key this machine holds.
 async fn authorities(api: &Api) -> Result<Vec<Arc<Authority>>> {
     if let Some(node) = api.node()
         && let Ok(authorities) = node.authorities().await
@@ -80,7 +80,8 @@ async fn authorities(api: &Api) -> Result<Vec<Arc<Authority>>> {
     Ok(vec![api.signer().into_authority().context("this machine no longer holds the CA's key")?])
 }
 
-/// The revoked certificates that have not expired, and a number that grows with the list.
+/// Returns the serial numbers of the revoked certificates that have not expired, and a revision that increases as the
+/// list changes.
 pub(crate) async fn serials(registry: &Registry) -> Result<(Vec<String>, u64)> {
     let (revoked, revision) = registry.revoked().await?;
     let now = OffsetDateTime::now_utc().unix_timestamp();

@@ -1,7 +1,8 @@
-//! The serial numbers that this daemon refuses. It keeps them in memory, so they stay refused while the store is down.
+//! The serial numbers of the revoked certificates, which this daemon refuses. They are kept in memory, so they stay
+//! refused while the store is down.
 //!
-//! The store's rules close the registry's list to workers. Managers therefore copy it to a prefix that workers may read
-//! under the rules of every release.
+//! The store's access rules do not let workers read the registry's list. Managers therefore copy the list to a prefix
+//! that workers may read under the rules of every release.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use crate::api::Api;
 /// The prefix of the keys that map a revoked serial number to the certificate's expiry, in seconds since 1970.
 const PUBLISHED: &str = "/_rmachine/cluster/public/revoked/";
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// How long a request waits for the first list after a start.
+/// How long a request waits for the first read of the revocation list after the daemon starts.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The revoked serial numbers, which are unknown until the store has answered once. Clones share the list.
@@ -38,7 +39,7 @@ impl Revoked {
         Ok(())
     }
 
-    /// Returns once the certificate is revoked.
+    /// Waits until the certificate is revoked.
     pub(crate) async fn until_listed(&self, serial: &str) {
         // `self` holds the sender, so the channel cannot close.
         let _ = self

@@ -1,10 +1,11 @@
-//! The cluster's scheduler, which runs while this machine leads. It applies changes to the view and writes the
+//! The cluster's scheduler, which runs while this machine is the leader. It applies changes to the view and writes the
 //! resulting moves. One loop places units and swarm tasks in turn, so that neither takes capacity that the other has
-//! just reserved. Both respect the capacity that nodes report for the cluster endpoint's containers.
+//! just reserved. Both placements respect the capacity that nodes report for the cluster endpoint's containers.
 //!
-//! The scheduler's lease (3 s) ends before a machine's (5 s, renewed four times) can. An outage long enough to cost
-//! a machine its lease costs the scheduler's first, and the next scheduler waits for machines to return. That is
-//! why a kv outage moves nothing; changing one lease without the other breaks it.
+//! The scheduler's lease (3 s) expires before a machine's lease (5 s, renewed four times in that period) can. So if an
+//! outage of the store is long enough to expire a machine's lease, the scheduler has already lost its leadership, and
+//! the next scheduler waits for machines to return. That is why a kv outage moves no units. Changing one TTL without
+//! the other breaks this guarantee.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -94,9 +95,9 @@ async fn campaign(
     }
 }
 
-/// Returns the TTL to use after a lead was lost or an election failed. An overloaded machine cannot renew a short
-/// lease in time, and would never finish a pass. The lead must still expire before a machine's lease does, so the
-/// default `agent_ttl` allows no increase.
+/// Returns the TTL of the leader's lease to use after the leadership was lost or an election failed. The TTL grows
+/// because an overloaded machine cannot renew a short lease in time, and would never finish a pass. The leader's lease
+/// must still expire before a machine's lease does, so the default `agent_ttl` allows no increase.
 fn longer_lead_ttl(ttl: Duration, agent_ttl: Duration) -> Duration {
     let limit = Duration::from_secs(agent_ttl.as_secs() / 2).clamp(LEAD_TTL, MAX_LEAD_TTL);
     limit.min(ttl * 2)

@@ -20,7 +20,7 @@ use crate::{member, revoked, scheduler, swarm};
 
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// The longest delay between attempts to reach the unit manager. A swarm node's host may have none at all.
+/// The longest delay between attempts to reach the unit manager. A swarm node's host may have no unit manager at all.
 const LONGEST_RETRY_DELAY: Duration = Duration::from_secs(8);
 
 /// The tasks of one cluster membership. Dropping the session ends them.
@@ -30,7 +30,8 @@ pub(crate) struct Session {
     /// What the machine reports of itself.
     pub(crate) record: watch::Sender<MachineRecord>,
     pub(crate) node: Option<Arc<swarm::Node>>,
-    /// The tasks that start units and containers. They stop before the other tasks, which signing off still needs.
+    /// The tasks that start units and containers. They are stopped first, because deregistering the machine still needs
+    /// the other tasks.
     pub(crate) agents: JoinSet<()>,
     pub(crate) tasks: JoinSet<()>,
 }
@@ -149,8 +150,8 @@ impl Session {
     }
 }
 
-/// Returns freed heap memory to the system. A scheduler pass over thousands of tasks takes several times the memory of
-/// their state.
+/// Periodically returns freed heap memory to the system. A scheduler pass over thousands of tasks temporarily needs
+/// several times as much memory as their state does.
 async fn trim_heap() {
     loop {
         tokio::time::sleep(TRIM_INTERVAL).await;

@@ -1,6 +1,6 @@
-//! Shutdown of a daemon that is stopped for good. Other machines would start its units while they still run here, so it
-//! stops them first and then deregisters the machine. A daemon that is restarted or killed leaves everything in place
-//! for its successor.
+//! Shuts down a daemon that is stopped for good. Other machines would start this machine's units while they still run
+//! here, so the daemon stops the units first and then deregisters the machine. A daemon that is restarted or killed
+//! leaves everything in place for its successor.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub(crate) async fn if_stopped_for_good(config: &Config, session: &Session) {
     }
 }
 
-/// Deregisters this machine. A rejected clone must not deregister the original that has the same id.
+/// Deregisters this machine. A clone that was rejected for its duplicate id must not deregister the original machine.
 async fn sign_off(config: &Config, session: &Session) -> Result<(), RegistryError> {
     if let Some(registered) = session.registry.machine(&config.machine_id).await? {
         registered.makes_room_for(&session.record.borrow())?;

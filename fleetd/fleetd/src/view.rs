@@ -28,7 +28,8 @@ pub(crate) struct View {
 }
 
 impl View {
-    /// Builds a view for queries only. Applying a later change of a machine would lose its run-time metadata.
+    /// Builds a view that may only be queried. Changes must not be applied to it, because a change of a machine would
+    /// drop that machine's run-time metadata.
     pub(crate) fn new(snapshot: Snapshot) -> Self {
         let mut view = Self { draining: snapshot.draining, ..Self::default() };
         for (id, record) in snapshot.machines {

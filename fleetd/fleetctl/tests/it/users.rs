@@ -90,7 +90,7 @@ impl World {
         Some(world)
     }
 
-    /// The first machine begins a cluster, the second joins it with a token.
+    /// Adds a machine to the cluster. The first machine creates the cluster, and the second joins it with a token.
     fn join(&self, number: usize, id: &str, ports: [u16; 2]) {
         let dir = self.machines[number].dir.join("tls").display().to_string();
         let of_this = ["--dir", &dir, "--id", id, "--name", "127.0.0.1"];

@@ -14,7 +14,7 @@ use swarm_endpoint::{BoxFuture, Filter, Guard};
 use crate::api::{Api, Role};
 use crate::swarm::Node;
 
-/// The query parameter by which the swarm's socket knows that a request is in the audit log already.
+/// The query parameter that tells the swarm's socket that a request is already in the audit log.
 pub(crate) const AUDITED: &str = "audited";
 const FORBIDDEN: u16 = 403;
 
@@ -167,7 +167,8 @@ impl Person {
     }
 }
 
-/// Records the overlay networks, and protects the resources of services that have access to a host.
+/// Fills `cluster` from the swarm's state: lists the overlay networks, and marks as protected the resources of services
+/// that have access to a host.
 pub(crate) fn survey(cluster: &mut Surroundings, state: &State) {
     let overlays = state.networks.values().filter(|it| deploy::check_overlay(&it.spec).is_ok());
     cluster.overlays = overlays.map(|network| network.id.clone()).collect();

@@ -121,7 +121,8 @@ async fn forward(api: &Api, user: &NewUser, mut request: Request<Incoming>) -> R
     }))
 }
 
-/// Carries `kubectl exec` and `port-forward` until either side or the user's access ends.
+/// Copies the streams of `kubectl exec` and `port-forward` in both directions, until either side closes or the user
+/// loses access.
 async fn splice(api: Api, client: OnUpgrade, server: OnUpgrade) {
     let copy = async {
         let (client, server) = tokio::try_join!(client, server)?;
@@ -133,7 +134,8 @@ async fn splice(api: Api, client: OnUpgrade, server: OnUpgrade) {
     }
 }
 
-/// Creates the bindings of a user's role, and its namespace. The inner error says why that namespace cannot be given.
+/// Creates a user's namespace and the RBAC bindings of the user's role. The inner error says why the user may not have
+/// that namespace.
 async fn prepare(prepared: &Prepared, user: &NewUser) -> Result<Result<(), String>> {
     let mut prepared = prepared.times.lock().await;
     prepared.retain(|_, at| at.elapsed() < PREPARED_FOR);

@@ -32,12 +32,13 @@ use crate::config::Config;
 /// The prefix of the common name in a user's certificate. It separates users from the store's own accounts, such as
 /// `root`.
 pub(crate) const NAME_PREFIX: &str = "user ";
-/// Where the managers of earlier releases find revoked certificates.
+/// The key prefix under which managers of earlier releases look for revoked certificates.
 const REVOKED: &str = "/_coreos.com/fleet/join/revoked/";
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// How soon an expiry or a new CA takes effect.
+/// How often access is checked again, and therefore how soon an expiry or a new CA takes effect.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// How long to wait for an unknown user to appear. A user who has just logged in may be faster than the store's watch.
+/// How long to wait for an unknown user to appear. The first request after a login may arrive before the store's watch
+/// reports the new user.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(3);
 const ATTEMPTS: usize = 16;
 
@@ -169,7 +170,7 @@ impl Api {
         Ok((stored, pair.mod_revision))
     }
 
-    /// Changes the document in the store. The inner error is the refusal of `change`.
+    /// Applies `change` to the list of users in the store. The inner error is the one that `change` returned.
     pub(crate) async fn change_users<T>(
         &self,
         change: impl Fn(&mut Users) -> Result<T, String>,
@@ -221,7 +222,7 @@ impl Api {
     }
 }
 
-/// Ends the users' connections when it is dropped.
+/// A guard that ends the users' connections when it is dropped.
 struct Keeper {
     api: Api,
 }

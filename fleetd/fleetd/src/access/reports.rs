@@ -24,7 +24,7 @@ const LONGEST_REPORT: usize = 2048;
 const SYSLOG_SOCKET: &str = "/run/systemd/journal/dev-log";
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 
-/// Collects reports from when the cluster has its first user until it is cancelled.
+/// Waits until the cluster has its first user, then collects reports until cancelled.
 pub(super) async fn keep(api: &Api) {
     let mut users = api.access.users.subscribe();
     // `api` holds the sender, so the channel cannot close.

@@ -25,7 +25,7 @@ struct Watched {
 }
 
 impl Crashes {
-    /// Gives a reason to each active service that has crashed lately.
+    /// Sets the `reason` in the state of each active service that has crashed recently.
     pub(super) async fn mark(
         &mut self,
         states: &mut BTreeMap<UnitName, StateRecord>,

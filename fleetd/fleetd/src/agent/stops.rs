@@ -13,7 +13,8 @@ use tokio::time::Instant;
 
 use super::Agent;
 
-/// How long a departing unit may block all other units, which may need its ports. `TimeoutStopSec` is 90 s by default.
+/// How long a stopping unit may hold up the start of all other units, which may need its ports. For comparison,
+/// `TimeoutStopSec` is 90 s by default.
 const MAX_STOP_WAIT: Duration = Duration::from_secs(100);
 /// The pause between two attempts to unmount a busy filesystem.
 const UNMOUNT_INTERVAL: Duration = Duration::from_secs(3);
@@ -29,7 +30,8 @@ pub(super) struct Leaving {
 }
 
 impl<M: UnitManager> Agent<M> {
-    /// Begins to stop the units that are to stop or leave, and returns the other tasks that need not wait for that.
+    /// Begins to stop the units that are to be stopped or unloaded, and returns the remaining tasks that need not wait
+    /// for those stops.
     pub(super) async fn begin_stops(
         &mut self,
         mut tasks: Vec<Task>,
@@ -123,7 +125,7 @@ impl<M: UnitManager> Agent<M> {
         Ok(())
     }
 
-    /// Whether a unit that stays is only loaded, but was started by a dependency or a socket.
+    /// Returns whether a unit whose target state remains `loaded` was started anyway, by a dependency or a socket.
     async fn is_pulled_in(
         &mut self,
         name: &UnitName,
@@ -144,7 +146,7 @@ impl<M: UnitManager> Agent<M> {
         }))
     }
 
-    /// Starts the replaced dependencies whose new version is loaded by now.
+    /// Restarts each replaced unit that was running only as a dependency, once its new version is loaded.
     pub(super) async fn restore_pulled_in(
         &mut self,
         leaving: &mut Leaving,
@@ -165,8 +167,8 @@ impl<M: UnitManager> Agent<M> {
         }
     }
 
-    /// Returns whether a mount unit is still mounted. A busy filesystem keeps its unit, or else the next machine would
-    /// mount it too, or a new version would adopt it.
+    /// Returns whether a mount unit is still mounted. The unit of a busy filesystem must stay loaded. Otherwise the
+    /// next machine would mount the filesystem too, or a new version of the unit would adopt the old mount.
     async fn is_still_mounted(&mut self, name: &UnitName, tries_again: bool) -> bool {
         if name.unit_type() != "mount" {
             return false;

@@ -38,7 +38,8 @@ const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 const LAST_ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// How long a removed user's connection stays open. A user's streams must end within ten seconds.
 const USERS_LAST_ANSWER_LIMIT: Duration = Duration::from_secs(4);
-/// Connections that one listener serves at once. Each machine of a cluster keeps a few to a manager.
+/// The maximum number of connections that one listener serves at once. Each machine of a cluster keeps a few
+/// connections open to a manager.
 pub(crate) const CONNECTIONS: usize = 16_384;
 
 /// A listener that runs until it is cancelled.
@@ -83,7 +84,8 @@ impl Identity {
         }))
     }
 
-    /// Returns the server config with a certificate for the address that the client of `api` has called.
+    /// Returns the TLS server config for a connection. If the client of `api` has called a floating address, the config
+    /// has a certificate for that address.
     fn server_for(self, api: &Api) -> Arc<ServerConfig> {
         let signer = api.signer();
         let Some((address, authority)) = api.called.zip(signer.authority()) else { return self.server };
@@ -105,7 +107,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     Ok(found)
 }
 
-/// Takes the sockets that were opened for us, and opens every other address of the configuration.
+/// Takes the sockets passed by socket activation, and binds the remaining configured addresses.
 pub(crate) async fn bind(config: &Config, api: &Api) -> Result<Vec<Listening>> {
     let mut listening: Vec<Listening> = Vec::new();
     let mut open = Vec::new();

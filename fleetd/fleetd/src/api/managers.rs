@@ -39,7 +39,7 @@ impl Api {
         self.pass_to_signer(&method, path, body).await
     }
 
-    /// Shows a manager this machine's certificate.
+    /// Sends a request to any manager, so that the manager sees and records this machine's certificate.
     pub(crate) async fn call_manager(&self) -> anyhow::Result<()> {
         let identity =
             self.identity().context("this machine has no certificate for its API: set tls_cert_file")?;

@@ -103,8 +103,9 @@ impl Api {
         Ok(json(&reply))
     }
 
-    /// Checks that a worker token may claim this id. It may reuse only the id of a worker that joined by itself, since
-    /// such a worker may have no disk for its key.
+    /// Checks that a machine with a worker token may join under this id. An id that is already in use may be claimed
+    /// only if it belongs to a worker that joined by itself, since such a worker may have no disk on which to keep its
+    /// key.
     async fn check_vacant(&self, id: &str) -> Result<(), ApiError> {
         let members = self.registry.members().await?;
         let Some(member) = members.iter().find(|it| it.machine_id == id) else { return Ok(()) };
@@ -121,7 +122,7 @@ impl Api {
         Err(api_error(StatusCode::CONFLICT, &message))
     }
 
-    /// Admits an invited machine. It may have rebooted, so a live registration of its id is not an obstacle.
+    /// Admits an invited machine, even if its id is still registered, since the machine may have rebooted.
     async fn admit_invited(
         &self,
         signer: &Signer,
@@ -266,7 +267,8 @@ impl Api {
         Ok(json(&MemberPage { members }))
     }
 
-    /// Handles `DELETE machines/ID`, and `PUT`, which readmits a removed machine that has a new certificate.
+    /// Handles `DELETE machines/ID`, which removes a machine, and `PUT machines/ID`, which readmits a removed machine
+    /// that has a new certificate.
     pub(super) async fn machine(
         &self,
         id: &str,

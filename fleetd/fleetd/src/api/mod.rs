@@ -174,7 +174,7 @@ impl Api {
         self.until_signer(|signer| !signer.is_worker()).await;
     }
 
-    /// Returns when the machine's certificates meet a condition, which may take a reload.
+    /// Waits until this machine's certificates meet `condition`, which may happen only after a reload.
     pub(crate) async fn until_signer(&self, condition: fn(&Signer) -> bool) {
         // `self` holds the sender, so the channel cannot close.
         let _ = self.signer.subscribe().wait_for(condition).await;

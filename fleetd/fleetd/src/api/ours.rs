@@ -41,7 +41,8 @@ impl Api {
         Ok(json(&facts.explain(&view, &name).ok_or_else(none)?))
     }
 
-    /// A view for explanations. On a manager, it knows what swarm tasks reserve.
+    /// Builds the view from which placements are explained. On a manager, the view includes the resources that swarm
+    /// tasks reserve.
     pub(super) fn view(&self, snapshot: Snapshot) -> View {
         let mut view = View::new(snapshot);
         if let Some(node) = self.node()

@@ -73,7 +73,7 @@ impl Seen<'_> {
         format!("{colon}{reason}; see `fleetctl journal {}`", name.strip_suffix(".service").unwrap_or(name))
     }
 
-    /// What a start still waits for.
+    /// Returns the end of a sentence that says what a starting unit is still waiting for, or an empty string.
     fn awaited(&self) -> &'static str {
         let is_notify = || {
             let kind = self.options.values("Service", "Type").next_back();

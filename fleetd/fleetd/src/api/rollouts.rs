@@ -1,7 +1,7 @@
 //! `rollouts`: begins rolling updates of units, and performs their steps. `rollout-core` has the logic.
 //!
-//! Every manager advances every rollout, and compare-and-swap lets one of them win each step. So a rollout needs no
-//! leader, which in a cluster of mixed releases might not know of it.
+//! Every manager advances every rollout, and compare-and-swap lets one manager win each step. A rollout therefore does
+//! not depend on the leader, which in a cluster of mixed releases might be too old to support rollouts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Where fleet's API meets swarm mode: calls between nodes, the role and lifetime of certificates, and workers' units.
+//! The parts of fleet's API that involve swarm mode: calls between nodes, the role and lifetime of certificates, and
+//! units that workers submit.
 
 use std::sync::Arc;
 
@@ -38,7 +39,7 @@ impl Api {
         Ok(node.answer_peer(id, *role, Request::from_parts(head, body)).await)
     }
 
-    /// `GET volumes`: the replicas that have left data behind or wait for it.
+    /// `GET volumes`: lists the replicas that have left volume data behind on a node, or are waiting for their data.
     pub(super) async fn volumes(&self) -> Result<Reply, ApiError> {
         let node = match self.node() {
             Some(node) if !self.signer().is_worker() => node,
@@ -75,7 +76,8 @@ impl Api {
         changes_unit(method, inside) && self.signer().is_worker() && self.registry.units_are_closed().await
     }
 
-    /// See [`Node::reset_role`].
+    /// Resets the swarm role of a removed or readmitted machine, if this machine is a swarm node. See
+    /// [`Node::reset_role`].
     pub(super) async fn reset_role(&self, id: &str) -> Result<(), ApiError> {
         let Some(node) = self.node() else { return Ok(()) };
         node.reset_role(id)

@@ -50,7 +50,8 @@ impl Api {
         Ok(json(&TokenReply { worker, manager }))
     }
 
-    /// The token of a role. It is created if it is missing, or if `new` gives the expiry of a replacement.
+    /// Returns the join token of a role, creating the token if it is missing. If `new` is `Some`, replaces the token
+    /// with one that has the given expiry.
     pub(crate) async fn token_of(
         &self,
         authority: &fleet_join::Authority,

@@ -23,7 +23,8 @@ use super::{Api, Role, query};
 const MAX_RESPONSE: usize = 16 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// This machine's recorder. `FLEET_ENGINE_SOCKET` names an engine other than that of swarm mode, such as dockerd.
+/// Creates this machine's metrics recorder. It reads from the engine of swarm mode, unless `FLEET_ENGINE_SOCKET` names
+/// the socket of another engine, such as dockerd.
 pub(crate) fn recorder(swarm_engine: Option<PathBuf>) -> Recorder {
     let engine = std::env::var_os("FLEET_ENGINE_SOCKET").map(PathBuf::from).or(swarm_engine);
     Recorder::new(engine, "/var/lib/docker".into())

@@ -28,7 +28,8 @@ use crate::access::{NAME_PREFIX, audit, kubernetes, now};
 
 /// The size limit for lists of audit entries and of removed users.
 const LONGEST_LIST: usize = 1 << 20;
-/// The timeout for machines to confirm a removal. It ends before users who remove themselves lose their connection.
+/// The timeout for machines to confirm a user's removal. It is short enough that users who remove themselves get the
+/// response before they lose their connection.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns whether a certificate that belongs to neither a named user nor an administrator may send this request.
@@ -147,8 +148,8 @@ impl Api {
         Ok(empty(if is_removed { StatusCode::NO_CONTENT } else { StatusCode::NOT_FOUND }))
     }
 
-    /// Applies removals again that a workstation reports. After the loss of all managers, only a workstation knows who
-    /// was removed since the backup.
+    /// Removes again the users that a workstation reports as removed. After the loss of all managers, only a
+    /// workstation knows who was removed since the backup.
     async fn repeat_removals(&self, client: &Role, ids: BTreeSet<String>) -> Result<Reply, ApiError> {
         let mut known = Users::default();
         known.removed = ids;
@@ -174,7 +175,8 @@ impl Api {
         grant(&authority, &id, user, &request.public_key).map_err(unavailable)
     }
 
-    /// Certifies the same key again, so that the workstation replaces only one file.
+    /// Issues a new certificate for the calling user's existing key, so that the workstation has to replace only one
+    /// file.
     async fn renew_user(&self) -> Result<Reply, ApiError> {
         let caller =
             self.caller.as_ref().ok_or_else(|| refused("this certificate is not a user's".into()))?;

@@ -29,12 +29,12 @@ const WARM_UP: Duration = Duration::from_mins(10);
 /// The state that the backup task shares with the API.
 pub(crate) struct Backups {
     started: Instant,
-    /// The machine's uptime at `started`.
+    /// The machine's uptime at the instant `started`.
     earlier_uptime: Duration,
-    /// For how long the machine had been a manager at `started`.
+    /// How long the machine had been a manager at the instant `started`.
     earlier_service: Duration,
     state: Mutex<State>,
-    /// Ends the task's pause.
+    /// Wakes the backup task from its pause.
     pub(crate) wake: Notify,
 }
 
@@ -49,7 +49,7 @@ struct State {
     owes_upload: bool,
     /// The name of the last upload, until the uploads that it replaces are deleted.
     unpruned: Option<String>,
-    /// How many backups were requested, and how many of those requests were served.
+    /// How many backups were requested. `served` counts how many of those requests have been handled.
     requested: u64,
     served: u64,
 }
@@ -92,7 +92,7 @@ pub(crate) fn erase() {
     }
 }
 
-/// The cluster's settings. It needs a quorum.
+/// Reads the cluster's backup settings from the store, which needs a quorum.
 pub(crate) async fn settings(api: &Api) -> Result<Settings> {
     let stored = api.registry.client().get(SETTINGS_KEY).await.context("the store does not answer")?;
     let Some(stored) = stored else { return Ok(Settings::default()) };
@@ -102,7 +102,7 @@ pub(crate) async fn settings(api: &Api) -> Result<Settings> {
 }
 
 impl Backups {
-    /// Requests an immediate backup. Returns the earliest time that this backup can have.
+    /// Requests an immediate backup. Returns the current time, which is a lower bound for that backup's timestamp.
     pub(crate) fn request(&self) -> i64 {
         let time = now();
         self.state().requested += 1;

@@ -1,4 +1,4 @@
-//! Runs the election for one address, and performs what it decides.
+//! Runs the election for one floating address, and performs the actions that the election decides on.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

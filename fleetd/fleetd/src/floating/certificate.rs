@@ -18,7 +18,7 @@ use time::{Duration, OffsetDateTime};
 /// The name that the certificate has in place of a machine's id.
 const NAME: &str = "floating-address";
 const LIFE: Duration = Duration::days(7);
-/// A certificate is replaced when the clock has moved by this much in either direction.
+/// How long a certificate is reused. It is replaced once the clock has moved by this much in either direction.
 const REUSE: Duration = Duration::minutes(30);
 
 /// The configurations that are in use, each with the time at which its certificate was signed.
@@ -28,7 +28,7 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
-    /// The machine's own configuration with a certificate for `address`.
+    /// Returns a copy of the machine's TLS config `own` that presents a certificate for `address`.
     pub(crate) fn server(
         &self,
         own: &ServerConfig,

@@ -64,7 +64,8 @@ impl Floating {
         self.listed.borrow().contains(&address)
     }
 
-    /// Ends the candidates, once other managers have their addresses. It needs neither the disk nor the store.
+    /// Stops the candidates, and waits until they have handed their addresses to other managers. This needs neither the
+    /// disk nor the store.
     pub(crate) async fn hand_over(&self) {
         self.is_leaving.send_replace(true);
         let mut reports = self.reports.subscribe();

@@ -18,7 +18,7 @@ use super::{Node, Result, core_role, member_role};
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The poll interval for unwatched changes, such as a new leader or a machine that rmachine removed.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
-/// Changes that come close together cost one pass.
+/// The window in which changes are collected, so that they cause only one pass.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 
 impl Node {
@@ -88,9 +88,9 @@ impl Node {
 
     /// Runs one pass, and returns the delay until the next.
     ///
-    /// `revisions` holds the store's revision before each of the leader's last two complete passes. A third pass at the
-    /// same revision would find nothing to do. A single pass is not enough, because this manager's copy of the state
-    /// may have been behind.
+    /// `revisions` holds the store's revision before each of the leader's last two complete passes. After two passes at
+    /// the same revision, a third would find nothing to do. One pass is not enough to conclude that, because this
+    /// manager's copy of the state may have been out of date.
     async fn duties(&self, revisions: &mut [i64; 2]) -> Result<Duration> {
         self.prepare().await?;
         if self.membership.api.registry.leader().await?.as_deref() != Some(self.machine()) {
@@ -140,7 +140,7 @@ impl Node {
         Ok(())
     }
 
-    /// Performs a manager's steps concerning one machine.
+    /// Performs the given steps, which change the role or the membership of `machine`.
     pub(super) async fn change_node(&self, machine: &str, steps: &[Step]) -> Result<()> {
         let cluster = &self.membership.cluster;
         let registry = &self.membership.api.registry;
@@ -171,8 +171,8 @@ impl Node {
         Ok(())
     }
 
-    /// Resets the role of a hosted machine that an administrator removes or readmits, so that its next certificate
-    /// decides.
+    /// Resets the role of a hosted machine that an administrator removes or readmits, so that the machine's next
+    /// certificate determines its role.
     pub(crate) async fn reset_role(&self, machine: &str) -> Result<()> {
         let cluster = &self.membership.cluster;
         if swarm_node::is_standalone(machine) {

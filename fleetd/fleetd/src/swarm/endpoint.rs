@@ -32,7 +32,7 @@ const NAMES: &str = "/_rmachine/cluster/container-name/";
 const CLAIM_TTL: Duration = Duration::from_secs(10);
 /// The timeout for reading the store, after which the last known values are used.
 const STORE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a manager that was demoted or removed keeps its connections.
+/// How often open connections are checked, and therefore how long a demoted or removed manager keeps its connections.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Serves a TLS connection if it is meant for the cluster endpoint or the engine. Any other connection is returned to
@@ -132,7 +132,7 @@ impl Membership {
             && !matches!(timeout(STORE_TIMEOUT, self.api.registry.is_removed(machine)).await, Ok(Ok(true)))
     }
 
-    /// A connection to the engine of a node, whose fleetd is at this address.
+    /// Connects to the engine of a node through the node's fleetd at `address`.
     async fn connect_engine(&self, machine: &str, address: Option<SocketAddr>) -> Result<Stream> {
         if machine == self.api.machine {
             return Ok(Box::new(

@@ -1,5 +1,5 @@
-//! Performs the steps of a pass that are the same on every node. `cluster_core::pass` decides on the steps;
-//! `hosted::follow` and `standalone::follow` perform those that depend on where a node keeps its files.
+//! Performs the steps of a reconciliation pass that are the same on every node. `cluster_core::pass` decides on the
+//! steps. `hosted::follow` and `standalone::follow` perform the steps that depend on where a node keeps its files.
 
 use anyhow::{Context as _, bail};
 use cluster_core::pass::{Observation, Pass, Step, Store};

@@ -113,7 +113,7 @@ impl Node {
         Some(format!("{problem}{cause}"))
     }
 
-    /// Why the agent does not act on what the managers decide.
+    /// Returns the reason why the agent is not applying the managers' decisions, if there is one.
     pub(super) async fn agent_problem(&self) -> Option<String> {
         const LOG: &str = "See the log of fleetd, which is in the engine's unless it is a service.";
         let registered = timeout(TIMEOUT, self.is_registered()).await;
@@ -144,8 +144,9 @@ impl Node {
         swarm_agent::is_registered(self.machine(), self.membership.cluster.client()).await
     }
 
-    /// Returns whether this worker's certificate has expired while a manager is up. Its tasks have then been replaced,
-    /// and it will never be notified. While no manager is up, its tasks are the only ones serving.
+    /// Returns whether this worker's certificate has expired while a manager is reachable. In that case the managers
+    /// have replaced the worker's tasks, and cannot notify the worker. While no manager is up, the worker does not
+    /// count as locked out, because nothing can have replaced its tasks.
     async fn is_locked_out(&self) -> bool {
         let validity = self.membership.setup.identity.validity();
         let has_expired = validity.is_ok_and(|it| it.until < OffsetDateTime::now_utc());
@@ -166,8 +167,8 @@ impl Node {
     }
 }
 
-/// Returns the errors of this node's own member. It queries the first endpoint directly, because the client switches
-/// away from a lagging member.
+/// Returns the errors that this node's own store member reports. The first endpoint is queried directly, because the
+/// client switches away from a lagging member.
 async fn store_errors(client: &Client) -> Option<Vec<String>> {
     let errors_of = async |client: Client| Some(timeout(TIMEOUT, client.status()).await.ok()?.ok()?.errors);
     let errors = errors_of(client.clone()).await.filter(|errors| !errors.is_empty())?;

@@ -12,7 +12,7 @@ use super::error::classify;
 use super::{Node, Result};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The timeout of a read while the store has a leader. rmachine waits four seconds.
+/// The timeout of a read while the store has a leader. It is shorter than the four seconds that rmachine waits.
 const SLOW_TIMEOUT: Duration = Duration::from_secs(3);
 const TWO_MANAGERS: &str = "WARNING: Running Swarm in a two-manager configuration. Both must run for the swarm to be \
                             managed: add a third manager, or demote one.";
@@ -66,8 +66,8 @@ impl Node {
         info.map(Some).map_err(|error| classify(error).message)
     }
 
-    /// Waits out the read timeout, and returns the reason why the store is silent. A member can report its leader
-    /// without a quorum.
+    /// Waits until the read timeout has passed, and returns why the store has not answered: it has no quorum, or it is
+    /// slow. The cause is found from a member's status, which is available without a quorum.
     async fn explain_silence(&self) -> &'static str {
         let deadline = Instant::now() + SLOW_TIMEOUT;
         sleep(TIMEOUT).await;

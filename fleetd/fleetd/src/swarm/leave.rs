@@ -17,7 +17,8 @@ use crate::session::Session;
 
 /// The timeout for notifying a manager, so that a node can leave an unreachable swarm.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The total time for a manager's attempts to give up its vote. Leaving with the vote may break the quorum.
+/// The total time for a manager's attempts to give up its vote. If the manager leaves while it is still a voter, the
+/// others may lose their quorum.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for reaching a quorum, which is longer than an election.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);

@@ -19,7 +19,7 @@ use super::{Result, Setup};
 use crate::api::Api;
 use crate::api::reply::Reply;
 
-/// Why a node has not reported its roots.
+/// The text that lists the possible reasons why a node has not reported its root CAs.
 pub(super) const UNMANAGED: &str = "it is still starting, runs an older release (see `rmachine upgrade`), or has \
                                     daemons that were configured by hand";
 

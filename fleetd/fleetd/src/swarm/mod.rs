@@ -53,7 +53,8 @@ use error::{Error, Result};
 use membership::Membership;
 pub(crate) use peers::PEER_PATH;
 
-/// A removed member of the store stays this long: the change of voters follows the removal and needs its vote.
+/// How long a removed member of the store keeps running. The change of voters comes after the removal, and needs that
+/// member's vote.
 const HANDOVER: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// How a machine takes part in its swarm.
@@ -66,13 +67,14 @@ pub(crate) struct Setup {
     standalone: bool,
     /// The node's certificate.
     identity: fleet_join::Identity,
-    /// The file that records which of the node's two addresses the host has had.
+    /// The file that records which of the node's two addresses (advertised and data path) have been seen on the host's
+    /// own interfaces.
     local_addresses: PathBuf,
     /// The members of the store, as known at the start.
     stores: Vec<SocketAddr>,
     /// Whether workers may submit units through this manager while there are no secrets.
     worker_units: bool,
-    /// What `docker swarm init` asked for.
+    /// The settings and availability that `docker swarm init` requested.
     initial: Option<(Swarm, Availability)>,
 }
 

@@ -33,7 +33,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(4);
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Node {
-    /// Answers a machine that is still a member.
+    /// Handles a request from another machine that is still a member.
     pub(crate) async fn answer_peer(&self, caller: &str, role: MemberRole, request: Request<Bytes>) -> Reply {
         self.route_peer(caller, role, request).await.unwrap_or_else(error::to_peer)
     }

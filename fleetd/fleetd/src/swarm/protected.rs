@@ -1,7 +1,8 @@
-//! Collects the images that run with access to a host, which the role `deploy` may not replace.
+//! Collects the images that run with access to a host, which users with the role `deploy` may not replace.
 //!
 //! An image loaded on a worker stays there. An image loaded on a manager can reach every machine, through the cluster's
-//! endpoint or Kubernetes, so a manager queries all machines. No image is loaded while any source does not answer.
+//! endpoint or Kubernetes, so a manager queries all machines. If any of the queried sources does not answer, the load
+//! is refused.
 
 use std::fs;
 use std::path::Path;
@@ -82,8 +83,8 @@ impl Node {
         Ok(protected)
     }
 
-    /// Returns the images of this machine's own units and of its containers other than tasks. Only administrators can
-    /// create either.
+    /// Returns the images of this machine's own units, and of its containers that are not swarm tasks. Only
+    /// administrators can create such units and containers.
     pub(super) async fn images_of_machine(&self) -> Result<Protected> {
         let of_units = || {
             let mut protected = Protected::default();

@@ -80,7 +80,7 @@ impl Phase {
     }
 }
 
-/// Serves until it is cancelled. The engine has limited the size of bodies.
+/// Serves the socket until cancelled. The engine has already limited the size of request bodies.
 pub(super) async fn serve<F>(
     listener: UnixListener,
     handle: impl Fn(Request<Bytes>) -> F + Clone + Send + Sync + 'static,

@@ -1,4 +1,4 @@
-//! The keys of a newer release are refused and left as they are.
+//! Tests that a store in the format of a newer release is refused, and that its keys stay unchanged.
 
 use fleet_testbed::eventually;
 use kv_client::{Client, Config};

@@ -57,7 +57,7 @@ fn an_invited_machine_gets_in_once_and_as_nobody_else() {
     assert!(!kept.contains(&open.secret.text()) && !kept.contains("SWMTKN"), "{kept}");
 }
 
-/// Everything that the store holds about joining.
+/// Returns all of the store's keys and values under the join prefix, as text.
 fn kept(endpoint: &str) -> String {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {

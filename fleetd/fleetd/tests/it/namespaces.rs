@@ -9,7 +9,8 @@ use test_kit::equal;
 use crate::outage::{TAKEN_OVER, assert_calm, assert_fenced, six_units};
 use crate::world::{PLAIN, World};
 
-/// Returns the length of the store's outage, from `FLEET_TEST_OUTAGE_S`. An outage of five minutes must be survived.
+/// Returns how long the store stays down in the test, from `FLEET_TEST_OUTAGE_S`. The cluster is required to survive an
+/// outage of five minutes.
 fn outage() -> Duration {
     let seconds = std::env::var("FLEET_TEST_OUTAGE_S").ok().and_then(|text| text.parse().ok());
     Duration::from_secs(seconds.unwrap_or(20))

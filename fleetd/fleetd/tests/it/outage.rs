@@ -9,7 +9,7 @@ use test_kit::{contains, equal};
 
 use crate::world::{PLAIN, World};
 
-/// A lost machine's units run elsewhere within this time.
+/// The time within which a lost machine's units must be running elsewhere.
 pub(crate) const TAKEN_OVER: Duration = Duration::from_secs(10);
 
 pub(crate) fn six_units(world: &World) -> BTreeSet<String> {

@@ -13,7 +13,7 @@ use crate::world::{SOON, World, options};
 
 const RULES: &str = include_str!("../../../../machine/machine-core/src/store-rules.json");
 
-/// The settings of `join::settings`, and the store's TLS.
+/// Returns the settings of `join::settings`, plus the TLS settings for connecting to the store.
 fn with_store(dir: &Path, port: u16) -> Vec<String> {
     let mut all = settings(dir, port, "90d");
     for (setting, name) in [("cafile", "ca.pem"), ("certfile", "cert.pem"), ("keyfile", "key.pem")] {

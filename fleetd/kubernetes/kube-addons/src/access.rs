@@ -1,7 +1,7 @@
-//! The roles and bindings that our parts need.
+//! The RBAC roles and bindings that our components need.
 //!
-//! They are treated as the API server treats its own: set at each start, unless the user has annotated one with
-//! `rbac.authorization.kubernetes.io/autoupdate=false`.
+//! They are handled like the API server's own default roles: each is reset at every start, unless the user has
+//! annotated it with `rbac.authorization.kubernetes.io/autoupdate=false`.
 
 use std::time::Duration;
 

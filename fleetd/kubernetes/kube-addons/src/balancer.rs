@@ -1,9 +1,10 @@
 //! Sets the status of each LoadBalancer Service to the addresses of the ready nodes, which open the Service's ports.
 //!
-//! All Services share those addresses, so only one Service can have a given port. Other Services that request it stay
-//! pending, and an event says why. A node where another program uses the port is left out, also with an event.
+//! All Services share those addresses, so only one Service can have a given port. Other Services that request the port
+//! stay pending, and an event says why. A node where another program uses the port is left out, also with an event.
 //!
-//! The cluster's floating addresses come first, if the Service answers on whichever manager holds them.
+//! A floating address of the cluster is listed first, provided that the Service is reachable on every manager that may
+//! hold the address.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

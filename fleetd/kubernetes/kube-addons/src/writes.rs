@@ -1,4 +1,4 @@
-//! The writes that the plans consist of, and how they are performed.
+//! The API writes that the add-ons plan, and the code that performs them.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,8 +1,8 @@
 //! A small client of the Kubernetes API, in JSON over HTTP/1.
 //!
-//! A [`Client`] sends requests to paths such as `/api/v1/nodes/a`. What is written is a `serde_json::Value`. What is read
-//! is a `Value` too, or one of the [`objects`], which have only the fields that we use. A [`Cache`] follows a collection,
-//! and [`Caches`] are those that the tasks of a node share.
+//! A [`Client`] sends requests to paths such as `/api/v1/nodes/a`. Request bodies are `serde_json::Value`s. Responses
+//! are decoded to a `Value` too, or to one of the [`objects`], which have only the fields that we use. A [`Cache`]
+//! follows a collection, and [`Caches`] is the set of caches that the tasks of a node share.
 
 mod cache;
 mod client;

@@ -3,13 +3,14 @@
 /// The annotation whose value is [`ENFORCED`], or else the reason why policies could not be applied. It is absent on
 /// nodes that run an older release or use CNI plugins.
 pub const POLICY: &str = "rmachine.io/network-policy";
-/// The value of [`POLICY`] while all is well.
+/// The value of [`POLICY`] while the node enforces its network policies.
 pub const ENFORCED: &str = "enforced";
 /// The public WireGuard key in hexadecimal.
 pub const PUBLIC_KEY: &str = "rmachine.io/wireguard-key";
-/// Why routes, tunnels or Services could not be set up.
+/// The annotation that says why routes, tunnels or Services could not be set up.
 pub const NETWORK_ERROR: &str = "rmachine.io/network-error";
-/// The [ports](port_id) of LoadBalancers at which another program of the node listens, separated by commas.
+/// The annotation that lists, separated by commas, the LoadBalancer [ports](port_id) on which another program of the
+/// node already listens.
 pub const BLOCKED_PORTS: &str = "rmachine.io/blocked-ports";
 /// The cluster's floating addresses, separated by commas. Managers set this annotation on the managers' Nodes.
 pub const FLOATING_ADDRESSES: &str = "rmachine.io/floating-addresses";

@@ -11,7 +11,8 @@ use crate::Version;
 
 /// kubed's directory.
 pub const DIRECTORY: &str = "/var/lib/kubernetes";
-/// The loader, relative to a version's directory. Its libraries are beside it.
+/// The path of the dynamic loader, relative to a version's directory. The shared libraries are in the same directory as
+/// the loader.
 pub const LOADER: &str = "lib/ld.so";
 /// The unit that runs `kubed run`.
 pub const UNIT: &str = "kubernetes.service";

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::Version;
 
-/// The increase in revision that indicates a restore. No store takes this many writes between two observations, and a
-/// restore adds twice as many.
+/// The increase in kv's revision that indicates a restore. No store handles this many writes between two observations,
+/// and a restore bumps the revision by twice this amount.
 const JUMP: i64 = 500_000_000;
 
 /// Checks that kubelets, controllers and schedulers may run `desired`. `api_servers` has the version with which each

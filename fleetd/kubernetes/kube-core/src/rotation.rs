@@ -14,7 +14,7 @@ use crate::state::Cluster;
 pub enum Stage {
     /// All nodes trust the new keys too.
     Trust,
-    /// A manager signs with the new keys. This stage alone is run on every manager.
+    /// Managers sign with the new keys. This is the only stage that is run on every manager.
     Sign,
     /// Workers renew their certificates.
     Renew,

@@ -12,7 +12,8 @@ use crate::{Secrets, Settings};
 
 /// The engine's socket for the CRI, and for cAdvisor's calls.
 pub const CRI_SOCKET: &str = "/run/docker/cri.sock";
-/// The manager's own cluster certificate. kv denies `/registry/` to the certificates of workers and readers.
+/// The path of the manager's own cluster certificate, with which the API server connects to kv. kv denies access to
+/// `/registry/` to the certificates of workers and readers.
 const KV_IDENTITY: &str = "/var/lib/fleet/tls/identity.pem";
 
 /// The flags of a program on `node`.
@@ -154,9 +155,11 @@ pub fn kubeconfig(name: &str, server: &str, suffix: &str, [ca, cert, key]: [&str
     format!("{config:#}\n")
 }
 
-/// The unit that runs `command`. It has no `[Install]`: kubed starts it, once its certificates are valid.
+/// Renders the unit that runs `command`. The unit has no `[Install]` section, because kubed starts it once the
+/// program's certificates are valid.
 ///
-/// The programs yield the CPU to kv, whose members count an answer as lost if it takes longer than a heartbeat.
+/// The programs get a lower CPU priority than kv, because kv's members treat a response as lost if it takes longer than
+/// a heartbeat.
 #[must_use]
 pub fn unit(program: Program, command: &[String]) -> String {
     // Under memory pressure they outlast burstable pods, and kv (-999) outlasts them.

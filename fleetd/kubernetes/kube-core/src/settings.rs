@@ -18,7 +18,7 @@ const PLAIN_FORMAT: u32 = 1;
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Settings {
-    /// The oldest [`FORMAT`] that has all of these settings.
+    /// The oldest [`FORMAT`] that can express all of these settings.
     pub format: u32,
     /// The serial number, which is larger in newer settings. `kubed install` assigns it; callers leave it 0.
     #[serde(default)]
@@ -37,7 +37,7 @@ pub struct Settings {
     /// did not assign.
     #[serde(default)]
     pub always_tunnel: bool,
-    /// See [`Self::set_encrypted`].
+    /// Whether the pod network is encrypted. See [`Self::set_encrypted`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) encrypted: bool,
     /// Further names and addresses under which clients reach the API servers. Loopback, and each manager's own names and

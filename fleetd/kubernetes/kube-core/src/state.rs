@@ -11,7 +11,7 @@ use crate::rollout::Position;
 use crate::rotation::Trusted;
 use crate::{Settings, Version};
 
-/// A cluster's Kubernetes, as kv and `settings.json` have it.
+/// A cluster's Kubernetes installation, as stored in kv and in `settings.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Cluster {
@@ -48,10 +48,12 @@ pub struct Running {
     pub managers: Vec<Ipv4Addr>,
 }
 
-/// The history of kv that the running programs have cached. Like them, it lasts until the next boot.
+/// Identifies the history of kv from which the running programs have filled their caches. Like the programs, this
+/// record lasts until the next boot.
 ///
-/// If a recent backup is restored without a revision bump, the revision may catch up before a node reads it. So each
-/// manager also checks the creation time of its kv data directory, and publishes it for the workers.
+/// If a recent backup is restored without a revision bump, the revision may catch up before a node reads it, which
+/// hides the restore. So each manager also checks the creation time of its kv data directory, and publishes that time
+/// for the workers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct History {

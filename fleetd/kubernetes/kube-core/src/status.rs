@@ -9,7 +9,7 @@ use crate::Version;
 #[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Status {
-    /// Whether the machine has installed or joined.
+    /// Whether Kubernetes is installed on the machine, directly or by joining the cluster's installation.
     pub installed: bool,
     /// Whether all programs run at `version` and respond, and the node is Ready. If so, `problems` is empty.
     pub ready: bool,

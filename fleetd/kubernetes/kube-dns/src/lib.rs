@@ -1,8 +1,8 @@
 //! Kubernetes' cluster DNS, as a task of kubed on every node.
 //!
 //! It listens on the node's address at [`PORT`], which leaves port 53 to containers. Pods reach it through the Service
-//! `kube-dns`, whose endpoints are the nodes, so any implementation of Services will do. Sockets, the message format and
-//! forwarding are those of the engine's resolver; the records are in `zone`.
+//! `kube-dns`, whose endpoints are the nodes, so it works with any implementation of Services. The code for sockets,
+//! the message format and forwarding is shared with the engine's resolver. The records are in `zone`.
 
 mod clients;
 #[cfg(test)]
@@ -27,7 +27,7 @@ use crate::zone::Zone;
 /// The port on each node's address, for UDP and TCP.
 pub const PORT: u16 = 10053;
 
-/// How long the first queries wait in the socket for the caches, instead of failing.
+/// How long the first queries are left waiting in the socket while the caches fill, so that they do not fail.
 const FIRST_LISTS: Duration = Duration::from_secs(3);
 const BIND_DELAY: Duration = Duration::from_secs(2);
 /// The maximum time for which an upstream response is cached, as in kubeadm's configuration of CoreDNS.

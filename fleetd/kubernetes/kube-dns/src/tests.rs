@@ -202,7 +202,7 @@ async fn look_up(client: &str, name: &str) -> (u8, u8, [u8; 4]) {
     (buffer[3] & 15, buffer[7], *buffer[..length].last_chunk().unwrap())
 }
 
-/// A connection over which the server has answered.
+/// Connects from `client`, and returns the connection once the server has answered a query on it.
 async fn connect(client: &str) -> io::Result<TcpStream> {
     let socket = TcpSocket::new_v4()?;
     socket.bind(SocketAddrV4::new(client.parse().unwrap(), 0).into())?;

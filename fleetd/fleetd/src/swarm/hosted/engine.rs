@@ -88,7 +88,7 @@ impl EngineSocket {
         self.requests.recv().await.expect("`self` holds a sender")
     }
 
-    /// Returns when the machine's keys are usable, or it has left the swarm.
+    /// Waits until the machine's keys are unlocked, or the machine has left the swarm.
     pub(crate) async fn until_unlocked(&mut self, config: &Config) -> Result<()> {
         let keys = Keys::default();
         if !is_managed(config) {

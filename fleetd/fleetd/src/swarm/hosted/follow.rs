@@ -1,5 +1,5 @@
-//! Keeps a machine that rmachine configured in step with its swarm: repeats the pass, and performs the steps that
-//! concern its files and services.
+//! Keeps a machine that rmachine configured in sync with its swarm. Repeats the reconciliation pass, and performs the
+//! steps that concern the machine's files and services.
 
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
@@ -19,9 +19,10 @@ use crate::config::Config;
 use crate::swarm::follow::Progress;
 use crate::swarm::{Node, Result};
 
-/// The poll interval for unwatched changes: the store's members and the certificate's age.
+/// The poll interval for changes that no watch reports: changes of the store's members, and the aging of the
+/// certificate.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
-/// Changes that come close together cost one pass.
+/// The window in which changes are collected, so that they cause only one pass.
 const DEBOUNCE: Duration = Duration::from_millis(500);
 
 /// Synchronizes a hosted node for one session, during which its role does not change.
@@ -52,20 +53,21 @@ impl Follower {
         })
     }
 
-    /// A client of the store that follows its members.
+    /// Creates a client of the store whose endpoints are updated when the store's members change.
     pub(crate) fn client(&self, tls: Tls) -> Result<Client> {
         let (_, own) = watch::channel(Some(OWN_PORTS));
         Ok(dial::client(tls, self.config.etcd_request_timeout, own, self.stores.subscribe())?)
     }
 
-    /// Returns the task that finds the store's members for the store client after they have moved.
+    /// Returns the task that searches for the store's members after their addresses have changed, and passes the new
+    /// addresses to the store client.
     pub(crate) fn find_stores(&self, node: &Node, tls: Tls) -> impl Future<Output = ()> + use<> {
         let client = node.membership.cluster.client().clone();
         super::moves::find_stores(client, tls, node.membership.setup.address.ip(), self.stores.clone())
     }
 
-    /// Runs until the machine has the certificate of another role. The store authorizes a connection by the
-    /// certificate that opened it, so the session must then start anew.
+    /// Runs until the machine has a certificate for another role. The store authorizes a connection by the certificate
+    /// that opened it, so the session must then be restarted.
     pub(crate) async fn run(self, node: Arc<Node>, role_changed: mpsc::Sender<()>) {
         let format = node.membership.api.format.clone();
         // The store admits no expired certificate, not even to read its format.

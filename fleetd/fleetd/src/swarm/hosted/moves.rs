@@ -1,11 +1,14 @@
-//! Brings a cluster together again when its machines get new addresses. Each machine does this for itself:
+//! Reconnects a cluster whose machines have got new addresses. Each machine does this for itself:
 //!
-//! 1. It ends its session, and writes its new address into its settings. A manager signs itself a certificate for it.
-//! 2. While the store does not answer, it searches for the managers. Its client and its kvd try what TLS has confirmed,
-//!    which restores the quorum.
-//! 3. Its usual pass then corrects the store's members and its endpoints, and gets a worker its certificate.
+//! 1. It ends its session, and writes its new address into its settings. A manager also signs itself a certificate for
+//!    the new address.
+//! 2. While the store does not answer, the machine searches for the managers. Its store client and its kvd try the
+//!    addresses that TLS has confirmed, which restores the quorum.
+//! 3. Its usual reconciliation pass then corrects the store's member list and the machine's endpoints. On a worker, the
+//!    pass also obtains a new certificate.
 //!
-//! Overlays and the fleet follow what the new session registers, and kubed follows the files.
+//! Overlay networks and the fleet pick up the address that the new session registers, and kubed reads it from the
+//! files.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -27,7 +30,7 @@ const STORE_INTERVAL: Duration = Duration::from_secs(10);
 /// The lifetime of an address hint. With a quorum, each manager corrects its own entry well within this time.
 const HINT_LIFE: Duration = Duration::from_secs(120);
 
-/// Takes the machine's new address, if it has one. No session runs meanwhile.
+/// Adopts the machine's new address, if the address has changed. No session runs meanwhile.
 pub(crate) async fn settle(config: &mut Config) -> Result<()> {
     let Some(mut address) = movable_address(config) else { return Ok(()) };
     if let Some(new) = own_address::successor(address)? {
@@ -39,7 +42,7 @@ pub(crate) async fn settle(config: &mut Config) -> Result<()> {
     own_address::certify(&config.machine_id, address.into())
 }
 
-/// Returns when there is a new address to take.
+/// Waits until the machine has a new address to adopt.
 pub(crate) async fn until_moved(config: &Config) {
     let Some(address) = movable_address(config) else { return std::future::pending().await };
     let is_unsettled = || {
@@ -123,7 +126,8 @@ async fn search_once(own: Ipv4Addr, tls: &Tls, endpoints: &watch::Sender<Vec<Soc
     stores::set_hints(&members)
 }
 
-/// For `rmachine relocate`: takes the machine's address and those of possible managers from an administrator.
+/// Applies the addresses that an administrator gives to `rmachine relocate`: the machine's own address, and the
+/// addresses at which managers may be found.
 pub(crate) async fn relocate(own: Ipv4Addr, others: &[Ipv4Addr]) -> Result<()> {
     ensure!(settings::are_rmachines(), "this machine's daemons were configured by hand");
     let present = settings::address().context("/etc/fleet/fleet.conf has no `public_ip`")?;

@@ -68,7 +68,8 @@ impl Daemon {
         Ok(id)
     }
 
-    /// Makes this manager the only one. The others are expelled: their copies of the store must not come back.
+    /// Makes this node the only manager. The other managers are expelled, so that their old copies of the store cannot
+    /// rejoin.
     async fn force_new_cluster(
         &self,
         slot: &mut Option<Running>,
@@ -159,7 +160,7 @@ impl Daemon {
         })
     }
 
-    /// Returns when the node is in step with its swarm and ready for tasks.
+    /// Waits until the node is in sync with its swarm and ready for tasks.
     async fn settle(&self, slot: &mut Option<Running>) -> Result<()> {
         let deadline = Instant::now() + READY_TIMEOUT;
         loop {

@@ -1,5 +1,5 @@
-//! Brings a standalone node in step with its swarm: performs the steps of a pass that concern its address, its state
-//! directory and its kvd.
+//! Synchronizes a standalone node with its swarm, by performing the steps of a reconciliation pass that concern the
+//! node's address, its state directory and its kvd.
 
 use anyhow::Context as _;
 use cluster_core::pass::{Step, Store};
@@ -50,8 +50,9 @@ impl Daemon {
         Ok(())
     }
 
-    /// Updates the state with the host's current address and, on a manager, a valid certificate. Returns `None` if
-    /// nothing changes. It does not use the store, which is unreachable without both.
+    /// Returns the state updated with the host's current address and, on a manager, a valid certificate. Returns `None`
+    /// if nothing changes. This does not use the store, because reaching the store requires both the address and the
+    /// certificate.
     pub(super) async fn adapted(&self, state: &NodeState) -> Result<Option<NodeState>> {
         let mut next = state.clone();
         let old = state.addresses;

@@ -1,8 +1,9 @@
 //! Runs fleetd in standalone mode, in which the engine starts it for `docker swarm init` or `join`. It has no
 //! fleet.conf: its configuration is its state directory and two timeouts from the engine's environment.
 //!
-//! `enter` serves `init` and `join`, `running` starts and stops a node's parts, and `follow` keeps
-//! its role, certificate and lock as the swarm wants them. One lock orders all of that; other calls do not take it.
+//! `enter` serves `init` and `join`, `running` starts and stops a node's parts, and `follow` applies the role,
+//! certificate and autolock setting that the swarm specifies. One mutex serializes all of these operations. Other calls
+//! do not take the mutex.
 
 mod enter;
 mod follow;
@@ -28,7 +29,8 @@ use crate::api::reply::{Reply, empty, json};
 use crate::daemon::Signals;
 use running::{Running, Start};
 
-/// The poll interval for unwatched changes: the store's members and the certificate's age.
+/// The poll interval for changes that no watch reports: changes of the store's members, and the aging of the
+/// certificate.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
 struct Daemon {
@@ -93,7 +95,7 @@ impl Daemon {
         Ok(empty(StatusCode::OK))
     }
 
-    /// Starts the stored node and keeps it in step, until it is cancelled.
+    /// Starts the node that is saved on disk and keeps it in sync with its swarm, until cancelled.
     async fn maintain(&self) {
         let mut phases = self.phase.subscribe();
         let mut last_error = String::new();
@@ -153,7 +155,7 @@ impl Daemon {
         self.start(slot, state, Some(key), Start::Resume).await.map(drop)
     }
 
-    /// Starts a node in place of the one that runs.
+    /// Starts a node, replacing the node that is currently running.
     async fn start<'a>(
         &self,
         slot: &'a mut Option<Running>,

@@ -109,8 +109,9 @@ impl Running {
         Ok(())
     }
 
-    /// Handles the node's tasks when the engine stops. They keep running if the engine is restarting, or if the whole
-    /// store stops with it, so that nothing could replace them.
+    /// Stops the node's tasks or leaves them running when the engine stops. The tasks keep running if the engine is
+    /// restarting. They also keep running on the only manager, since the whole store stops with it and nothing could
+    /// replace them.
     pub(super) async fn depart(&mut self) {
         self.session.agents.shutdown().await;
         let is_only_manager = self.kvd.is_some() && self.state.stores.is_empty();
@@ -118,7 +119,7 @@ impl Running {
         self.node.depart(tasks_stay).await;
     }
 
-    /// Stops the node. The port closes after kvd, which needs it to hand over.
+    /// Stops the node. The swarm's port closes after kvd has stopped, because kvd needs the port for its handover.
     pub(super) async fn stop(mut self) {
         self.session.agents.shutdown().await;
         if let Some(kvd) = self.kvd {
@@ -129,7 +130,8 @@ impl Running {
 }
 
 impl Daemon {
-    /// Starts kvd if the node is a member of the store, and otherwise removes what is left of one.
+    /// Starts kvd if the node is a member of the store. Otherwise removes any store data left from an earlier
+    /// membership.
     pub(super) async fn start_store(
         &self,
         state: &NodeState,

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 const VERSION: &str = "meta.k8s.io/v1";
 
-/// Whether the first kind of JSON in an `Accept` header is a Table.
+/// Returns whether the first JSON media type in an `Accept` header asks for a Table.
 pub(super) fn is_requested(accept: &str) -> bool {
     let json = accept.split(',').find(|kind| kind.trim().starts_with("application/json")).unwrap_or_default();
     ["as=Table", "v=v1", "g=meta.k8s.io"].iter().all(|wanted| json.split(';').any(|it| it.trim() == *wanted))

@@ -74,8 +74,8 @@ fn reconcile(volumes: &Snapshot<PersistentVolume>, node: &str, root: &Path) -> (
     (deleted.join(","), has_failed)
 }
 
-/// Returns a volume's directory after validating it. A user may have written the volume by hand, to reach retained data
-/// or by mistake.
+/// Validates and returns a volume's directory. Validation is needed because a user may have written the
+/// PersistentVolume by hand, whether to reach retained data or by mistake.
 fn directory(volume: &PersistentVolume, root: &Path) -> io::Result<PathBuf> {
     let path = Path::new(&volume.spec.local.path);
     let directory = path.file_name().map(|name| root.join(name)).filter(|directory| directory == path);

@@ -1,9 +1,10 @@
 //! Volumes that are directories on one node's disk.
 //!
-//! The right to create a PersistentVolume is the right to mount any directory of any node, so only managers write them
-//! (`provision`). Each node watches the volumes and keeps their `directories`. It reports the ones that it has deleted in
-//! an annotation of its own Node, and a manager then deletes the object. The volumes are of the type `local`, for which
-//! kubelet applies `fsGroup`. Their size is not enforced.
+//! A client that may create a PersistentVolume can mount any directory of any node, so only managers write these
+//! objects (`provision`). Each node watches the volumes and manages their `directories`. The node lists the volumes
+//! whose directories it has deleted in an annotation of its own Node, and a manager then deletes their
+//! PersistentVolumes. The volumes are of the type `local`, for which kubelet applies `fsGroup`. Their size is not
+//! enforced.
 
 mod directories;
 mod provision;

@@ -1,8 +1,8 @@
-//! One pass of kubed: the steps that bring a node to the cluster's settings.
+//! One pass of kubed: the steps that bring a node in line with the cluster's settings.
 //!
-//! The next step follows from an observation, a view of kv and the results of the steps so far. No step occurs twice,
-//! so every pass ends. A pass may be interrupted anywhere. Without kv, a pass starts the programs that ran before and
-//! changes no version. The tests are in `simulation`.
+//! The next step follows from an observation of the node, a view of kv and the results of the steps so far. No step
+//! occurs twice, so every pass ends. A pass may be interrupted anywhere. If kv is unreachable, a pass starts the
+//! programs that ran before and changes no version. The tests are in `simulation`.
 
 mod programs;
 mod step;
@@ -18,7 +18,7 @@ use crate::state::{History, Observation, Running, View};
 
 const CONTROL_PLANE: &[Program] = &[Program::ApiServer, Program::ControllerManager, Program::Scheduler];
 
-/// `Ok` if a rule is satisfied, and otherwise what must happen first.
+/// The result of a rule: `Ok` if the rule is satisfied, and otherwise the step or outcome that must come first.
 type Rule<T = ()> = Result<T, Next>;
 
 /// A pass in progress.
@@ -107,8 +107,8 @@ impl Pass {
         Ok(())
     }
 
-    /// Stops programs whose caches are stale. The old history, which shows that they are stale, is kept until they have
-    /// stopped.
+    /// Stops the programs whose caches are stale after a restore of kv. The previously saved [`History`], which shows
+    /// that the caches are stale, is kept until the programs have stopped.
     fn follow_history(&self) -> Rule {
         let earlier = &self.node.history;
         let data = if self.node.is_manager {

@@ -1,8 +1,9 @@
 //! Decides when to start and restart the Kubernetes programs.
 //!
-//! A manager starts its API server only while it has the *turn*, a key in kv, and keeps that until the server is ready. So
-//! an upgrade takes one server at a time. It also lets a slow computer succeed: an API server exits if the hooks of its
-//! start miss their fixed deadlines, so it should compete neither with the other servers nor with its node's programs.
+//! A manager starts its API server only while it holds the *turn*, a cluster-wide lock in kv, and keeps the lock until
+//! the server is ready. An upgrade therefore restarts one server at a time. The lock also helps on a slow computer: an
+//! API server exits if its post-start hooks miss their fixed deadlines, so it should compete for the CPU neither with
+//! the other servers nor with its node's programs.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use crate::layout::Program;
 use crate::state::View;
 use crate::{Version, rollout};
 
-/// The TTL of the turn's lease. It is longer than a slow pass, and a lost manager delays the others by this much.
+/// The TTL of the lease of the turn, the lock for starting an API server. It is longer than a slow pass, and a manager
+/// that is lost while holding the lock delays the others by this much.
 pub const TURN_TTL: Duration = Duration::from_secs(60);
 /// How long other programs wait for an API server that does not become ready. The server keeps running afterwards.
 pub const START_LIMIT: Duration = Duration::from_secs(300);
@@ -76,7 +78,7 @@ impl Pass {
         Ok(None)
     }
 
-    /// Returns the view, if this node has all its programs in the desired version.
+    /// Returns the view of kv if this node has all its programs in the desired version, and `None` otherwise.
     fn view_for_upgrade(&self, desired: Version) -> Option<&View> {
         if self.node.missing(desired).is_empty() { self.view() } else { None }
     }

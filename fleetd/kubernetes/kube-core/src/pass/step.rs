@@ -14,7 +14,7 @@ pub enum Step {
     Stop(&'static [Program]),
     /// Delete the files that only a manager has, the secrets last.
     EraseSecrets,
-    /// Store the history until the next boot.
+    /// Save kv's [`History`] until the next boot.
     SaveHistory(History),
     /// Store the record of running programs on disk.
     SaveRunning(Running),
@@ -40,11 +40,12 @@ pub enum Step {
     CheckUnit(Program, Version),
     /// Check whether this manager's API server is ready.
     Probe(Ipv4Addr),
-    /// Take the turn to start an API server. False if another manager has it.
+    /// Acquire the turn, the cluster-wide lock for starting an API server. The result is false if another manager holds
+    /// it.
     TakeTurn,
-    /// Renew the turn's lease. False if it has expired.
+    /// Renew the lease of the lock for starting an API server. The result is false if the lease has expired.
     KeepTurn,
-    /// Give the turn up.
+    /// Release the lock for starting an API server.
     EndTurn,
     /// Start the program, and first stop it if it runs.
     Restart(Program, Version),

@@ -9,7 +9,7 @@ use crate::pass::{Next, Outcome, Pass, Step, TURN_TTL};
 use crate::state::{Observation, View};
 
 impl World {
-    /// A node begins a pass, takes one step of it, or ends it.
+    /// Advances the node `at` by one action: it begins a pass, performs one step of its pass, or ends the pass.
     pub(super) fn step(&mut self, at: usize) {
         if self.nodes[at].is_off {
             return;

@@ -1,9 +1,9 @@
 //! Runs scripted scenarios and random histories in a simulated cluster. The steps of different nodes are interleaved in
 //! any order.
 //!
-//! `daemon` checks each step: no restart takes the last ready API server while another could be ready, no program is newer
-//! than an API server, and no version goes back. `World::converge` checks the end: every node runs the newest settings,
-//! no cache predates a restore, and no worker has secrets.
+//! `daemon` checks each step: the last ready API server is never restarted while another could be ready, no program is
+//! newer than an API server, and no version goes back. `World::converge` checks the final state: every node runs the
+//! newest settings, no cache predates a restore, and no worker has secrets.
 
 mod daemon;
 mod world;

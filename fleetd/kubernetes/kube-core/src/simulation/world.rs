@@ -51,7 +51,7 @@ pub(super) struct World {
     pub(super) kv: View,
     pub(super) is_kv_up: bool,
     pub(super) is_kv_full: bool,
-    /// The holder of the turn, and the time at which the turn expires.
+    /// The node that holds the lock for starting an API server, and the time at which the lock expires.
     pub(super) turn: Option<(usize, u64)>,
     pub(super) restores: u32,
     /// The simulated time, in seconds.
@@ -123,7 +123,8 @@ impl World {
         self.backup = self.kv.clone();
     }
 
-    /// Restores kv from a backup. Without a bump, the revision catches up before any node reads it.
+    /// Restores kv from a backup. Unless `bumps` is set, the revision is not bumped, and climbs back to its former
+    /// value before any node reads it.
     pub(super) fn restore(&mut self, bumps: bool) {
         self.disturb("restore".into());
         let mut position = self.kv.position;
@@ -182,7 +183,8 @@ impl World {
         self.nodes.iter_mut().for_each(|node| node.is_accountable = false);
     }
 
-    /// Advances the time. The only timing assumption is that a restart happens before its renewed turn expires.
+    /// Advances the time. The only timing assumption is that a manager which has just renewed the lock for starting an
+    /// API server restarts its server before the lock expires.
     pub(super) fn wait(&mut self, seconds: u64) {
         self.now += seconds;
         let Some((holder, _)) = self.turn.filter(|(_, end)| *end < self.now) else { return };
@@ -199,7 +201,7 @@ impl World {
         self.is_kv_up && node.state.is_manager && has_started
     }
 
-    /// Every node finishes a pass.
+    /// Lets every node finish a pass.
     pub(super) fn round(&mut self) {
         for at in 0..self.nodes.len() {
             self.step(at);
