@@ -212,7 +212,7 @@ async fn change<T>(
     Err(failed())
 }
 
-/// Returns the error for a client without permission, as an object of `/v2/auth` and `/v2/members`.
+/// Returns the 401 response for a client without permission, in the JSON format of `/v2/auth` and `/v2/members`.
 pub(super) fn unauthorized() -> Response<Body> {
     json_reply(StatusCode::UNAUTHORIZED, &BTreeMap::from([("message", "Insufficient credentials")]))
 }

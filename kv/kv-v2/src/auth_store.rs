@@ -30,7 +30,7 @@ pub(super) struct AuthStore {
     roles: BTreeMap<String, Role>,
 }
 
-/// A user as stored, and as etcd's JSON has it.
+/// A user, in the form that is both stored and used in etcd's JSON.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct User {
     pub(super) user: String,
@@ -52,7 +52,7 @@ pub(super) struct UserChange {
     revoke: Vec<String>,
 }
 
-/// A role as stored, and as etcd's JSON has it.
+/// A role, in the form that is both stored and used in etcd's JSON.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Role {
     role: String,
@@ -85,7 +85,7 @@ pub(super) struct RoleChange {
     revoke: Option<Permissions>,
 }
 
-/// A user with its roles written out.
+/// A user with the full definition of each of its roles.
 #[derive(Serialize)]
 pub(super) struct Detailed {
     user: String,

@@ -5,7 +5,7 @@ use kv_listener::query::fields;
 
 use crate::BufferedRequest;
 
-/// Returns etcd's message for an invalid field. etcd quotes every field name but one.
+/// Returns etcd's message for an invalid field. etcd quotes every field name except `prevExist`.
 fn invalid(name: &str) -> String {
     if name == "prevExist" {
         return "invalid value for prevExist".to_owned();

@@ -15,7 +15,7 @@ use tonic::{Code, Request, Status};
 use super::json_reply;
 use crate::BufferedRequest;
 
-/// A member as v2's JSON has it, with its fields in etcd's order.
+/// A member in v2's JSON format, with its fields in etcd's order.
 #[derive(Serialize)]
 struct Listed<'m> {
     id: String,

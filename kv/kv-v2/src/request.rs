@@ -22,7 +22,8 @@ pub struct BufferedRequest {
 }
 
 impl BufferedRequest {
-    /// Reads a body of up to `max_bytes` bytes. The error is the reply for a larger one.
+    /// Reads a request with a body of up to `max_bytes` bytes. If the body is larger, the error is the response to
+    /// send.
     pub async fn read(
         request: Request<Incoming>,
         max_bytes: usize,

@@ -1,4 +1,4 @@
-//! Applies the rules for certificates to the v2 tree, whose paths count as keys.
+//! Applies the access rules for client certificates to the v2 tree, treating its paths as keys.
 
 use bytes::Bytes;
 use kv_api::{etcdserverpb::DeleteRangeRequest, internal::op::Op, prefix_end};

@@ -44,7 +44,7 @@ impl Tree {
         }
     }
 
-    /// The events for a watcher in the changes of one revision.
+    /// Returns the events that a watcher receives for the changes of one revision.
     pub(super) fn watched(
         &self,
         view: &View,

@@ -34,6 +34,8 @@ pub trait Disk: Send + Sync + 'static {
 
 /// An open file of the log.
 pub trait DiskFile: Send + Sync {
+    /// Returns the file's length in bytes.
+    ///
     /// # Errors
     /// Fails if the file's length cannot be read.
     fn len(&self) -> io::Result<u64>;

@@ -13,11 +13,11 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 /// One record of the write-ahead log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {
-    /// The entry with this number; it must follow the last one.
+    /// An entry and its number, which must directly follow the number of the last entry.
     Entry(u64, Bytes),
-    /// Entries after this number are void.
+    /// Discards the entries after this number.
     TruncateAfter(u64),
-    /// Entries up to this number are not needed; the next entry follows it.
+    /// Marks the entries up to this number as no longer needed. The log then starts at the next number.
     Purge(u64),
     /// A new value of a slot (0 to 7), replacing the old.
     Slot(u8, Bytes),

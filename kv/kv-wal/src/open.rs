@@ -17,7 +17,7 @@ const ZEROS: [u8; 4096] = [0; 4096];
 pub(crate) struct Found {
     pub(crate) index: Index,
     pub(crate) slots: Slots,
-    /// Segment number and file, oldest first, with the number of the last entry in it.
+    /// The segments, oldest first.
     pub(crate) segments: Vec<Segment>,
     pub(crate) next_frame: u64,
     /// Where the next frame goes in the last segment.
@@ -120,7 +120,7 @@ fn read_segment(
     Ok(())
 }
 
-/// Returns whether an intact frame with a later number lies anywhere after `from`.
+/// Returns whether there is an intact frame with a later number anywhere after offset `from`.
 fn follows(data: &Bytes, from: usize, next: u64) -> bool {
     let aligned = from.next_multiple_of(8);
     (aligned..data.len().saturating_sub(HEAD)).step_by(8).any(|at| {
@@ -130,7 +130,7 @@ fn follows(data: &Bytes, from: usize, next: u64) -> bool {
     })
 }
 
-/// Zeroes what a torn write left, so that it can never be taken for a frame.
+/// Zeroes the remains of a torn write, so that they can never be mistaken for a frame.
 fn cut(segment: &Segment, from: u64, length: u64) -> Result<(), WalError> {
     segment.file.truncate(from).map_err(io("cut", segment.number))?;
     segment.file.allocate(length).map_err(io("allocate", segment.number))?;

@@ -23,7 +23,7 @@ pub enum Unsynced {
 /// The faults that the disk simulates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Faults {
-    /// This many bytes may still be written, then there is no space.
+    /// The number of bytes that can still be written before the disk is full.
     pub space: Option<u64>,
     /// Writes fail.
     pub write_error: bool,

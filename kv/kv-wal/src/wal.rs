@@ -116,7 +116,7 @@ impl Wal {
         &self.slots
     }
 
-    /// Returns the bytes of all segments.
+    /// Returns the total size of all segments in bytes.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.segments.len() as u64 * self.options.segment_bytes
@@ -154,8 +154,9 @@ impl Wal {
         self.poisoned
     }
 
-    /// Allocates room ahead of the last frame if the disk has any, so that the log can go on for a while when other
-    /// programs fill it. Every write does this; call it while [`Reader::is_short_of_room`].
+    /// Allocates spare space after the last frame if the disk has any, so that writes can continue for a while after
+    /// other programs fill the disk. Every write does this too. Call it directly while [`Reader::is_short_of_room`] is
+    /// true.
     ///
     /// # Errors
     /// Fails if the disk fails.

@@ -548,7 +548,7 @@ pub(crate) struct Restore {
 }
 
 impl Args {
-    /// Reads a command line. Switches take a value too, as with etcdctl: `--prefix=true`.
+    /// Parses a command line. As in etcdctl, boolean flags also accept a value, such as `--prefix=true`.
     pub(crate) fn read(args: Vec<OsString>) -> Result<Self, clap::Error> {
         let read =
             || Self::from_arg_matches(&with_values(crate::command()).try_get_matches_from(args.clone())?);

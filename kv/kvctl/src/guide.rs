@@ -2,7 +2,7 @@
 
 use command_guide::Groups;
 
-/// The commands of the help page; others are listed under the last heading.
+/// The commands under each heading of the help page. Any other command is listed under the last heading.
 pub(crate) const GROUPS: Groups = &[
     ("Keys", &["put", "get", "del", "watch", "txn", "lease", "lock", "elect"]),
     (
@@ -49,7 +49,7 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     ),
 ];
 
-/// Maps each command to its names in etcd's first API and in other programs.
+/// Maps each command to its names in etcd's v2 API and in other programs.
 pub(crate) const SYNONYMS: &[(&str, &[&str])] = &[
     ("get --prefix", &["ls", "list", "keys", "scan", "tree"]),
     ("list", &["ls"]),

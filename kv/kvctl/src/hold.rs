@@ -21,7 +21,7 @@ fn interruption() -> std::io::Result<impl Future<Output = ()>> {
     })
 }
 
-/// Prints what is stored under a key of ours.
+/// Prints our lock or election key and its value.
 async fn print(session: &Session, out: Output, key: &bytes::Bytes) -> Result<(), CliError> {
     let request = RangeRequest { key: key.clone(), ..Default::default() };
     print_range(out, &session.client.range(request).await?)
@@ -72,7 +72,7 @@ pub(crate) async fn lock(
     }
 }
 
-/// Stands for election with a proposal, or only observes who leads.
+/// Campaigns in an election with a proposal, or with `listen` only observes the election's leader.
 pub(crate) async fn elect(
     session: &Session,
     out: Output,

@@ -254,7 +254,7 @@ impl Mirror {
     }
 }
 
-/// Retries a call until an outage is over, because a restarted mirror would miss deletions.
+/// Retries a call until an outage is over. Exiting is not an option, because a restarted mirror would miss deletions.
 async fn retry<T, F: Future<Output = kv_client::Result<T>>>(
     what: &str,
     call: impl Fn() -> F,

@@ -66,8 +66,8 @@ async fn source(client: &Client) -> Result<Channel, kv_client::Error> {
     client.reach_any().await
 }
 
-/// Warns if the member has no leader. This runs after the snapshot, because the member may notice a partition only
-/// meanwhile.
+/// Warns if the member has no leader. This runs after the snapshot is saved, because the member may not notice a
+/// partition until then.
 async fn warn_without_leader(client: &mut MaintenanceClient<Channel>) {
     let mut probe = tonic::Request::new(StatusRequest {});
     probe.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));

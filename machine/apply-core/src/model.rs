@@ -22,7 +22,7 @@ pub struct Desired {
     pub listed: BTreeSet<Kind>,
 }
 
-/// A machine of the file.
+/// A machine that the cluster file describes.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct DesiredMachine {
@@ -43,14 +43,14 @@ impl DesiredMachine {
     }
 }
 
-/// The cluster as it is. The default is a cluster that does not exist.
+/// The current state of the cluster. The default value describes a cluster that does not exist.
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct Observed {
     pub machines: Vec<ObservedMachine>,
     /// The number of the store's voters, including those whose machine is unknown.
     pub voters: usize,
-    /// How many of the voters answer.
+    /// The number of voters that respond.
     pub serving: usize,
     pub objects: Vec<Object>,
 }
@@ -65,7 +65,7 @@ pub struct ObservedMachine {
     pub role: Role,
     /// Whether the machine is a voter of the store.
     pub votes: bool,
-    /// Whether the machine is a voter that answers.
+    /// Whether the machine is a voter and responds.
     pub serves: bool,
     pub labels: Labels,
     /// The options by key, each with the kind of change that a new value requires.
@@ -118,7 +118,7 @@ pub enum Change {
     /// The machine keeps running.
     Live,
     Restart,
-    /// The same computer is erased.
+    /// The machine is erased and reinstalled on the same computer.
     Reinstall,
     /// The machine is removed and created again.
     Replace,
@@ -133,13 +133,13 @@ pub enum Change {
 #[non_exhaustive]
 pub enum Kind {
     Backups,
-    /// A user. Changing a user ends its credential, so that counts as a removal.
+    /// A user. Changing a user revokes its credential, so a change counts as a removal.
     User,
     Address,
     Kubernetes,
     Unit,
     Stack,
-    /// A service that its stack's files no longer have.
+    /// A service that is no longer in its stack's files.
     Service,
 }
 

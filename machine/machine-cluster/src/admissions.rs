@@ -1,5 +1,5 @@
-//! A cluster's membership data, which a restore must not roll back: a machine that was removed since the backup would
-//! be admitted again, and a token that was replaced would be valid again. The audit log stays too.
+//! A cluster's membership data, which a restore must not roll back. Otherwise a machine that was removed since the
+//! backup would be admitted again, and a replaced token would be valid again. The audit log is preserved too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,7 +46,7 @@ pub(crate) struct Corrections {
     writes: BTreeMap<String, Option<String>>,
     /// The ids of the backup's machines that are no longer in the cluster.
     pub(crate) former_machines: Vec<String>,
-    /// Whether the backup was taken under another CA, and no former CA of the cluster could decrypt it.
+    /// Whether the backup was taken under another CA, and none of the cluster's former CAs could decrypt its secrets.
     pub(crate) has_other_ca: bool,
 }
 
@@ -68,8 +68,8 @@ impl Admissions {
         Ok(Self { entries: keys })
     }
 
-    /// Computes the corrections for a restored store. `self` is the state before the restore, `machines` the ids in
-    /// rmachine's record, `ca` the cluster's in PEM.
+    /// Computes the corrections for a restored store. `self` is the state before the restore, `machines` lists the ids
+    /// in rmachine's record, and `ca` is the cluster's CA in PEM.
     pub(crate) fn corrections(&self, restored: &Self, machines: &[String], ca: &str) -> Corrections {
         let present: BTreeSet<&str> =
             self.below(MEMBERS).chain(machines.iter().map(String::as_str)).collect();
@@ -132,8 +132,9 @@ impl Admissions {
         Corrections { writes, former_machines, has_other_ca: has_same_ca == Some(false) }
     }
 
-    /// Returns the writes that preserve promotions and demotions since the backup. They preserve the nodes' reports
-    /// too, because a worker does not repeat its report, and without that neither its role nor the CA can change.
+    /// Returns the writes that preserve promotions and demotions since the backup. The writes also preserve the nodes'
+    /// reports: a worker does not repeat its report, and without the report neither the worker's role nor the CA can
+    /// change.
     fn present_roles(&self, restored: &Self) -> BTreeMap<String, Option<String>> {
         let keep = |key: String| (key.clone(), self.entries.get(&key).cloned());
         let mut writes: BTreeMap<_, _> =

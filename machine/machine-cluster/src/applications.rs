@@ -1,7 +1,7 @@
-//! The record of the certificates that applications were issued, from which they are listed and revoked.
+//! Records the certificates that were issued to applications, so that they can be listed and revoked.
 //!
-//! The record is in kv beside the machines' certificates: workers cannot read it, a restore does not set it back, and
-//! every manager's fleetd turns the revocations into its member's CRL. It holds no private key.
+//! The record is stored in kv beside the machines' certificates: workers cannot read it, a restore does not roll it
+//! back, and every manager's fleetd turns the revocations into its member's CRL. It holds no private key.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,8 @@ const REVOKED: &str = "/_coreos.com/fleet/join/revoked/";
 const REMEMBERED: &str = "revoked-certificates.json";
 /// The timeout for reading the record. `status` must not wait long for a member that has just failed.
 const READ_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(8);
-/// The longest time before a certificate's expiry at which `status` warns of it.
+/// How long before a certificate's expiry `status` starts to warn, at most. A short-lived certificate gets a warning
+/// only in the last third of its lifetime.
 const NOTICE: Duration = Duration::days(30);
 
 /// One certificate, stored under its serial number.

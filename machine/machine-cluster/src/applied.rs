@@ -1,5 +1,5 @@
-//! The digests with which `rmachine apply` detects changes to settings that a cluster cannot report. They are in kv,
-//! where only administrators read them, because secrets go into them.
+//! The digests with which `rmachine apply` detects changes to settings that a cluster cannot report. The digests are
+//! computed from secrets too, so they are stored in kv where only administrators can read them.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ impl Applied {
         Ok(Self { connection: Connection::open(context, cluster, scaled(connection::TIMEOUT))? })
     }
 
-    /// Returns the values below a prefix, by the rest of their keys.
+    /// Returns the values below a prefix, keyed by the part of each key after the prefix.
     pub fn list(&self, prefix: &str) -> Result<BTreeMap<String, String>, Failure> {
         let key = prefix.to_owned();
         let stored = self.connection.call(async |client| client.get_prefix(key).await)?;

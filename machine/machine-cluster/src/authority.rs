@@ -1,12 +1,12 @@
 //! Updates the workstation after `docker node demote` or `docker swarm ca --rotate` has changed a cluster outside
 //! rmachine.
 //!
-//! A new CA is copied over ssh, whose host keys are pinned. More than half of the cluster's machines must have
-//! it, so that a former manager cannot pass off its own. A recovery trusts the one machine that the user names.
-//! A signature by the old key would prove nothing, because a former manager has that key.
+//! A new CA is copied over ssh, with pinned host keys. More than half of the cluster's machines must have the new CA,
+//! so that a former manager cannot substitute a CA of its own. A recovery instead trusts the one machine that the user
+//! names. A signature by the old key would prove nothing, because a former manager has that key.
 //!
-//! A host counts only while its certificate names the machine that rmachine created there: otherwise it is in another cluster
-//! by now. The CA that is replaced stays in the `keyring`.
+//! A host counts towards the majority only while its certificate names the machine that rmachine created there.
+//! Otherwise the host has since joined another cluster. The replaced CA stays in the `keyring`.
 
 use std::fs::File;
 use std::path::Path;
@@ -30,7 +30,8 @@ use crate::{cluster, keyring, keys};
 
 const STATE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the first machine whose member of the store answers. If it has a new CA, that is copied first.
+/// Returns the first machine whose store member responds. If that machine has a new CA, the CA is copied to the
+/// workstation first.
 pub fn reach_manager(context: &Context, cluster: &MachineName) -> Option<MachineName> {
     let kv = Kv::of(context, cluster).ok()?;
     let machines = cluster::machines(context, cluster).ok()?;
@@ -47,14 +48,16 @@ fn runs(machine: &&Machine) -> bool {
     machine.state(STATE_TIMEOUT).is_ok_and(|state| state == State::Running)
 }
 
-/// Returns whether a machine has root certificates, none of which is the workstation's. It needs no answer from kv.
+/// Returns whether a machine has root certificates but the workstation's CA is not among them. This works even if kv
+/// does not respond.
 pub(crate) fn is_unknown_to(context: &Context, cluster: &MachineName, machine: &Shell) -> bool {
     let own = std::fs::read_to_string(context.store.cluster(cluster).join("ca.pem")).unwrap_or_default();
     let roots = machine.root("cat /var/lib/fleet/tls/ca.pem").unwrap_or_default();
     canonical_pem(&roots).is_ok() && canonical_pem(&own).is_ok_and(|own| !roots.contains(own.trim()))
 }
 
-/// Locks the keys in a cluster's directory. It is not the cluster's lock, which some callers hold.
+/// Locks the keys in a cluster's directory. This lock is separate from the cluster's lock, which some callers already
+/// hold.
 pub(crate) fn lock_keys(directory: &Path) -> Result<File, Failure> {
     let lock = File::open(directory).and_then(|file| file.lock().map(|()| file));
     lock.map_err(|error| Failure::because(format!("could not lock {}", directory.display()), &error))

@@ -19,7 +19,7 @@ use uuid::Uuid;
 const FILE: &str = "cluster.json";
 /// The file that lists the addresses which the switch reserves for members.
 pub(crate) const RESERVED: &str = "reserved";
-/// A marker file. While it exists, the switch leaves the firmware's requests to the boot server.
+/// The name of a marker file. While the file exists, the switch leaves boot requests from firmware to the PXE server.
 pub const PXE: &str = "pxe.address";
 /// The timeout for the cluster's lock, for which joining machines queue.
 const LOCK_LIMIT: Duration = Duration::from_secs(30);
@@ -91,15 +91,15 @@ pub fn all(context: &Context) -> Result<Vec<Cluster>, Failure> {
     names.iter().filter_map(|name| find(context, name).transpose()).collect()
 }
 
-/// Returns the clusters that these machines are members of, by name. A damaged record is left for the command to
-/// report.
+/// Returns the names of the clusters that these machines belong to. A damaged record is ignored here, so that the
+/// command can report it.
 pub(crate) fn names_around(context: &Context, machines: &[MachineName]) -> Vec<MachineName> {
     let has_one = |cluster: &Cluster| machines.iter().any(|name| cluster.members.contains_key(name));
     all(context).unwrap_or_default().into_iter().filter(has_one).map(|cluster| cluster.name).collect()
 }
 
 /// Returns the cluster's stored machines, except the workers that joined by themselves. Any holder of a token can add
-/// such workers, so they neither answer for the cluster nor count towards a majority.
+/// such workers, so they are not trusted to report on the cluster and do not count towards a majority.
 pub fn machines(context: &Context, name: &MachineName) -> Result<Vec<Machine>, Failure> {
     let mut machines = all_machines(context, name)?;
     machines.retain(|machine| !crate::joined::is_worker(machine));

@@ -1,7 +1,7 @@
 //! A blocking connection to whichever member of a cluster's store serves first. Members that are down cause no delay.
 //!
-//! A kernel accepts a connection however busy the daemon is. So a slow member gets the whole timeout, and a machine that is off
-//! only a short one.
+//! A kernel accepts a connection however busy the daemon is, which tells a slow member from a machine that is off. A
+//! slow member gets the whole timeout, and a machine that is off gets only a short timeout.
 
 use std::time::Duration;
 
@@ -23,7 +23,8 @@ use crate::{cluster, kv};
 
 /// The timeout for callers that cannot do without the store.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
-/// The upper limit of the scaled timeout. A call that hangs must leave time to renew the lock of `turn`.
+/// The upper limit of the scaled timeout. Even a call that hangs must leave enough time to renew the cluster-wide lock
+/// (see `turn`).
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(25);
 /// The delay before a member's port is probed. Most members have answered by then.
 const PROBE_DELAY: Duration = Duration::from_millis(500);

@@ -51,7 +51,7 @@ pub(crate) fn set_store_aside(machine: &Machine) -> Result<Option<String>, Failu
     Ok(output.lines().find(|line| line.starts_with("/var/lib/rmachine-former-")).map(str::to_owned))
 }
 
-/// Stops the daemons of a former member and deletes its keys, or warns.
+/// Stops the daemons of a former member and deletes its keys. Failures are printed as warnings.
 pub fn stop(machine: &Machine) {
     let command = "systemctl disable --now fleet.service kv.service && rm -rf /var/lib/fleet/tls";
     if let Err(failure) = run_as_root(machine, command) {

@@ -1,4 +1,5 @@
-//! Machines that a recovery took off a cluster. The user did not release them, so `cluster rm` still counts them.
+//! Tracks the machines that a recovery removed from a cluster. The user did not choose to remove them, so `cluster rm`
+//! still counts them.
 //!
 //! Each such machine has an empty file in the cluster's `detached/`. The file is named by the machine's id, so a new
 //! machine of the same name is not affected.

@@ -87,8 +87,8 @@ pub fn register(context: &Context, url: &str, entry: &str) -> Result<(), Failure
         .map_err(|error| Failure::because(format!("{entry} is not listed at {url}"), &error))
 }
 
-/// Ensures that a token knows how many machines bootstrap the cluster; returns its URL as machines
-/// reach it.
+/// Sets a token's number of initial members, unless it is already set. Returns the URL at which machines reach the
+/// token.
 pub(crate) fn prepare(service: &str, id: &str, count: usize) -> Result<String, Failure> {
     let url = format!("{service}/{id}/_config/size");
     let failed = |text: String| {

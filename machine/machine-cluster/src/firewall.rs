@@ -37,8 +37,8 @@ pub(crate) fn join(context: &Context, machine: &Machine, printer: &Printer) -> R
     update_all(context, name, Some(&machine.record.name))
 }
 
-/// Returns a warning about overlay networks for a new member, if one applies. A swarm encrypts its overlays if its
-/// first member has a public address, and filters plain ones by their source.
+/// Returns a warning about overlay networks if a new member would mix private and public addresses. A swarm encrypts
+/// its overlays if its first member has a public address, and filters unencrypted overlay traffic by source address.
 fn overlay_warning(own: Ipv4Addr, members: &[Ipv4Addr]) -> Option<&'static str> {
     members.iter().any(|other| other.is_private() != own.is_private()).then_some(
         "the cluster mixes private and public addresses, so its overlay traffic may be unencrypted or dropped: see the warnings of `docker info` on each member",
@@ -46,7 +46,7 @@ fn overlay_warning(own: Ipv4Addr, members: &[Ipv4Addr]) -> Option<&'static str> 
 }
 
 /// Closes the ports of a machine that was just removed from the cluster's record, and closes the other members' ports
-/// to it. Only warns.
+/// to it. Failures are printed as warnings.
 pub(crate) fn leave(context: &Context, machine: &Machine) {
     let Some(name) = &machine.record.host_options.cluster else { return };
     if machine.driver.manages_firewall() {
@@ -114,16 +114,16 @@ pub(crate) fn by_shared_firewall<'a>(
     groups.into_values().collect()
 }
 
-/// Returns the machine through which a shared firewall is updated. It should answer, since it reports the workstation's
-/// address.
+/// Returns the machine through which a shared firewall is updated. That machine should be reachable, since it reports
+/// the workstation's address.
 fn representative<'a>(group: &[&'a Machine], joining: Option<&MachineName>) -> &'a Machine {
     let answers = |machine: &Machine| moved::connect(machine, ENGINE_PORT).is_ok();
     let joining = group.iter().find(|machine| Some(&machine.record.name) == joining);
     joining.or_else(|| group.iter().find(|machine| answers(machine))).unwrap_or(&group[0])
 }
 
-/// Returns the addresses from which `machine` sees the members: behind NAT, a packet to a private address comes from a
-/// private one, and a packet to a public address from a public one.
+/// Returns the source addresses that `machine` sees on the members' packets. Behind NAT, a packet to a private address
+/// comes from the sender's private address, and a packet to a public address comes from its public address.
 fn sources(cluster: &Cluster, machine: &Machine, members: &[Machine]) -> Vec<IpAddr> {
     let own = cluster.members.get(&machine.record.name).map(|member| member.address.to_string());
     let is_private = own == machine.driver.private_address();

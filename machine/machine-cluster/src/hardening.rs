@@ -1,5 +1,5 @@
-//! Closes the access that releases up to 0.4.0 left open to workers. A new cluster starts closed. An older cluster may
-//! rely on that access, and keeps it until `rmachine cluster harden`.
+//! Removes the access that releases up to 0.4.0 gave to workers. A new cluster starts without that access. An older
+//! cluster may rely on it, and keeps it until `rmachine cluster harden`.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,8 @@ use crate::{cluster, keys, quorum};
 
 /// The key prefix under which closed prefixes are listed. kvd denies workers and readers access to each listed prefix.
 pub(crate) const CLOSED_PREFIXES: &str = "/_rmachine/closed/";
-/// A command that succeeds only on a release that supports these rules, because both were added together.
+/// A command that succeeds only on a release that supports these rules. `fleetctl create-key` was added in the same
+/// release as the rules.
 const CHECK_RELEASE: &str = "PATH=/opt/rmachine/bin:$PATH; fleetctl create-key --help";
 
 /// Prevents units that a new cluster's workers submit from running on its managers. Failures are printed as warnings.
@@ -89,7 +90,7 @@ fn missing(store: &Connection, applications: &Applications<'_>) -> Result<BTreeS
     Ok(missing)
 }
 
-/// Describes what workers can do without this key.
+/// Describes what workers can do while this hardening key is missing.
 fn opening(key: &str) -> String {
     match key.strip_prefix(CLOSED_PREFIXES) {
         Some(prefix) => format!("read and write an application's keys below `{prefix}`"),

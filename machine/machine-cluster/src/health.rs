@@ -29,8 +29,8 @@ pub struct Reports {
     pub problems: BTreeMap<MachineName, Vec<String>>,
     /// The machines that have responded.
     pub answered: BTreeSet<MachineName>,
-    /// Whether a machine cannot be queried because of an expired certificate. Its silence then says nothing about the
-    /// quorum.
+    /// Whether a machine cannot be queried because of an expired certificate. The missing response then says nothing
+    /// about the quorum.
     pub has_expired_certificate: bool,
 }
 

@@ -37,7 +37,7 @@ pub type Start = fn(&Context, &mut Machine, &dyn Observer, Duration) -> Result<(
 pub struct Terms {
     /// Where the other members reach the machine, unless it is on a switch.
     pub address: Option<PeerAddress>,
-    /// The machine's role. The default is the role in which it last left a cluster, or else manager.
+    /// The machine's role. The default is the role that it had when it last left a cluster, or else manager.
     pub role: Option<MemberRole>,
 }
 
@@ -149,8 +149,8 @@ fn choose_address(
     }
 }
 
-/// Adds a machine to a cluster. Without an `address`, the machine gets one on the switch. After a failure it runs
-/// alone, as before.
+/// Adds a machine to a cluster. Without an `address`, the machine gets an address on the switch. If the join fails, the
+/// machine keeps running outside any cluster, as before.
 fn add(
     context: &Context,
     cluster: &MachineName,
@@ -178,7 +178,7 @@ fn add(
     })
 }
 
-/// Records that the machine joins, after all checks.
+/// Checks that the machine may join, and then adds it to the cluster's record.
 fn admit(
     context: &Context,
     cluster: &MachineName,

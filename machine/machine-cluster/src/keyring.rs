@@ -1,4 +1,5 @@
-//! The CAs that a cluster has had. The secrets in a backup are sealed under the CA of its time, so no CA's key is ever deleted.
+//! The current and former CAs of a cluster. The secrets in a backup are sealed under the CA that was current when the
+//! backup was taken, so no CA's key is ever deleted.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -18,7 +19,7 @@ use crate::{authority, keys};
 const FORMER: &str = "former-cas";
 const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
 
-/// The present CA of a cluster, and its former ones.
+/// The current CA of a cluster, and its former CAs.
 pub(crate) struct Keyring {
     pub(crate) present: Authority,
     former: Vec<Authority>,
@@ -27,7 +28,7 @@ pub(crate) struct Keyring {
 
 /// What a restored store needs so that the present managers can read its secrets.
 pub(crate) enum Secrets {
-    /// The swarm's present record has the backup's data key, as after a rotation.
+    /// The swarm's current record already has the backup's data key, as it does after a CA rotation.
     InPresentRecord,
     /// The backup's record, sealed under the present CA.
     Resealed(Box<Record>),
@@ -49,7 +50,8 @@ impl Keyring {
         Self::with(parse(&present_pem(directory)?, directory)?, directory)
     }
 
-    /// Reads the former CAs in a cluster's directory. A damaged one causes only a warning, because few backups need it.
+    /// Reads the former CAs in a cluster's directory. A damaged file causes only a warning, because few backups need a
+    /// former CA.
     fn with(present: Authority, directory: &Path) -> Result<Self, Failure> {
         let path = directory.join(FORMER);
         let unreadable =
@@ -109,7 +111,7 @@ pub(crate) fn retire(directory: &Path) -> Result<(), Failure> {
     keep(directory, &Pair { cert: read(&directory.join("ca.pem"))?, key: read(&key)? })
 }
 
-/// Adds a CA to the former ones of a cluster's directory.
+/// Adds a CA to the former CAs in a cluster's directory.
 pub(crate) fn keep(directory: &Path, ca: &Pair) -> Result<(), Failure> {
     let former = directory.join(FORMER);
     std::fs::create_dir_all(&former)
@@ -123,7 +125,8 @@ pub(crate) fn keep(directory: &Path, ca: &Pair) -> Result<(), Failure> {
     Ok(machine_store::write_atomic(&file, format!("{}\n{}", ca.cert.trim_end(), ca.key).as_bytes(), 0o600)?)
 }
 
-/// Removes a cluster's directory. Its former CAs stay, for a new cluster of that name to restore older backups.
+/// Removes a cluster's directory except for its former CAs, which a new cluster of that name needs to restore older
+/// backups.
 pub(crate) fn remove_all_but_former(directory: &Path) -> Result<(), Failure> {
     let former = directory.join(FORMER);
     let remove = || {

@@ -22,7 +22,7 @@ use uuid::Uuid;
 use crate::users::{self, Role};
 use crate::{authority, cluster, daemons, quorum, roles};
 
-/// Where a running machine keeps its new key until that is certified.
+/// The path at which a running machine stores its new key until the key has a certificate.
 const NEXT_KEY: &str = "/var/lib/fleet/next-key.pem";
 /// The files of a machine's certificate as a member, and its key if that was created for a boot config.
 pub const MEMBER: [&str; 2] = ["member.pem", "member-key.pem"];
@@ -108,8 +108,9 @@ pub(crate) fn renew_client(dir: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the names for a machine's cluster certificate. Unlike its engine's certificate, this one does not name the
-/// address that QEMU's own network gives to every machine, nor patterns: no two members may have a name in common.
+/// Returns the names for a machine's cluster certificate. No two members may have a name in common. So unlike the
+/// engine's certificate, this certificate omits wildcards and the address that QEMU's user network gives to every
+/// machine.
 pub(crate) fn member_names(machine: &Machine, address: Ipv4Addr) -> Vec<String> {
     let host_name = machine.record.name.host_name();
     let own = [host_name.as_str(), "localhost", "127.0.0.1", "::1", &address.to_string()];
@@ -185,8 +186,8 @@ fn request_from(shell: &Shell, id: Uuid) -> Result<String, Failure> {
     Ok(request)
 }
 
-/// Returns the certificate and key for a boot config: those in `dir` if they have this role and these names, else new
-/// ones.
+/// Returns the certificate and key for a boot config. The pair in `dir` is reused if it has this role and these names;
+/// otherwise a new pair is issued.
 pub(crate) fn member_pair(
     dir: &Path,
     ca: &Pair,
@@ -234,7 +235,7 @@ fn role_of(pem: &str) -> Option<MemberRole> {
     }
 }
 
-/// Returns the list of revoked certificates that a machine begins with.
+/// Returns the empty certificate revocation list that a new machine starts with.
 pub(crate) fn no_revocations(ca: &Pair) -> Result<String, Failure> {
     load(ca)?.revocation_list(&[], 0, OffsetDateTime::now_utc()).map_err(|error| pki(&error))
 }
@@ -257,8 +258,8 @@ fn is_valid(pair: &Pair, ca: &Pair, names: &[String], now: OffsetDateTime) -> bo
         && key_matches(&pair.cert, &pair.key)
 }
 
-/// Copies keys and settings to a running machine, and waits for its engine. With `force` it gets new certificates, for its
-/// engine and, if it is in a cluster, as a member.
+/// Copies keys and settings to a running machine, and waits for its engine. With `force`, the machine gets a new engine
+/// certificate and, if it is in a cluster, a new member certificate.
 pub fn renew(context: &Context, machine: &mut Machine, force: bool) -> Result<(), Failure> {
     certificate::install(context, machine, force)?;
     if force {

@@ -36,7 +36,7 @@ const HEDGE_DELAY: Duration = Duration::from_millis(300);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 const LONGEST_RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// etcd's protocol identifies a learner's refusal only by this text.
+/// The error message of a learner that rejects a request. etcd's protocol identifies this error only by its text.
 const LEARNER_REFUSAL: &str = kv_api::ErrorKind::NotSupportedForLearner.text();
 
 /// A client for the members of one cluster.
@@ -131,7 +131,8 @@ impl Kv {
         Ok(members.iter().map(member).collect())
     }
 
-    /// Returns the member list of this machine's kv, possibly stale: it answers without a majority too.
+    /// Returns the member list as this machine's kv sees it. The list may be stale, because a member responds even
+    /// without a quorum.
     pub(crate) fn members_seen_by(&self, machine: &MachineName) -> Result<Vec<KvMember>, Failure> {
         let answer =
             self.call(self.endpoint(machine)?, "/v3/cluster/member/list", &json!({ "linearizable": false }))?;
@@ -234,8 +235,8 @@ impl Kv {
         }
     }
 
-    /// Returns a message for each swarm replica that has left data behind or waits for it, and whether it waits. Older
-    /// managers report none.
+    /// Returns a message for each swarm replica that has left volume data behind or is waiting for its data, together
+    /// with whether the replica is waiting. Older managers report no messages.
     pub fn volume_notes(&self) -> Result<Vec<(String, bool)>, Failure> {
         let answer = match self.call_fleet(Request::get("/volumes")) {
             Err(RequestError::Unknown { .. }) => Value::Null,
@@ -262,7 +263,7 @@ impl Kv {
         Ok(self.call_fleet(Request::health(Some(&id.simple().to_string())))?)
     }
 
-    /// Lets the units of a machine move to others.
+    /// Drains a machine, so that its units move to other machines.
     pub(crate) fn drain_machine(&self, id: Uuid) -> Result<(), Failure> {
         self.change_fleet(Request::drain(&id.simple().to_string(), true))
     }
@@ -308,7 +309,7 @@ impl Kv {
         }
     }
 
-    /// Sends a request below `/backups`. The manager may first try a bucket.
+    /// Sends a request to a path below `/backups`. The manager may try to reach a bucket before it responds.
     pub(crate) fn call_backups(&self, request: Request) -> Result<Value, Failure> {
         match self.call_fleet_within(request, CHANGE_TIMEOUT) {
             Err(RequestError::Unknown { .. }) => {

@@ -24,7 +24,7 @@ const MOVE_LIMIT: Duration = Duration::from_secs(15);
 /// first.
 const TASK_LIMIT: Duration = Duration::from_secs(120);
 
-/// Takes machines off their clusters; they keep running.
+/// Removes machines from their clusters. The machines keep running.
 pub fn leave(context: &Context, machines: &[MachineName], answer: Answer) -> Result<ExitCode, Failure> {
     let _turns = crate::turn::take_around(context, machines, "cluster leave")?;
     let _keys = kubernetes::borrowed::keys_around(context, machines);

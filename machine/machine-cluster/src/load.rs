@@ -1,6 +1,7 @@
-//! Whether this workstation is so busy that the members of a cluster would consider each other lost.
+//! Detects whether this workstation is so busy that the members of a cluster would consider each other lost.
 //!
-//! The load average lags by minutes: it is high after a build that has ended, and low beside one that has just begun.
+//! The load average is not used, because it lags by minutes: it is still high after a build has ended, and still low
+//! when a build has just begun.
 
 use std::time::Duration;
 

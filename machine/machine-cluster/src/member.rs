@@ -31,13 +31,13 @@ use crate::liveness::{absence, is_there};
 use crate::plan::Plan;
 use crate::{cluster, daemons, health, keys};
 
-/// The kv heartbeat interval. An emulated machine stalls for longer than etcd's 100 ms now and then, and heartbeats are
-/// most of its idle load. The election timeout follows from this, and is part of how soon a lost machine's units run
-/// elsewhere.
+/// The kv heartbeat interval. It is longer than etcd's 100 ms, because an emulated machine sometimes stalls for longer
+/// than that, and heartbeats are most of its idle load. The election timeout is derived from this interval, and adds to
+/// the time until a lost machine's units run elsewhere.
 const HEARTBEAT_MS: u32 = 300;
-/// The heartbeat interval for busy machines that wait for a CPU, where a response slower than the election timeout
-/// counts as lost. With a longer interval, kv's shortest lease would let fleet's scheduler outlast the machines' leases
-/// in an outage.
+/// The kv heartbeat interval for machines that compete for CPUs, where a slow response could otherwise exceed the
+/// election timeout and count as lost. The interval must not be longer: kv's shortest lease grows with it, and in an
+/// outage the lease of fleet's scheduler would then outlast the machines' leases.
 const CROWDED_HEARTBEAT_MS: u32 = 500;
 /// The time allowed from the start of a machine's engine until its kv votes.
 pub(crate) const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
@@ -46,7 +46,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for querying whether another machine of the cluster runs.
 const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Makes a machine that has not booted yet known to the others, and writes the cluster's part of its boot config.
+/// Announces a machine that has not booted yet to the other members, and writes the cluster's part of its boot config.
 pub fn register(context: &Context, plan: &Plan, machine: &Machine, printer: &Printer) -> Result<(), Failure> {
     let address = announce(context, plan, machine, printer)?;
     let ca = keys::authority_pair(context, &plan.name)?;
@@ -223,7 +223,7 @@ pub fn wait_until_voting(
     mark_complete(context, plan, name)
 }
 
-/// Completes the entry of a manager whose kv runs, after its command was interrupted in [`wait_until_voting`].
+/// Completes the join of a manager whose kv runs, after its command was interrupted in [`wait_until_voting`].
 pub fn finish_joining(context: &Context, cluster: &MachineName, machine: &Machine) -> Result<(), Failure> {
     let name = &machine.record.name;
     let plan = Plan::of_one(cluster, name, Entry::Join, MemberRole::Manager);

@@ -14,7 +14,7 @@ use crate::kv::{Kv, KvMember, retry};
 use crate::quorum::observe;
 use crate::{cluster, daemons, joined, kubernetes, moved};
 
-/// How long to retry, because a store that just lost its leader refuses requests for a moment.
+/// How long a request is retried. A store that has just lost its leader rejects requests for a moment.
 const SETTLE: Duration = Duration::from_secs(15);
 
 /// Removes a machine from its cluster's store and fleet, and then from the record. The store's member list is
@@ -50,8 +50,8 @@ pub(crate) fn deregister(
     forget(context, &mut record, name)
 }
 
-/// Returns the store members to remove with a machine. An address that was reassigned does not identify a member's
-/// machine.
+/// Returns the store members to remove together with a machine. If the machine's address was reassigned, its member is
+/// identified by name instead of by address.
 fn removals(
     record: &Cluster,
     name: &MachineName,
@@ -98,7 +98,7 @@ fn forget(context: &Context, record: &mut Cluster, name: &MachineName) -> Result
     cluster::save(context, record)
 }
 
-/// What has to be done in a cluster before machines of it are removed.
+/// The work that is needed in a cluster before some of its machines are removed.
 pub struct Departure {
     cluster: MachineName,
     /// The machines, in the order in which the store allows their removal.

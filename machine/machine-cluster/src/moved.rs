@@ -113,7 +113,8 @@ pub fn follow_cluster(context: &Context, name: &MachineName) {
     roster::sync(context, name);
 }
 
-/// Opens the members' firewalls if they keep this workstation out, and returns whether they did. It locks no machine.
+/// Opens the members' firewalls if they block this workstation, and returns whether they were blocking it. Takes no
+/// machine's lock.
 pub(crate) fn admit_workstation(context: &Context, name: &MachineName) -> bool {
     let machines = cluster::machines(context, name).unwrap_or_default();
     let is_shut_out = thread::scope(|scope| {
@@ -167,7 +168,7 @@ pub fn advice(context: &Context, quorum: &Quorum) -> String {
     advice
 }
 
-/// Returns advice if a firewall may be all that separates this workstation from a member.
+/// Returns advice if a firewall may be the only reason why this workstation cannot reach a member.
 fn firewall_advice(context: &Context, cluster: &MachineName, member: &MachineName) -> Option<String> {
     let machine = firewall::load(context, member).ok()?;
     if !machine.driver.manages_firewall() || !is_dropped(connect(&machine, KV_PORT)) {
@@ -184,8 +185,8 @@ fn firewall_advice(context: &Context, cluster: &MachineName, member: &MachineNam
     Some(format!("they may be healthy, with a firewall that shuts this workstation out; {remedy}"))
 }
 
-/// Returns whether a connection attempt was dropped. A firewall drops packets, while a daemon that is down refuses
-/// them.
+/// Returns whether a connection attempt was dropped. A firewall drops packets, whereas a machine whose daemon is down
+/// refuses the connection.
 fn is_dropped(attempt: Result<(), ErrorKind>) -> bool {
     attempt == Err(ErrorKind::TimedOut)
 }

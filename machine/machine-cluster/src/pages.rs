@@ -1,4 +1,4 @@
-//! fleet's API lists units, states and machines in pages, by default of 100.
+//! Reads paginated lists from fleet's API, which returns units, states and machines in pages of 100 by default.
 
 use serde_json::Value;
 

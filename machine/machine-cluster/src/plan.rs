@@ -23,9 +23,9 @@ pub struct Plan {
     pub(crate) entries: BTreeMap<MachineName, Entry>,
     /// The new machines that get neither a member of the store nor the CA's key.
     workers: Vec<MachineName>,
-    /// Addresses of initial members that a list names.
+    /// The addresses that a discovery list gives to the initial members.
     pub(crate) listed: Vec<Ipv4Addr>,
-    /// The discovery service that initial members register at, as they reach it.
+    /// The URL of the discovery service at which the initial members register, as seen from their network.
     pub(crate) service: Option<String>,
     /// Whether the machines run more Kubernetes control planes than this workstation has CPUs.
     pub(crate) is_crowded: bool,
@@ -89,8 +89,8 @@ impl Plan {
     }
 }
 
-/// Fails if a cluster has members besides these machines, but no quorum to admit more. Returns `None` if it has no
-/// other members.
+/// Returns the store's state if the cluster has members besides these machines, or `None` if it has none. Fails if
+/// those members have no quorum to admit more.
 pub fn majority(
     context: &Context,
     cluster: &Cluster,
@@ -198,8 +198,8 @@ pub fn decide_with_workers(
     })
 }
 
-/// Removes the machines that this command failed to create from the cluster, and removes the cluster too if it began
-/// with them.
+/// Removes the machines that this command failed to create from the cluster. Also removes the cluster if this command
+/// created it and no member is left.
 pub fn withdraw(context: &Context, plan: &Plan) {
     let missing = plan.entries.keys().filter(|name| !context.store.exists(name));
     for name in missing {

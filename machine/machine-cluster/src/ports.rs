@@ -89,8 +89,8 @@ pub fn warn_of_outsiders(context: &Context, name: &MachineName) {
     }
 }
 
-/// Prints a warning for each port that a container or a service publishes, and a firewall of the cluster closes.
-/// It also warns of a firewall that is gone.
+/// Prints a warning for each port that a container or service publishes but a firewall of the cluster blocks. Also
+/// warns if a firewall was deleted.
 pub fn warn_of_closed(context: &Context, name: &MachineName) {
     let machines = cluster::machines(context, name).unwrap_or_default();
     let mut closed: BTreeMap<Ports, String> = BTreeMap::new();

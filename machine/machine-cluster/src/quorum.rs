@@ -37,8 +37,9 @@ impl Observation {
         voters.map(|(name, status)| (name, status.revision)).max_by_key(|(_, revision)| *revision)
     }
 
-    /// Returns the id of the member that leads by its own report and by that of a majority. Followers go on naming a
-    /// dead leader until the next election, and a leader that is cut off goes on naming itself.
+    /// Returns the id of the member that both itself and a majority report as the leader. Neither report is enough
+    /// alone: followers keep naming a dead leader until the next election, and a partitioned leader keeps naming
+    /// itself.
     pub fn leader(&self) -> Option<u64> {
         let is_voter = |id| self.members.iter().any(|member| member.id == id && !member.is_learner);
         let votes = |id| self.statuses.values().filter(|it| it.leader == id && is_voter(it.id)).count();
@@ -128,9 +129,10 @@ pub fn no_majority(quorum: &Quorum) -> Failure {
     Failure::new(quorum.to_string()).hint(quorum.advice())
 }
 
-/// Applies `work`, which stops a machine for a while, to each machine. Machines of one cluster take turns, so that its
-/// store stays available. Asks the user first if stopping one machine would cost the others their majority. Returns
-/// when each member that served before serves again, so that the next command can stop another.
+/// Applies `work`, which stops a machine for a while, to each machine. Machines of one cluster are handled one at a
+/// time, so that its store stays available. Asks the user first if stopping one machine would cost the others their
+/// majority. Returns once every member that was serving before is serving again, so that the next command can stop
+/// another member.
 pub fn in_turns(
     context: &Context,
     names: &[MachineName],
@@ -234,7 +236,7 @@ fn by_cluster(
     groups.into_iter().map(find).collect()
 }
 
-/// Waits until a machine that was away takes part in its store again.
+/// Waits until a machine that was stopped serves as a member of its store again.
 fn wait_until_serving(
     context: &Context,
     cluster: &MachineName,

@@ -31,7 +31,8 @@ use crate::{authority, cluster, detached, kubernetes, moved, roles, users};
 const ANSWER: Duration = Duration::from_secs(30);
 /// The file in the cluster's directory that holds the store's data from the last recovery.
 const COPY: &str = "recovery.db";
-/// The amount added to the revision, which exceeds how far any client can be ahead of the data.
+/// The amount added to the revision. It exceeds the number of revisions by which any client can be ahead of the
+/// recovered data.
 pub(crate) const REVISION_BUMP: u64 = kv_api::restored::REVISION_BUMP.unsigned_abs();
 /// The command that tests whether an earlier try was interrupted after it had stopped the store.
 const IS_SET_ASIDE: &str = "test -d /var/lib/kv-recovery/old";

@@ -1,5 +1,5 @@
-//! `rmachine cluster restore`: sets a cluster's store back to a backup. All members bootstrap a new store from the file,
-//! at a revision above every earlier one, so that each client reads everything again.
+//! `rmachine cluster restore`: rolls a cluster's store back to a backup. All members bootstrap a new store from the
+//! file, at a revision above every earlier revision, so that each client reads everything again.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -33,8 +33,8 @@ const SERVE_TIMEOUT: Duration = Duration::from_secs(600);
 const FLEET_TIMEOUT: Duration = Duration::from_secs(60);
 /// The file with the data that the last restore replaced, in the cluster's directory.
 const COPY: &str = "before-restore.db";
-/// The file with the replaced data while a restore is unfinished. That restore may be reading [`COPY`], and may have to
-/// be repeated.
+/// The file that holds the replaced data while a restore is unfinished. It is separate from [`COPY`], because that
+/// restore may be reading from that file and may have to be repeated.
 const NEW_COPY: &str = "restoring.db";
 /// The file with the data that a repeated restore replaced. The cluster may have been used since the first attempt.
 const RETRY_COPY: &str = "before-retry.db";
@@ -121,7 +121,8 @@ pub fn restore_fetched(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the machines that have a member: as the store lists them, or as the record does if no member answers.
+/// Returns the machines that run a store member, according to the store's member list, or to the cluster's record if no
+/// member responds.
 fn members(
     record: &Cluster,
     observation: &Observation,
@@ -222,7 +223,8 @@ fn replace(
     Ok(())
 }
 
-/// Copies the data that is about to be replaced. The admissions are those before the first attempt.
+/// Saves a copy of the data that is about to be replaced. Returns the admissions as they were before the first restore
+/// attempt.
 fn save_present(
     context: &Context,
     name: &MachineName,

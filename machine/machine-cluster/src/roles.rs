@@ -16,20 +16,21 @@ use crate::kv::{Kv, KvMember};
 /// The file in a machine's directory that holds the role in which it last joined or left a cluster.
 const LAST_ROLE: &str = "last-role";
 const STATE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The command that tests whether a machine is a worker. A manager that has only lost its data still has the service
-/// enabled. A machine that left has no fleet.
+/// The command that tests whether a machine is a worker: it has no kv data, `kv.service` is disabled and
+/// `fleet.service` is enabled. A manager that has only lost its data still has `kv.service` enabled, and a machine that
+/// left has `fleet.service` disabled.
 const IS_WORKER: &str =
     "test ! -e /var/lib/kv && ! systemctl is-enabled kv.service && systemctl is-enabled fleet.service";
 
-/// Returns whether a machine is a manager, by kv's list of members, or by the record if no member answered. A peer URL
-/// can be changed, so the name counts too.
+/// Returns whether a machine is a manager, according to kv's member list, or to the record if no member responded. A
+/// member matches by its name as well as by its peer URL, because the URL can be changed.
 pub fn is_manager(name: &MachineName, member: &Member, listed: &[KvMember]) -> bool {
     let is_its = |it: &KvMember| it.name == name.as_str() || it.peer_urls.contains(&member.peer_url());
     !member.worker && (listed.is_empty() || listed.iter().any(is_its))
 }
 
-/// Decides as [`is_manager`] does, except that a machine that has only taken another one's address does not get its
-/// role.
+/// Returns whether a machine is a manager, like [`is_manager`], except that a machine that has taken over a manager's
+/// address does not inherit that manager's role.
 pub fn is_manager_in(record: &Cluster, name: &MachineName, listed: &[KvMember]) -> bool {
     let Some(member) = record.members.get(name) else { return false };
     let is_anothers = |it: &KvMember| {
@@ -43,8 +44,8 @@ pub fn is_manager_in(record: &Cluster, name: &MachineName, listed: &[KvMember]) 
     (listed.is_empty() || !possible.is_empty()) && is_manager(name, member, &possible)
 }
 
-/// Returns the managers that answer, by the store's own list. Keys go to and come from these alone, since a worker can
-/// claim anything.
+/// Returns the managers that respond and that the store's own member list confirms. Keys are exchanged only with these
+/// machines, since a worker can claim anything.
 pub(crate) fn confirmed_managers(context: &Context, cluster: &MachineName) -> Result<Vec<Machine>, Failure> {
     let store = Connection::open(context, cluster, connection::TIMEOUT)?;
     let listed = store.call(async |client| swarm_node::cluster::Cluster(client.clone()).managers().await)?;

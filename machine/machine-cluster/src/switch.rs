@@ -26,7 +26,7 @@ use crate::cluster;
 const SOCKET: &str = "switch.sock";
 const LEASES: &str = "leases";
 const LOG: &str = "switch.log";
-/// Time for a restarting machine to come back before the switch ends.
+/// How long a switch without machines keeps running, so that a restarting machine can reconnect.
 const IDLE: Duration = Duration::from_secs(60);
 const START_LIMIT: Duration = Duration::from_secs(10);
 /// How long to wait for an unused switch to exit. A boot server may keep a switch that has no machines.
@@ -39,7 +39,7 @@ pub fn socket(cluster: &MachineName) -> String {
     format!("clusters/{cluster}/{SOCKET}")
 }
 
-/// Starts the switch that a machine is attached to, unless it runs.
+/// Starts the switch that a machine is attached to, unless it is already running.
 pub fn ensure_for(context: &Context, machine: &Machine) -> Result<(), Failure> {
     if is_missing_for(context, machine) { ensure(context, machine.switch()) } else { Ok(()) }
 }
@@ -49,7 +49,7 @@ pub fn is_missing_for(context: &Context, machine: &Machine) -> bool {
     machine.local_network() == Some(LocalNetwork::Switch) && !listens(&dir(context, machine.switch()))
 }
 
-/// Starts the switch unless it runs.
+/// Starts the switch unless it is already running.
 pub fn ensure(context: &Context, cluster: Option<&MachineName>) -> Result<(), Failure> {
     let owner = cluster.map_or("the shared network".to_owned(), |name| format!("cluster `{name}`"));
     let dir = dir(context, cluster);
@@ -108,7 +108,8 @@ pub fn end_unused(context: &Context) {
     }
 }
 
-/// Returns whether the switch of a cluster runs. A QEMU that lost it does not connect to its successor.
+/// Returns whether the switch of a cluster is running. A QEMU whose switch has exited does not reconnect to a new
+/// switch.
 pub fn is_there(context: &Context, cluster: &MachineName) -> bool {
     listens(&dir(context, Some(cluster)))
 }

@@ -1,11 +1,11 @@
 //! The lock that lets one workstation at a time upgrade, restore or change the members of a routed cluster.
 //!
 //! The lock is a key in the store that names its holder, under a lease that a thread renews. A command that repairs a
-//! cluster without a quorum begins without the lock, and that thread takes it as soon as the store serves. A command
-//! that finds another holder then is interrupted, as by Ctrl-C.
+//! cluster without a quorum begins without the lock, and the thread takes the lock as soon as the store serves. If the
+//! thread then finds another holder, the command is interrupted as if by Ctrl-C.
 //!
-//! A restore replaces the store together with the lock. Its holder notices the store's new id and writes the key again,
-//! while waiting commands hold back.
+//! A restore replaces the store together with the lock. The holder notices the store's new id and writes the key again.
+//! Waiting commands pause meanwhile.
 
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
@@ -30,8 +30,8 @@ use crate::connection::{ConnectError, Connection, TIMEOUT};
 use crate::{kv, moved, roster, users};
 
 const KEY: &str = "/_rmachine/cluster/lock";
-/// The local lock file in a cluster's directory. It records the lease, so that the successor of a killed command need
-/// not wait.
+/// The local lock file in a cluster's directory. It records the lease, so that the command after a killed command need
+/// not wait for that lease to expire.
 const FILE: &str = "turn.lock";
 const TTL: Duration = Duration::from_secs(60);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
@@ -54,8 +54,8 @@ pub struct Turn<'a> {
     _keeper: Option<Arc<Keeper>>,
 }
 
-/// Waits for the lock, and then brings the records of the cluster's machines up to date. `command` is shown to those that wait.
-/// The caller does not hold the lock of the cluster's record.
+/// Waits for the lock, and then updates the records of the cluster's machines. `command` is shown to other users who
+/// wait for the lock. The caller must not hold the lock of the cluster's record.
 pub fn take<'a>(context: &'a Context, cluster: &MachineName, command: &str) -> Result<Turn<'a>, Failure> {
     let mut held = HELD.lock().unwrap_or_else(PoisonError::into_inner);
     let mut keeper = held.get(cluster).and_then(Weak::upgrade);
@@ -226,7 +226,8 @@ impl Claim {
         Connection::open(&self.context, &self.cluster, TIMEOUT)
     }
 
-    /// Returns the store once the lock is taken, or `None` if the store cannot grant one.
+    /// Waits for the lock, and returns the connection to the store. Returns `None` if the store is unable to grant the
+    /// lock.
     fn wait(&mut self, context: &Context) -> Result<Option<Connection>, Failure> {
         let mut waiting =
             Waiting { context, cluster: self.cluster.clone(), began: Instant::now(), reason: None };
@@ -274,7 +275,7 @@ impl Claim {
         }
     }
 
-    /// Takes or renews the lock, or else describes its holder.
+    /// Takes or renews the lock. If another command holds the lock, returns a description of that holder instead.
     fn assert(&mut self, store: &Connection) -> Result<Option<String>, Failure> {
         let found = store.call(async |client| client.get(KEY).await)?;
         let holder: Value =

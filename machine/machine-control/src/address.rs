@@ -16,8 +16,8 @@ use crate::machine::Machine;
 /// A marker file that exists in a machine's directory while another member answers at its address.
 const DISPLACED: &str = "displaced";
 
-/// Stores the addresses that a driver has learned, unless a command works on the machine. In that case the next command
-/// queries them again.
+/// Stores the addresses that a driver has learned, unless another command has locked the machine. In that case the next
+/// command queries the addresses again.
 pub(crate) fn remember(machine: &Machine) {
     let name = &machine.record.name;
     let saved = Store::at(&machine.place.store).and_then(|store| {
@@ -50,7 +50,8 @@ pub fn can_move(machine: &Machine) -> bool {
     (is_remote || is_adopted) && machine.record.is_complete()
 }
 
-/// Returns a machine's address if only its record has it, and no provider, name server or switch does.
+/// Returns a machine's address if the record is its only source, that is, if no provider, name server or switch knows
+/// the address.
 pub fn stored(machine: &Machine) -> Option<Ipv4Addr> {
     let is_stored = machine.kind.bare_metal().is_some()
         || machine.record.driver_name == GenericDriver::NAME
@@ -70,8 +71,8 @@ pub fn store(context: &Context, machine: &Machine, address: Ipv4Addr) -> Result<
     set_displaced(machine, false)
 }
 
-/// Returns whether another member was last seen at the machine's address. The machine then counts as stopped: the
-/// other's engine has a valid certificate for that address, so a Docker client could not tell them apart.
+/// Returns whether another member was last seen at the machine's address. The machine then counts as stopped: the other
+/// member's engine has a valid certificate for that address, so a Docker client could not tell the two apart.
 pub fn is_displaced(machine: &Machine) -> bool {
     machine.record.host_options.cluster.is_some()
         && std::fs::read_to_string(machine.place.dir.join(DISPLACED))

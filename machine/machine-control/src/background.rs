@@ -39,7 +39,7 @@ impl Drop for Shield {
     }
 }
 
-/// Starts the watcher of a machine that runs and has none.
+/// Starts a watcher for a running machine that has no watcher yet.
 pub(crate) fn ensure_watcher(machine: &Machine, _shield: &Shield) -> Result<(), Failure> {
     let Some(pid) = hypervisor_pid(machine) else { return Ok(()) };
     let name = &machine.record.name;

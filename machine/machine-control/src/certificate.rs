@@ -37,7 +37,7 @@ pub fn days_left(machine: &Machine) -> Option<i64> {
     Some((cert.not_after - OffsetDateTime::now_utc()).whole_days())
 }
 
-/// Returns whether the machine's certificate lacks a name or address that the machine has by now.
+/// Returns whether the machine's certificate lacks one of the machine's current names or addresses.
 pub fn lacks_names(machine: &Machine) -> bool {
     let read = |file: &str| std::fs::read_to_string(machine.place.dir.join(file)).unwrap_or_default();
     !machine.driver.has_own_engine()

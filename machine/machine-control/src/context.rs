@@ -12,7 +12,7 @@ use machine_types::MachineName;
 use crate::failure::Failure;
 use crate::interrupt;
 
-/// How long a command waits for another one that works on the same machine.
+/// How long a command waits for another command that works on the same machine.
 const LOCK_LIMIT: Duration = Duration::from_secs(10);
 
 /// The state that every command needs: the store, the key files and the cancellation flag.

@@ -29,7 +29,7 @@ pub(crate) const GRANT: &str =
 pub(crate) const REVOKE: &str =
     "role revoke-permission command requires role name and key [endkey] as its argument";
 
-/// Reports what is wrong, or prints the help that was asked for.
+/// Reports a command-line error or prints the requested help, and returns the exit code.
 pub(crate) fn ended(error: &Error) -> ExitCode {
     let text = |kind: ContextKind| match error.get(kind) {
         Some(ContextValue::String(text)) => text.clone(),

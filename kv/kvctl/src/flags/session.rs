@@ -20,7 +20,8 @@ pub(crate) struct Session {
     pub(crate) config: Config,
 }
 
-/// Creates a client that starts at an up-to-date voter. An endpoint that is down would use up the command's timeout.
+/// Creates a client that tries an up-to-date voter first. Trying an endpoint that is down would use up the command's
+/// timeout.
 async fn connect(mut config: Config) -> Result<Client, ConfigError> {
     let client = Client::new(config.clone())?;
     if config.endpoints.len() == 1 {
@@ -57,8 +58,10 @@ async fn first_voter(client: &Client) -> Option<usize> {
 }
 
 impl Args {
+    /// Opens the session.
+    ///
     /// # Errors
-    /// Opens the session. As in etcdctl, a rejected login gives exit code 2.
+    /// Fails if the connection flags are invalid or the login fails. As in etcdctl, a rejected login gives exit code 2.
     pub(crate) async fn session(&self) -> Result<Session, CliError> {
         let endpoints = self.find_endpoints().await?;
         let mut config = Config::new(endpoints.iter().map(|endpoint| endpoint.trim()));

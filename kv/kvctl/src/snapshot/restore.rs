@@ -58,7 +58,7 @@ pub(super) async fn restore(command: &flags::Restore) -> Result<ExitCode, CliErr
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the new cluster, which must have this member at these URLs.
+/// Builds the description of the new cluster. `--initial-cluster` must list this member with its advertised peer URLs.
 async fn cluster(command: &flags::Restore) -> Result<Restored, CliError> {
     let members: Vec<(&str, &str)> = command
         .initial_cluster

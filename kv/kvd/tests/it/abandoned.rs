@@ -123,7 +123,7 @@ fn a_cancelled_waiter_leaves_the_queue() {
     });
 }
 
-/// HTTP/2 frames are written by hand, so that all arrive before the member accepts the first call.
+/// The test writes the HTTP/2 frames itself, so that they all arrive before the member accepts the first call.
 #[test]
 fn a_connection_survives_many_calls_cancelled_at_once() {
     const HEADERS: u8 = 1;

@@ -115,7 +115,7 @@ impl Chaos {
         self.members.keys().copied().collect()
     }
 
-    /// Clients that write and read until stopped, each through one member.
+    /// Starts clients that write and read until they are stopped. Each client uses one member.
     fn clients(&self, running: &mut tokio::task::JoinSet<()>) {
         for number in 0..6_usize {
             let at = self.all()[number % self.members.len()];
@@ -277,7 +277,7 @@ impl Chaos {
     }
 }
 
-/// Every event below a prefix, from the beginning to a revision.
+/// Returns every event of the test's keys, from the first revision to `upto`.
 async fn history(client: &Client, upto: i64) -> Vec<Event> {
     let options = WatchOptions::prefix(KEYS).from_revision(1).with_prev_kv();
     let mut watch = client.watch(options).await.expect("watched");

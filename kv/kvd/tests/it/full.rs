@@ -99,7 +99,7 @@ fn reports_full_disk(member: &Member, cause: &str) {
     assert!(health.contains("is unhealthy"), "{health}");
 }
 
-/// Deletes a key as a client does that checks its revision first.
+/// Deletes a key in a transaction that first checks that the key exists.
 fn deletes(member: &Member, key: &str) {
     let txn = Txn::new().when([compare::exists(key.to_owned())]).then([op::delete(key.to_owned())]);
     let done = block_on(async { client(member).txn(txn.or_else([op::put("missing", "")])).await });

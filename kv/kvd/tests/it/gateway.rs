@@ -38,7 +38,7 @@ fn websocket(member: &Member, headers: &str) -> (BufReader<TcpStream>, String) {
     open(member, "GET /v3/watch", &format!("{handshake}{headers}"), "")
 }
 
-/// Sends a short frame, and returns the first byte and the text of the next received frame.
+/// Sends a short WebSocket frame, and returns the first byte and the text of the next received frame.
 fn exchange(socket: &mut BufReader<TcpStream>, first: u8, text: &str) -> (u8, String) {
     let mask = [1, 2, 3, 4];
     let masked = text.bytes().zip(mask.iter().cycle()).map(|(byte, mask)| byte ^ mask);

@@ -1,5 +1,6 @@
-//! Seeded random requests, made from the protocol's descriptors: each is refused, or survives encoding, decoding and
-//! applying. `KV_SEEDS=n` runs more seeds; a failure prints its seed.
+//! Tests seeded random requests that are generated from the protocol's descriptors. Each request must either be
+//! rejected, or be encoded, decoded and applied without a crash. `KV_SEEDS=n` runs more seeds; a failure prints its
+//! seed.
 
 use std::{sync::Arc, time::Duration};
 

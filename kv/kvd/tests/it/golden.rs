@@ -14,7 +14,7 @@ pub(crate) struct Block {
     pub(crate) answer: String,
 }
 
-/// Returns the lines of a script that do something.
+/// Returns the command lines of a script, without comments and blank lines.
 pub(crate) fn lines(script: &str) -> impl Iterator<Item = &str> {
     script.lines().map(str::trim_end).filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
@@ -28,8 +28,8 @@ fn recorded(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it").join(name)
 }
 
-/// Returns how many lines etcd answered to each line of a script, so that a test can wait for them. Zero while answers
-/// are being recorded, and for lines that are not compared.
+/// Returns the number of lines in etcd's response to each line of a script, so that a test can wait for that much
+/// output. The number is zero while responses are being recorded, and for lines that are not compared.
 pub(crate) fn answer_lengths(name: &str) -> impl Iterator<Item = usize> {
     let is_recording = std::env::var_os("KV_RECORD").is_some();
     let text = if is_recording { None } else { std::fs::read_to_string(recorded(name)).ok() };
@@ -49,7 +49,7 @@ pub(crate) fn check_script(name: &str, reference: &str, least: usize, run: impl 
     compare(name, least, |_| true, &run(KVD));
 }
 
-/// Compares answers with the recorded ones to the `wanted` lines of a script.
+/// Compares `ours` with etcd's recorded responses to the script lines that `wanted` selects.
 pub(crate) fn compare(name: &str, least: usize, wanted: impl Fn(&str) -> bool, ours: &[Block]) {
     let expected = std::fs::read_to_string(recorded(name)).expect("recorded");
     let mut expected = blocks(&expected);
@@ -109,9 +109,10 @@ pub(crate) fn normalise(text: &str, layout: &Layout) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Replaces random 64-bit IDs: hexadecimal ones by `ID`, and decimal ones by `NUMBER`.
+/// Replaces random 64-bit IDs: hexadecimal IDs with `ID`, and decimal IDs with `NUMBER`.
 ///
-/// About one hexadecimal ID in 1,500 has no letter. So up to 16 digits are decimal only as a field's value, after a colon.
+/// About one hexadecimal ID in 1,500 has no letter. A number of up to 16 digits therefore counts as decimal only if it
+/// is a field's value, after a colon.
 fn mask_ids(text: &str) -> String {
     let is_separator = |letter: char| !letter.is_ascii_alphanumeric();
     let mut masked = String::new();

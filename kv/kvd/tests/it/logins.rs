@@ -56,7 +56,7 @@ async fn calls_leases_and_watches_log_in_again() {
     assert_eq!(watched.events[0].kv.as_ref().unwrap().value, "value");
 }
 
-/// etcd's client ends a watch if this call is refused.
+/// A login must wait for a leader, because etcd's client ends a watch if its login is rejected.
 #[tokio::test]
 async fn a_login_waits_for_the_first_election() {
     if !has("etcdctl") {

@@ -69,7 +69,7 @@ impl Network {
         format!("10.77.0.{}", at + 1)
     }
 
-    /// Cuts a member off, or joins it again.
+    /// Disconnects a member from the network, or reconnects it.
     pub(crate) fn link(&self, at: usize, up: bool) {
         let state = if up { "up" } else { "down" };
         let done = run(&format!("ip netns exec {} ip link set v{at} {state}", self.hub()));

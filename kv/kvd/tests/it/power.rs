@@ -31,7 +31,7 @@ fn client(urls: impl IntoIterator<Item = String>, limit: Duration) -> Client {
     Client::new(config).expect("plain URLs")
 }
 
-/// A client that writes, whatever happens, and remembers what was acknowledged.
+/// Writes keys continuously, ignoring errors, and records the writes that were acknowledged.
 async fn write(client: Client, number: usize, epoch: Instant, records: Arc<Mutex<Vec<Record>>>) {
     for turn in 0.. {
         let key = format!("k{}", turn % 5);
@@ -52,7 +52,7 @@ async fn write(client: Client, number: usize, epoch: Instant, records: Arc<Mutex
     }
 }
 
-/// Returns the history that a member has, up to a revision, and its hash there.
+/// Returns a member's history up to revision `end`, and the member's hash at that revision.
 async fn history(url: &str, end: i64) -> (Writes, u32) {
     let client = client([url.to_owned()], Duration::from_secs(10));
     let deadline = Instant::now() + TIMEOUT;

@@ -7,7 +7,7 @@ fn text(endpoint: &str, args: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }
 
-/// Saves what a member holds, and checks what etcdctl says of the file.
+/// Saves a snapshot of a member, and checks the status that etcdctl reports for the file.
 fn save(member: &Member, file: &str) {
     text(&member.client, &["snapshot", "save", file]);
     let status = text(&member.client, &["snapshot", "status", file, "-w", "json"]);

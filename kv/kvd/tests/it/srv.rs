@@ -13,7 +13,8 @@ use crate::{
 const SRV: [u8; 2] = [0, 33];
 const HOST: &[u8] = b"\x09localhost\x00";
 
-/// Answers questions for SRV records of one name; all lead to localhost.
+/// Builds the reply to a DNS query. The SRV records of `name` point to these ports on localhost, and other queries get
+/// no records.
 fn answer(question: &[u8], name: &str, ports: &[u16]) -> Vec<u8> {
     let end = 12 + question[12..].iter().position(|byte| *byte == 0).expect("a name") + 1;
     let labels: Vec<u8> =

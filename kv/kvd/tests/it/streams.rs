@@ -63,7 +63,8 @@ async fn pipelined_requests_all_get_responses() {
     assert!(reported.values().all(|events| *events == 1), "each is notified once");
 }
 
-/// More events are due at once than the hub hands out in a turn, for more watches than a stream's queue holds.
+/// More events are pending than the watch hub delivers in one batch, and there are more watches than a stream's queue
+/// has room for.
 #[tokio::test]
 async fn many_watches_get_every_event_once_and_in_order() {
     const WATCHES: usize = 600;

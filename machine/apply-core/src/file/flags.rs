@@ -62,7 +62,7 @@ pub fn may_be_path(flag: &Arg) -> bool {
     matches!(value_name(flag), "FILE" | "DIR" | "IMAGE" | "DIR|ID")
 }
 
-/// Returns why a flag refuses a value.
+/// Validates a value with the flag's own parser. The error explains why the value is invalid.
 pub fn check(flag: &Arg, value: &str) -> std::result::Result<(), String> {
     let alone = Arg::new("value").long("value").value_parser(flag.get_value_parser().clone());
     let command = Command::new("check").arg(alone.value_delimiter(flag.get_value_delimiter()));

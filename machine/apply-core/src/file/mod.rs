@@ -232,7 +232,7 @@ fn main_value<'a>(node: &'a Node, keys: &[&str]) -> Result<&'a Node> {
     node.require(keys[0])
 }
 
-/// Returns the entries of a mapping. Refuses a key without a value, which could mean both "none" and "not managed".
+/// Returns the entries of a mapping. Rejects a key without a value, which could mean either "none" or "not managed".
 fn entries(node: &Node) -> Result<impl Iterator<Item = (&str, &Node)>> {
     if let Some((key, empty)) = node.empty_entries().next() {
         let error = empty.at.error(format!("`{key}` has no value"));

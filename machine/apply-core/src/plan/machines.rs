@@ -121,7 +121,8 @@ impl<'a> Planner<'a> {
         self.plan
     }
 
-    /// Returns the running machines that stay, and those that are erased, each with its step.
+    /// Splits the machines into the running machines that are kept and the machines that must be erased. Each machine
+    /// to erase comes with the step that erases it.
     fn classify(&mut self) -> (Vec<Pair<'a>>, Vec<(Pair<'a>, Step)>) {
         let mut kept = Vec::with_capacity(self.pairs.len());
         let mut renewed = Vec::new();
@@ -200,7 +201,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Changes options and releases, and returns the restarts of voters that are not possible yet.
+    /// Plans the changes to options and releases. Returns the voter restarts that must be postponed.
     fn change(&mut self, kept: &[Pair<'_>]) -> Vec<Step> {
         let mut ordered = kept.to_vec();
         ordered.sort_by_key(|(wanted, found)| (!found.is_upgrading, wanted.role == Role::Worker));
@@ -242,7 +243,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Adds a step that ends a machine's vote, unless the others would have no majority. Returns whether it was added.
+    /// Adds a step that removes a machine's vote, unless the remaining voters would have no majority. Returns whether
+    /// the step was added.
     fn depart(&mut self, found: &ObservedMachine, step: Step) -> bool {
         let voters = self.voters - usize::from(found.votes);
         let serving = self.serving - usize::from(found.serves);
@@ -281,7 +283,7 @@ fn creations<'a>(machines: impl Iterator<Item = &'a DesiredMachine>, role: Role)
         .collect()
 }
 
-/// Returns the step that erases a machine, if an option can change in no other way.
+/// Returns the step that replaces or reinstalls a machine, if an option can be changed in no other way.
 fn renewal(wanted: &DesiredMachine, found: &ObservedMachine) -> Option<Step> {
     if let Some(keys) = differing(wanted, found, Change::Replace) {
         return Some(Step::Remove { name: found.name.clone(), keys });

@@ -1,8 +1,8 @@
 //! Compares a cluster file with the observed cluster and plans the steps that make them match.
 //!
-//! Stopped machines and interrupted changes of membership hide what the cluster has, so they get a partial plan of their
-//! own. Otherwise the machines change first, and then what runs on them. Hash maps keep the time linear; they are never
-//! iterated, so equal inputs give equal plans.
+//! The cluster cannot be fully observed while machines are stopped or a membership change is incomplete, so these are
+//! repaired first, in a partial plan. Otherwise the plan changes the machines first, and then what runs on them. Hash
+//! maps keep the planning time linear. They are never iterated, so equal inputs give equal plans.
 
 mod machines;
 #[cfg(test)]

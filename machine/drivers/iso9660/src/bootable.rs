@@ -1,7 +1,8 @@
-//! An image that boots both as a CD and as a disk, by BIOS and by UEFI.
+//! Builds an image that boots both as a CD and as a disk, with BIOS or UEFI.
 //!
-//! On a CD, firmware follows the El Torito catalog to GRUB's image or to a FAT filesystem. On a disk it reads sector 0,
-//! which ISO 9660 leaves free: there the boot code leads to the same image, and a partition to the same filesystem.
+//! On a CD, the firmware follows the El Torito catalog to GRUB's image or to a FAT filesystem. On a disk it reads
+//! sector 0, which ISO 9660 leaves free. The boot code in that sector loads the same GRUB image, and a partition entry
+//! points to the same filesystem.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -21,7 +21,7 @@ pub(crate) struct Tree<'a> {
 }
 
 impl<'a> Tree<'a> {
-    /// Places the directories, and then the files in their order, from the sector `first` on.
+    /// Lays out the directories and then the files, in their given order, starting at sector `first`.
     pub(crate) fn new(files: &[(&'a str, &[u8])], first: usize) -> Self {
         let above = |path: &'a str| path.match_indices('/').map(move |(at, _)| &path[..at]);
         let directories: BTreeSet<&str> = files.iter().flat_map(|(path, _)| above(path)).collect();
@@ -46,7 +46,7 @@ impl<'a> Tree<'a> {
         self.extents[path].0
     }
 
-    /// The record of the root in the volume descriptor.
+    /// Returns the root directory's record for the volume descriptor.
     pub(crate) fn root_record(&self) -> Vec<u8> {
         let (sector, size) = self.extents[""];
         record(&[0], sector, size, DIRECTORY)
@@ -57,7 +57,7 @@ impl<'a> Tree<'a> {
         self.directories.iter().map(|path| (*path, self.listing(path)))
     }
 
-    /// The list of all directories, in one of the two byte orders.
+    /// Encodes the path table, which lists all directories, in the given byte order.
     pub(crate) fn path_table(&self, is_big_endian: bool) -> Vec<u8> {
         let mut table = Vec::new();
         for path in &self.directories {
@@ -125,7 +125,7 @@ fn split(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))
 }
 
-/// The stem and the extension, in the characters that ISO 9660 allows.
+/// Returns the stem and the extension of a file's name, restricted to the characters that ISO 9660 allows.
 fn short_name(path: &str) -> (String, String) {
     let name = split(path).1;
     let (stem, extension) = name.rsplit_once('.').unwrap_or((name, ""));

@@ -1,10 +1,11 @@
-//! Checks whether /dev/kvm runs code at the speed of hardware.
+//! Checks whether /dev/kvm runs code at hardware speed.
 //!
-//! A device that opens, has the right version and makes virtual machines may still emulate every
-//! instruction in software, a thousand times slower than QEMU's own translator. So this runs a
-//! short loop in a real virtual processor and looks at the time that took. It never starts QEMU.
+//! A device that opens, has the right version and creates virtual machines may still emulate every instruction in
+//! software, a thousand times slower than QEMU's own translator. The probe therefore times a short loop on a real
+//! virtual CPU. It never starts QEMU.
 //!
-//! On arm64 it only creates a virtual machine. If a guest then stays silent, the driver falls back to emulation.
+//! On arm64 the probe only creates a virtual machine. If a guest later produces no output, the driver falls back to
+//! emulation.
 
 #![allow(unsafe_code, reason = "KVM is ioctls and shared memory")]
 
@@ -19,11 +20,11 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-/// Processor time that the loop may take. Hardware needs about a millisecond; a processor that is
-/// emulated in software was seen to take 300 ms.
+/// The CPU time that the loop may take. Hardware needs about a millisecond; a CPU that is emulated in software was
+/// measured at 300 ms.
 pub const LIMIT: Duration = Duration::from_millis(50);
 
-/// When to stop waiting for the loop, however loaded this workstation is.
+/// The wall-clock timeout for the loop, which applies however loaded this workstation is.
 pub const DEADLINE: Duration = Duration::from_secs(2);
 
 /// The outcome of a probe.

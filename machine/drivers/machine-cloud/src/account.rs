@@ -7,7 +7,7 @@ use crate::{ApiResult, Call, Provider};
 
 const FILE: &str = "account";
 
-/// Stores the id of the account, if the provider names one.
+/// Stores the id of the account, if the provider reports an id.
 pub(crate) fn record(call: &Call<'_>, machine: &MachineDir, provider: &dyn Provider) -> ApiResult<()> {
     let Some(account) = provider.account(call)? else { return Ok(()) };
     Ok(machine_store::write_atomic(&machine.dir.join(FILE), account.as_bytes(), 0o600)

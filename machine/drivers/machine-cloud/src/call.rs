@@ -139,7 +139,8 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// Waits until no other create of this store imports a disk image, so that each is imported once.
+    /// Takes the lock that lets only one create in this store import a disk image at a time, so that each image is
+    /// imported once.
     pub fn lock_imports(&self, machine: &MachineDir) -> Result<Lock, DriverError> {
         let lock = Store::at(&machine.store)
             .and_then(|store| store.lock_disk_images(self.timing.import(), &|| self.cancel.is_cancelled()));

@@ -52,18 +52,18 @@ pub fn remove_all(call: &Call<'_>, machine: &MachineDir, cloud: &impl Cloud) -> 
     remove_listed(call, machine, || cloud.resources(call, Some(machine.id)), |it| cloud.delete(call, it))
 }
 
-/// Whether the account lists a resource of the machine, or the machine has none left.
+/// Returns whether the account lists a resource of the machine, or the machine has no resources left.
 pub fn is_known(call: &Call<'_>, machine: &MachineDir, cloud: &impl Cloud) -> ApiResult<bool> {
     Ok(!machine.dir.join(FILE).exists()
         || cloud.resources(call, Some(machine.id))?.iter().any(|resource| resource.machine == machine.id))
 }
 
-/// Whether a request for something that costs money may have had an effect.
+/// Returns whether a billable resource, such as a server, may have been created for the machine.
 pub(crate) fn may_have_server(machine: &MachineDir) -> bool {
     CleanupList::load(machine).requested.keys().any(|kind| !FREE_KINDS.contains(&kind.as_str()))
 }
 
-/// Returns how much longer the provider may still list none of the machine's new resources.
+/// Returns how much longer the machine's new resources may take to appear in the provider's lists.
 pub(crate) fn may_appear_within(call: &Call<'_>, machine: &MachineDir) -> Duration {
     let list = CleanupList::load(machine);
     list.requested.keys().map(|kind| list.may_appear_within(call, kind)).min().unwrap_or_default()

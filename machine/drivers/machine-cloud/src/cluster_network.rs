@@ -16,7 +16,8 @@ use uuid::Uuid;
 
 use crate::{ApiResult, Call, Owner, claims};
 
-/// Keeps the names of resources below 64 characters.
+/// The maximum number of characters of a cluster's name that go into a resource name. It keeps resource names below 64
+/// characters.
 const MAX_NAME: usize = 40;
 
 /// A machine's reference to its cluster's shared resources, stored with the machine's settings.
@@ -28,8 +29,8 @@ pub struct ClusterNetwork {
 }
 
 impl ClusterNetwork {
-    /// Chooses the cluster network of a new machine. The machine gets one with the driver's flag, with `--hostos`, or
-    /// if its cluster has a network already.
+    /// Chooses the cluster network of a new machine. The machine gets a network if the driver's flag or `--hostos` is
+    /// given, or if its cluster already has a network.
     pub fn choose(
         request: &CreateRequest<'_>,
         driver: &str,
@@ -77,7 +78,7 @@ impl ClusterNetwork {
         admitting(&needed_ports(ssh_port), &Source::ANYWHERE)
     }
 
-    /// Fails if a new machine behind these rules could not be reached.
+    /// Fails if these firewall rules would make a new machine unreachable.
     pub fn check_rules(&self, rules: &Rules, ssh_port: u16) -> Result<(), DriverError> {
         let Some(port) = needed_ports(ssh_port).into_iter().find(|port| !is_open(rules, *port)) else {
             return Ok(());
@@ -94,7 +95,7 @@ impl ClusterNetwork {
         Ok((claims::add(machine, self.id)?, lock))
     }
 
-    /// Gives up the claim of a machine whose server is gone, and calls `remove` first if it is the last claim.
+    /// Releases the claim of a machine whose server is gone. If it is the last claim, calls `remove` first.
     pub fn leave(
         &self,
         call: &Call<'_>,
@@ -114,8 +115,8 @@ impl ClusterNetwork {
         })?)
     }
 
-    /// Fails if the network has a fully created machine. Call this when the provider lists no network: such a machine
-    /// must then be in another account.
+    /// Fails if a fully created machine already belongs to the network. Call this when the provider lists no such
+    /// network: that machine must then be in another account.
     pub fn check_is_new(&self, machine: &MachineDir) -> Result<(), DriverError> {
         let Some(user) = self.other_members(machine)?.into_iter().next() else { return Ok(()) };
         Err(DriverError::check(format!(
@@ -144,8 +145,8 @@ impl ClusterNetwork {
         ));
     }
 
-    /// Whether the machine is one of several leftover machines. `gc` removes them one by one, and the later ones still
-    /// need their firewall.
+    /// Returns whether the machine is one of several leftover machines in this network. `gc` removes them one by one,
+    /// and those not yet removed still need the firewall.
     fn is_one_of_several_leftovers(&self, machine: &MachineDir) -> Result<bool, DriverError> {
         let leftovers = main_store(machine)?
             .leftovers()
@@ -181,7 +182,8 @@ impl ClusterNetwork {
     }
 }
 
-/// Opens the main store. A leftover machine has a store of its own, while the rest of its cluster may still exist.
+/// Opens the main store. A leftover machine is kept in a separate store, while the rest of its cluster may still be in
+/// the main store.
 fn main_store(machine: &MachineDir) -> Result<Store, DriverError> {
     Store::at(&machine.store)
         .and_then(|store| Store::at(store.main_root()))

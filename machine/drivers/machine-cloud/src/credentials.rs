@@ -13,7 +13,8 @@ const FILE: &str = "credentials.json";
 /// Secrets by name.
 pub type Secrets = Map<String, Value>;
 
-/// The secrets that were typed as flags. `flags` are pairs of a flag's id and the name to store it under.
+/// Returns the secrets that were given as command-line flags. Each pair in `flags` is a flag's id and the name to store
+/// its secret under.
 #[must_use]
 pub fn from_command_line(matches: &ArgMatches, flags: &[(&str, &str)]) -> Secrets {
     let typed = flags.iter().filter(|(id, _)| matches.value_source(id) == Some(ValueSource::CommandLine));

@@ -72,8 +72,8 @@ impl Http {
         Self::trusting(provider, endpoint, tls::from_bundle(bundle)?)
     }
 
-    /// Ignores `RateLimit-Reset`, for a provider that sets it to when the whole quota is restored instead of when the
-    /// next request is allowed.
+    /// Ignores the `RateLimit-Reset` header. Use this for a provider whose header gives the time when the whole quota
+    /// is restored, not the time when the next request is allowed.
     #[must_use]
     pub fn ignoring_rate_limit_reset(self) -> Self {
         Self { obeys_reset: false, ..self }

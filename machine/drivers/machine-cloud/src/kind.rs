@@ -34,7 +34,8 @@ pub trait Cloud: Provider + Args + Serialize + DeserializeOwned + 'static {
         None
     }
 
-    /// The tagged resources, servers first. With `machine`, those of other machines may be left out.
+    /// Lists the tagged resources, servers first. If `machine` is given, the resources of other machines may be
+    /// omitted.
     fn resources(&self, call: &Call<'_>, machine: Option<Uuid>) -> ApiResult<Vec<Resource>>;
 
     /// Deletes a resource, and succeeds if it is gone already.
@@ -112,7 +113,8 @@ impl<C: Cloud> DriverKind for CloudKind<C> {
         Ok(Box::new(ServerDriver::load(C::INFO.name, cloud, data)?.with_timing(self.timing)))
     }
 
-    /// Resumes a create with the stored settings, because its existing resources would not be found in another region.
+    /// Resumes a create with its stored settings. New flags could select another region, where the existing resources
+    /// would not be found.
     fn resume(&self, request: &CreateRequest<'_>, data: Value) -> Result<Box<dyn Driver>, DriverError> {
         let mut secrets = credentials::load(request.machine)?;
         secrets.extend(credentials::from_command_line(request.flags, C::SECRETS));

@@ -65,18 +65,19 @@ pub trait Provider: Send {
         Ok(())
     }
 
-    /// The network of the machine's cluster and the calls for its firewall, which replace [`Self::set_cluster_peers`].
+    /// Returns the network of the machine's cluster and the interface to its firewall. If a provider returns them, they
+    /// are used instead of [`Self::set_cluster_peers`].
     fn cluster_network(&self) -> Option<(&ClusterNetwork, &dyn Firewall)> {
         None
     }
 
-    /// The account that the credentials belong to, if the provider names it.
+    /// Returns the account that the credentials belong to, if the provider reports it.
     fn account(&self, _call: &Call<'_>) -> ApiResult<Option<String>> {
         Ok(None)
     }
 
-    /// Whether the account lists anything of the machine. A provider whose credentials are stored with the machine
-    /// cannot be in another account, and need not look.
+    /// Returns whether the account lists any resource of the machine. A provider whose credentials are stored with the
+    /// machine always uses the right account, and need not check.
     fn knows(&self, _call: &Call<'_>, _machine: &MachineDir) -> ApiResult<bool> {
         Ok(true)
     }
@@ -86,7 +87,7 @@ pub trait Provider: Send {
         Ok(false)
     }
 
-    /// Removes all that `create` made, even if that failed or was killed.
+    /// Removes every resource that `create` created, even if `create` failed or was killed.
     fn remove(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()>;
 }
 

@@ -1,5 +1,5 @@
-//! Reads and edits a provider's list of firewall rules as JSON. Providers replace the whole list, so whatever the user
-//! has added there, and rmachine does not know, must pass through unchanged.
+//! Reads and edits a provider's list of firewall rules as JSON. Providers replace the whole list, so entries that the
+//! user has added and that rmachine does not understand must pass through unchanged.
 
 use machine_core::firewall::{Ports, Rules, Source};
 use serde_json::Value;

@@ -55,7 +55,7 @@ impl Query {
         self.with(&format!("{prefix}.Name"), name).with(&format!("{prefix}.Value.1"), value)
     }
 
-    /// Selects the resources of one machine, or of all.
+    /// Filters for the resources of one machine, or of all machines if `machine` is `None`.
     pub(crate) fn owned_by(self, machine: Option<Uuid>) -> Self {
         match machine {
             Some(id) => self.filter(&format!("tag:{}", Owner::MACHINE_LABEL), &id.to_string()),
@@ -128,7 +128,8 @@ impl Service {
         Ok(Self { name, region: settings.region.clone(), http, url })
     }
 
-    /// Sends one request, signed if there are credentials. Its path is empty, or below that of the endpoint.
+    /// Sends one request, signed if there are credentials. The request's path is relative to the endpoint and may be
+    /// empty.
     pub(crate) fn exchange(
         &self,
         call: &Call<'_>,

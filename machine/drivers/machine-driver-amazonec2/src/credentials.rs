@@ -18,7 +18,7 @@ use time::{Duration, OffsetDateTime};
 use crate::AmazonEc2;
 use crate::config::{Config, Section};
 
-/// How long before their expiry credentials are renewed: longer than one call with its retries.
+/// How long before their expiry credentials are renewed. This margin is longer than one call with all its retries.
 const RENEW_BEFORE: Duration = Duration::minutes(4);
 /// The longest chain of profiles linked by `source_profile`.
 const MAX_CHAIN: usize = 16;

@@ -66,7 +66,8 @@ impl<'a> Ebs<'a> {
         self.api.call.retry(|| self.send(&request)?.field("SnapshotId"))
     }
 
-    /// Sends the blocks and completes the snapshot. Its state at EC2 shows whether EBS has accepted them.
+    /// Sends the blocks and completes the snapshot. The snapshot's state at EC2 shows whether EBS has accepted the
+    /// blocks.
     pub(crate) fn write(&self, snapshot: &str, disk: &MemoryDisk) -> ApiResult<()> {
         let blocks = disk.written_blocks(BLOCK);
         let mut digests = Vec::new();

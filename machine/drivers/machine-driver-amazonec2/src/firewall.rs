@@ -127,7 +127,7 @@ pub(crate) fn open(api: &Api<'_>, machine: &MachineDir, instance: &Instance, por
     authorize(api, &attach_own_group(api, machine, instance)?, &missing)
 }
 
-/// Makes the machine's own group admit exactly these members.
+/// Updates the machine's own security group to admit exactly these cluster members.
 pub(crate) fn set_cluster_peers(
     api: &Api<'_>,
     machine: &MachineDir,

@@ -131,7 +131,7 @@ impl OwnImage {
     }
 }
 
-/// The uploaded images of all stores, and then their snapshots.
+/// Lists the images that any store has uploaded, followed by their snapshots.
 pub(crate) fn resources(api: &Api<'_>) -> ApiResult<Vec<Resource>> {
     // A user's backup of a machine may carry the machine's tags, but no id that follows from its name.
     let resource = |kind, id: &String, name: &str, tags: &Tags| {

@@ -39,7 +39,7 @@ impl Rule {
         self.protocol == "-1" || self.protocol == other.protocol && has_ports
     }
 
-    /// Whether EC2 considers the two rules equal. It ignores their descriptions.
+    /// Returns whether EC2, which ignores descriptions, considers the two rules equal.
     pub(crate) fn duplicates(&self, other: &Self) -> bool {
         (&self.protocol, &self.ports, &self.source) == (&other.protocol, &other.ports, &other.source)
     }

@@ -76,7 +76,8 @@ impl DropletConfig {
         }
     }
 
-    /// Whether the image is a distribution, that is, a slug. Only DigitalOcean's own images have slugs.
+    /// Returns whether the image is one of DigitalOcean's distributions. Only those are named by a slug instead of an
+    /// id or a URL.
     pub(crate) fn boots_distribution(&self) -> bool {
         !self.image.contains("://") && self.image.parse::<u64>().is_err()
     }

@@ -127,7 +127,8 @@ impl DigitalOcean {
         Some(self.digitalocean_ssh_key_fingerprint.as_ref()?.trim_start_matches("MD5:"))
     }
 
-    /// The private half of the account's key; empty for the keys of ssh-agent.
+    /// Reads the private key that matches the account's ssh key. The result is empty if ssh-agent's keys are used
+    /// instead.
     pub(crate) fn login_key(&self) -> Result<Option<Vec<u8>>, DriverError> {
         let path = match (self.fingerprint(), &self.digitalocean_ssh_key_path) {
             (None, None) => return Ok(None),

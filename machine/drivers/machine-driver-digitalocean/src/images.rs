@@ -52,8 +52,8 @@ impl Client<'_> {
         })
     }
 
-    /// Lists the imported images of all stores. A snapshot may carry a machine's tags too, but its owner id is not
-    /// derived from its name.
+    /// Lists the images that any store has imported. A droplet snapshot may carry our tags too, but is skipped because
+    /// only an imported image has an owner id that is derived from its name.
     pub(crate) fn imported_images(&self) -> ApiResult<Vec<Resource>> {
         let resource = |image: Image| {
             let owner = Owner::from_tags(&image.tags?.join(" "))?;

@@ -21,7 +21,7 @@ struct Key {
     name: String,
 }
 
-/// The fingerprint of a public key line as DigitalOcean has it: MD5, in pairs of digits.
+/// Returns the fingerprint of a public key line in DigitalOcean's format: an MD5 hash as pairs of hexadecimal digits.
 #[must_use]
 pub fn fingerprint(public: &str) -> Option<String> {
     let key = STANDARD.decode(public.split_whitespace().nth(1)?).ok()?;

@@ -59,7 +59,7 @@ impl DropletProvider {
         Ok(client.droplets_of(&self.config)?.iter().map(|droplet| droplet.id).min())
     }
 
-    /// Writes the cleanup file, without which no release of rmachine removes the machine's resources.
+    /// Writes the cleanup file. Every release of rmachine needs this file to remove the machine's resources.
     fn mark_for_cleanup(&self, machine: &MachineDir, key_name: &str) -> Result<(), DriverError> {
         let mark = json!({ "endpoint": self.config.endpoint(), "droplet_tag": self.config.tag(), "key_name": key_name });
         machine_store::write_atomic(&machine.dir.join(files::CLEANUP), mark.to_string().as_bytes(), 0o600)

@@ -31,7 +31,8 @@ const CORE_DRIVERS: [&str; 13] = [
 /// The prefix that selects docker-machine's driver where a built-in driver has the same name.
 const FORCE_PLUGIN: &str = "plugin:";
 
-/// The executable of a driver. Its strings are leaked: there is one per machine that a command touches.
+/// The executable of a driver. Its strings are leaked, which is harmless because a command creates only one `Program`
+/// for each machine that it touches.
 #[derive(Clone, Copy)]
 pub(crate) struct Program {
     /// The name of the driver, as given after `-d`.

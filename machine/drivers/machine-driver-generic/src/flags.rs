@@ -1,4 +1,4 @@
-//! The flags of the `generic` driver, and the files that they lead to: the user's key and our programs.
+//! The flags of the `generic` driver, and the files that they refer to: the user's key and our programs.
 
 use std::path::PathBuf;
 
@@ -62,7 +62,7 @@ impl Generic {
         named::at(address, arch, claim, driver)
     }
 
-    /// The text of the user's private key; empty for the keys of ssh-agent.
+    /// Reads the user's private key. The result is empty if ssh-agent's keys are used instead.
     pub(crate) fn login_key(&self) -> Result<Vec<u8>, DriverError> {
         let has_agent = std::env::var_os("SSH_AUTH_SOCK").is_some_and(|path| !path.is_empty());
         let Some(source) = self.generic_ssh_key.clone().or_else(default_key) else {

@@ -59,7 +59,8 @@ impl GenericDriver {
         SocketAddr::new(self.ip_address, self.ssh_port)
     }
 
-    /// Installs the daemons, and waits for a host that reboots meanwhile. The `first` login has ruled out a wrong key.
+    /// Installs the daemons. If the host reboots meanwhile, waits until it accepts a login again. The `first` session
+    /// has already proved that the key works.
     pub(crate) fn install(
         &self,
         first: Shell,

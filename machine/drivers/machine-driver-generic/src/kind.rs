@@ -1,4 +1,4 @@
-//! The rows of `generic` and `none` in rmachine's table of drivers.
+//! Defines the entries for `generic` and `none` in rmachine's table of drivers.
 
 use clap::{Arg, ArgMatches, Args, Command};
 use machine_core::driver::{Driver, DriverError, MachineDir};

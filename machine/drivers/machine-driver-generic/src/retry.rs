@@ -1,8 +1,8 @@
 //! Retries a login while the host's ssh server restarts. cloud-init restarts the server on a new host, just after the
 //! first logins succeed.
 //!
-//! Unlike with a cloud's new server, the address and key come from the user and may be wrong. So a refused key fails at
-//! once, and a wrong port after a few attempts.
+//! The address and key come from the user, not from a cloud provider, and may be wrong. A rejected key therefore fails
+//! at once, and a wrong port fails after a few attempts.
 
 use std::error::Error;
 use std::io;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use machine_core::driver::{Cancel, DriverError};
 use machine_ssh::SshError;
 
-/// Seconds between the attempts, which are few because hosts ban clients that try often.
+/// The pauses between login attempts, in seconds. There are few attempts because hosts ban clients that try often.
 const PAUSES: [u32; 3] = [1, 3, 6];
 
 /// Calls `connect` again while the connection is refused or dropped.

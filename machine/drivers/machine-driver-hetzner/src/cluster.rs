@@ -1,5 +1,5 @@
-//! The firewall, the network and the placement group of a cluster. The request for a server names all three, so the
-//! server is never without its firewall.
+//! Manages the firewall, the network and the placement group of a cluster. The request that creates a server refers to
+//! all three, so the server is never without its firewall.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -18,7 +18,8 @@ const NETWORK: &str = "network";
 const GROUP: &str = "placement_group";
 pub(crate) const KINDS: [&str; 3] = [FIREWALL, NETWORK, GROUP];
 
-/// The only private /16 that bridges, overlays and Kubernetes do not use by default.
+/// The address range of a cluster's network. It is the only private /16 that bridges, overlays and Kubernetes do not
+/// use by default.
 const RANGE: Ipv4Addr = Ipv4Addr::new(172, 16, 0, 0);
 /// Hetzner's limit on the servers of a placement group.
 const MAX_SPREAD: usize = 10;
@@ -119,7 +120,7 @@ pub(crate) fn prepare(
     Ok(())
 }
 
-/// Warns of each server from which the firewall was removed in the console.
+/// Warns about each server that the user has detached from the firewall in Hetzner's console.
 pub(crate) fn warn_of_unprotected(api: &Api<'_>, owner: Owner, firewall: &Object) -> ApiResult<()> {
     let Some(network) = api.shared(NETWORK, owner)? else { return Ok(()) };
     let targets = firewall.items("applied_to");

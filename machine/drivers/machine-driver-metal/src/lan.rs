@@ -48,7 +48,7 @@ impl Lan {
         Ok(Self { server: None, interface: interface.map(str::to_owned), login_key })
     }
 
-    /// Offers the installer of this release to the computers that will be picked.
+    /// Starts or reuses the PXE server that offers this release's installer to the computers that the user picks.
     pub(crate) fn serving(store: &Path, interface: &str, release: PathBuf) -> Result<Arc<Self>, DriverError> {
         let mut shared = SERVING.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(lan) = shared.upgrade() {

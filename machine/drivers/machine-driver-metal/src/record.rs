@@ -39,8 +39,8 @@ pub(crate) enum Stage {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Computer {
-    /// The MAC address by which the user chose the computer. After the installation, the MAC address on the
-    /// workstation's network.
+    /// The MAC address by which the user chose the computer. After the installation, this is the computer's MAC address
+    /// on the workstation's network.
     #[serde(rename = "MACAddress")]
     pub(crate) mac: Option<Mac>,
     /// All MAC addresses of the computer.

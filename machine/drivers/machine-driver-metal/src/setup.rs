@@ -20,7 +20,7 @@ use crate::lan::{Found, Lan};
 use crate::record::{Computer, Stage};
 use crate::{first_config, owner, power, terminal};
 
-/// Firmware that has not repeated its request for this long has probably given up.
+/// The time without a repeated boot request after which the firmware has probably given up.
 const FIRMWARE_SILENCE: Duration = Duration::from_secs(20);
 
 /// An installation whose checks have passed.
@@ -73,7 +73,8 @@ impl Setup {
         self.wait_for_first_boot(computer, session)
     }
 
-    /// Whether the former system may erase itself. It may not if the flags require the installer.
+    /// Returns whether the previously installed system may reset itself. This is not allowed if the flags require the
+    /// installer.
     fn may_reset(&self) -> bool {
         self.options.interface.is_none() && self.options.disk.is_none()
     }

@@ -6,7 +6,8 @@ use std::net::{Ipv4Addr, UdpSocket};
 use machine_core::driver::DriverError;
 use machine_pxe::Mac;
 
-/// The port of the discard service, used by convention. The card looks only at the payload.
+/// The destination port, which by convention is that of the discard service. The network card looks only at the
+/// payload.
 const PORT: u16 = 9;
 
 /// Sends one magic packet.

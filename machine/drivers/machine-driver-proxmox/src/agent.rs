@@ -29,14 +29,16 @@ struct Address {
     ip_address: String,
 }
 
-/// Whether a new machine's image is known to have no agent. A disk image is named after the image's id.
+/// Returns whether a new machine's image is known to have no guest agent. The image is identified by the disk image's
+/// file name, which is its id.
 pub(crate) fn is_missing(settings: &Proxmox, machine: &MachineDir) -> bool {
     let id = settings.disk_image.file_stem().unwrap_or_default().to_string_lossy();
     let image = Store::at(&machine.store).ok().and_then(|store| Image::find(&store, &id).ok());
     image.is_some_and(|image| image.manifest.features.iter().all(|it| it != boot_disk::GUEST_AGENT_FEATURE))
 }
 
-/// The IPv4 address of the machine's own card. `None` while the agent does not answer, or the card has no lease.
+/// Returns the IPv4 address of the machine's own network interface. Returns `None` while the agent does not respond or
+/// the interface has no DHCP lease.
 pub(crate) fn address(api: &Api<'_>, id: &str, machine: &MachineDir) -> ApiResult<Option<IpAddr>> {
     let interfaces: Option<Interfaces> = api.query_agent(id, "network-get-interfaces")?;
     let card = mac(machine.id, 0);

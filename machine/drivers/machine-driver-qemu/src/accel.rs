@@ -1,7 +1,7 @@
 //! Chooses the accelerator, with a probe that runs code under KVM.
 //!
-//! Each start probes again, which takes milliseconds: the user may have joined the group `kvm` or stopped another
-//! hypervisor since, and a refusal may have been due to load.
+//! The probe takes milliseconds and is repeated at each start: since the last start the user may have joined the group
+//! `kvm` or stopped another hypervisor, and an earlier probe may have failed only because of load.
 
 use std::path::Path;
 use std::str::FromStr;

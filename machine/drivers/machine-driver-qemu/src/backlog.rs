@@ -1,8 +1,8 @@
-//! Lets QEMU's forwarded ports take connections in bursts.
+//! Raises the listen backlog of QEMU's forwarded ports, so that they accept bursts of connections.
 //!
-//! QEMU listens with a backlog of 1 and has no setting for it. `listen` on a copy of its descriptor raises the backlog
-//! in place. The kernel hands out such a copy only to a process that may trace QEMU: under Yama's `ptrace_scope=1`, to
-//! its ancestors.
+//! QEMU listens with a backlog of 1 and has no setting for it. Calling `listen` on a copy of QEMU's descriptor raises
+//! the backlog in place. The kernel provides such a copy only to a process that may trace QEMU. Under Yama's
+//! `ptrace_scope=1`, only QEMU's ancestors may do that.
 
 use std::io;
 use std::os::fd::{AsFd as _, RawFd};

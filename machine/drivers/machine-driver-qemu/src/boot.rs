@@ -1,7 +1,7 @@
 //! How a machine gets its kernel: from QEMU, or from a boot disk through firmware and GRUB.
 //!
-//! With direct kernel boot, `-no-reboot` holds only until the machine is ready: a panic during the boot ends QEMU
-//! at once, and a later one restarts the machine.
+//! With direct kernel boot, `-no-reboot` applies only until the machine is ready: a panic during the boot makes QEMU
+//! exit at once, and a later panic restarts the machine.
 
 use std::str::FromStr;
 
@@ -58,8 +58,8 @@ impl Boot {
     }
 }
 
-/// Whether the power key of a virtio keyboard stands in for the power button. Without firmware `virt` has no ACPI, and
-/// its button is a GPIO key, for which Debian's cloud kernel has no driver.
+/// Returns whether the power key of a virtio keyboard replaces the power button. Without firmware, QEMU's `virt` board
+/// has no ACPI. Its power button is then a GPIO key, for which Debian's cloud kernel has no driver.
 pub(crate) fn has_power_key(options: &QemuOptions) -> bool {
     options.arch == Arch::Arm64 && options.boot.is_direct()
 }

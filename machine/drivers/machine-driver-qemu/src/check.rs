@@ -8,7 +8,8 @@ use machine_core::emulator;
 
 use crate::config::{Network, QemuConfig};
 
-/// The free bytes that a start needs for logs. The machine's disk grows only as it is used.
+/// The free disk space, in bytes, that a start needs for logs. The machine's disk is not counted, because it grows only
+/// as it is used.
 const ROOM: u64 = 64 << 20;
 
 /// The largest disk in MB. The state disk's ext4 has 32-bit block numbers, and cannot be much larger.

@@ -16,7 +16,7 @@ use crate::config::{Network, QemuConfig, QemuOptions, mac};
 use crate::directories::Transport;
 use crate::{boot, directories, files, kernel_arguments};
 
-/// Kernel arguments that make an idle machine cheaper for the workstation.
+/// Kernel arguments that reduce an idle machine's load on the workstation.
 const FRUGAL: [&str; 3] = [
     // A large machine would fill 64 MiB with bounce buffers, which none of its devices needs.
     "swiotlb=noforce",

@@ -148,8 +148,8 @@ pub struct QemuConfig {
     pub kernel_arguments: Option<KernelArguments>,
 }
 
-/// Further settings, stored in the same JSON object as [`QemuConfig`]. New settings go here, so that literals of that
-/// struct keep compiling.
+/// Further settings, stored in the same JSON object as [`QemuConfig`]. New settings go here, so that existing
+/// `QemuConfig` struct literals keep compiling.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 #[non_exhaustive]
@@ -160,7 +160,7 @@ pub struct QemuOptions {
     /// How the machine boots. With a boot disk, [`QemuConfig::image`] is the release that rmachine installed last.
     #[serde(default, skip_serializing_if = "Boot::is_direct")]
     pub boot: Boot,
-    /// Ports that containers publish are not opened on this workstation.
+    /// Whether to skip opening the ports that containers publish on this workstation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_auto_ports: bool,
     /// The directories of this workstation that are shared with the machine.

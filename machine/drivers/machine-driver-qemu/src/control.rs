@@ -185,7 +185,8 @@ pub(crate) fn end(machine: &MachineDir) -> Result<(), DriverError> {
     }
 }
 
-/// Waits for a QEMU that has closed its sockets. Until it exits, it locks the pid file that the next one needs.
+/// Waits for a QEMU that has closed its sockets to exit. Until it exits, it holds the lock on the pid file that the
+/// next QEMU needs.
 pub(crate) fn wait_for_exit(machine: &MachineDir) -> Result<(), DriverError> {
     match Process::find(&machine.dir, machine.id) {
         Some(process) if !process.wait(scaled(VANISH), &|| false) => {

@@ -1,4 +1,4 @@
-//! The default size of a machine. Free pages return to the workstation, so unused memory costs little.
+//! The default size of a machine. The guest returns free pages to the workstation, so unused memory costs little.
 
 const MAX_CPUS: u32 = 4;
 /// The largest default memory in MiB.

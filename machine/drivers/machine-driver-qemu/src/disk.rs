@@ -1,9 +1,10 @@
 //! Grows a machine's disk, copies it even while the machine runs, and replaces it while the machine is stopped.
 //!
-//! Everything is done by the QEMU that runs the machine or with plain files: `qemu-img` is in another package, which a
-//! workstation may lack.
+//! These operations use the machine's own QEMU or plain file operations, because `qemu-img` is in another package,
+//! which a workstation may lack.
 //!
-//! The driver also writes the filesystem of a new state disk; only a machine with a blank disk formats it itself.
+//! The driver also writes the filesystem of a new state disk. A machine formats its disk itself only if the disk is
+//! blank.
 
 use std::fs;
 use std::path::Path;

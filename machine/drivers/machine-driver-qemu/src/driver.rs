@@ -193,8 +193,8 @@ impl QemuDriver {
         Err(did_not_start(&machine.name.to_string(), output))
     }
 
-    /// Returns the directory transport that the next start tries. A machine that boots from its own disk may run any
-    /// release.
+    /// Returns the transport for shared directories that the next start tries. A machine that boots from its own disk
+    /// gets serial ports, because it may run a release without virtiofs.
     fn next_transport(&self, image: &Image) -> Transport {
         if directories::has_virtiofs(image) && self.options.boot.is_direct() && !self.file_server.is_empty() {
             Transport::Virtiofs

@@ -28,7 +28,8 @@ pub(crate) struct FileServer {
     process: Child,
 }
 
-/// Starts `command`. Its socket listens from now on, so no client has to wait for it to appear.
+/// Starts the file server `command`. Its socket is already listening when this returns, so no client has to wait for
+/// the socket to appear.
 pub(crate) fn start(command: &[OsString], machine: &MachineDir) -> Result<FileServer, DriverError> {
     let spawn = || {
         let (program, arguments) = command.split_first().ok_or(io::ErrorKind::NotFound)?;

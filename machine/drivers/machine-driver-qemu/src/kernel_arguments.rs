@@ -1,8 +1,9 @@
 //! Handles the kernel arguments that a machine's config requests.
 //!
-//! Only QEMU's `-append` can set these arguments, and a reset of the machine does not read it again. So a machine that
-//! lacks them on its first boot reports them and shuts down (see `hostos-init`). The driver stores them, and passes
-//! them at this and every later start. A machine that repeats the request is not started a third time.
+//! Only QEMU's `-append` option can set these arguments, and it cannot change while QEMU runs, even if the machine is
+//! reset. A machine that lacks the arguments on its first boot therefore reports them and shuts down (see
+//! `hostos-init`). The driver stores them, starts the machine again, and passes them at every later start. A machine
+//! that repeats the request is not started a third time.
 
 use hostos_config::KernelArguments;
 use machine_core::driver::{DriverError, ErrorKind, Event, Session};

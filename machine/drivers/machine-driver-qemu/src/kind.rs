@@ -1,4 +1,4 @@
-//! The driver's row in rmachine's table, and its capabilities as a hypervisor.
+//! Defines the entry for `qemu` in rmachine's table of drivers, and its capabilities as a hypervisor.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -185,7 +185,7 @@ impl Hypervisor for Kind {
     }
 }
 
-/// A process or its port table, with the host ports that the machine may take.
+/// A QEMU process or its port table, together with the range of host ports that the machine may use.
 struct InRange<T> {
     inner: T,
     range: PortRange,

@@ -1,7 +1,7 @@
 //! Finds the process of a machine's QEMU, and kills it when it no longer responds.
 //!
-//! A pid is believed only if the command line of that process carries the machine's UUID, so that
-//! no other process is ever signalled.
+//! A pid is trusted only if the command line of that process contains the machine's UUID, so that no other process is
+//! ever signalled.
 
 use std::fs;
 use std::path::Path;
@@ -18,7 +18,7 @@ use crate::files;
 /// The arguments that identify our QEMU processes, as they appear in a process's command line.
 const PID_OPTION: &[u8] = b"\0-pidfile\0qemu.pid\0";
 
-/// A QEMU of ours, with the start time that distinguishes it from a later process of the same number.
+/// A QEMU process that rmachine started. Its start time distinguishes it from a later process with the same pid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Process {
     pid: i32,

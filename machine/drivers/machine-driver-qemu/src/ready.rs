@@ -24,7 +24,8 @@ use crate::qmp::{Qmp, QmpError};
 /// How long a panicking kernel may still print before it is reported.
 const PANIC_OUTPUT_TIME: Duration = Duration::from_millis(700);
 const TICK: Duration = Duration::from_millis(50);
-/// The maximum number of stages that count as progress. No boot has so many, so further reports are repetitions.
+/// The maximum number of stages that count as progress. No boot has this many stages, so any further reports are
+/// repeats.
 const MAX_STAGES: usize = 20;
 const SHOWN_LINES: usize = 12;
 
@@ -99,8 +100,8 @@ pub(crate) fn wait(
     }
 }
 
-/// The highest number of stages that a boot has reported, and when it was reached. A boot loop therefore does not count
-/// as progress.
+/// The highest number of stages that any boot has reported, and when that number was reached. Tracking the maximum
+/// keeps a boot loop from counting as progress.
 struct Progress {
     stages: usize,
     since: Instant,

@@ -10,8 +10,8 @@ use uuid::Uuid;
 use crate::check::check_shape;
 use crate::config::{Next, QemuConfig, QemuOptions, mac};
 
-/// The memory that a machine needs in addition to its compressed release, which stays in memory until it is copied to
-/// the disk.
+/// The memory in bytes that a machine needs in addition to the size of its compressed release. The release stays in
+/// memory until it is copied to the disk.
 const BESIDE_RELEASE: u64 = 96 << 20;
 
 /// Returns a machine's current resources, and its resources from the next start on.

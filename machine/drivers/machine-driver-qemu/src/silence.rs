@@ -10,8 +10,8 @@ use machine_core::emulator;
 use crate::check::find_program;
 use crate::{Accel, QemuConfig, version};
 
-/// The shortest silence before falling back from KVM. A healthy machine is silent until its first program runs, which
-/// takes many seconds on a busy workstation, where emulation would only be slower.
+/// The minimum time without output before falling back from KVM to emulation. A healthy machine prints nothing until
+/// its first program runs. That takes many seconds on a busy workstation, and emulation would only be slower.
 const SHORTEST_KVM_TRIAL: Duration = Duration::from_secs(60);
 
 /// Returns how long the machine may be silent before it is restarted without KVM, or `None` if there is no fallback.

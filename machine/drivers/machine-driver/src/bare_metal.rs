@@ -3,8 +3,8 @@
 use machine_core::driver::{DriverError, MachineDir};
 use serde_json::Value;
 
-/// Erases and reinstalls real computers. A computer outlives its machine, so a failed `create` keeps the record, and a
-/// repeated `create` runs the checks again. `data` is the driver's part of that record.
+/// Erases and reinstalls real computers. The computer still exists after a failed `create`, so the machine's record is
+/// kept, and a repeated `create` runs the checks again. `data` is the driver's part of that record.
 pub trait BareMetal {
     /// Fails if [`Self::erase`] is certain to fail. Changes nothing.
     fn check_erase(&self, machine: &MachineDir, data: &Value) -> Result<(), DriverError>;
@@ -12,6 +12,6 @@ pub trait BareMetal {
     /// Makes the computer erase the machine's disk and then power off. Returns `false` if no disk was ever written.
     fn erase(&self, machine: &MachineDir, data: &Value) -> Result<bool, DriverError>;
 
-    /// The data with which a resumed `create` installs this machine again, under a new id.
+    /// Returns the driver data with which a resumed `create` reinstalls this machine under a new id.
     fn for_reinstallation(&self, machine: &MachineDir, data: &Value) -> Result<Value, DriverError>;
 }

@@ -3,7 +3,7 @@
 use clap::{ArgMatches, FromArgMatches};
 use machine_core::driver::DriverError;
 
-/// How docker-machine begins an error about a driver's flags. Scripts compare the line, so it is printed verbatim.
+/// The prefix of docker-machine's error about a driver's flags. Scripts compare the line, so it is printed verbatim.
 pub const INVALID_FLAGS: &str = "Error setting machine configuration from flags provided";
 
 /// Parses the driver's flags into their struct.

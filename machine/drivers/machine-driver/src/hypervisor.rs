@@ -54,7 +54,7 @@ pub trait Hypervisor {
     ) -> Result<Value, DriverError>;
 }
 
-/// How other machines reach a local one.
+/// How other machines reach a local machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LocalNetwork {
     /// Other machines cannot reach it.
@@ -78,7 +78,7 @@ pub enum Attachment {
 
 /// The process of a machine. Its descriptor becomes readable when it exits.
 pub trait RunningMachine: AsFd + Send + Sync {
-    /// Opens the table of forwards. Other commands wait while it is open.
+    /// Opens the table of port forwards. Other commands wait while the table is open.
     fn ports(&self) -> Result<Box<dyn PortTable>, DriverError>;
 }
 
@@ -96,7 +96,8 @@ pub trait PortTable: Send {
     /// Closes a forward.
     fn close(&mut self, forward: &Forward) -> Result<(), DriverError>;
 
-    /// Gives all open TCP forwards a full backlog. If it returns `false`, they may drop connections that arrive together.
+    /// Raises the listen backlog of all open TCP forwards. If this returns `false`, the forwards may drop connections
+    /// that arrive in a burst.
     fn raise_backlogs(&mut self) -> bool {
         false
     }

@@ -13,7 +13,7 @@ pub struct Resource {
     pub id: String,
     /// The name shown in the provider's console.
     pub name: String,
-    /// The id of the owning machine, or an id that stands for all machines that share the resource.
+    /// The id of the machine that owns the resource. For a shared resource, this is an id that all its machines claim.
     pub machine: Uuid,
     /// The id of the store that created it. Several workstations may share an account.
     pub store: Option<Uuid>,

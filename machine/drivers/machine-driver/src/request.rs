@@ -76,7 +76,8 @@ pub trait Workstation {
         if arch.is_amd64() { self.disk_image_url() } else { None }
     }
 
-    /// As [`Self::release_for`], but the default is the `metal` image, which has the drivers of real computers.
+    /// Adds a release like [`Self::release_for`], but defaults to the `metal` image, which has the device drivers for
+    /// real computers.
     fn metal_release(
         &self,
         requested: Option<&str>,

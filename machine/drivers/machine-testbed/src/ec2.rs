@@ -19,7 +19,7 @@ const GROUP: &str = "security-group";
 const IMAGE: &str = "image";
 const SNAPSHOT: &str = "snapshot";
 const PAGE: usize = 2;
-/// Filters and the attributes that they compare.
+/// The supported filters, each with the attribute that it compares.
 const FILTERS: [(&str, &str); 7] = [
     ("name", "name"),
     ("snapshot-id", "snapshotId"),
@@ -46,7 +46,7 @@ pub struct Ec2Mock {
     pub last_registration: BTreeMap<String, String>,
     /// The blocks of the last snapshot, by their index.
     pub blocks: BTreeMap<u64, Vec<u8>>,
-    /// EBS accepts the first block of a snapshot, and loses it.
+    /// Whether EBS accepts the first block of a snapshot and then loses it.
     pub loses_a_block: bool,
     /// Whether `DescribeSnapshots` is denied, as under a policy that lacks it.
     pub hides_snapshots: bool,
@@ -392,7 +392,7 @@ fn image(year: &str, is_arm: bool) -> String {
     xml("item", &fields.concat())
 }
 
-/// Recomputes the signature from what arrived.
+/// Verifies a request's signature by recomputing it from the received request.
 fn verify(request: &Request, service: &str) -> Option<()> {
     let part =
         |name: &str| request.header("authorization").split([' ', ',']).find_map(|it| it.strip_prefix(name));

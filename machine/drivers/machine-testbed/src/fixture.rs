@@ -86,7 +86,7 @@ impl Fixture {
         Session { place: &self.machine, observer: self, cancel: &self.cancel, ready_limit: QUICK.boot }
     }
 
-    /// Parses flags without their variables, which may name a real account.
+    /// Parses flags while ignoring their environment variables, which may refer to a real account.
     pub fn parse(kind: &dyn DriverKind, flags: &[String]) -> ArgMatches {
         let command = kind.add_flags(Command::new("create")).expect("flags").mut_args(|flag| flag.env(None));
         command

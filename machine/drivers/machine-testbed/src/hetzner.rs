@@ -16,7 +16,8 @@ const APPLY_FIREWALL: u64 = 1000;
 /// The id of the arm64 image. Other ids below 1000 are images for x86.
 const ARM_IMAGE: u64 = 64;
 
-/// Gets a new server's description and its login key, and returns its address.
+/// A function that starts a guest for a new server. It takes the server's description and login key, and returns the
+/// guest's address.
 type StartGuest = Box<dyn FnMut(&Value, &str) -> std::net::Ipv4Addr + Send>;
 
 /// The state of one mock Hetzner project.

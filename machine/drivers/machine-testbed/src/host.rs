@@ -33,7 +33,7 @@ pub struct Host {
 #[derive(Clone, Default)]
 struct System {
     users: Vec<String>,
-    /// Who has logged in on this connection.
+    /// The user who has logged in on this connection.
     user: String,
     authorized_keys: String,
     files: Files,
@@ -51,7 +51,7 @@ impl Host {
         Self::start_at(Self::random_address(), user, authorized_keys)
     }
 
-    /// Sets whether it reports arm64 as its architecture.
+    /// Sets whether the host reports arm64 as its architecture.
     #[must_use]
     pub fn on_arm(self, is_arm: bool) -> Self {
         self.system.is_arm.store(is_arm, Ordering::SeqCst);
@@ -69,7 +69,8 @@ impl Host {
         )
     }
 
-    /// Stands in for our own image: users, keys and files come from an Ignition config, and the engine starts.
+    /// Starts a host that simulates our own image. It takes its users, keys and files from an Ignition config, and
+    /// starts its engine.
     pub(crate) fn boot(address: Ipv4Addr, ignition: &str) -> Self {
         let config: serde_json::Value = serde_json::from_str(ignition).expect("an Ignition config");
         let items = |pointer| config.pointer(pointer).and_then(|list| list.as_array()).into_iter().flatten();

@@ -62,11 +62,11 @@ pub struct Response {
 /// The state of a mock.
 #[derive(Default)]
 pub struct World<S> {
-    /// The provider.
+    /// The simulated provider.
     pub service: S,
-    /// The fault, and the number of the request that it hits, from 0.
+    /// The fault to inject, and the zero-based index of the request that gets it.
     pub fault: Option<(Fault, usize)>,
-    /// For each request so far, whether it may change something.
+    /// One entry for each request so far: whether that request may change the provider's state.
     pub requests: Vec<bool>,
 }
 
@@ -85,7 +85,7 @@ impl<S: Service> Mock<S> {
         Self::listen(None)
     }
 
-    /// Serves HTTPS with a private authority, and returns the certificate's fingerprint too.
+    /// Serves HTTPS with a private CA, and also returns the fingerprint of the server's certificate.
     #[must_use]
     pub fn start_with_tls() -> (Self, String) {
         let (_, pair) = certificates();

@@ -1,9 +1,10 @@
-//! A docker-machine plugin. Its executable is a script that prints the address of a server in the test's process, where
-//! each connection stands for one plugin process.
+//! A fake docker-machine plugin. Its executable is a script that prints the address of a server in the test's process.
+//! Each connection to that server simulates one plugin process.
 //!
-//! Its flags are the bytes that a Go server sent: a string `s`, an int `i`, a bool `b`, and the lists `l` and `e`. The
-//! value of `--s` selects what happens after `Create` has made a server: `fail`, `exit` or `hang`. With `crash` it
-//! exits before its state can be read; `crash-named` does so too, but finds its server by the machine's name.
+//! The plugin's flags are replayed from the bytes that a Go server sent: a string `s`, an int `i`, a bool `b`, and the
+//! lists `l` and `e`. The value of `--s` selects what happens after `Create` has created a server: `fail`, `exit` or
+//! `hang`. With `crash`, the plugin exits before its state can be read. With `crash-named` it does the same, but can
+//! find its server by the machine's name.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -106,7 +107,8 @@ impl Plugin {
     }
 }
 
-/// The second recorded response without its header. Its type ids are above those that the encoder uses here.
+/// Returns the recorded list of flags, which is the second recorded response without its header. Its type ids are
+/// higher than the ids that the encoder uses here.
 fn recorded_flags() -> Option<Vec<u8>> {
     let mut bytes = hex::decode(RECORDED.lines().nth(1)?).ok()?;
     Some(bytes.split_off(usize::from(bytes[0]) + 1))

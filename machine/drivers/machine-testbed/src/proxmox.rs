@@ -42,8 +42,8 @@ struct Vm {
 }
 
 impl Vm {
-    /// Answers a query for the VM's interfaces. The agent is silent at first, and then answers once before the card has
-    /// its lease.
+    /// Answers a query for the VM's interfaces. The first query finds no agent, and the second finds an interface
+    /// without a DHCP lease.
     fn interfaces(&mut self) -> Outcome {
         if self.config.get("agent").is_none_or(|agent| agent != "1") {
             return Err("No QEMU guest agent configured".into());

@@ -1,7 +1,7 @@
-//! The key of a swarm's secrets, in a file beside a backup.
+//! The data key of a swarm's secrets, stored in a file beside a backup.
 //!
-//! The snapshot has this key only sealed under the cluster's CA, whose key a logged-in user does not store. Unlike the
-//! CA's key, this key gives no access to any port.
+//! The snapshot contains the data key only in encrypted form, sealed under the cluster's CA, and a logged-in user does
+//! not store the CA's key. Unlike the CA's key, the data key gives no access to any port.
 
 use std::path::{Path, PathBuf};
 

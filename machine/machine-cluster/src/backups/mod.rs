@@ -58,7 +58,8 @@ pub fn problems(reports: &BTreeMap<MachineName, Report>) -> Vec<String> {
     problems
 }
 
-/// Has each running manager take a backup, and the leader upload one. Returns their reports once all have succeeded.
+/// Triggers a backup on each running manager, and an upload on the leader. Returns the managers' reports once all have
+/// succeeded.
 pub fn take_now(
     context: &Context,
     name: &MachineName,
@@ -85,7 +86,7 @@ pub fn take_now(
     Ok(reports)
 }
 
-/// Has the one manager that `kv` is connected to take a backup.
+/// Triggers a backup on the one manager that `kv` is connected to, and waits for its report.
 fn take_on(context: &Context, kv: &Kv, limit: Duration) -> Result<Report, Failure> {
     let requested = kv.call_backups(Request::new(Method::POST, "/backups"))?["time"].as_i64();
     let start = Instant::now();

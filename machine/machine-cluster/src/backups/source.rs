@@ -20,7 +20,7 @@ use sha2::{Digest as _, Sha256};
 use super::data_key::DataKey;
 use crate::kubernetes;
 
-/// A backup that is complete.
+/// A backup that has been fetched completely.
 pub struct Fetched {
     /// Where the backup came from.
     pub(crate) origin: String,
@@ -59,8 +59,8 @@ impl Fetched {
         Self::decrypt(file.display().to_string(), machine_store::read(file)?.as_slice(), key)
     }
 
-    /// Downloads the backup that the location names. If it names none, downloads the newest backup there, provided that
-    /// all are from one cluster.
+    /// Downloads the backup that the location names. If the location names no backup, downloads the newest backup
+    /// there, provided that all backups there are from one cluster.
     pub fn from_bucket(context: &Context, bucket: &Bucket, key: &Path) -> Result<Self, Failure> {
         read_key(key)?;
         let (bucket, name) = choose(bucket)?;

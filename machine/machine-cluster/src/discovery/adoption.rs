@@ -1,8 +1,9 @@
 //! Imports a cluster that formed by itself into the storage path that wrote its config.
 //!
-//! The shared secret authenticates the machines' answers, which name their CA and their ssh host keys. The workstation
-//! proves itself by its ssh key, so the secret does not lead to the CA's key. All members must name the same CA. Once the
-//! secret has expired it vouches for nothing, and the user supplies the fingerprint from a console.
+//! The shared secret authenticates the machines' responses, which contain their CA and their ssh host keys. The
+//! workstation authenticates with its ssh key, so the secret alone gives no access to the CA's key. All members must
+//! report the same CA. Once the secret has expired it is no longer trusted, and the user supplies the CA's fingerprint
+//! from a machine's console.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -133,8 +134,8 @@ fn fetch_authority(manager: &Answer, login_key: &Path) -> Result<Authority, Fail
     Ok(authority)
 }
 
-/// Saves an adopted cluster. An adoption is repeated until the record has a member. Once there is a record, no key is
-/// replaced.
+/// Saves an adopted cluster. An interrupted adoption is repeated until the cluster's record has a member, but once the
+/// record exists, no key is replaced.
 fn save(
     context: &Context,
     name: &MachineName,

@@ -1,6 +1,6 @@
 //! Builds an Ignition config that any number of machines can share. `fleet-discover` describes how the machines use it.
 //!
-//! For a new cluster, its settings wait in `clusters/NAME/discovery/` until `adoption` has found the cluster.
+//! The settings of a new cluster are kept in `clusters/NAME/discovery/` until `adoption` has found the cluster.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -106,8 +106,8 @@ pub fn shared_config(
     Ok(ignition(&settings, Some(&String::from_utf8_lossy(&machine_store::read(&public_key)?))))
 }
 
-/// Fails unless the token is this cluster's own. The service learns of a token's cluster only when its first machine
-/// boots.
+/// Fails unless the discovery token belongs to this cluster. The discovery service learns which cluster a token belongs
+/// to only when the cluster's first machine boots.
 fn require_own_token(context: &Context, settings: &Settings) -> Result<(), Failure> {
     if settings.token.is_none() {
         return Ok(());
@@ -135,7 +135,8 @@ fn require_reachable(hints: &Hints) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Gives a cluster a worker token that expires, and puts that and the managers' addresses into the settings.
+/// Replaces a cluster's worker token with a token that expires after `life`, and puts the new token and the managers'
+/// addresses into the settings.
 fn invite(
     context: &Context,
     record: &Cluster,

@@ -35,7 +35,8 @@ impl Hints {
         Ok(Self { url: url.to_owned(), addresses, token })
     }
 
-    /// Refuses to begin a second cluster at this URL. `claimant` is the caller's own claim on a token.
+    /// Fails if another cluster already uses this URL. `claimant` identifies the caller's own claim on the token, which
+    /// is not a conflict.
     pub(super) fn require_unused(&self, claimant: Option<&str>) -> Result<(), Failure> {
         if let Some(token) = &self.token
             && call(token.claimant())?.is_some_and(|other| Some(other.as_str()) != claimant)

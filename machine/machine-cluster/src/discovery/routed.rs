@@ -13,7 +13,7 @@ use super::hints::{Hints, call};
 use crate::cluster;
 use crate::routing::PeerAddress;
 
-/// Refuses a URL that is unusable or another cluster's, before any machine is created.
+/// Rejects a URL that is unusable or belongs to another cluster, before any machine is created.
 pub fn check(context: &Context, name: &MachineName, url: &str) -> Result<(), Failure> {
     let hints = Hints::read(context, url)?;
     if is_new(context, name)? {
@@ -50,7 +50,7 @@ pub fn admit(
     Ok(Some(PeerAddress::Fixed(listed)))
 }
 
-/// Notes the URL in the cluster's record, and lists the members at a token.
+/// Saves the URL in the cluster's record. If the URL is a token, also registers the members under it.
 pub fn announce(context: &Context, name: &MachineName, url: &str) -> Result<(), Failure> {
     let lock = cluster::lock(context, name)?;
     let mut record = cluster::load(context, name)?;

@@ -1,7 +1,7 @@
 //! Creates local records for machines that joined a cluster by themselves. Their driver is `machine_control::joined`.
 //!
-//! A record is a cache of what the cluster knows. A refresh adds records and follows addresses and roles, but removes
-//! nothing: the fleet does not list a machine that is off. Removals come through the [`roster`].
+//! A record is a cache of what the cluster knows. A refresh adds records and updates addresses and roles. It removes no
+//! record, because a machine that the fleet does not list may just be off. Removals come through the [`roster`].
 
 mod plan;
 
@@ -34,7 +34,8 @@ use crate::{cluster, membership, roster};
 /// How long a refresh waits for a cluster's lock. A busy cluster is left to the next refresh.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Syncs and refreshes all clusters at once; see [`refresh_cluster`]. The result also has the machines that are gone.
+/// Syncs and refreshes all clusters in parallel; see [`refresh_cluster`]. Returns the machines that are new, changed or
+/// gone.
 pub fn refresh_all(context: &Context, limit: Duration) -> Vec<MachineName> {
     if !limit.is_zero() {
         crate::discovery::adopt_formed(context, None);
@@ -200,8 +201,8 @@ fn parse_machine(machine: &Value) -> Option<Listed> {
     })
 }
 
-/// Writes the records of the listed members. The caller holds the cluster's lock. Machines are written first: after an
-/// interruption they are entered again.
+/// Writes the records of the listed members. The caller holds the cluster's lock. The machines' records are written
+/// before the cluster's record, so that after an interruption the next refresh adds the machines again.
 fn apply(context: &Context, before: Cluster, listed: &[Listed]) -> Result<Vec<MachineName>, Failure> {
     let mut taken = taken_names(context, &before.name)?;
     let mut record = before.clone();
@@ -243,7 +244,7 @@ pub(crate) fn needs_keys(context: &Context, name: &MachineName) -> bool {
         .is_ok_and(|it| it.signed_by_authority && !it.is_old(OffsetDateTime::now_utc()))
 }
 
-/// Returns the name of the record that has this id, or else a free one that is like `desired`.
+/// Returns the name of the record that has this id, or else an unused name that is derived from `desired`.
 pub(crate) fn name_for(
     context: &Context,
     cluster: &Cluster,

@@ -1,7 +1,7 @@
 //! Decides which members get a record, and under which name.
 //!
-//! A member reports its own host name and address, so neither is trusted: it may not take another machine's name, nor
-//! the address by which a manager's vote is found.
+//! A member reports its own host name and address, so neither is trusted. A member may take neither another machine's
+//! name nor a manager's address, which identifies that manager's voter in the store.
 
 use std::net::Ipv4Addr;
 

@@ -71,7 +71,8 @@ pub(crate) fn read(backup: &Path) -> Result<Option<Vec<u8>>, Failure> {
     Ok(machine_store::is_there(&path)?.then(|| machine_store::read(&path)).transpose()?)
 }
 
-/// Returns the backup's Kubernetes, unless the cluster has it already. The cluster must [`adopt`] it.
+/// Returns the Kubernetes installation in the backup, unless the cluster already has that installation. The cluster
+/// must then [`adopt`] it.
 pub(crate) fn check(
     context: &Context,
     name: &MachineName,

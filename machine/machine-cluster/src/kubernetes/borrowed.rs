@@ -1,7 +1,7 @@
 //! Fetches Kubernetes' settings and keys from a manager over ssh, for a workstation that did not install Kubernetes.
 //!
-//! A storage path that only has a login keeps the keys just as long as a command needs them, because they would stay
-//! valid after the user is removed.
+//! A storage path that has only a user login keeps the keys only while a command needs them, because the keys would
+//! stay valid after the user is removed.
 
 use std::fs::File;
 
@@ -30,8 +30,8 @@ pub struct Keys<'a> {
     lock: Option<File>,
 }
 
-/// Fetches the keys that the storage path lacks, and the settings that another workstation may have changed. Only
-/// warns.
+/// Fetches the keys that the storage path lacks, and the settings that another workstation may have changed. Failures
+/// are printed as warnings.
 pub fn keys<'a>(context: &'a Context, cluster: &MachineName) -> Keys<'a> {
     let mut keys = Keys { context, cluster: cluster.clone(), lock: None };
     if roster::is_shared(context, cluster) && keys::is_administrator(&context.store.cluster(cluster)) {

@@ -1,5 +1,5 @@
-//! Takes a machine out of Kubernetes. kubed cordons and drains the node of a machine that the fleet drains, and deletes
-//! that of a machine that was removed; rmachine sets that off and waits.
+//! Removes a machine from Kubernetes. kubed cordons and drains the node of a machine that the fleet drains, and deletes
+//! the node of a machine that was removed. rmachine triggers these steps and waits for them.
 
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ pub(crate) fn release(context: &Context, machine: &mut Machine) -> Result<(), Fa
         .map_err(|error| Failure::because(format!("could not remove {}", marker.display()), &error))
 }
 
-/// Uninstalls Kubernetes from a machine. Only warns.
+/// Uninstalls Kubernetes from a machine. Failures are printed as warnings.
 pub fn uninstall(machine: &Machine) {
     if cluster_of(machine).is_some() && !manager(machine).is_ok_and(|it| setup::uninstall(&it).is_ok()) {
         let name = &machine.record.name;

@@ -34,7 +34,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 const SEARCH_INTERVAL: Duration = Duration::from_secs(30);
 const TICK: Duration = Duration::from_millis(250);
 
-/// Starts the forwarder on its recorded port, unless it runs, and returns its address.
+/// Starts the forwarder on its recorded port, unless it is already running, and returns its address.
 pub fn ensure(context: &Context, name: &MachineName) -> Result<SocketAddr, Failure> {
     start(context, name, false)
 }

@@ -45,8 +45,8 @@ pub fn installed(context: &Context, cluster: &MachineName) -> Result<Option<Reco
     Ok(directory(context, cluster).record()?.filter(|record| record.installed))
 }
 
-/// Returns the record as [`installed`] does, but `None` while no machine has Kubernetes, as after a restore onto new
-/// machines.
+/// Returns the cluster's Kubernetes record like [`installed`], but returns `None` while no machine has Kubernetes, for
+/// example after a restore onto new machines.
 pub fn started(context: &Context, cluster: &MachineName) -> Result<Option<Record>, Failure> {
     if control_plane(context, cluster)?.iter().all(|machine| cluster_of(machine).is_none()) {
         return Ok(None);

@@ -72,8 +72,8 @@ pub fn plan(context: &Context, name: &MachineName, request: &Request) -> Result<
     Ok(Plan { settings, managers, survey })
 }
 
-/// Returns the cluster address of a running machine that is to be a node. kubelet needs it on an interface, which a
-/// public address behind NAT, as on EC2, is not.
+/// Returns the cluster address of a running machine that will become a Kubernetes node. kubelet needs an address that
+/// is assigned to an interface, which rules out a public address behind NAT, as on EC2.
 pub(crate) fn node_address(
     context: &Context,
     machine: &Machine,
@@ -90,7 +90,7 @@ pub(crate) fn node_address(
     })
 }
 
-/// Refuses a local machine that is too small, or whose image is too old. Others are inspected once they run.
+/// Rejects a local machine that is too small or whose image is too old. Remote machines are checked once they run.
 pub fn check_machine(context: &Context, machine: &Machine, hint: &str) -> Result<(), Failure> {
     let name = &machine.record.name;
     if let Ok((_, next)) = machine.driver.resources() {

@@ -83,7 +83,7 @@ pub fn report(
     }))
 }
 
-/// Returns the warning for a cluster whose pods talk across the internet.
+/// Returns a warning if the cluster's pods communicate unencrypted across the internet.
 pub(super) fn unencrypted(stored: &Cluster, settings: &Settings) -> Option<String> {
     let has_public =
         stored.members.len() > 1 && stored.members.values().any(|it| is_public(it.address.into()));

@@ -50,7 +50,7 @@ pub(super) fn exec_credential(context: &Context, name: &MachineName) -> Result<S
     Ok(kubeconfig::exec_credential(&read(&directory, "cert.pem")?, &read(&directory, "key.pem")?))
 }
 
-/// Removes the cluster's kubectl context. Only warns.
+/// Removes the cluster's kubectl context. Failures are printed as warnings.
 pub(super) fn forget(context: &Context, name: &MachineName) {
     for file in files().unwrap_or_default() {
         failure::warn(

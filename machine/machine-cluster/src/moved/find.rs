@@ -94,7 +94,8 @@ fn find_one(context: &Context, name: &MachineName, hints: &OnceLock<BTreeSet<Hin
     }
 }
 
-/// Returns whether another member is confirmed at an address. Its fleetd's port is closed while it moves, or is locked.
+/// Returns whether another member is confirmed to be at an address. That member's fleetd port may be closed, because
+/// the member is moving or is locked.
 fn is_another_at(context: &Context, machine: &Machine, address: Ipv4Addr, hints: &BTreeSet<Hint>) -> bool {
     let Some(name) = &machine.record.host_options.cluster else { return false };
     let mut others = cluster::all_machines(context, name).unwrap_or_default();
@@ -123,8 +124,8 @@ pub(super) fn store_address(context: &Context, name: &MachineName, new: Ipv4Addr
     Ok(())
 }
 
-/// Updates a machine's cluster address from its certificate. Where the members reach a machine at another address than
-/// the workstation does, only its certificate shows a change.
+/// Updates a machine's cluster address from its certificate. If the members and the workstation reach a machine at
+/// different addresses, only the certificate shows that the cluster address has changed.
 fn follow_certificate(context: &Context, machine: &Machine, own: &Holder) -> Result<(), Failure> {
     let mut unrelated = machine.record.host_options.auth_options.server_cert_sans.clone();
     unrelated.extend(machine.driver.address());

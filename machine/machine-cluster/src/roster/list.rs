@@ -31,9 +31,9 @@ pub(crate) struct Entry {
     pub(super) member: Member,
     /// How the machine's creator reaches it, or `None` for a machine that joined by itself.
     pub(super) origin: Option<Origin>,
-    /// The public half of the login key that the machine's creator's storage path holds.
+    /// The public key of the login key pair in the storage path that created the machine.
     pub(crate) login_key: Option<String>,
-    /// Whether the creator's storage path has held the machine's private ssh host key too.
+    /// Whether the storage path that created the machine has also held the machine's private ssh host key.
     pub(crate) is_host_key_copied: bool,
     /// Whether another workstation has rotated the machine's keys, so that the creator's keys no longer work.
     pub(super) is_disowned: bool,
@@ -45,13 +45,14 @@ pub(crate) struct Entry {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Cache {
     pub(super) list: List,
-    /// The workstation's own records at the last exchange. Only what differs from them is a change, so a stale
-    /// workstation undoes nothing.
+    /// The workstation's own records at the last exchange. Only differences from these records are published, so a
+    /// stale workstation undoes no other workstation's changes.
     pub(super) local: Entries,
 }
 
 impl List {
-    /// Returns the stored list, unless a restore has set it back or replaced it with another cluster's.
+    /// Returns the stored list, or the cached list if a restore has rolled the stored list back or replaced it with
+    /// another cluster's list.
     pub(super) fn newest(stored: Option<&Self>, cached: Option<&Self>, store_id: u64) -> Self {
         let newest = match (stored, cached) {
             (Some(stored), Some(cached)) if stored.store_id != store_id || stored.serial < cached.serial => {
@@ -87,8 +88,8 @@ impl List {
 mod tests {
     use super::*;
 
-    /// Parses machines that are written as a letter and the last digit of their address. A capital letter is one that
-    /// joined by itself.
+    /// Parses machines that are written as a letter and the last digit of their address. A capital letter marks a
+    /// machine that joined by itself.
     fn entries(text: &str) -> Entries {
         let entry = |word: &str| {
             let [letter, digit] = word.as_bytes().try_into().unwrap();

@@ -1,8 +1,9 @@
 //! The list of a routed cluster's machines, which its store holds for all workstations.
 //!
-//! Commands work on the records in the storage path, and so need no quorum. A *sync* publishes what has changed in those
-//! records since the last one (`list`), and then makes them match the store (`records`). The first sync of a cluster that has
-//! no list publishes all of them. A cluster on a switch exists on one workstation only, and has no list.
+//! Commands work on the records in the storage path, and so need no quorum. A *sync* publishes the changes to those
+//! records since the previous sync (`list`), and then updates the records to match the store (`records`). The first
+//! sync of a cluster that has no list publishes all records. A cluster on a switch exists on one workstation only, and
+//! has no list.
 
 mod list;
 pub(crate) mod records;
@@ -77,7 +78,8 @@ pub(crate) fn adopt(context: &Context, name: &MachineName, host: &str) -> Result
     exchange(context, name, &store).map(drop)
 }
 
-/// Deletes a login and the records that came with it. Machines that were created here keep theirs.
+/// Deletes a login and the records that came with it. Machines that were created on this workstation keep their
+/// records.
 pub fn log_out(context: &Context, name: &MachineName) -> Result<(), Failure> {
     for Machine { mut record, .. } in cluster::all_machines(context, name)? {
         let _lock = context.lock(&record.name)?;

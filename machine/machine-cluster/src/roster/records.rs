@@ -34,7 +34,7 @@ const ENTRY: &str = "listed.json";
 pub(crate) const HOST_KEY: &str = "ssh_host_ed25519_key";
 const OUR_IMAGE: &str = "hostos";
 
-/// Returns the entries of a cluster's members. One that is joining again, or whose record is unreadable, keeps its
+/// Returns the entries of a cluster's members. A member that is joining again, or whose record is unreadable, keeps its
 /// `known` entry.
 pub(super) fn describe_all(context: &Context, record: &Cluster, known: &Entries) -> Entries {
     let entry = |(name, member): (&MachineName, &Member)| {
@@ -130,8 +130,8 @@ pub(crate) fn disown(directory: &Path) -> Result<(), Failure> {
         .map_or(Ok(()), |entry| store_entry(directory, &Entry { is_disowned: true, ..entry }))
 }
 
-/// Returns whether a machine that was created here can now be reached only with the user's credential. A local one
-/// needs its driver.
+/// Returns whether a machine that was created here can now be reached only with the user's credential. This is false
+/// for a local machine, which still needs its own driver.
 fn has_lost_keys(context: &Context, name: &MachineName, entry: &Entry) -> bool {
     let is_login = |cluster: MachineName| keys::is_login(&context.store.cluster(&cluster));
     entry.is_disowned
@@ -271,8 +271,8 @@ fn is_plain(entry: &Entry) -> bool {
     words.chain([&entry.id]).all(|word| !word.starts_with('-') && word.bytes().all(is_allowed))
 }
 
-/// Returns whether a machine's record must be updated from the list. A machine that joined by itself is followed
-/// through the fleet, and one that was created here through its driver.
+/// Returns whether a machine's record must be updated from the list. A machine that joined by itself is updated from
+/// the fleet instead, and a machine that was created here is updated by its driver.
 fn needs_update(context: &Context, name: &MachineName, entry: &Entry) -> bool {
     entry.origin.is_some()
         && joined::membership_of(context, name).is_some()

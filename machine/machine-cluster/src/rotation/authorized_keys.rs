@@ -46,14 +46,14 @@ pub(super) fn edit(shell: &Shell, change: impl Fn(&[String]) -> Vec<String>) -> 
     Ok(())
 }
 
-/// Adds a copy of the line `new` for each line that has the key `old`, with that line's options.
+/// Adds the key `new` once for each line that has the key `old`, with the same options as that line.
 pub(super) fn with_successor(lines: &[String], old: &str, new: &str) -> Vec<String> {
     let successors = lines.iter().filter_map(|line| Some(format!("{}{new}", line.split_once(old)?.0)));
     lines.iter().cloned().chain(successors.filter(|line| !lines.contains(line))).collect()
 }
 
-/// Returns whether a storage path has held the line's key: it is one of `listed`, or has the comment that rmachine
-/// gives its own.
+/// Returns whether a storage path has held the line's key. That is the case if the key is in `listed`, or has the
+/// comment that rmachine gives to its own keys.
 pub(super) fn is_from_storage_path(line: &str, listed: &[String]) -> bool {
     let words: Vec<&str> = line.split_whitespace().collect();
     let has_comment =

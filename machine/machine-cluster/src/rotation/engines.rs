@@ -1,4 +1,4 @@
-//! Replaces the CA that an engine trusts on port 2376, which is that of the storage path that created its machine.
+//! Replaces the CA that an engine trusts on port 2376, which is the CA of the storage path that created its machine.
 //!
 //! The machines of this storage path get the storage path's new CA. All other machines are reached through fleetd, so
 //! they get a CA whose key is discarded. Containers keep running while an engine restarts.

@@ -1,4 +1,5 @@
-//! Takes Kubernetes through the stages of `kube_core::rotation`. Its API servers restart in turns, and pods keep running.
+//! Takes Kubernetes through the stages of `kube_core::rotation`. Its API servers restart one at a time, and pods keep
+//! running.
 
 use std::time::Duration;
 

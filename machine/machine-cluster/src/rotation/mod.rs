@@ -39,7 +39,7 @@ struct Rotation<'a> {
     cluster: &'a MachineName,
     journal: Journal,
     printer: Printer,
-    /// How long to wait for the machines to follow one step.
+    /// How long to wait for the machines to apply one step.
     limit: Duration,
 }
 
@@ -88,7 +88,8 @@ pub fn is_unfinished(context: &Context, cluster: &MachineName) -> bool {
 }
 
 impl Rotation<'_> {
-    /// Fails if a rotation could not finish. Returns who will need new credentials.
+    /// Fails if a rotation would be unable to finish. Otherwise returns descriptions of the users and clients that will
+    /// need new credentials.
     fn check(&self) -> Result<Vec<String>, Failure> {
         let record = cluster::load(self.context, self.cluster)?;
         let observation = quorum::require_majority(self.context, &record)?;

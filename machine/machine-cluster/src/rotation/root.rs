@@ -1,5 +1,5 @@
-//! Replaces the cluster's CA as `docker swarm ca --rotate` does. The new one is created here, so that this workstation can follow
-//! the machines through every step without ssh.
+//! Replaces the cluster's CA as `docker swarm ca --rotate` does. The new CA is created on this workstation, which can
+//! therefore reach the machines at every step without ssh.
 
 use fleet_join::{Authority, Holder};
 use http::header::CONTENT_TYPE;

@@ -26,7 +26,8 @@ const LIST_OPENSSH: &str = r#"cd /proc; for id in $(grep -ls '^sshd' [0-9]*/comm
     test "$(readlink $id/ns/pid $id/ns/net)" != "$(readlink self/ns/pid self/ns/net)" || echo "$id $(tr '\0\n' '  ' < $id/cmdline)"
 done"#;
 
-/// Returns the login keys of the storage paths that created the machines. Providers replace their comments.
+/// Returns the login keys of the storage paths that created the machines. These keys cannot be recognised by their
+/// comments, because providers replace the comments.
 pub(super) fn held_keys(rotation: &Rotation<'_>) -> Result<Vec<String>, Failure> {
     let mut keys = Vec::new();
     for machine in rotation.machines()? {
@@ -35,7 +36,7 @@ pub(super) fn held_keys(rotation: &Rotation<'_>) -> Result<Vec<String>, Failure>
     Ok(keys)
 }
 
-/// Deletes the login keys that would go into the next PXE and discovery configs, which then get new ones.
+/// Deletes the login keys that are stored for PXE and discovery configs, so that the next configs get new keys.
 pub(super) fn discard_boot_keys(rotation: &Rotation<'_>) -> Result<(), Failure> {
     let cluster = rotation.context.store.cluster(rotation.cluster);
     let of_pxe =
@@ -44,7 +45,8 @@ pub(super) fn discard_boot_keys(rotation: &Rotation<'_>) -> Result<(), Failure> 
     directories.flat_map(|it| [it.join(LOGIN_KEY), it.join(LOGIN_PUBLIC_KEY)]).try_for_each(remove_file)
 }
 
-/// Replaces a machine's ssh host key. Only our image gets its host key from a workstation.
+/// Replaces a machine's ssh host key. This applies only to machines with our image, since only they get their host key
+/// from a workstation.
 pub(super) fn replace_host_key(rotation: &Rotation<'_>, machine: &Machine) -> Result<(), Failure> {
     if !rotation.entry(machine)?.is_host_key_copied {
         return Ok(());
@@ -96,7 +98,8 @@ pub(super) fn replace_login_key(
     Ok(())
 }
 
-/// Removes the keys that old storage paths have authorised meanwhile, and reports those that are not rmachine's.
+/// Removes the keys that old storage paths have authorised during the rotation, and warns about authorised keys that
+/// rmachine did not add.
 pub(super) fn finish(rotation: &Rotation<'_>, machine: &Machine, old_keys: &[String]) -> Result<(), Failure> {
     let shell = eventually(rotation.context, LOGIN_TIMEOUT, || shell(machine))?;
     remove_old_keys(machine, &shell, old_keys)?;

@@ -100,8 +100,8 @@ fn check_rotated(context: &Context, name: &MachineName, manager: &Manager) -> Re
     Ok(())
 }
 
-/// After a rotation, gives this workstation's user new keys under the new CA, with which the managers must sign by now.
-/// It needs no ssh and can be repeated.
+/// Gives this workstation's user new keys under the new CA after a rotation. The managers must already be signing with
+/// that CA. This needs no ssh and can be repeated.
 pub fn enrol_again(context: &Context, name: &MachineName, authority: &Authority) -> Result<(), Failure> {
     let Some(user) = credential::user(&context.store.cluster(name)) else { return Ok(()) };
     let machines = cluster::machines(context, name)?;
@@ -158,7 +158,7 @@ fn record_machines(
     Ok(())
 }
 
-/// A manager that has shown the expected CA.
+/// A manager that has presented a certificate from the expected CA.
 struct Manager {
     /// The manager's address, as `HOST:PORT`.
     at: String,
@@ -192,7 +192,8 @@ impl Manager {
         Err(Failure::new(format!("no manager of the cluster was reached: {}", reasons.join("; "))))
     }
 
-    /// Returns the credential that this user has here, if it works. An interrupted login has spent its token.
+    /// Returns the credential that is already stored for this user, if it works. This completes an interrupted login,
+    /// whose token has already been used.
     fn resume(&self, directory: &Path, token: &Token) -> Option<(NewUser, Pair)> {
         let user = credential::user(directory).filter(|user| user.name == token.user)?;
         let read = |file: &str| std::fs::read_to_string(directory.join(file)).ok();
@@ -201,7 +202,7 @@ impl Manager {
         (read("ca.pem")? == self.ca).then_some((user, own))
     }
 
-    /// Spends the token, and writes the credential.
+    /// Redeems the token, and writes the credential.
     fn enrol(
         &self,
         context: &Context,
@@ -245,7 +246,7 @@ impl Manager {
     }
 }
 
-/// Sends a request if the server's certificate is a manager's, and returns its id with the answer.
+/// Sends a request only if the server presents a manager's certificate. Returns the manager's id and the response.
 fn exchange<T: DeserializeOwned>(
     at: &str,
     config: ClientConfig,

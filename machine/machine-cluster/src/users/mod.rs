@@ -30,12 +30,13 @@ const REMOVED: &str = "removed-users.json";
 /// The path that reports whether a manager has Kubernetes. Only managers whose release supports users answer it.
 const HAS_KUBERNETES: &str = "/access/kubernetes";
 
-/// Returns the role of the user who has logged in to a cluster's directory. `None` if it has the cluster's own keys.
+/// Returns the role of the user whose login is stored in a cluster's directory, or `None` if the directory has the
+/// cluster's own keys instead.
 pub fn role(directory: &Path) -> Option<Role> {
     Some(credential::user(directory)?.role)
 }
 
-/// Returns the name of the user who has logged in to a cluster's directory.
+/// Returns the name of the user whose login is stored in a cluster's directory.
 pub fn name(directory: &Path) -> Option<String> {
     Some(credential::user(directory)?.name)
 }
@@ -78,7 +79,7 @@ pub fn add(context: &Context, cluster: &MachineName, user: &NewUser) -> Result<S
     Ok(token.to_string())
 }
 
-/// Ends a user's access, and warns of the machines that have not confirmed it.
+/// Revokes a user's access, and warns about the machines that have not confirmed the revocation.
 pub fn remove(context: &Context, cluster: &MachineName, name: &str) -> Result<(), Failure> {
     access_core::wire::check_name(name).map_err(Failure::new)?;
     let record = cluster::load(context, cluster)?;
@@ -142,7 +143,7 @@ pub(crate) fn advise_review(context: &Context, cluster: &MachineName) {
     }
 }
 
-/// Exchanges the removed users, so that the cluster and this workstation know the same removals.
+/// Syncs the list of removed users, so that the cluster and this workstation know the same removals.
 fn exchange_removals(context: &Context, cluster: &MachineName, kv: &Kv) -> Result<(), Failure> {
     let mut ids: BTreeSet<String> = call(kv, Request::get("/access/removed"))?;
     let known = remembered(context, cluster)?;
@@ -179,7 +180,8 @@ pub(crate) fn kubernetes_url(context: &Context, cluster: &MachineName) -> Result
     Ok(serving.map(|(_, at)| format!("https://{at}/kubernetes")))
 }
 
-/// Renews a user's certificate if that is due. The present one may still work after a failure.
+/// Renews a user's certificate if that is due. Failures are only logged, because the current certificate may still
+/// work.
 pub(crate) fn renew(directory: &Path, kv: &Kv) {
     if !credential::claim_renewal(directory) {
         return;

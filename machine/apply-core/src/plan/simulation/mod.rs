@@ -1,6 +1,7 @@
 //! Tests the planner in a simulation with random file edits, outages, and runs that are killed during or after a step.
 //!
-//! The simulated commands refuse nothing, so only the plan protects the quorum. It is checked after each part of a step.
+//! The simulated commands never refuse to run, so only the plan protects the quorum. The quorum is checked after each
+//! part of a step.
 
 use std::collections::BTreeMap;
 
@@ -160,7 +161,7 @@ impl World {
         }
     }
 
-    /// Performs at most `steps` steps of a new plan. Returns whether nothing is left that can be done.
+    /// Computes a new plan and performs at most `steps` of its steps. Returns whether the plan was empty.
     fn run(&mut self, steps: usize) -> bool {
         let plan = plan(&self.file, &self.observe(), self.prune);
         for step in plan.steps.iter().take(steps) {

@@ -67,8 +67,8 @@ impl Chain<'_> {
         Ok(found.map(|response| response.json()).transpose()?)
     }
 
-    /// Returns the URL of the instance metadata service. With a custom EC2 endpoint, the service is used only if the
-    /// user names it too.
+    /// Returns the URL of the instance metadata service. With a custom EC2 endpoint, the metadata service is used only
+    /// if the user configures its endpoint too.
     fn instance_service(&self) -> Option<String> {
         if is_true(variable("AWS_EC2_METADATA_DISABLED")) {
             return None;

@@ -1,7 +1,7 @@
 //! Implements the provider calls for one server by calling a plugin. Each operation starts a new plugin process.
 //!
-//! If a plugin exited during `Create`, its `Remove` is trusted only once it has found its server. Without the server's
-//! id, `Remove` succeeds and does nothing.
+//! If a plugin exited during `Create`, a successful `Remove` is trusted only if the plugin has found its server.
+//! Without the server's id, `Remove` succeeds and does nothing.
 
 use std::net::IpAddr;
 use std::path::Path;

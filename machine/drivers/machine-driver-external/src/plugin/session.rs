@@ -33,7 +33,7 @@ impl<'a> PluginSession<'a> {
         Ok(Self { connection, state, machine })
     }
 
-    /// Calls `Create`, and records whether the saved state covers all that it did.
+    /// Calls `Create`, and records whether the saved state includes every resource that the call created.
     pub(super) fn create(&mut self) -> Result<(), DriverError> {
         let limit = change_timeout()?;
         self.save_state()?;

@@ -56,7 +56,8 @@ impl PluginState {
         }
     }
 
-    /// The argument of `SetConfigRaw`. Plugins store absolute paths, and the store may have moved.
+    /// Returns the argument of `SetConfigRaw`, with its paths adjusted to `store`. Plugins save absolute paths, and the
+    /// store may have moved.
     pub(super) fn config_in(&self, store: &Path) -> Vec<u8> {
         let mut config = self.config.clone();
         let old = config.insert("StorePath".into(), store.to_string_lossy().into()).unwrap_or_default();

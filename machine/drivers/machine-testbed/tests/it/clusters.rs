@@ -61,8 +61,8 @@ fn the_first_machine_creates_what_is_shared_and_the_last_removes_it() {
     machines_share_one_of_each::<DigitalOceanMock>(OCEAN);
 }
 
-/// Checks the firewall while members join and leave. `entries` finds the mock's list of rules, to which `users` are
-/// added as if in the provider's console.
+/// Checks the firewall while members join and leave. `entries` selects the mock's list of rules. The rules in `users`
+/// are added to that list, as if by a user in the provider's console.
 fn members_come_and_go<S: Service>(
     kind: &dyn DriverKind,
     entries: fn(&mut S) -> &mut Value,

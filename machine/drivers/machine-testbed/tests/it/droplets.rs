@@ -115,7 +115,7 @@ fn a_droplet_of_docker_machine_is_removed_by_its_ids_and_with_its_own_token() {
     }
 }
 
-/// The first release made these calls, and stored these two files.
+/// The test makes the same API calls, and stores the same two files, as the first release did.
 #[test]
 fn a_droplet_of_the_first_release_is_used_and_removed() {
     let mock = Account::start();

@@ -1,7 +1,8 @@
 //! Injects faults into the requests of a machine's life cycle, and checks that no resource is created twice or left
 //! behind.
 //!
-//! Each request that creates something gets every fault. The others get a sample, or all with `ALL_FAULTS=1`.
+//! Each request that creates a resource is tested with every fault. Other requests get a sample of the faults, or all
+//! of them with `ALL_FAULTS=1`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -69,7 +70,7 @@ fn transient_faults<K: DriverKind, S: Service>(kind: fn(Timing) -> K) {
     life::<S>(&impatient, Some((Fault::HangAfter, last_change)));
 }
 
-/// Aborts creates midway. The following command knows only the record from before the first request.
+/// Aborts creates midway. The command that runs next sees only the record that was saved before the first request.
 fn aborted_creates<K: DriverKind, S: Service>(kind: fn(Timing) -> K) {
     let kind = &kind(Timing { settle: Duration::from_secs(3), ..QUICK });
     let (requests, of_create) = life::<S>(kind, None);
