@@ -96,8 +96,9 @@ impl Clock for SystemClock {
     }
 }
 
-/// Returns the time constant for the kernel's PLL. The loop suits corrections every 2^(constant + 4) seconds, and
-/// overshoots if they are rarer. A constant below 4 would turn network jitter into large changes of frequency.
+/// Returns the time constant for the kernel's phase-locked loop. The loop expects a correction every 2^(constant + 4)
+/// seconds, and overshoots if corrections are rarer. A constant below 4 would turn network jitter into large changes of
+/// frequency.
 fn time_constant(interval: Duration) -> u32 {
     interval.as_secs().max(256).ilog2() - 4
 }

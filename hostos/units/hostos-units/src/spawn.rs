@@ -46,9 +46,9 @@ pub(crate) struct Plan {
     pub(crate) identity: Option<(u32, u32, Vec<u32>)>,
     pub(crate) working_directory: Option<(PathBuf, bool)>,
     pub(crate) namespaces: Vec<Namespace>,
-    /// The tree that the process is to see, and a directory to build it in.
+    /// The filesystem tree that the process must see, and a scratch directory in which to build it.
     pub(crate) mounts: Option<(Request, PathBuf)>,
-    /// Directories of the unit that still have another owner.
+    /// The unit's directories whose owner the child still has to change, each with its descriptor and new owner.
     pub(crate) hand_over: Vec<(PathBuf, OwnedFd, Owner)>,
     /// A pipe to the journal for setup errors, regardless of where the program's output goes. Closed by exec.
     pub(crate) setup_log: Option<OwnedFd>,

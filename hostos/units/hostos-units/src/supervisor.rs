@@ -33,7 +33,7 @@ pub struct Supervisor {
     pub(crate) extra: HashMap<RawFd, Extra>,
 }
 
-/// A descriptor that the supervisor's owner watches.
+/// A descriptor that the supervisor's owner has added to the event loop, with the callback to run when it is readable.
 pub(crate) struct Extra {
     pub(crate) fd: OwnedFd,
     pub(crate) ready: Box<dyn FnMut(&mut Supervisor, &OwnedFd)>,

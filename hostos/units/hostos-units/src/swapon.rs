@@ -1,4 +1,4 @@
-//! `swapon` and `swapoff`. They do not go through swap units, whose state stays as it was.
+//! The programs `swapon` and `swapoff`. They bypass swap units, so the state of those units does not change.
 
 use std::ffi::OsString;
 use std::io;

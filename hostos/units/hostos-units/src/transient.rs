@@ -8,7 +8,7 @@ use units_api::TRANSIENT_KEY;
 use crate::supervisor::Supervisor;
 
 impl Supervisor {
-    /// Examines the submitted units that have stopped since the last call.
+    /// Unloads each transient unit that has ended since the last call, and deletes its file.
     pub(crate) fn remove_transient_units(&mut self) {
         for name in std::mem::take(&mut self.units.host.stopped) {
             let path = self.units.host.options.transient_dir.join(&name);

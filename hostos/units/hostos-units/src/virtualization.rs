@@ -1,8 +1,8 @@
 //! Detects the hypervisor or container manager, using the names of `ConditionVirtualization=`.
 //!
 //! Some hypervisors are based on KVM and show their own name only in the firmware tables. For all others, the CPU's
-//! signature takes precedence, because the tables are freely configurable. An Arm CPU has no signature, and an Arm
-//! machine without UEFI has a device tree instead of the tables.
+//! signature takes precedence, because users can put anything into the firmware tables. An Arm CPU has no signature,
+//! and an Arm machine without UEFI has a device tree instead of firmware tables.
 
 use std::ffi::OsString;
 use std::fs;

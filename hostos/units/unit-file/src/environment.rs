@@ -183,7 +183,8 @@ mod tests {
         assert_eq!(file("export A=1\nB=3"), "B=<3>");
     }
 
-    /// The differential case `environment-files` of hostos-units holds what systemd does with such lines.
+    /// Checks that quotes within a value are ordinary characters. The differential case `environment-files` of
+    /// hostos-units records what systemd does with such lines.
     #[test]
     fn quotes_inside_a_value_are_characters() {
         for (text, expected) in [

@@ -1,8 +1,8 @@
 //! Parses a unit file into an ordered list of assignments with line numbers, and a list of problems.
 //!
-//! Reading is as lenient as systemd's: an assignment outside a section or a line without `=` is a
-//! [`Problem`] and skipped; only a broken section header makes the file unusable. A caller that
-//! wants to be stricter (a validator) uses [`UnitFile::parse_strict`].
+//! The parser is as lenient as systemd's. An assignment outside a section, or a line without `=`, is recorded as a
+//! [`Problem`] and skipped. A broken section header, however, makes the file unusable. A validator that needs to be
+//! stricter uses [`UnitFile::parse_strict`].
 
 use std::fmt;
 
@@ -49,7 +49,7 @@ pub struct ParseError {
 pub struct UnitFile {
     /// All assignments in their order.
     pub assignments: Vec<Assignment>,
-    /// Every section header seen, in order, empty sections too.
+    /// All section headers in order, including those of empty sections.
     pub sections: Vec<String>,
     /// Lines that were skipped.
     pub problems: Vec<Problem>,

@@ -36,8 +36,8 @@ pub const TRANSIENT_KEY: &str = "X-RemoveWhen";
 /// Longest line either side accepts, in bytes.
 pub const LONGEST_LINE: usize = 4 * 1024 * 1024;
 
-/// The first words, after the file and line, of a warning about an invalid setting. The protocol carries warnings as
-/// plain text, so clients recognise such a warning by this prefix. The prefix must not change.
+/// The prefix of a warning about an invalid setting, which follows the file name and line number. The protocol carries
+/// warnings as plain text, so clients recognise such a warning by this prefix. The prefix must not change.
 pub const INVALID_SETTING_PREFIX: &str = "could not read";
 
 /// A request from a client, sent as one line.

@@ -1,4 +1,5 @@
-//! Device units at run time. There is no udev: a device unit is active once its device was found, and stays so.
+//! The runtime behaviour of device units. There is no udev: a device unit becomes active once its device is found, and
+//! stays active.
 
 use crate::config::conditions::ConditionKind;
 use crate::host::{Host, Task};

@@ -59,7 +59,8 @@ impl Exit {
     }
 }
 
-/// Codes of a child that failed before its program ran.
+/// The exit code of a child that could not change its directory. The following codes report other failures before the
+/// program ran.
 pub const CHDIR: i32 = 200;
 pub const NICE: i32 = 201;
 pub const FDS: i32 = 202;

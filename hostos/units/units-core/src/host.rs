@@ -47,7 +47,8 @@ pub trait Host: UnitFiles {
     fn spawn(&mut self, program: Program<'_>) -> Result<i32, String>;
     /// Signals a process, or a process group if `pid` is negative. Returns false if the target does not exist.
     fn kill(&mut self, pid: i32, signal: i32) -> bool;
-    /// Creates a service's cgroup, after setting the limits of the slices above it. `None` without cgroups.
+    /// Sets the limits of a service's enclosing slices, and then creates its cgroup. Returns `None` if cgroups are
+    /// unavailable.
     fn create_cgroup(
         &mut self,
         id: UnitId,
@@ -59,7 +60,7 @@ pub trait Host: UnitFiles {
     fn remove_cgroup(&mut self, id: UnitId, cgroup: &Path) -> bool;
     /// Opens all sockets of a unit. On failure, leaves no socket open and returns a message for the journal.
     fn open_sockets(&mut self, id: UnitId, name: &UnitName, config: &SocketConfig) -> Result<(), String>;
-    /// Performs an effect at once, so that it keeps its order among the other calls.
+    /// Performs an effect immediately, so that effects and the other calls happen in the order in which they are made.
     fn perform(&mut self, effect: Effect<'_>);
 }
 

@@ -1,9 +1,9 @@
-//! Shutdown stops every unit in reverse order. A unit that sets `TimeoutStopSec=` gets that time, and all other units
-//! share [`Options::shutdown_deadline`](crate::Options). Remaining processes are killed.
+//! Shuts the machine down by stopping every unit in reverse order. A unit that sets `TimeoutStopSec=` gets that time,
+//! up to 30 minutes. All other units share [`Options::shutdown_deadline`](crate::Options). Remaining processes are
+//! killed.
 //!
-//! The engine stops its own containers. Containers are left to signal here only if the engine was not running.
-//!
-//! A unit's own timeout is honoured up to 30 minutes. Containers are stopped after the units.
+//! Containers are stopped after the units. Normally the engine has stopped them by then, so this module has containers
+//! to signal only if the engine was not running.
 
 use std::time::Duration;
 
@@ -216,9 +216,9 @@ impl<H: Host> Units<H> {
         self.deadlines.set(Timeout::Shutdown, self.host.now().after(KILL_GRACE));
     }
 
-    /// Returns the deadline of the remaining units as extended by explicit stop timeouts, or `None` if there is nothing
-    /// left to wait for. A unit that has already stopped counts too, because units that waited for it begin to stop
-    /// only now.
+    /// Returns the deadline for the units in `left`, as extended by explicit stop timeouts, or `None` if there is
+    /// nothing left to wait for. The deadline is extended even if the unit with the explicit timeout has already
+    /// stopped, because the units that waited for it begin to stop only now.
     fn stated_end(&self, left: &[UnitId], now: Moment) -> Option<Moment> {
         let shutdown = self.shutdown.as_ref().filter(|shutdown| shutdown.has_explicit_timeout)?;
         let end = shutdown.began.after(SHUTDOWN_TIMEOUT);

@@ -67,7 +67,8 @@ impl<H: Host> Units<H> {
         self.set_state(id, ActiveState::Inactive, "dead");
     }
 
-    /// Returns whether the host accepts connections and reports each, instead of calling [`Units::socket_ready`].
+    /// Returns whether a socket unit has `Accept=yes`. If so, the host accepts and reports each connection, instead of
+    /// calling [`Units::socket_ready`].
     pub fn accepts(&self, id: UnitId) -> bool {
         self.socket(id).config.accept
     }

@@ -1,4 +1,4 @@
-//! Makes every state change of a unit, and propagates the change to related units.
+//! Applies all state changes of units, and propagates each change to related units.
 
 use units_api::{JobMode, ShutdownAction};
 
@@ -9,8 +9,8 @@ use crate::states::{ActiveState, JobKind};
 use crate::unit::Detail;
 use crate::units::Units;
 
-/// The limit that ends loops of failure handlers. A handler that pulls in the failed unit can otherwise fail forever
-/// without starting a process.
+/// How often a unit may trigger its `OnFailure=` or `OnSuccess=` units in one dispatch. Without a limit, a handler that
+/// pulls in the failed unit could loop forever without starting a process.
 const MAX_TRIGGERS_PER_DISPATCH: u32 = 16;
 
 impl<H: Host> Units<H> {

@@ -14,7 +14,8 @@ use crate::states::{ActiveState, JobKind, StartError};
 use crate::unit::Detail;
 use crate::units::Units;
 
-/// A persistent timer does not repeat its last run when the clock is set back by up to this much.
+/// The largest backward step of the clock for which a persistent timer keeps its recorded last run, so that it does not
+/// repeat that run.
 const SMALL_CORRECTION: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
@@ -143,8 +144,8 @@ impl<H: Host> Units<H> {
         Duration::from_micros(seed % micros(span).max(1))
     }
 
-    /// Returns the time of the next run on both the monotonic and the wall clock. The clocks are never read at the same
-    /// instant, so converting between them could turn 03:00 into 02:59:59.
+    /// Returns the time of the next run on both the monotonic and the wall clock. Both are needed because the two
+    /// clocks are never read at the same instant, so converting later could turn 03:00 into 02:59:59.
     fn next_elapse(&self, id: UnitId, now: Moment, first: bool) -> Option<(Moment, u64)> {
         let wall = self.host.wall_clock();
         let timer = self.timer(id);

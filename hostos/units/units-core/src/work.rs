@@ -24,7 +24,8 @@ pub(crate) enum WorkResult {
 }
 
 impl<H: Host> Units<H> {
-    /// Starts the task, and returns false if no process was started. `end_work` is called within `limit`.
+    /// Starts the task, and returns false if no process was started. `end_work` is called when the task ends, or at the
+    /// latest after `limit`.
     pub(crate) fn start_work(&mut self, id: UnitId, limit: Option<Duration>, task: Task) -> bool {
         let spawned = self.host.spawn(Program::Task(&self.units[id.index()].name, task));
         let Ok(pid) = spawned.inspect_err(|message| self.log_unit(id, 3, message)) else { return false };

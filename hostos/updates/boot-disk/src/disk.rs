@@ -17,7 +17,8 @@ pub(crate) const BOOT_VOLUME: Volume = Volume { extent: layout::BOOT, label: lay
 
 pub(crate) const SCRIPT: &[u8] = include_bytes!("grub.cfg");
 
-/// The number of bytes written between syncs. Syncing matters because dirty pages cannot be reclaimed.
+/// The number of bytes written between syncs. Regular syncs limit memory use, because the kernel cannot reclaim dirty
+/// pages.
 const SYNC_INTERVAL: u64 = 8 * MIB;
 
 /// An installed disk.
@@ -71,7 +72,7 @@ impl<M: Medium> BootDisk<M> {
         Ok(gpt::efi_partition(&self.medium)?)
     }
 
-    /// The id of the request that the disk was installed for.
+    /// Returns the id of the installation request that was recorded when the disk was installed.
     pub fn request(&self) -> Result<Option<String>, DiskError> {
         Ok(BOOT_VOLUME.read(&self.medium, REQUEST)?.map(|id| String::from_utf8_lossy(&id).into_owned()))
     }

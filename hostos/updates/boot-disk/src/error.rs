@@ -20,7 +20,7 @@ pub enum DiskError {
     /// A file of the release has the wrong size or digest.
     #[error("{} does not match the release's manifest; fetch or build the release again", .0.display())]
     Damaged(PathBuf),
-    /// The release of this version predates boot disks.
+    /// The release, whose version is given, has no boot loader because it predates boot disks.
     #[error("release {0} has no boot loader and cannot boot from a disk; use a newer image")]
     NoLoader(String),
     /// The disk is too small. The value is its size in bytes.

@@ -8,7 +8,7 @@ use std::io;
 use crate::medium::put;
 use crate::{DiskError, Extent, Medium};
 
-/// Every volume is divided into this many clusters, which makes it FAT16 at any size.
+/// The number of clusters in every volume. The fixed count makes a volume FAT16 at any size.
 const CLUSTERS: u64 = 8192;
 /// The size in bytes of each metadata region: the reserved sectors, each allocation table and the root directory.
 const REGION: u64 = 2 * CLUSTERS;

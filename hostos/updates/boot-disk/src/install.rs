@@ -83,8 +83,8 @@ impl<M: Medium> Installation<M> {
         Self::write(medium, release, options, request, SHIM_FILE)
     }
 
-    /// Like [`Self::begin`], but firmware without Secure Boot starts GRUB directly. Shim would still hash GRUB, which
-    /// takes a second on an emulated CPU.
+    /// Begins an installation like [`Self::begin`], but lets firmware without Secure Boot start GRUB directly. Shim
+    /// would hash GRUB even without Secure Boot, which takes a second on an emulated CPU.
     pub fn begin_without_shim(
         medium: M,
         release: &Release,

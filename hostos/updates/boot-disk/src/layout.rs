@@ -51,7 +51,8 @@ pub(crate) const WIPE: &str = "wipe";
 
 pub(crate) const KERNEL: &str = "vmlinuz";
 pub(crate) const INITRAMFS: &str = "initrd";
-/// The release's whole initramfs, of which a boot disk uses only the root filesystem.
+/// The name of the slot's file that holds the release's whole initramfs. A boot disk uses only the root filesystem
+/// within it.
 pub(crate) const ROOT: &str = "root";
 pub(crate) const MANIFEST: &str = "manifest";
 pub(crate) const COMMAND_LINE: &str = "cmdline";

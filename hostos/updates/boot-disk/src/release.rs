@@ -89,7 +89,8 @@ impl Release {
         ReleaseId { version: self.manifest.version.clone(), digest: hex::encode(Sha256::digest(&self.text)) }
     }
 
-    /// Fails for a release that predates boot disks: it has no loader, and could not end its own trial.
+    /// Fails if the release predates boot disks. Such a release has no boot loader, and could not end its own trial
+    /// boot.
     pub fn check_bootable(&self) -> Result<(), DiskError> {
         self.size_of(DISK_INITRAMFS_FILE).map(drop)
     }

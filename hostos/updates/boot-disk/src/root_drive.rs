@@ -1,5 +1,6 @@
-//! A local machine without a boot disk reads its root from a read-only drive, which is the release's own file. It
-//! starts with the small initramfs of boot disks, so neither QEMU nor the kernel holds a copy of the root.
+//! The read-only drive from which a local machine without a boot disk reads its root filesystem. The drive is backed
+//! directly by the release's file. The machine starts with the same small initramfs as boot disks, so neither QEMU nor
+//! the kernel holds a copy of the root.
 
 /// The manifest feature of images whose stage 1 can find the root drive.
 pub const FEATURE: &str = "root-drive";

@@ -1,7 +1,8 @@
-//! Resetting and erasing the disk that a machine runs from.
+//! Resets and erases the disk that a machine runs from.
 //!
-//! Neither operation is possible while the state is mounted. So a command records the request on the boot partition,
-//! and PID 1 fulfils it. The request is removed last, so that the next boot starts again after a power cut.
+//! Neither operation is possible while the state partition is mounted. So a command records the request on the boot
+//! partition, and PID 1 fulfils it. The request is removed last, so that the next boot repeats the operation after a
+//! power cut.
 
 use hostos_api::state_format::UNFORMATTED;
 

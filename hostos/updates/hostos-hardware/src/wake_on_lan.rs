@@ -1,4 +1,5 @@
-//! Makes a card turn the computer on when it receives a magic packet. Most drivers turn that off when they are loaded.
+//! Enables wake-on-LAN, so that a card turns the computer on when it receives a magic packet. Most drivers disable it
+//! when they are loaded.
 #![allow(unsafe_code, reason = "cards are configured by ioctl")]
 
 use std::io;

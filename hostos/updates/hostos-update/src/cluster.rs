@@ -14,8 +14,8 @@ use crate::record::Locks;
 use crate::updater::Updater;
 
 const FLEET_SOCKET: &str = "/run/fleet.sock";
-/// The cluster's CA file, which identifies a member even while fleetd is down. A member must never restart as if it
-/// were alone.
+/// The cluster's CA file. Its presence shows that the machine is in a cluster even while fleetd is down. That matters
+/// because a cluster's machine must never restart without coordinating with the others.
 const AUTHORITY: &str = "/var/lib/fleet/tls/ca.pem";
 
 /// The machine's fleetd, if it is in a cluster.

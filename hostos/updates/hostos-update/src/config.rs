@@ -16,8 +16,9 @@ const KEPT_PREFIX: &str = "70-kept";
 /// The maximum size of a config that fits on the boot partition.
 const LIMIT: u64 = 32 << 20;
 
-/// Reads a config and translates it to Ignition. The path `-` is standard input. With `key_of`, adds that machine's ssh
-/// host key and the network settings of its former system, so that clients still reach and trust the computer.
+/// Reads a config and translates it to Ignition. The path `-` is standard input. If `key_of` is given, adds that
+/// machine's ssh host key and the network settings of its former system, so that clients can still reach and trust the
+/// computer.
 pub(crate) fn read(path: &Path, key_of: Option<&Host>) -> Result<Vec<u8>> {
     let text = read_text(path).with_context(|| format!("cannot read {}", path.display()))?;
     let parsed = config_file::parse(text.as_bytes(), path, None)?;

@@ -83,8 +83,8 @@ impl<'a> Daemon<'a> {
         }
     }
 
-    /// Waits until the boot has finished. An earlier round would slow the boot, and could take a half-started machine
-    /// as an update's baseline.
+    /// Waits until the boot has finished. A round during the boot would slow it down, and could record a half-started
+    /// machine as an update's baseline.
     fn wait_for_boot(&self) {
         let start = Instant::now();
         while !self.host.path(paths::BOOT_REPORT).exists() && start.elapsed() < BOOT_TIMEOUT {

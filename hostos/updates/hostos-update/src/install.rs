@@ -25,7 +25,7 @@ const APPEAR_TIMEOUT: Duration = Duration::from_secs(5);
 /// The kernel argument that requests a reinstallation. Each distinct value triggers only one reinstallation.
 const AGAIN: &str = "rmachine.install.again";
 
-/// Kernel arguments that concern only the present boot.
+/// The prefixes of kernel arguments that apply only to the current boot, and are not copied to the installed disk.
 const TRANSIENT: [&str; 11] = [
     "BOOT_IMAGE=",
     "BOOTIF=",
@@ -188,7 +188,7 @@ fn check_unused(path: &Path) -> Result<()> {
     exclusive.map(drop).with_context(|| format!("{} is in use; unmount it first", path.display()))
 }
 
-/// Returns the config for the new disk's first boot. If there is none, the disk inherits this machine's state.
+/// Returns the config for the new disk's first boot. `None` means that the disk inherits this machine's state instead.
 fn fresh_config(host: &Host, args: &Install, line: &str) -> Result<Option<Vec<u8>>> {
     if let Some(path) = &args.ignition {
         // The installer generated its key during this boot, so no other computer has it.
@@ -216,7 +216,7 @@ fn add_boot_entry(host: &Host, partition: &EfiPartition) {
     }
 }
 
-/// What the owner added to the release's kernel arguments, such as a console.
+/// Returns the kernel arguments that the owner added to those of the release, such as a console.
 fn lasting_arguments(line: &str, of_release: &str) -> Vec<String> {
     let lasts = |argument: &&str| {
         !of_release.split_whitespace().any(|own| own == *argument)

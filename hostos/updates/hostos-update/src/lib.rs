@@ -1,7 +1,8 @@
-//! The commands of `hostos` that install a boot disk, and update, reset or erase the one that a machine booted from.
+//! The commands of `hostos` that install a boot disk, and update, reset or erase the disk that a machine booted from.
 //!
-//! Commands fill the spare slot and record what is wanted. Only the daemon takes locks, restarts the machine and decides
-//! about a trial, so an interrupted command leaves nothing half done. The rules are in `update-core`.
+//! Commands fill the spare slot and record the request. Only the daemon takes locks, restarts the machine and decides
+//! whether to keep a release on trial, so an interrupted command leaves nothing half done. The rules are in
+//! `update-core`.
 
 mod cli;
 mod cluster;

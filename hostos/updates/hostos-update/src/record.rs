@@ -25,8 +25,8 @@ pub(crate) struct Record {
     /// The restart locks that may be held. They are recorded before they are requested, and removed after they are
     /// released.
     pub(crate) locks: Option<Locks>,
-    /// The rejections that have not been passed to a cluster. A cluster stores its machines' rejections, so that one
-    /// command can lift them.
+    /// The rejected releases that have not been reported to a cluster. In a cluster the rejections are stored
+    /// centrally, so that one command can lift them for all machines.
     pub(crate) rejected: Vec<Rejection>,
     /// The last rollback.
     pub(crate) rollback: Option<Rejection>,
@@ -54,7 +54,7 @@ pub(crate) enum Urgency {
     Forced,
 }
 
-/// The locks to release, even if the settings have changed since.
+/// The restart locks that must be released later. They are recorded because the settings may change in the meantime.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Locks {
     pub(crate) group: String,

@@ -99,7 +99,8 @@ pub(crate) enum Lookup {
     HeldBack(String),
 }
 
-/// Reads the machine's channel. Only an automatic update waits for its turn in a rollout.
+/// Looks for a newer release in the machine's channel. Only an automatic update waits for the rollout to reach the
+/// machine.
 pub(crate) fn look_up(
     updater: &mut Updater<'_>,
     settings: &Settings,

@@ -1,7 +1,7 @@
 //! `hostos template`: lists the files that make up the machine's identity, which PID 1 removes as it powers off.
 //!
-//! Only this command removes a machine's identity. A copy cannot be detected at boot, because a restored backup or a
-//! moved disk can also have a different firmware UUID, network card and `instance-id`.
+//! Only this command removes a machine's identity. A machine cannot detect at boot that it is a clone, because a
+//! restored backup or a moved disk can also have a different firmware UUID, network card and `instance-id`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,8 +13,8 @@ use update_core::paths;
 use crate::host::{Host, replace};
 use crate::wipe;
 
-/// The files with the machine's identity, and the first boot's markers, which would keep a copy from applying its own
-/// config.
+/// The files that hold the machine's identity, and the markers of its first boot. The markers would stop a clone from
+/// applying its own config.
 const IDENTITY: [&str; 12] = [
     "/etc/.ignition-result.json",
     "/etc/hostname",
@@ -34,7 +34,8 @@ const NETWORK: &str = "/etc/systemd/network";
 /// The name prefixes of the files that were generated from a provider's data.
 const PROVIDED: [&str; 2] = ["50-cloud-init-", "zz-cloud"];
 
-/// Keys and memberships that copies must not share, and that cannot be removed without a loss.
+/// The paths that prevent making a template, each with its description for the error. They hold keys and memberships
+/// that clones must not share, and that cannot be removed without losing something.
 const OBSTACLES: [(&str, &str); 6] = [
     ("/etc/docker/server-key.pem", "the key of its engine"),
     ("/var/lib/fleet/tls", "its place in a cluster"),

@@ -20,8 +20,8 @@ use crate::record::{Pending, Record, Urgency};
 
 const LOCK: &str = "/run/hostos/update.lock";
 const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
-/// The file that exists if the current boot armed the trial. On the disk alone, an armed trial looks like a failed
-/// trial.
+/// The file that exists if the current boot has armed a trial. It is needed because the boot disk's state is the same
+/// for an armed trial and a failed one.
 const ARMED: &str = "/run/hostos/update-armed";
 
 /// The phase of an update.
@@ -42,7 +42,7 @@ pub(crate) struct Updater<'a> {
     record: Record,
     boot: Boot,
     disk: BootDisk<Device>,
-    /// The spare slot was written and read back during this access.
+    /// Whether this `Updater` has itself written the spare slot and read it back.
     spare_is_verified: bool,
     _lock: File,
 }
@@ -181,8 +181,8 @@ impl<'a> Updater<'a> {
         self.record.pending.as_ref().map(|pending| pending.release.clone())
     }
 
-    /// Makes `release` the pending update; `fetch` provides its files if they are needed. The loader does not learn
-    /// of it yet, so an unplanned restart cannot bypass window and lock.
+    /// Makes `release` the pending update; `fetch` provides its files if they are needed. The boot loader is not
+    /// informed yet, so an unplanned restart cannot bypass the maintenance window and the lock.
     pub(crate) fn stage(
         &mut self,
         release: &Release,
@@ -282,7 +282,8 @@ impl<'a> Updater<'a> {
     }
 }
 
-/// The reason of a manual rollback. Do not reword it: it is stored on disk, where the release in the other slot compares it too.
+/// The reason that is recorded for a manual rollback. Do not reword it: the text is stored on disk, and the release in
+/// the other slot also compares against it.
 const BY_HAND: &str = "requested with `hostos update rollback`";
 
 /// Waits until no other command writes to a boot disk.

@@ -1,5 +1,5 @@
-//! How a workstation finds installers: it sends a [`request`] by UDP to [`PORT`], to a broadcast address or to one
-//! computer, and each installer sends an [`Announcement`] back. Nothing here is authenticated.
+//! How a workstation finds installers. It sends a [`request`] to UDP port [`PORT`] of a broadcast address or of one
+//! computer, and each installer replies with an [`Announcement`]. Nothing here is authenticated.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Definitions for a takeover, in which another Linux starts the installer by kexec and is replaced.
+//! Definitions for a takeover, in which a running Linux system starts the installer by kexec and is then replaced.
 //!
 //! The release's [`KEXEC_FILE`] appends a directory to the initramfs, with the release and the installer's config. The
 //! installer therefore needs neither a medium nor a server.

@@ -20,7 +20,7 @@ pub type Progress<'a> = &'a dyn Fn(u64, u64);
 const CONNECT_LIMIT: Duration = Duration::from_secs(20);
 /// How long a server may send nothing before the connection counts as lost.
 const STALL_LIMIT: Duration = Duration::from_secs(30);
-/// How many times a download is resumed without making progress.
+/// How many times in a row a download may be resumed without making progress.
 const TRIES: u32 = 5;
 /// The size limit of manifests and indexes. A manifest has about a kilobyte, and an index has 250 bytes per release.
 const MANIFEST_LIMIT: usize = 512 << 10;
@@ -263,7 +263,7 @@ mod tests {
 
     const KERNEL: &[u8] = &[7; 300_000];
 
-    /// A test web server that interrupts its first response with a kernel, and records the requested ranges.
+    /// A test web server that interrupts its first response for the kernel file, and records the requested ranges.
     struct Server {
         url: String,
         ranges: Arc<Mutex<Vec<String>>>,
@@ -273,7 +273,7 @@ mod tests {
         serve_at_most(200_000, files)
     }
 
-    /// Each connection breaks after `max_bytes` bytes.
+    /// Starts a test server that breaks each connection after `max_bytes` bytes.
     fn serve_at_most(max_bytes: usize, files: BTreeMap<String, Vec<u8>>) -> Server {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let url = format!("http://{}/1.2.3/", listener.local_addr().expect("an address"));

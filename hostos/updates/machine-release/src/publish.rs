@@ -36,7 +36,8 @@ pub enum PublishError {
     /// The release cannot boot from a disk.
     #[error(transparent)]
     Release(#[from] DiskError),
-    /// Another build already has this version. Machines compare versions, so they would never install the second build.
+    /// Another build already has this version. Machines compare only versions, so they would never install the second
+    /// build.
     #[error("{} holds another build of this version; publish it with a higher --version", .0.display())]
     VersionTaken(PathBuf),
     /// The version to withdraw is not in the channel.
@@ -117,8 +118,8 @@ impl Publisher {
         self.indexes.iter().flat_map(|(arch, index)| index.releases.iter().map(|entry| (*arch, entry)))
     }
 
-    /// Stops offering a version, for every architecture. Its files stay, since other channels may list them. If the
-    /// version names no kernel and has no exact entry, all of its builds are withdrawn.
+    /// Stops offering a version, for every architecture. Its files stay, since other channels may list them. If
+    /// `version` lacks the kernel suffix and no entry matches it exactly, all builds of that version are withdrawn.
     pub fn withdraw(&mut self, version: &Version) -> Result<(), PublishError> {
         let is_listed = self.releases().any(|(_, entry)| entry.version == *version);
         let is_meant = |entry: &mut Entry| {
@@ -193,8 +194,9 @@ fn without_kernel(entry: &Entry) -> String {
     entry.version.to_string().split('+').next().unwrap_or_default().to_owned()
 }
 
-/// Links a release under its version without the kernel, where `rmachine` looks for its image and cloud disks. The link
-/// permanently points to the first build, because caches treat these files as immutable.
+/// Creates a link to a release under its version without the kernel suffix, which is where `rmachine` looks for its
+/// image and cloud disks. The link permanently points to the first build, because caches treat these files as
+/// immutable.
 fn link_without_kernel(source: &Path, entry: &Entry, arch: Arch) -> Result<(), PublishError> {
     let dir = source.join(without_kernel(entry));
     let link = dir.join(arch.release_directory(entry.flavor));

@@ -81,8 +81,8 @@ impl Entry {
         ReleaseId { version: self.version.to_string(), digest: self.digest.clone() }
     }
 
-    /// Returns when the rollout reaches a machine. This needs no server, and each release orders the machines
-    /// differently.
+    /// Returns when the rollout reaches a machine. The time is computed without a server, and each release orders the
+    /// machines differently.
     fn due(&self, machine_id: &str) -> u64 {
         let hash = Sha256::digest(format!("{machine_id}{}", self.digest));
         let position = u64::from(u16::from_be_bytes([hash[0], hash[1]]));
@@ -230,7 +230,8 @@ mod tests {
         assert_eq!(channel.choose(&machine()), Choice::Take(&channel.releases[2]));
     }
 
-    /// The semver specification ignores build metadata in comparisons. Machines rely on the crate comparing it anyway.
+    /// Checks that build metadata, which holds the kernel's version, affects the order of releases. The semver
+    /// specification ignores build metadata, but machines rely on the crate `semver` comparing it anyway.
     #[test]
     fn a_newer_kernel_makes_a_newer_release() {
         let versions = [

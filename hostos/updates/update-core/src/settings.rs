@@ -112,8 +112,8 @@ impl Settings {
         Ok(())
     }
 
-    /// Returns the trial settings for a new release. The watchdog's timeout includes time for the boot, so that the
-    /// health check can report its reason first.
+    /// Returns the trial settings for a new release. The watchdog's timeout includes extra time for the boot, so that a
+    /// failing health check can report its reason before the watchdog resets the machine.
     #[must_use]
     pub fn trial(&self) -> Trial {
         let limit = self.health_timeout.saturating_mul(2).saturating_add(self.health_settle);

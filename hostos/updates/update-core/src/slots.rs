@@ -3,8 +3,8 @@
 //!
 //! All variables are in the block's first sector, so each change is one atomic write.
 //!
-//! The boot menu has no timeout; it opens while a key is held. A slot that is chosen there does not become the good
-//! one, and the updater writes no slot during that boot.
+//! The boot menu has no timeout, and opens only if a key is held during the boot. Choosing a slot there does not make
+//! it the good slot, and the updater writes no slot during that boot.
 
 use std::fmt;
 
@@ -58,7 +58,7 @@ impl Trial {
 /// The variables of the environment block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BootState {
-    /// The disk's unique id. It is empty until the first boot, since images are copied.
+    /// The disk's unique id. It is empty until the first boot, so that copies of an image get different ids.
     pub disk: String,
     /// The slot that passed a health check last.
     pub good: Slot,
@@ -100,7 +100,8 @@ pub fn environment_block(variables: &[(&str, String)], size: usize) -> Result<Ve
 }
 
 impl BootState {
-    /// Bytes for kernel arguments. The rest of the sector is reserved, so that a trial always fits.
+    /// The number of bytes available for kernel arguments. The rest of the sector is reserved, so that a trial's
+    /// variables always fit.
     const ARGUMENT_BYTES: usize = 384;
 
     /// Creates the state of a disk that boots the slot `good`.

@@ -12,7 +12,8 @@ use crate::{Error, format, shown};
 #[derive(Debug, Default)]
 pub(crate) struct Array {
     pub(crate) elements: RefCell<IndexMap<Text, Value>>,
-    /// False for an unset variable that was passed to a function, until either side uses it as an array.
+    /// Whether the value is known to be an array. It is false for an unset variable that was passed to a function,
+    /// until the caller or the function uses it as an array.
     pub(crate) is_used: Cell<bool>,
 }
 

@@ -20,7 +20,7 @@ pub(crate) struct Program {
     pub(crate) globals: indexmap::IndexSet<String>,
 }
 
-/// Declares [`Special`] and its names in one order.
+/// Declares the enum [`Special`] and the list of its variables' names, in the same order.
 macro_rules! special {
     ($($variant:ident $name:literal)*) => {
         /// The variables that awk itself reads or sets.

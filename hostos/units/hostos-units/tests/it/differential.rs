@@ -1,11 +1,11 @@
 //! Runs the same units and commands under systemd 252 and under our supervisor.
 //!
-//! `cases/NAME.expected` holds what systemd did; it was recorded with
-//! `cargo nextest run -p hostos-units --run-ignored all systemd_is_recorded` on a Debian 12 with the
-//! package systemd, which runs it as PID 1 of its own namespaces (`systemd-boot.sh`).
+//! `cases/NAME.expected` holds what systemd did. It was recorded with `cargo nextest run -p hostos-units --run-ignored
+//! all systemd_is_recorded` on Debian 12 with the package systemd. That test runs systemd as PID 1 of its own
+//! namespaces (`systemd-boot.sh`).
 //!
-//! `cases/differences.txt` lists every difference with its reason: a new one fails the test, and so does one that
-//! is gone but still listed.
+//! `cases/differences.txt` lists every difference with its reason. The test fails if a difference is not listed, or if
+//! a listed difference no longer occurs.
 
 use std::fs;
 use std::path::Path;

@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 
 use crate::world::World;
 
-/// `daemon` is in the group of the same name on every Linux system.
+/// The id of the user `daemon`, which acts as an administrator. It is in the group `daemon` on every Linux system.
 const ADMIN: u32 = 1;
 const NOBODY: u32 = 65_534;
 

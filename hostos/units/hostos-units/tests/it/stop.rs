@@ -45,7 +45,8 @@ fn a_unit_that_states_its_time_gets_it_and_the_others_do_not() {
     assert!(log.contains("State 'stop-sigterm' timed out."), "{log}");
 }
 
-/// A container belongs to no unit: the engine leaves it running when its service stops.
+/// Checks that a shutdown gives a container time to stop. A container belongs to no unit, and keeps running when the
+/// engine's service stops.
 #[test]
 fn a_container_may_save_its_work_too() {
     let Some(mut world) = World::as_first_process() else { return };

@@ -329,7 +329,8 @@ const fn with_century(year: i64) -> i64 {
 }
 
 impl Part {
-    /// Ends a range at its last repetition, and drops a repetition that never occurs.
+    /// Lowers the end of a range to the last value that the repetition reaches. A range that has only one value becomes
+    /// that single value.
     fn shorten(&mut self) {
         let Some(stop) = self.stop else { return };
         let stop = if stop > self.start && self.repeat > 0 {

@@ -61,7 +61,7 @@ fn written(micros: i64) -> String {
     format!("{year}-{:02}-{:02} {hour:02}:{minute:02}:{second:02}", month + 1, days + 1)
 }
 
-/// Spaces at either end are written as `_`.
+/// Replaces the underscores at either end of `text` with the spaces that they stand for.
 fn unpadded(text: &str) -> String {
     let inner = text.trim_matches('_');
     let (front, back) = text.split_once(inner).unwrap_or((text, ""));
@@ -69,8 +69,8 @@ fn unpadded(text: &str) -> String {
     format!("{}{inner}{}", spaces(front), spaces(back))
 }
 
-/// Each line of `zones.txt` has the machine's zone, a time in seconds, an expression, and the next times in UTC at
-/// which the expression elapses.
+/// Checks the cases in `zones.txt`. Each line has the machine's zone, a time in seconds, an expression, and the next
+/// times in UTC at which the expression elapses.
 #[test]
 #[ignore = "needs tzdata with its legacy names, such as CET: `cargo xtask test` provides for it"]
 fn zones_and_daylight_saving_work_as_in_systemd() {

@@ -178,7 +178,8 @@ fn first_choice(allow: bool) -> Choice<(i64, Option<Stop>)> {
     Choice { allow, items: always.into_iter().map(|number| (number, None)).collect() }
 }
 
-/// Returns whether only the native architecture is listed. Any filter rejects other architectures regardless.
+/// Returns whether `SystemCallArchitectures=` is set, which restricts the unit to native programs. Other listed
+/// architectures cause a warning, because every filter rejects them.
 fn architectures(section: &Section<'_>) -> bool {
     const KEY: &str = "SystemCallArchitectures";
     let native = if cfg!(target_arch = "aarch64") { "arm64" } else { "x86-64" };

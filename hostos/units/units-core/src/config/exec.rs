@@ -26,7 +26,8 @@ pub enum Input {
 /// Where standard output or error goes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Output {
-    /// Standard error follows standard output. Standard output follows standard input if that is a terminal or socket.
+    /// Standard error goes to the same place as standard output. Standard output goes to standard input's terminal or
+    /// socket, if there is one.
     Inherit,
     Null,
     #[default]

@@ -167,7 +167,7 @@ directives! {
     "RefuseManualStop" => pub(crate) refuse_manual_stop: bool = section.flag(key, false);
     "JobTimeoutSec" => pub(crate) job_timeout: Option<Duration> = section.limit(key, None);
     "JobRunningTimeoutSec" => pub(crate) job_running_timeout: Option<Duration> = section.limit(key, None);
-    /// Whether a unit that is started on failure (or success) stops all other units.
+    /// Whether starting the `OnFailure=` units stops all other units.
     "OnFailureJobMode OnFailureIsolate" => pub(crate) isolate_on_failure: bool =
         section.parsed("OnFailureJobMode", job_mode).unwrap_or_else(|| section.flag("OnFailureIsolate", false));
     "OnSuccessJobMode" => pub(crate) isolate_on_success: bool =
@@ -206,8 +206,8 @@ impl Action {
     }
 }
 
-/// Parses a job mode and returns whether it stops other units. The remaining modes differ only in how they treat queued
-/// jobs.
+/// Parses a job mode, and returns true for `isolate`, which stops other units. The other modes are not distinguished,
+/// since they differ only in how they treat queued jobs.
 fn job_mode(text: &str) -> Option<bool> {
     match text {
         "isolate" => Some(true),

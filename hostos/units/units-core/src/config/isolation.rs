@@ -1,5 +1,5 @@
-//! Parses the isolation keys that are not in [`Sandbox`](super::sandbox::Sandbox), whose fields cannot change. Also
-//! rejects units that use unsupported isolation keys.
+//! Parses the isolation keys that are missing from [`Sandbox`](super::sandbox::Sandbox) because no field can be added
+//! to that public struct. Also rejects units that use unsupported isolation keys.
 
 use std::path::PathBuf;
 
@@ -20,7 +20,7 @@ directives! {
     "IPCNamespacePath" => pub ipc_namespace: Option<PathBuf> = section.text(key).map(PathBuf::from);
     "NoExecPaths" => pub(crate) no_exec: Vec<(String, bool)> = paths(section, [key]);
     "ExecPaths" => pub(crate) exec: Vec<(String, bool)> = paths(section, [key]);
-    /// The directories that one `Protect…=` key does not restrict, because other keys control them.
+    /// The directories that are exempt from the read-only rule of a `Protect…=` key, because other keys control them.
     "" => pub(crate) exempt: Vec<&'static str> = exempt(section);
     /// The destinations of binds with the option `norbind`.
     "" => pub(crate) shallow_binds: Vec<String> = shallow_binds(section);

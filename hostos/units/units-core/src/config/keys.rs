@@ -138,8 +138,8 @@ const SCOPE: Keys = Keys {
     unsupported: "OOMPolicy RuntimeMaxSec RuntimeRandomizedExtraSec TimeoutStopSec",
 };
 
-/// Whether a shared group of keys works in a section. systemd supports some groups outside `[Service]` that this
-/// supervisor does not.
+/// Whether a shared group of keys has an effect in a section. Outside `[Service]`, this supervisor ignores some groups
+/// that systemd supports.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Shared {
     Obeyed,

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use unit_file::{Specifiers, TimeSpan, UnitFile, UnitName, parse_bool, parse_span};
 
-/// The files that a unit was read from: each with the index of its first assignment, in their order.
+/// The files that a unit was read from, in order. Each is paired with the index of its first assignment.
 pub(crate) type Origins = [(usize, PathBuf)];
 
 /// Formats the location of an assignment as `FILE:LINE`. A built-in unit has no file.

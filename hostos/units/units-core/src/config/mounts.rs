@@ -28,6 +28,8 @@ directives! {
 }
 
 impl MountConfig {
+    /// Parses the `[Mount]` section.
+    ///
     /// # Errors
     /// Fails if the settings make the unit impossible to start.
     pub(crate) fn parse(section: &Section<'_>, options: &Options) -> Result<Self, String> {
@@ -73,6 +75,8 @@ directives! {
 }
 
 impl SwapConfig {
+    /// Parses the `[Swap]` section.
+    ///
     /// # Errors
     /// Fails if the settings make the unit impossible to start.
     pub(crate) fn parse(section: &Section<'_>, options: &Options) -> Result<Self, String> {

@@ -216,6 +216,8 @@ impl ServiceConfig {
         &self.commands[step as usize]
     }
 
+    /// Parses the `[Service]` section.
+    ///
     /// # Errors
     /// Fails if the settings make the unit impossible to start.
     pub(crate) fn parse(section: &Section<'_>, options: &Options) -> Result<Self, String> {
@@ -261,6 +263,8 @@ fn below_runtime(path: String, options: &Options) -> String {
     if path.starts_with('/') { path } else { options.runtime_dir.join(path).display().to_string() }
 }
 
+/// Parses the commands of one `Exec…=` key.
+///
 /// # Errors
 /// Fails if a command is invalid, unless that command's failure would be ignored.
 fn read_commands(section: &Section<'_>, key: &str) -> Result<Vec<ExecCommand>, String> {

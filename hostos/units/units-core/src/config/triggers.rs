@@ -36,6 +36,8 @@ directives! {
 }
 
 impl TimerConfig {
+    /// Parses the `[Timer]` section.
+    ///
     /// # Errors
     /// Fails if the settings make the unit impossible to start.
     pub(crate) fn parse(section: &Section<'_>) -> Result<Self, String> {
@@ -103,6 +105,8 @@ directives! {
 }
 
 impl PathConfig {
+    /// Parses the `[Path]` section.
+    ///
     /// # Errors
     /// Fails if the settings make the unit impossible to start.
     pub(crate) fn parse(section: &Section<'_>) -> Result<Self, String> {
@@ -227,6 +231,8 @@ directives! {
 }
 
 impl SocketConfig {
+    /// Parses the `[Socket]` section.
+    ///
     /// # Errors
     /// Fails if the settings make the unit impossible to start.
     pub(crate) fn parse(section: &Section<'_>) -> Result<Self, String> {

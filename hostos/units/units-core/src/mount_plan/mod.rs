@@ -1,11 +1,13 @@
-//! The mounts of a service, as a list of steps for a new mount namespace. Nothing here mounts or reads a file.
+//! Plans the mounts of a service, as a list of steps for a new mount namespace. This module mounts nothing and reads no
+//! file.
 //!
-//! First the tree gets its contents, from the root downwards. Then parts of it are restricted. Three rules keep one key
-//! from cancelling another:
+//! A plan first builds the tree, from the root downwards, and then restricts parts of it. Three rules keep one key from
+//! cancelling another:
 //!
-//! - Paths are compared after links are resolved, in the tree as the unit will see it. On a machine, `/home` is below `/var`.
-//! - The rule closest to a file counts, and of several rules for one path the strictest.
-//! - No step lifts a restriction. "Writable" means "as on the host".
+//! - Paths are compared after links are resolved, in the tree as the unit will see it. On a machine, for example,
+//!   `/home` is below `/var`.
+//! - The rule for a file's nearest enclosing path applies. If one path has several rules, the strictest applies.
+//! - No step lifts a restriction. A "writable" path is only as writable as it is on the host.
 
 mod request;
 #[cfg(test)]

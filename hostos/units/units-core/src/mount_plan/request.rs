@@ -1,4 +1,4 @@
-//! Translates the keys of a service into mounts and rules, with the paths as they were typed.
+//! Translates the keys of a service into mounts and rules. Paths are kept as written, without resolving links.
 
 use std::path::{Path, PathBuf};
 
@@ -40,7 +40,7 @@ pub(super) enum IfMissing {
     Fail,
 }
 
-/// Forbids something below a path, or exempts the path from the rules above it.
+/// A rule that forbids writing or executing below a path, or exempts the path from the rules of its ancestors.
 #[derive(Debug)]
 pub(super) struct Rule {
     pub(super) path: PathBuf,

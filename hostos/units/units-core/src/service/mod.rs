@@ -42,7 +42,7 @@ pub(crate) struct Service {
     pub(crate) result: ServiceResult,
     pub(crate) reload_result: ServiceResult,
     pub(crate) main_pid: Option<i32>,
-    /// The main process is not our child.
+    /// Whether the main process is not a child of the supervisor.
     pub(crate) main_is_foreign: bool,
     /// Whether a main process is or was known. If not, the cgroup decides whether the service is running.
     pub(crate) main_known: bool,

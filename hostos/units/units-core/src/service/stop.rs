@@ -95,7 +95,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Signals the processes that the kill mode selects; true if there is an exit to wait for.
+    /// Signals the processes that the kill mode selects. Returns true if there is an exit to wait for.
     fn kill_service(&mut self, id: UnitId, signal: i32, hard: bool) -> bool {
         let service = self.service(id);
         let kill = service.config.kill;
@@ -119,7 +119,7 @@ impl<H: Host> Units<H> {
         wait
     }
 
-    /// Signals the processes of a unit other than `signalled`; true if any are known.
+    /// Signals the unit's processes that are not in `signalled`. Returns true if the cgroup had any such process.
     fn kill_others(&mut self, id: UnitId, mut signalled: Vec<i32>, signals: &[i32]) -> bool {
         let Some(path) = self.unit(id).cgroup.clone() else {
             for pid in signalled {

@@ -1,4 +1,4 @@
-//! Random units go through random requests, crashes and delays; the invariants are checked after every event.
+//! Runs random units through random requests, crashes and delays, and checks the invariants after every event.
 //!
 //! Set `UNITS_SEEDS=100000` to run more seeds, or `UNITS_SEED=n` to repeat one seed.
 
@@ -41,7 +41,7 @@ const SETTINGS: &[&str] = &[
 ];
 const RELATIONS: &[&str] =
     &["Requires", "Wants", "BindsTo", "PartOf", "Requisite", "Conflicts", "OnFailure", "PropagatesReloadTo"];
-/// The candidates for the fourth unit, which joins three services.
+/// The names and texts of the units from which each run picks one, in addition to its three services.
 const OTHERS: &[(&str, &str)] = &[
     ("d.target", ""),
     ("a.timer", "[Timer]\nOnActiveSec=0.1\nOnUnitInactiveSec=1"),

@@ -1,5 +1,5 @@
-//! The fake host's processes. They interpret the few shell commands that the recorded cases use, one a millisecond,
-//! and panic on any other.
+//! The fake host's processes. They interpret the few shell commands that the recorded cases use, at one command per
+//! millisecond, and panic on any other command.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use units_core::{Moment, UnitId, exit};
 use crate::fake::{Fake, Notice};
 
 const TICK: Duration = Duration::from_millis(1);
-/// Every `while` in the cases has this body.
+/// The body of every `while` loop in the recorded cases.
 const LOOP_BODY: &str = "; do sleep 0.05; done";
 
 pub(crate) struct Process {

@@ -1,6 +1,6 @@
 //! Copies the running machine's state to the disk that is being installed.
 //!
-//! A machine that booted by PXE cannot fetch its config again, and generated its own keys. Copying `/var`, which
+//! A machine that booted by PXE cannot fetch its config again, and it has generated its own keys. Copying `/var`, which
 //! includes the changes to `/etc`, preserves the machine's identity.
 
 use std::fs;

@@ -1,4 +1,5 @@
-//! The built-in functions. The parser has checked the number of arguments; [`super::strings`] has the longer ones.
+//! The built-in functions. The parser has already checked the number of arguments. The longer string functions are in
+//! [`super::strings`].
 
 use std::rc::Rc;
 
@@ -8,7 +9,7 @@ use crate::ast::{Builtin, Expression, Special, Target};
 use crate::value::{self, Text, Value};
 use crate::{format, time};
 
-/// SplitMix64. Without `srand` each run yields the same numbers, as in other awks.
+/// The generator for `rand`, which is SplitMix64. Without `srand` each run yields the same numbers, as in other awks.
 pub(super) struct Random {
     seed: f64,
     state: u64,

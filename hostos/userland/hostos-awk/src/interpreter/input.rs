@@ -83,7 +83,8 @@ impl<'a> Interpreter<'a> {
         self.action(&self.program.end_file)
     }
 
-    /// Opens or skips the next input file. Returns false if no file is left.
+    /// Opens the next input file, or skips it if it is a directory or `BEGINFILE` runs `nextfile`. Returns false if no
+    /// file is left.
     fn open_next_file(&mut self) -> Result<bool> {
         let Some(name) = self.next_file_name()? else { return Ok(false) };
         self.input.has_had_file = true;

@@ -25,7 +25,8 @@ use input::MainInput;
 use record::Record;
 use variables::Cell;
 
-/// The stack space reserved for the deepest expression in one function.
+/// The stack space that must remain free at a function call, so that the function's deepest expression can be
+/// evaluated.
 const STACK_RESERVE: usize = 16 << 20;
 
 /// Why evaluation is abandoned.
