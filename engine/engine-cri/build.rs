@@ -1,4 +1,5 @@
-//! Compiles the messages without protoc. There are no generated services: `methods.rs` is the table of calls.
+//! Compiles the protobuf messages without protoc. No service code is generated, because `methods.rs` has the table of
+//! calls.
 
 use std::error::Error;
 

@@ -82,8 +82,8 @@ pub struct ExecConfig {
     pub attach_stderr: bool,
     pub attach_stdout: bool,
     pub detach: bool,
-    /// The key sequence that detaches. Docker's Python SDK starts the field's name in lower case, and Go accepts either
-    /// case.
+    /// The key sequence that detaches from the process. Docker's Python SDK spells this field's name with a lower-case
+    /// first letter, and Go accepts either case.
     #[serde(alias = "detachKeys")]
     pub detach_keys: String,
     pub env: Option<Vec<String>>,

@@ -1,7 +1,7 @@
 //! Decodes requests as Go does, because clients depend on Go's behaviour.
 //!
-//! `null` is the same as absent, fields are found whatever the case of their letters, and a value of the
-//! wrong type is reported in the words of Go's decoder. Go's name of a type is given by `serde(rename)`.
+//! A `null` field counts as absent, field names are matched case-insensitively, and a value of the wrong type gets the
+//! same error message as in Go's decoder. `serde(rename)` gives a type its Go name.
 
 mod kind;
 mod string_list;

@@ -44,7 +44,7 @@ impl Query {
     }
 }
 
-/// Whether a value counts as true: everything does except "", 0, no, false and none.
+/// Returns whether a value counts as true. Every value is true except "", 0, no, false and none.
 pub fn is_true(value: &str) -> bool {
     !matches!(value.trim().to_ascii_lowercase().as_str(), "" | "0" | "no" | "false" | "none")
 }

@@ -10,7 +10,7 @@ use crate::engine::Engine;
 use crate::images;
 use crate::pair::timed;
 
-/// The current Docker client, in a directory with its configuration and the projects.
+/// The current release of the Docker client, in a directory that also holds its configuration and the test projects.
 pub(crate) struct Client {
     program: PathBuf,
     directory: PathBuf,
@@ -42,7 +42,7 @@ impl Client {
         Ok(())
     }
 
-    /// The milliseconds that `docker WORDS` takes.
+    /// Runs `docker WORDS` and returns how long it took, in milliseconds.
     pub(crate) fn time(&self, engine: &Engine, words: &str) -> Result<f64> {
         timed(|| self.output(engine, words)).map(|(took, _)| took)
     }

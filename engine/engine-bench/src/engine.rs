@@ -126,7 +126,7 @@ impl Engine {
         format!("/proc/{}/fd/{}", std::process::id(), self.network.as_ref().map_or(-1, File::as_raw_fd))
     }
 
-    /// Runs `work` on a thread within the engine's network.
+    /// Runs `work` on a thread in the engine's network namespace.
     pub(crate) fn in_network<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         in_network_at(&self.network(), work)
     }
@@ -173,7 +173,7 @@ impl Engine {
         Ok(nix::unistd::syncfs(File::open(&self.dir)?)?)
     }
 
-    /// Removes what is left, ends the engine and waits for it.
+    /// Removes the remaining containers, stops the engine and waits for it to exit.
     pub(crate) fn stop(&mut self) {
         if self.ended {
             return;
@@ -221,7 +221,7 @@ pub(crate) fn daemon(program: &str) -> Command {
     command
 }
 
-/// Runs `work` on a thread of its own within the network of a process.
+/// Runs `work` on a new thread in the network namespace of the process `pid`.
 pub(crate) fn in_network_of<T: Send>(pid: u32, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     in_network_at(&format!("/proc/{pid}/ns/net"), work)
 }

@@ -30,7 +30,7 @@ const FILE_SYSTEMS: [(&str, &str); 6] = [
     ("mqueue", "dev/mqueue"),
 ];
 
-/// The milliseconds that it takes to write these bytes to a new file and sync it.
+/// Writes `bytes` to a new file, syncs the file, and returns the time taken in milliseconds.
 pub(crate) fn write_and_sync(path: &Path, bytes: &[u8]) -> Result<f64> {
     nix::unistd::sync();
     let (took, ()) = timed(|| {
@@ -42,7 +42,7 @@ pub(crate) fn write_and_sync(path: &Path, bytes: &[u8]) -> Result<f64> {
     Ok(took)
 }
 
-/// The milliseconds that it takes to write this many bytes to a new file in the page cache, as a log does.
+/// Writes this many bytes to a new file without syncing, as a log writer does. Returns the time taken in milliseconds.
 pub(crate) fn write_unsynced(path: &Path, bytes: usize) -> Result<f64> {
     let block = vec![b'x'; 1 << 20];
     nix::unistd::sync();
@@ -54,7 +54,7 @@ pub(crate) fn write_unsynced(path: &Path, bytes: usize) -> Result<f64> {
     Ok(took)
 }
 
-/// The resources that bare starts share, as the containers of an engine do.
+/// The resources that containers started without an engine share, just as an engine's containers share them.
 pub(crate) struct BareHost {
     dir: PathBuf,
     network: Network,
@@ -89,7 +89,7 @@ impl BareHost {
         Ok(host)
     }
 
-    /// Runs `true` in a bare container, and returns the milliseconds including setup.
+    /// Runs `true` in a container without an engine, and returns the time taken in milliseconds, including setup.
     pub(crate) fn run_true(&self) -> Result<f64> {
         let own = self.dir.join("container");
         let cgroups: Vec<PathBuf> = self.cgroups.iter().map(|parent| parent.join("container")).collect();

@@ -59,8 +59,8 @@ pub(crate) struct Size {
 
 const FILE: usize = 256 * 1024;
 
-/// Writes the archive of a synthetic image under this name, as `docker save` would.
-/// Half of each file is noise, so that about half compresses away.
+/// Writes the archive of a synthetic image under this name, as `docker save` would. Half of each file is random data,
+/// so the image compresses to about half its size.
 pub(crate) fn synthetic(path: &Path, name: &str, size: Size) -> Result<u64> {
     let mut archive = tar::Builder::new(BufWriter::with_capacity(1 << 20, File::create(path)?));
     let mut noise = Noise { state: 0x9e37_79b9_7f4a_7c15 };

@@ -92,7 +92,8 @@ fn volumes(used: &Value) -> Sum {
     each("Local Volumes", all(used, "Volumes"), is_active, size)
 }
 
-/// Sums objects that share no data, so that every inactive object is reclaimable.
+/// Computes the totals for a kind of object. The objects must share no data, so that the whole size of each inactive
+/// object is reclaimable.
 fn each(
     kind: &'static str,
     all: &[Value],
@@ -174,7 +175,7 @@ fn one_by_one(used: &Value, format: &str) -> Result<(), CliError> {
     Ok(())
 }
 
-/// The fields in the order of their headers.
+/// Returns a template with the fields of `headers`, in the same order.
 fn columns(headers: Headers) -> String {
     headers.iter().map(|(field, _)| format!("{{{{.{field}}}}}")).collect::<Vec<_>>().join("\t")
 }

@@ -53,7 +53,7 @@ pub(crate) fn now() -> OffsetDateTime {
     OffsetDateTime::now_utc()
 }
 
-/// How long ago a Unix time was, roughly.
+/// Formats roughly how long ago a Unix time was.
 pub(crate) fn ago(created: i64) -> String {
     format!("{} ago", span(now().unix_timestamp().saturating_sub(created)))
 }
@@ -90,7 +90,8 @@ pub(crate) fn unix(date: &str) -> i64 {
     OffsetDateTime::parse(date, format).map_or(0, OffsetDateTime::unix_timestamp)
 }
 
-/// Converts a value of `--since` or `--until` for the engine. It may be a duration before now, a date or a Unix time.
+/// Converts a value of `--since` or `--until` to the form that the engine expects. The value may be a duration before
+/// now, a date or a Unix time.
 pub(crate) fn moment(given: &str) -> Result<String, String> {
     if given.is_empty()
         || given.split('.').all(|part| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit()))

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use crate::flags::Options;
 use crate::http::CliError;
 
-/// The header of each field a row may have.
+/// The column header for each field that a row may have.
 pub(crate) type Headers = &'static [(&'static str, &'static str)];
 
 /// The displayable fields of one object.
@@ -99,7 +99,7 @@ pub(crate) fn aligned(table: &[Vec<String>], least: usize) -> String {
     out
 }
 
-/// Prints objects as `inspect` does: a JSON list, or a template for each.
+/// Prints objects as `inspect` does: as a JSON list, or by applying a template to each object.
 pub(crate) fn objects(found: &[Value], format: &str) -> Result<(), CliError> {
     match format {
         "" => {

@@ -61,7 +61,8 @@ impl Client {
         }
     }
 
-    /// Returns a client that uses the engine's own API version, which has every field of a service.
+    /// Returns a client that uses the newest API version that the engine serves, because that version has every field
+    /// of a service.
     pub(crate) fn recent(&self) -> Client {
         Client { version: engine_api::API_VERSION, ..self.clone() }
     }
@@ -152,7 +153,7 @@ impl Reply {
         self.response
     }
 
-    /// The connection after a hijack.
+    /// Returns the underlying connection, for use as a raw stream after a hijack.
     pub(crate) fn into_stream(self) -> BufReader<UnixStream> {
         self.response.into_stream()
     }

@@ -167,7 +167,7 @@ const GROUPS: [(&str, &str, &[(&str, &str)]); 11] = [
     ),
 ];
 
-/// The subcommand that only other clients run. It is hidden from the help.
+/// The subcommand that is meant to be run by other clients, not by users. It is hidden from the help.
 const FOR_PROGRAMS: &str = "system dial-stdio";
 
 /// The subcommand that a command line selects.

@@ -195,7 +195,8 @@ pub(crate) fn images(client: &Client, options: &Options<'_>) -> Result<u8, CliEr
     Ok(0)
 }
 
-/// Returns the repository, tag and digest of each row of an image: one row per tag, or per digest if it has no tags.
+/// Returns the repository, tag and digest for each table row of an image. An image has one row per tag or, if it has no
+/// tags, one row per digest.
 fn names(image: &Value, with_digests: bool) -> Vec<(String, String, String)> {
     const NONE: &str = "<none>";
     let list = |key: &str| -> Vec<String> { image[key].as_array().into_iter().flatten().map(text).collect() };

@@ -17,7 +17,7 @@ const SYSTEM_DIRECTORIES: [&str; 4] = [
     "/usr/lib/docker/cli-plugins",
     "/usr/libexec/docker/cli-plugins",
 ];
-/// The stock client's global flags that take a value. A plugin reads them itself.
+/// The stock client's global flags that take a value. Plugins parse these flags themselves.
 const TAKE_VALUE: &str = "--config -c --context -H --host -l --log-level --tlscacert --tlscert --tlskey";
 
 /// Replaces this process with the plugin that the command line names. Returns the error if that fails, or `None` if no
@@ -56,7 +56,7 @@ pub(crate) fn run(docker: &clap::Command, args: &[OsString], words: &[String]) -
     Some(format!("docker: the plugin {} cannot be used: {problem}", plugin.display()))
 }
 
-/// The first word that is not a global flag, and the value of `--config`.
+/// Returns the first word that is not a global flag, and the value of `--config`.
 fn requested(words: &[String]) -> Option<(&str, Option<&str>)> {
     let mut rest = words.iter().skip(1).map(String::as_str);
     let mut config = None;

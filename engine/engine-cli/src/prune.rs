@@ -36,7 +36,7 @@ fn remove(client: &Client, kind: &Kind, filters: &str) -> Result<i64, CliError> 
     Ok(done["SpaceReclaimed"].as_i64().unwrap_or(0))
 }
 
-/// Formats a removed object as its ID or name. For an image, also says what happened to it.
+/// Formats a removed object as its ID or name. For an image, the line also says whether it was untagged or deleted.
 fn line(gone: &Value) -> String {
     match (gone["Untagged"].as_str(), gone["Deleted"].as_str()) {
         (Some(name), _) => format!("untagged: {name}"),

@@ -153,7 +153,7 @@ pub(crate) fn progress_with(
     }
 }
 
-/// A name's repository and its tag or digest; `latest` where neither is given.
+/// Splits an image name into its repository and its tag or digest. The tag is `latest` if the name has neither.
 pub(crate) fn repository(name: &str) -> (&str, &str) {
     if let Some((repository, digest)) = name.split_once('@') {
         return (repository, digest);
@@ -196,7 +196,8 @@ pub(crate) fn tagged(name: &str) -> String {
     }
 }
 
-/// Pulls an image; its progress goes to stderr when something else is to be printed on stdout.
+/// Pulls an image and prints the progress. With `aside`, progress goes to stderr, which leaves stdout free for other
+/// output.
 pub(crate) fn pull(client: &Client, name: &str, aside: bool) -> Result<(), CliError> {
     check_name(name)?;
     let (repository, tag) = repository(name);

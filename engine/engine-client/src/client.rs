@@ -129,7 +129,7 @@ mod tests {
     use super::*;
     use crate::Event;
 
-    /// An engine that gives one response to everything.
+    /// Returns a client for a fake engine that gives the same response to every request.
     fn engine(status: u16, body: &'static str) -> Client {
         let remote = Remote::new(0, move || {
             let (ours, mut theirs) = tokio::io::duplex(4096);

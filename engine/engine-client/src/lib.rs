@@ -1,9 +1,11 @@
-//! A client of the Docker API, for our engine of any release and for dockerd.
+//! A client for the Docker API. It works with any release of our engine and with dockerd.
 //!
-//! [`Client`] sends a [`Request`] and turns an error status into an [`Error`]. A proxy, which passes on responses as they
-//! are, sends [`Request::encode`] itself. A program without a runtime calls [`blocking_get`].
+//! [`Client`] sends a [`Request`] and turns an error status into an [`Error`]. A proxy that forwards responses
+//! unchanged calls [`Request::encode`] and sends the result itself. A program without an async runtime calls
+//! [`blocking_get`].
 //!
-//! Callers declare the few fields that they read, so a field that another engine omits or writes differently is no error.
+//! Callers declare only the few fields that they read, so it does not matter if another engine omits other fields or
+//! writes them differently.
 
 mod client;
 mod request;

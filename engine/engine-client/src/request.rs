@@ -72,7 +72,7 @@ impl Request {
         self
     }
 
-    /// Sets the filters of a list or of events: each key with its values.
+    /// Sets the filters of a list or events request. Each filter is a key with its values.
     pub fn with_filters(self, filters: &[(&str, &[&str])]) -> Self {
         let filters: BTreeMap<_, _> = filters.iter().copied().collect();
         self.with("filters", &serde_json::json!(filters).to_string())

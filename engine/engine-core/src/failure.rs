@@ -38,7 +38,8 @@ impl StartError {
     }
 }
 
-/// For a failed set-up Docker takes the exit code from the message: a missing device gives 127.
+/// Derives the exit code of a failed setup from the error message, as Docker does. For example, a missing device gives
+/// 127.
 impl From<Error> for StartError {
     fn from(error: Error) -> StartError {
         let has = |text: &str| error.message.contains(text);

@@ -28,7 +28,7 @@ pub fn shown_state(state: &State) -> ShownState {
     }
 }
 
-/// Aliases that a user gave.
+/// Returns the network aliases that the user gave, without the container's short ID.
 pub fn own_aliases(record: &Record, settings: &EndpointSettings) -> Option<Vec<String>> {
     let short = names::short(&record.id);
     let given = settings.aliases.iter().flatten().filter(|a| *a != short).cloned();

@@ -304,7 +304,8 @@ fn is_local(path: &str) -> bool {
     !path.starts_with('/')
 }
 
-/// Makes bind mounts that overlap the daemon's root directory receive later mounts by propagation.
+/// Makes bind mounts that overlap the daemon's root directory use `rslave` propagation, so that they see later mounts.
+/// Fails if the user requested a propagation other than `rslave` or `rshared`.
 pub fn watch_root(planned: &mut [Planned], host: &HostConfig, root: &std::path::Path) -> Result<(), String> {
     for Planned { mount, .. } in planned.iter_mut().filter(|p| p.mount.is_bind()) {
         let related = mount.source.starts_with(root) || root.starts_with(&mount.source);
@@ -367,7 +368,7 @@ fn tmpfs_flags(options: &str) -> Vec<String> {
     PAIRS.into_iter().filter(|pair| last(*pair) == Some(pair.0)).map(|(flag, _)| flag.to_owned()).collect()
 }
 
-/// Reads the options of `--mount type=tmpfs`, which control whether programs may be executed from it.
+/// Parses the options of `--mount type=tmpfs`, which control whether programs may be executed from the tmpfs.
 fn tmpfs_words(options: &[Vec<String>]) -> Result<Vec<String>, String> {
     for option in options {
         match option.as_slice() {

@@ -34,7 +34,7 @@ pub struct Record {
     pub networks: BTreeMap<String, EndpointSettings>,
     /// The ports as they are published now: `80/tcp` → bindings.
     pub ports: engine_api::host_config::PortMap,
-    /// Whether events have reported the container as connected to its networks.
+    /// Whether the `connect` events for the container's networks have been emitted.
     pub joined: bool,
     /// The container's network interfaces while it runs.
     pub endpoints: Vec<Endpoint>,
@@ -54,7 +54,7 @@ impl Record {
         attributes
     }
 
-    /// Whether the container has exited and is only waiting to be removed.
+    /// Whether this is a `--rm` container that has exited or failed to start, and is only waiting to be removed.
     pub fn is_leaving(&self) -> bool {
         self.host.auto_remove
             && !self.state.is_running()

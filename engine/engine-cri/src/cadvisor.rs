@@ -1,7 +1,8 @@
 //! The three containerd API calls that cAdvisor, kubelet's metrics collector, makes.
 //!
-//! cAdvisor reads cgroups itself, and uses these calls to find their owners. Without them, its series lack pod and
-//! container names, and pods lack network metrics. kubelet's `--containerd` flag points cAdvisor to the CRI socket.
+//! cAdvisor reads cgroups itself, and uses these calls to find the owner of each cgroup. Without these calls, its time
+//! series lack pod and container names, and pods lack network metrics. kubelet's `--containerd` flag points cAdvisor to
+//! the CRI socket.
 
 use std::sync::Arc;
 
@@ -43,8 +44,8 @@ pub(crate) async fn container(
     Ok(proto::ContainerdContainerResponse { container: Some(container) })
 }
 
-/// Returns a container's task. cAdvisor calls as soon as a cgroup appears, so this waits for the start to spare it a
-/// retry.
+/// Returns a container's task. cAdvisor calls as soon as a cgroup appears, so this waits until the container has
+/// started, which saves cAdvisor a retry.
 pub(crate) async fn task(cri: &Arc<Cri>, Text { text: id }: Text) -> Result<proto::ContainerdTaskResponse> {
     let program = match cri.container(&id) {
         Ok(container) => {

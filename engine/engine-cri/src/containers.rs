@@ -55,7 +55,7 @@ pub(crate) async fn start(cri: &Arc<Cri>, id: Text) -> Result<()> {
     }
 }
 
-/// The sandbox's init process, whose namespaces containers join.
+/// Returns the sandbox's init process, whose namespaces the pod's containers join. Fails if the sandbox is not ready.
 pub(crate) fn ready(sandbox: &Sandbox) -> Result<Program> {
     let error = || Status::new(Code::FailedPrecondition, format!("sandbox {} is not ready", sandbox.id));
     sandbox.program().ok_or_else(error)
@@ -101,7 +101,7 @@ pub(crate) async fn finish(cri: &Cri, container: &Container, ending: Ending) {
     launch::clean_up(cri, container).await;
 }
 
-/// Tells the engine which images the container needs.
+/// Reports to the engine which images the container uses, so that they are not removed.
 pub(crate) fn note_images(cri: &Cri, container: &Container) {
     let mounted = container.config.mounts.iter().filter_map(|mount| Some(&mount.image.as_ref()?.image_ref));
     let images = mounted.chain([&container.image_id]).filter_map(|id| id.parse().ok()).collect();

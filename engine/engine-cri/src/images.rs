@@ -1,9 +1,9 @@
 //! Implements the CRI image service, using the same image store as the Docker API.
 //!
 //! **A local name is not looked up in a registry.** kubelet pulls `app:latest` for every container, so an image that
-//! was just built would fail to pull, or be replaced by an unrelated image of the same name. A tag is local if its
-//! image has no digest in the tag's repository: it was built, loaded, imported or tagged here, and never pulled or
-//! pushed. All other names go to their registry at each pull, with the pod's credentials.
+//! was just built would otherwise fail to pull, or be replaced by an unrelated image of the same name. A tag is local
+//! if its image has no digest in the tag's repository, which means that the image was built, loaded, imported or tagged
+//! here, and never pulled or pushed. All other names go to their registry at each pull, with the pod's credentials.
 //!
 //! kubelet deletes unused images when the disk fills. Images that kubelet did not pull are therefore reported as
 //! `pinned`.
@@ -100,8 +100,8 @@ pub(crate) async fn filesystem(cri: &Arc<Cri>, (): ()) -> Result<proto::ImageFsI
     Ok(proto::ImageFsInfoResponse { image_filesystems: vec![usage] })
 }
 
-/// Returns the image name and repository digest for a container's status. The image ID replaces either if it is
-/// missing.
+/// Returns the image name and repository digest for a container's status. If either is missing, the image ID is
+/// returned in its place.
 pub(crate) fn names_for_container(store: &Store, id: &ImageId, requested: &ImageSpec) -> (String, String) {
     let references = store.references();
     let given = [&requested.user_specified_image, &requested.image].into_iter();

@@ -41,7 +41,7 @@ pub(crate) struct AccountCache {
     by_image: Mutex<BTreeMap<ImageId, Arc<Accounts>>>,
 }
 
-/// Makes a container that can be started. Blocking.
+/// Creates a container that is ready to be started. This call blocks.
 pub(crate) fn create(cri: &Cri, sandbox: &Sandbox, mut config: ContainerConfig) -> Result<Container> {
     let store = &cri.daemon.image_store().lease();
     let requested = config.image.clone().unwrap_or_default();
@@ -97,7 +97,7 @@ pub(crate) fn delete(cri: &Cri, id: &str) -> Result<()> {
     cri.remove_record(id)
 }
 
-/// Runs the container's program. After a failure the caller cleans up.
+/// Starts the container's program. If this fails, the caller must clean up.
 pub(crate) async fn start(
     cri: &Arc<Cri>,
     sandbox: &Arc<Sandbox>,

@@ -37,7 +37,8 @@ pub(crate) async fn set_range(cri: &Arc<Cri>, range: String) -> Result<()> {
     spawn_blocking(move || open(&cri)?.set_range(&range).map_err(|error| failed(&error))).await?
 }
 
-/// Makes the sandbox's network namespace, and returns it with its addresses. `None` on the host's network.
+/// Creates the sandbox's network namespace, and returns it with its addresses. Returns `None` for a sandbox in the
+/// host's network.
 pub(crate) fn attach(
     cri: &Arc<Cri>,
     sandbox: &Arc<Sandbox>,

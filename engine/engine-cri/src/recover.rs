@@ -73,7 +73,8 @@ async fn recover_container(cri: &Arc<Cri>, id: String, record: Entry) {
     }
 }
 
-/// Reconnects to a running program. If the program is gone, the error holds its exit, if known.
+/// Reconnects to a running program. If the program is gone, returns its exit as the error, or `Err(None)` if the exit
+/// is unknown.
 async fn adopt(cri: &Cri, id: &str) -> Result<Program, Option<Exit>> {
     match cri.daemon.runtime().adopt(id).await {
         Ok(Adopted::Running(program)) => Ok(program),

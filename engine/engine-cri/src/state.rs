@@ -37,7 +37,7 @@ pub(crate) struct LiveSandbox {
     pub(crate) addresses: Vec<String>,
 }
 
-/// One attempt of a pod's container; it runs at most once.
+/// One run attempt of a pod's container. It is started at most once.
 pub(crate) struct Container {
     pub(crate) id: String,
     pub(crate) sandbox_id: String,

@@ -24,7 +24,7 @@ use engine_runtime::spec::Mount;
 use super::Daemon;
 use super::container::Container;
 
-/// Longest passwd or group file that is read.
+/// The maximum size of a passwd or group file that is read.
 const LONGEST_LIST: u64 = 1 << 20;
 
 /// How an archive is unpacked into a container.
@@ -172,8 +172,8 @@ impl Daemon {
         Ok(())
     }
 
-    /// Fails if the container's files are being removed. Removal does not wait for a slow reader, whose truncated
-    /// archive must not look complete.
+    /// Fails if the container's files are being removed. A removal does not wait for a slow archive reader, so this
+    /// check keeps a truncated archive from looking complete.
     fn check_files_exist(&self, container: &Container) -> Result<()> {
         self.writable(container).map(drop)
     }
@@ -200,8 +200,8 @@ impl Daemon {
     }
 }
 
-/// Whether a path of a running container is in, or contains, one of the runtime's mounts. Those are only at `/proc`,
-/// `/sys` and `/dev`, but a link may lead there from anywhere.
+/// Whether a path of a running container is in, or contains, one of the runtime's mounts. The runtime mounts only at
+/// `/proc`, `/sys` and `/dev`, but a symbolic link may lead there from anywhere.
 fn meets_runtime(live: &SafeRoot, path: &str) -> bool {
     const PROC: i64 = 0x9fa0;
     const SYSFS: i64 = 0x6265_6572;
@@ -221,7 +221,8 @@ fn meets_runtime(live: &SafeRoot, path: &str) -> bool {
     is_top || matches!(kind, PROC | SYSFS) || found("/dev").is_some_and(|dev| dev.1 == device)
 }
 
-/// Checks that a client may write to a directory, even if it was reached through a link.
+/// Checks that a client may write to a directory. The check also holds for a directory that was reached through a
+/// symbolic link.
 fn check_writable(root: &SafeRoot, directory: BorrowedFd<'_>, readonly_rootfs: bool) -> Result<()> {
     let top = open_dir(root, Path::new("/"))?;
     let device =
@@ -285,7 +286,7 @@ fn not_found(error: &std::io::Error, path: &str, shown: &str) -> Error {
     }
 }
 
-/// The directory and the last part of a clean absolute path.
+/// Splits a normalised absolute path into its parent directory and its last component.
 fn split(path: &str) -> (&Path, &Path) {
     let path = Path::new(path);
     let name = path.file_name().map_or(Path::new(""), Path::new);

@@ -248,7 +248,7 @@ impl Drop for Cleanup {
 }
 
 impl Daemon {
-    /// The builder that plans a whole Dockerfile and caches its steps.
+    /// Returns the solver, which is the builder that plans a whole Dockerfile and caches its steps.
     pub fn solver(self: &Arc<Self>) -> Solver {
         Solver::new(
             self.build_cache.clone(),
@@ -257,7 +257,7 @@ impl Daemon {
         )
     }
 
-    /// The engine for one run of the classic builder, with the client's credentials.
+    /// Returns the engine interface for one run of the classic builder, using the client's credentials.
     pub fn build_host(self: &Arc<Self>, auths: AuthConfigs) -> Arc<dyn Host> {
         Arc::new(BuildHost { daemon: self.clone(), auths, lease: self.store.lease() })
     }

@@ -1,8 +1,8 @@
 //! Tracks which image names exist only because a build pulled its base image.
 //!
-//! BuildKit creates no such names, and its `--pull` leaves the user's names alone. The names that this engine creates
-//! must follow `--pull`, or the next build would use the old base again. A file records the image ID for each name, so
-//! a name that the user has since retagged counts as the user's.
+//! BuildKit does not tag the base images that it pulls, and its `--pull` leaves the user's tags unchanged. This engine
+//! does tag them, so `--pull` must update those tags, or else the next build would use the old base again. A file
+//! records the image ID for each such name, so a name that the user has since retagged counts as the user's.
 
 use std::path::PathBuf;
 use std::{fs, io};

@@ -1,8 +1,9 @@
 //! Deliberate delays for clients that depend on Docker being slower.
 //!
 //! Docker takes tens of milliseconds to report a start, and longer to remove a `--rm` container. Scripts and test
-//! suites rely on both: they read the log right after the start, or query a `--rm` container that has just exited. The
-//! delays do not affect a client that waits for the container to end, or that needs one of its resources.
+//! suites rely on both delays: they read the log right after the start, or query a `--rm` container that has just
+//! exited. The delays do not affect a client that waits for the container to end, or that needs one of the container's
+//! resources.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -69,7 +70,8 @@ impl Container {
         })
     }
 
-    /// Returns a guard that stops the automatic removal from being delayed.
+    /// Returns a guard that marks a client as waiting for the container's removal. While the guard exists, an automatic
+    /// removal is not delayed.
     pub fn expect_removal(&self) -> RemovalWaiter<'_> {
         self.removal_waiters.join()
     }
@@ -100,8 +102,8 @@ impl Daemon {
         }
     }
 
-    /// Waits for the removal of the exited `--rm` containers that `uses` selects, so that they block no volume or
-    /// image.
+    /// Waits for the removal of the exited `--rm` containers that `uses` selects, so that they no longer keep a volume
+    /// or image in use.
     pub(crate) async fn finish_removals(&self, uses: impl Fn(&Record) -> bool) {
         let all = self.containers.all();
         for container in all.into_iter().filter(|c| uses(&c.record())) {

@@ -27,7 +27,8 @@ pub struct Container {
     changed: watch::Sender<()>,
     /// The lock for life cycle changes: start, the end of a stop, remove, rename, update, connect and commit.
     pub(crate) lifecycle: tokio::sync::Mutex<()>,
-    /// The connection to the shim, from start to clean-up. Only the record says whether the container runs.
+    /// The connection to the shim, from start to clean-up. Its presence does not mean that the container is running;
+    /// only the record says that.
     program: Mutex<Option<engine_runtime::Container>>,
     pub(crate) execs: Mutex<BTreeMap<String, Arc<ExecSession>>>,
     /// The network resources to release when the program exits: published ports, names and addresses.
@@ -98,7 +99,7 @@ impl Container {
         self.record().name.clone()
     }
 
-    /// The program, while the container is alive. Takes the record's lock.
+    /// Returns the container's program if the container is alive. Locks the record.
     pub(crate) fn program(&self) -> Option<engine_runtime::Container> {
         let alive = self.record().state.is_alive();
         if !alive {

@@ -32,8 +32,8 @@ struct Inner {
     by_id: BTreeMap<String, Arc<Container>>,
     /// The container ID for each name. A name is reserved from before its container's creation until its removal.
     names: HashMap<String, String>,
-    /// The IDs of the containers that were created with a link to each container, so that a start need not search for
-    /// them.
+    /// For each container, the IDs of the containers that were created with a link to it. This index saves a search
+    /// when the container starts.
     linking: HashMap<String, BTreeSet<String>>,
 }
 

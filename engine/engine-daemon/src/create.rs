@@ -25,10 +25,11 @@ use super::container::Container;
 use super::images::image_to_run;
 use super::{BoxFuture, Daemon};
 
-/// How long a creation waits for a newly created image, and for volumes filled from it, to reach the disk.
+/// How long creating a container waits for a new image, and for the volumes populated from that image, to be synced to
+/// disk.
 const DATA_SYNC: Duration = Duration::from_secs(5);
 
-/// Directories on the file systems of the volumes that were filled.
+/// Directories that identify the file systems of newly populated volumes, which must be synced.
 type Filled = BTreeSet<PathBuf>;
 
 /// A container, and warnings about settings that could not be applied.
@@ -125,7 +126,8 @@ impl Daemon {
         self.resolve_links(host)
     }
 
-    /// Creates the files and the record of a container whose name is reserved. The caller rolls back a failure.
+    /// Creates the files and the record of a container whose name is already reserved. If this fails, the caller must
+    /// roll back.
     fn create_reserved(
         &self,
         id: &str,

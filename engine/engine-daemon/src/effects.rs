@@ -21,7 +21,7 @@ use super::{BoxFuture, Daemon};
 /// kills when they exit.
 const OOM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs work on a task of its own: a client that hangs up must not leave it half done.
+/// Runs work on a separate task, so that it completes even if the client disconnects.
 pub(super) fn detached<T: Send + 'static>(
     work: impl Future<Output = Result<T>> + Send + 'static,
 ) -> BoxFuture<'static, Result<T>> {
@@ -188,7 +188,8 @@ pub(super) fn exit_of(exit: &engine_runtime::Exit) -> Exit {
     Exit { code: exit.code, oom_killed: exit.oom_killed, at: exit.finished_at }
 }
 
-/// Ignores the error in `outcome` if the program is exiting anyway, since it then needs no signal.
+/// Returns `outcome`, but ignores its error if the program is exiting anyway, because an exiting program needs no
+/// signal.
 async fn unless_ended(outcome: Result<(), RuntimeError>, program: &engine_runtime::Container) -> Result<()> {
     const EXIT_REPORT: Duration = Duration::from_secs(1);
     let Err(error) = outcome else { return Ok(()) };

@@ -168,8 +168,8 @@ impl Daemon {
         });
     }
 
-    /// Runs a session after [`ExecSession::claim`]. The caller reads the streams to their end and calls
-    /// [`Daemon::note_exec_end`], or else [`Daemon::follow_exec`].
+    /// Runs a session after [`ExecSession::claim`]. The caller must either read the streams to their end and call
+    /// [`Daemon::note_exec_end`], or call [`Daemon::follow_exec`].
     pub fn start_claimed_exec<'a>(
         &'a self,
         container: &'a Container,

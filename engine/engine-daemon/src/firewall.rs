@@ -1,7 +1,7 @@
 //! Manages the firewall openings of containers.
 //!
-//! Each container opens and closes its own ports and links, so that a start costs the same however many
-//! others there are.
+//! Each container opens and closes its own ports and links, so the cost of a start does not depend on the number of
+//! other containers.
 
 use engine_core::Result;
 use engine_core::network::firewall;

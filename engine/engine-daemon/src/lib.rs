@@ -1,14 +1,15 @@
 //! The container engine as a library: its containers, images, networks and volumes.
 //!
-//! A front end holds one [`Daemon`] and translates a protocol into its methods; engined has one for the Docker API,
-//! one for BuildKit and one for Kubernetes' CRI. Nothing here listens on a socket or shapes a response. Front ends read the stores through
-//! [`Daemon::image_store`], [`Daemon::volume_store`] and [`Container::view`], and change them only through methods,
-//! which keep the order of locks and emit the events.
+//! A front end holds one [`Daemon`] and translates a protocol into calls of its methods. engined has three front ends:
+//! the Docker API, BuildKit and Kubernetes' CRI. Nothing here listens on a socket or formats a response. Front ends
+//! read the stores through [`Daemon::image_store`], [`Daemon::volume_store`] and [`Container::view`]. They change the
+//! stores only through methods, which take locks in the right order and emit the events.
 //!
 //! Public methods return a [`BoxFuture`] instead of being `async`, because the body of an `async fn` is compiled again
-//! in each crate that awaits it. Methods marked "Blocking" belong in [`blocking`].
+//! in each crate that awaits it. Methods marked "Blocking" must be called inside [`blocking`].
 //!
-//! The program must also serve as the [`log_forwarder`]. engined's integration tests cover this crate.
+//! A program that uses this crate must also be able to run as the [`log_forwarder`]. engined's integration tests cover
+//! this crate.
 
 mod archive;
 mod attach;

@@ -55,7 +55,7 @@ impl Daemon {
         linked.into_iter().find(|(_, name)| name == alias).map(|(other, _)| other).map_or(found, Ok)
     }
 
-    /// Cuts the link that gives a container the name `PARENT/ALIAS`.
+    /// Removes the link that gives a container the name `PARENT/ALIAS`.
     pub fn unlink<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let (parent, alias) = self.parent_and_alias(name)?;
@@ -91,7 +91,7 @@ impl Daemon {
         self.refresh_links_of(parent)
     }
 
-    /// Checks that a container's link targets are running on the default bridge, which it needs in order to start.
+    /// Checks that a container's link targets are running on the default bridge. The container cannot start otherwise.
     pub(crate) fn check_linked_run(&self, record: &Record) -> Result<()> {
         for (other, alias) in self.linked(record) {
             let other = other.record();
@@ -147,7 +147,8 @@ impl Daemon {
         self.refresh_link_rules(container)
     }
 
-    /// Closes the links to a container that has lost its address, so that they do not reach the address's next owner.
+    /// Closes the firewall openings for links to a container that has lost its address, so that linked containers
+    /// cannot reach the next owner of that address.
     pub(crate) fn close_links_to(&self, container: &Container) {
         if !self.config.icc {
             self.refresh_linked(container);

@@ -26,7 +26,8 @@ use engine_shim::sys;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// The first argument with which the engine runs its own program as a forwarder. The program must then call [`run`].
+/// The command-line argument that makes the engine's program run as a log forwarder. A program that gets this as its
+/// first argument must call [`run`].
 pub const ARGUMENT: &str = "forward-log";
 const READY: &str = "ready";
 /// The least time between two reads of the log.
@@ -51,7 +52,7 @@ struct Job {
     cgroup: Cgroup,
 }
 
-/// Starts the forwarder of a container that is prepared as process `pid`, if its driver needs one.
+/// Starts the log forwarder for a container if its log driver needs one. `pid` is the container's prepared process.
 pub(crate) async fn start(record: &Record, spec: &Spec, pid: i32) -> io::Result<()> {
     let Log::JsonFile { path, max_file, .. } = &spec.log else { return Ok(()) };
     let destination = Destination::of(record, &engine_host::host::name()).map_err(io::Error::other)?;

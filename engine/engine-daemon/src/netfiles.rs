@@ -14,8 +14,8 @@ use super::Daemon;
 use super::container::Container;
 use super::networks::Role;
 
-/// The network files as the engine last generated them. Any difference from the actual files is the container's own
-/// change.
+/// The network files as the engine last generated them. Any difference from the actual files is a change that the
+/// container made itself.
 #[derive(Serialize, Deserialize)]
 struct Generated {
     hosts: String,
@@ -25,7 +25,8 @@ struct Generated {
 impl Generated {
     const FILE: &str = "generated.json";
 
-    /// Loads the generated contents. Returns `None` for a container that an earlier release started.
+    /// Loads the generated contents. Returns `None` for a container that was started by an earlier release of the
+    /// engine.
     fn load(dir: &Path) -> Option<Generated> {
         serde_json::from_slice(&std::fs::read(dir.join(Self::FILE)).ok()?).ok()
     }

@@ -75,7 +75,7 @@ pub enum Role {
 }
 
 impl NetRecord {
-    /// This network as a possible gateway of a container.
+    /// Describes this network as a candidate for providing the container's default route.
     pub(crate) fn candidate(&self, record: &Record, settings: &EndpointSettings) -> Candidate {
         let routes = |pool: Option<&Pool>| !self.internal && pool.is_some_and(|pool| pool.router().is_some());
         Candidate {
@@ -252,7 +252,7 @@ impl Networks {
         all.values().flat_map(|n| n.net.pools()).map(|pool| pool.subnet).collect()
     }
 
-    /// Requests the initial bridges and firewall immediately, and waits until they are set up.
+    /// Triggers the setup of the initial bridges and firewall immediately, and waits until it is complete.
     pub(crate) async fn are_up(&self) {
         self.stage.send_if_modified(|stage| {
             let first = *stage == Stage::Idle;
@@ -264,7 +264,7 @@ impl Networks {
         self.once_up().await;
     }
 
-    /// Waits until the initial bridges and firewall are set up, without requesting them.
+    /// Waits until the initial bridges and firewall are set up, without triggering the setup.
     pub(crate) async fn once_up(&self) {
         // The sender is ours, so that this cannot fail.
         let _ = self.stage.subscribe().wait_for(|stage| *stage == Stage::Up).await;

@@ -30,7 +30,8 @@ impl Daemon {
         })
     }
 
-    /// Takes this machine's tasks out of its load balancers, which keep serving when no agent updates them.
+    /// Removes this machine's tasks from the machine's load balancers. This is needed because the load balancers keep
+    /// serving when no agent updates them.
     pub fn drain_swarm_tasks(self: &Arc<Self>) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             self.networks.are_up().await;
@@ -57,7 +58,8 @@ impl Daemon {
         self.networks.overlays.network(id)
     }
 
-    /// Admits the nodes that share an encrypted network with this one. Returns this node's key, if it has one. Blocking.
+    /// Sets the public keys of the nodes that share an encrypted network with this node. Returns this node's public
+    /// key, if it has one. Blocking.
     pub fn set_public_keys(&self, keys: &PublicKeys) -> Result<Option<String>> {
         self.networks.overlays.set_public_keys(keys)
     }
@@ -67,7 +69,8 @@ impl Daemon {
         self.networks.overlays.attachments.subscribe()
     }
 
-    /// Waits until the cluster knows which standalone containers have left, so that their network can be removed.
+    /// Waits until the cluster knows which standalone containers have left their networks, so that those networks can
+    /// be removed.
     pub fn wait_for_releases(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.networks.overlays.wait_for_releases())
     }

@@ -121,7 +121,7 @@ impl Daemon {
         })
     }
 
-    /// Whether only pods have pulled the image, and neither a container of Docker's nor another image needs it.
+    /// Whether only pods have pulled the image, and no Docker container or other image needs it.
     pub fn is_only_for_pods(&self, id: &ImageId) -> bool {
         let is_collectable = self.pod_images.known().collectable.contains(id);
         is_collectable && self.docker_users_of_image(id).is_empty() && self.store.children(id).is_empty()

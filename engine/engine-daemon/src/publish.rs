@@ -21,7 +21,8 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// The container's address for clients of a host address, if they can reach it.
+    /// Returns the container address to which connections to `host_ip` are forwarded, or `None` if the container is
+    /// unreachable from that host address.
     fn behind(&self, host_ip: IpAddr) -> Option<(IpAddr, String)> {
         let v4 = || self.ipv4.as_ref().map(|(address, bridge)| (IpAddr::V4(*address), bridge.clone()));
         let v6 = || self.ipv6.as_ref().map(|(address, bridge)| (IpAddr::V6(*address), bridge.clone()));

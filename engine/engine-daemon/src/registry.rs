@@ -43,8 +43,8 @@ impl Daemon {
         })
     }
 
-    /// Pulls a build's base image. The image stays untagged if the tag would change the architecture of `docker run
-    /// NAME`.
+    /// Pulls a build's base image. The image stays untagged if tagging it would make `docker run NAME` use a different
+    /// architecture.
     pub(super) async fn pull_base(
         &self,
         lease: &Lease,

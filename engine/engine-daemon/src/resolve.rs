@@ -83,7 +83,7 @@ impl Daemon {
         }
     }
 
-    /// The mount namespace of a container whose `/dev/shm` is shared.
+    /// Returns the mount namespace of the container `donor`, whose `/dev/shm` another container shares.
     fn mounts_of(&self, donor: &str) -> Result<PathBuf> {
         let other = self.containers.find(donor)?;
         let program = other.program();

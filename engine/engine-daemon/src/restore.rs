@@ -1,7 +1,7 @@
 //! Takes over the containers of the previous engine process, whether they kept running or have exited meanwhile.
 //!
-//! An engine without containers starts serving before its bridges and firewall rules exist, and requests that need
-//! those wait. This halves the time that the engine adds to a machine's first boot.
+//! An engine without containers starts serving before its bridges and firewall rules exist. Requests that need the
+//! bridges or rules wait for them. This halves the time that the engine adds to a machine's first boot.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! One classic build. Each step of the needed stages comes from the cache, copies files, or runs in a container.
+//! Runs one classic build. Each step of the needed stages is taken from the cache, copies files, or runs in a
+//! container.
 //!
-//! The builder runs on blocking threads, and waits for async work only to run a step or pull an image. Guards hold the
-//! layers of steps, so only finished images outlive a build.
+//! The builder runs on blocking threads, and waits for async work only to run a step or pull an image. The layers of
+//! steps are owned by guards that remove them on drop, so only finished images outlive a build.
 
 use std::os::fd::AsFd;
 use std::sync::{Arc, OnceLock};
@@ -43,9 +44,9 @@ pub(crate) struct Builder {
     pub cache_sources: Option<Vec<Arc<engine_image::Image>>>,
     /// Whether a step has missed the cache, in which case all later steps miss it too.
     pub cache_missed: bool,
-    /// The number of stages that are being built on demand inside the stage `lane`.
+    /// The nesting depth of the stages that are being built on demand while the stage at index `lane` is built.
     pub nested: usize,
-    /// The runner for steps that the solver performs, created on first use.
+    /// Runs the steps that are delegated to the solver. Created on first use.
     pub runner: Arc<OnceLock<Arc<crate::solve::Runner>>>,
     pub stage: Current,
 }
@@ -313,7 +314,8 @@ impl Builder {
         self.host.keep(step).map_err(BuildError::failed)
     }
 
-    /// Waits for async work, or until the client goes away or an earlier stage fails.
+    /// Blocks until async work completes. Returns early with an error if the client disconnects or an earlier stage
+    /// fails.
     pub(crate) fn wait<T>(&self, work: impl Future<Output = T>) -> Result<T, BuildError> {
         let mut cancelled = self.cancelled.clone();
         let mut progress = self.schedule.progress.subscribe();

@@ -27,7 +27,7 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// Adds the version of the rules for unpacking to the digest of an archive.
+    /// If the source is an archive, mixes the version of the unpacking rules into its digest.
     pub(crate) fn mark_archive(&mut self, root: BorrowedFd<'_>) {
         if matches!(files::open_archive(|| dirfd::open_file_in(root, &self.path)), Ok(Some(_))) {
             self.digest = format!("file:{}", op::digest_of(&("unpack.v2", &self.digest)).hex());
@@ -197,7 +197,7 @@ fn hash_directory(directory: &OwnedFd, hasher: &mut Hasher) -> io::Result<()> {
     Ok(())
 }
 
-/// The digest shown for all sources of one instruction.
+/// Returns one digest for all sources of an instruction, as shown to the user.
 pub(crate) fn digest_of<'a>(sources: impl Iterator<Item = &'a Source>) -> String {
     match sources.collect::<Vec<_>>().as_slice() {
         [only] => only.digest.clone(),

@@ -225,7 +225,7 @@ impl Builder {
         self.commit(None, step, Some(layer))
     }
 
-    /// The image that `--from` names: a stage by name or number, or any image.
+    /// Returns the image that `--from` refers to, which is either a stage (by name or number) or an ordinary image.
     pub(crate) fn copy_from(&mut self, from: &str) -> Result<ImageId, BuildError> {
         let invalid = |reason: &str| BuildError::failed(format!("invalid from flag value {from}: {reason}"));
         if let Some(index) = self.earlier_stage(from) {
@@ -344,7 +344,8 @@ impl Builder {
         true
     }
 
-    /// Creates an intermediate image for a step in the history of a pulled image. On `None`, the step is built again.
+    /// Creates an intermediate image for a step in the history of a pulled image. If this returns `None`, the caller
+    /// builds the step again.
     fn restore(&self, step: &RunConfig, next: History, layer: Option<DiffId>) -> Option<ImageId> {
         let parent = self.stage.image.and_then(|image| self.store.image(&image));
         let mut config =
@@ -375,7 +376,8 @@ impl Builder {
         id
     }
 
-    /// Removes the container of a committed step, or keeps it on top of the new image.
+    /// Removes the container of a committed step. If the client wants containers kept, keeps it with a writable layer
+    /// on top of the new image.
     fn finish_container(
         &self,
         id: &str,

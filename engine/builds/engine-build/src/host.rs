@@ -44,7 +44,7 @@ pub trait Host: Send + Sync {
     /// failed: …`). Dropping the future must kill the step and unmount its layer before anything else uses the layer.
     fn run(&self, step: RunStep, output: StepOutput) -> BoxFuture<'_, Result<i64, String>>;
 
-    /// Takes over a step's container. The store has its writable layer already, under the same ID.
+    /// Takes over a step's container. The store already has the container's writable layer, under the container's ID.
     fn keep(&self, step: KeptStep) -> Result<(), String>;
 
     /// Pulls an image, reporting to `sink` as `POST /images/create` does.

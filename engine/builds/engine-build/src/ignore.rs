@@ -19,7 +19,7 @@ struct Pattern {
     taken_back: bool,
 }
 
-/// The regular expression follows from the text, so it is not compared.
+/// Compares patterns without their regular expressions, which are derived from the text.
 impl PartialEq for Pattern {
     fn eq(&self, other: &Self) -> bool {
         self.text == other.text && self.taken_back == other.taken_back
@@ -61,7 +61,7 @@ impl Ignore {
         Ok(Self { patterns })
     }
 
-    /// The patterns as BuildKit's clients take them.
+    /// Returns the patterns in the form that BuildKit's clients expect.
     pub(crate) fn lines(&self) -> Vec<String> {
         let patterns = self.patterns.iter().filter(|pattern| !pattern.text.is_empty());
         patterns

@@ -55,8 +55,9 @@ enum Rules {
     Commit,
 }
 
-/// Builds an image and sends events to `sink`. An error before the first event belongs in the response's status, and a
-/// later error in the stream ([`BuildError::event`]). Dropping the future cancels the build and cleans up.
+/// Builds an image and sends events to `sink`. The caller should report an error before the first event as the HTTP
+/// status, and a later error in the event stream ([`BuildError::event`]). Dropping the future cancels the build and
+/// cleans up.
 ///
 /// `context` is read on a blocking thread (see `engine_image::pipe`).
 pub async fn build(

@@ -15,7 +15,7 @@ const MAX_HELD: usize = 16 << 20;
 /// A piece of a stage's output.
 pub(crate) enum Line {
     Event(Event),
-    /// The text of an instruction, which gets its number when it is sent.
+    /// The text of an instruction. Its step number is assigned when it is sent to the client.
     Step(String),
     /// The total number of steps in the build has grown by this amount.
     MoreSteps(usize),
@@ -24,7 +24,7 @@ pub(crate) enum Line {
 /// The progress of the stages, which are identified by their index in the Dockerfile.
 #[derive(Default)]
 pub(crate) struct Progress {
-    /// The number of finished steps, including `FROM`, of each needed stage that has not succeeded yet.
+    /// For each needed stage that has not succeeded yet, the number of its finished steps, including `FROM`.
     unfinished: BTreeMap<usize, usize>,
     first_failure: Option<usize>,
     images: BTreeMap<usize, ImageId>,
@@ -96,7 +96,7 @@ impl Schedule {
 
 struct Transcript {
     sink: Arc<dyn Sink>,
-    /// The stages whose output has not been sent completely. Only the first stage may send.
+    /// The stages whose output has not been sent completely. Only the first of these stages may send output.
     held: BTreeMap<usize, Held>,
     steps_done: usize,
     steps: usize,

@@ -12,7 +12,7 @@ use crate::error::BuildError;
 
 const OPAQUE: &str = "trusted.overlay.opaque";
 
-/// Recreates the image with a single layer on top of the layers of `base`. `id` names the work in progress.
+/// Recreates the image with a single layer on top of the layers of `base`. `id` names the temporary layer.
 pub(crate) fn squash(
     store: &Store,
     id: &str,
@@ -67,7 +67,8 @@ fn merge_layers(store: &Store, layers: &[DiffId], target: &Path) -> Result<(), B
     Ok(())
 }
 
-/// Puts an overlay layer over another. Files are linked, not copied: no layer ever changes.
+/// Merges the overlay layer `upper` into `lower`. Files are hard-linked instead of copied, which is safe because layers
+/// never change.
 fn merge(upper: &Path, lower: &Path) -> io::Result<()> {
     for entry in fs::read_dir(upper)? {
         let entry = entry?;

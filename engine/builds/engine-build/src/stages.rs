@@ -45,8 +45,8 @@ fn common_steps(one: &Stage, other: &Stage) -> usize {
 }
 
 impl Builder {
-    /// Builds the needed stages, and adopts the state of the last. Stages start in order and wait only for earlier
-    /// stages, so a few threads suffice.
+    /// Builds the needed stages, and adopts the state of the last stage. Stages start in order and wait only for
+    /// earlier stages, so a few threads suffice.
     pub(crate) fn build_stages(&mut self) -> Result<(), BuildError> {
         let needed = &self.schedule.needed;
         // The containers of a cancelled stage would stay, although its output never names them.
@@ -91,7 +91,8 @@ impl Builder {
         self.build_stage(self.lane)
     }
 
-    /// Returns the image of an earlier stage. A stage that only a variable or a trigger names is built now.
+    /// Returns the image of an earlier stage. If the stage is named only through a variable or an `ONBUILD` trigger, it
+    /// is built now, on demand.
     pub(crate) fn stage_image(&mut self, index: usize) -> Result<Option<ImageId>, BuildError> {
         if self.schedule.needed.contains(&index) {
             self.wait_until(|progress| progress.has_done(index, usize::MAX))?;

@@ -2,7 +2,7 @@
 
 use text_input::DecodeError;
 
-/// Decodes a file's text. Bytes of a legacy code page become replacement characters. They occur in comments and
+/// Decodes a file's text. Bytes in a legacy code page become replacement characters. Such bytes occur in comments and
 /// maintainer names, where Docker ignores them too.
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
     match text_input::decode(bytes) {

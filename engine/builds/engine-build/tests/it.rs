@@ -69,7 +69,7 @@ impl Host for Chroot {
         Box::pin(async move { Err(format!("pull access denied for {}", name.familiar_name())) })
     }
 
-    /// `http://test/NAME` is a file that holds its own URL.
+    /// Simulates a download. The content of the file at `http://test/NAME` is its own URL.
     fn download<'a>(
         &'a self,
         url: &'a str,

@@ -68,8 +68,8 @@ impl Invocation {
         self.with_prefix("local-sessionid:").map(|(name, id)| (name.to_owned(), id.to_owned())).collect()
     }
 
-    /// Maps the directory of each named context to a key for its location on the client. With older clients the key is
-    /// empty.
+    /// Maps the directory of each named context to a key that identifies its location on the client. With older clients
+    /// the key is empty.
     pub(crate) fn directory_keys(&self) -> BTreeMap<String, String> {
         let keyed = |(name, address): (&str, &str)| {
             let key = self.get(&format!("sharedkey:localdir:{name}")).unwrap_or_default();

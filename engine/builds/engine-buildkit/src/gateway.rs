@@ -1,7 +1,7 @@
-//! `moby.buildkit.v1.frontend.LLBBridge`, through which buildx runs the Dockerfile frontend inside a job.
+//! Implements `moby.buildkit.v1.frontend.LLBBridge`, through which buildx runs the Dockerfile frontend inside a job.
 //!
-//! A result is handed out with a definition whose only source is `result://ID`. Clients do not interpret it: they pass
-//! it back when one target of a bake is a context of another.
+//! A result is returned with an LLB definition whose only source is `result://ID`. Clients do not interpret the
+//! definition. They pass it back when one `buildx bake` target is a context of another target.
 
 use std::sync::Arc;
 
@@ -131,8 +131,9 @@ fn result_id(definition: &Definition) -> Option<String> {
     lone_source(definition)?.identifier.strip_prefix(RESULT_SCHEME).map(str::to_owned)
 }
 
-/// Answers the LLB request with which buildx looks for a policy file before it builds from a URL. buildx fails if the
-/// request does. Policies are not enforced here, so the download is skipped and `StatFile` finds no file.
+/// Answers the LLB request that buildx sends to look for a policy file before it builds from a URL. The request must
+/// succeed, or else buildx fails. Policies are not enforced here, so the download is skipped and `StatFile` finds no
+/// file.
 fn solve_llb(definition: &Definition) -> Result<SolveResponse, Status> {
     let source = lone_source(definition).unwrap_or_default();
     let is_archive = source.attributes.get("http.filename").is_some_and(|name| name == "context");

@@ -19,12 +19,12 @@ use crate::progress::{self, Reporter};
 use crate::session::SessionClient;
 use engine_grpc::Status;
 
-/// How long to wait for the session of a request that has its context in the body, and so can build without a session.
-/// The session of dockerode never works over TLS, because Node refuses HTTP/2 without ALPN. dockerode also sends its
-/// credentials in a header.
+/// How long to wait for a client's session if the request has its context in the body. Such a request can be built
+/// without a session. This matters for dockerode, whose session never works over TLS because Node refuses HTTP/2
+/// without ALPN, and which also sends its credentials in a header.
 const OPTIONAL_SESSION_WAIT: Duration = Duration::from_secs(3);
 
-/// An archive with a context, read on a blocking thread.
+/// An archive that contains a build context. It is read on a blocking thread.
 pub type Archive = Box<dyn BufRead + Send>;
 
 /// A build that the HTTP API has received.

@@ -30,7 +30,7 @@ pub(crate) struct Job {
     /// once, the client would wait 15 s for the gateway.
     refusal: Option<String>,
     allow_host_network: bool,
-    /// Whether the client offered to check a policy. Clients do so even without a policy.
+    /// Whether the client offered to check a policy. Clients offer this even if they have no policy.
     may_have_policy: bool,
     cache_imports: Vec<Typed>,
     reporter: Reporter,

@@ -96,7 +96,7 @@ pub(crate) struct Step<'a> {
 }
 
 impl Step<'_> {
-    /// Reports a finished part of the step, with the bytes that it moved.
+    /// Reports a finished part of the step, with the number of bytes that it transferred.
     pub(crate) fn done(&self, text: impl Into<String>, bytes: u64) {
         let now = SystemTime::now();
         self.reporter.report(Progress::Status(solve::Status {
@@ -109,7 +109,7 @@ impl Step<'_> {
         }));
     }
 
-    /// Shows the layers of a push.
+    /// Returns a callback that reports the upload progress of each layer during a push.
     pub(crate) fn uploads(&self) -> impl Fn(&Event) + Send + Sync + use<> {
         let reporter = self.reporter.clone();
         let vertex = self.vertex.digest;
@@ -211,8 +211,8 @@ fn to_message(progress: Progress) -> StatusResponse {
     update
 }
 
-/// Converts an error to a gRPC status, with the detail from which clients print the Dockerfile lines. The detail is
-/// JSON, although it is wrapped in an `Any`.
+/// Converts an error to a gRPC status, and attaches the error detail that clients use to print the Dockerfile lines.
+/// The detail is JSON, although it is wrapped in an `Any`.
 pub(crate) fn status_of(error: SolveError) -> Status {
     /// The maximum size of the Dockerfile excerpt, which must fit into the trailers.
     const MAX_SOURCE: usize = 1 << 20;

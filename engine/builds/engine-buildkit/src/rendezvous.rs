@@ -8,7 +8,8 @@ use tokio::sync::watch;
 
 use engine_grpc::{Code, Status};
 
-/// How long a call waits for its counterpart. Over ssh each connection has to log in first.
+/// How long a call waits for another call to provide a value. The wait is long because each connection over ssh has to
+/// log in first.
 pub(crate) const WAIT: Duration = Duration::from_secs(60);
 
 /// A registry of values, keyed by IDs that clients choose.
@@ -18,7 +19,7 @@ pub(crate) struct Rendezvous<T> {
     values: watch::Sender<HashMap<String, Arc<T>>>,
 }
 
-/// Keeps a value registered.
+/// A guard that keeps a value registered until it is dropped.
 pub(crate) struct Registration<T> {
     id: String,
     values: watch::Sender<HashMap<String, Arc<T>>>,

@@ -57,7 +57,7 @@ pub(crate) struct SessionClient {
     pub(crate) session: Option<Arc<Session>>,
     /// The session ID for each directory that another session serves.
     pub(crate) shared_sessions: BTreeMap<String, String>,
-    /// The keys of directories that the session's shared key does not identify.
+    /// Keys that identify the directories for which the session's shared key is not sufficient.
     pub(crate) directory_keys: BTreeMap<String, String>,
     /// Credentials that came with the request.
     pub(crate) auths: AuthConfigs,

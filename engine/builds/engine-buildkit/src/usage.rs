@@ -146,8 +146,8 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    /// Returns the records that `options` prunes. Each has 100 bytes, and the disk has 1,000 free. `a` was used five
-    /// hours ago and `e` one hour ago.
+    /// Returns the records that `options` prunes. Each record has 100 bytes, and the disk has 1,000 bytes free. Record
+    /// `a` was used five hours ago and `e` one hour ago.
     fn chosen(options: PruneOptions) -> String {
         let now = SystemTime::UNIX_EPOCH + 100 * HOUR;
         let record = |(id, hours): (&str, u32)| {

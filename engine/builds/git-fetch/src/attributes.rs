@@ -13,10 +13,10 @@ use gix_attributes::{AssignmentRef, StateRef};
 use gix_hash::ObjectId;
 use gix_object::bstr::ByteSlice;
 
-/// Values by name, spelt as `git check-attr` prints them.
+/// Attribute values by attribute name, in the form that `git check-attr` prints.
 type Values = BTreeMap<String, String>;
 
-/// The rules of a directory and of those above it. A later rule wins.
+/// The attribute rules of a directory and of its parent directories. A later rule wins.
 #[derive(Default)]
 pub(crate) struct Attributes {
     rules: Vec<(PathBuf, Pattern, Values)>,

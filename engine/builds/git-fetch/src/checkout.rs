@@ -1,6 +1,7 @@
 //! Writes the files of a commit and of its submodules.
 //!
-//! Every entry and its directory are newly created, so a tree cannot write through one of its own symbolic links.
+//! Every entry and its parent directory are newly created, so a git tree cannot make the checkout write through one of
+//! the tree's own symbolic links.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};
@@ -187,7 +188,7 @@ impl Repository<'_> {
         Ok(())
     }
 
-    /// Registers the submodule at `path`. `None` if it is not to be fetched.
+    /// Registers the submodule at `path` and returns its remote, or `None` if the submodule should not be fetched.
     fn submodule(&mut self, path: &Path) -> io::Result<Option<Remote>> {
         let unlisted =
             || io::Error::other("the submodule is not in .gitmodules; add ?submodules=false to the URL");

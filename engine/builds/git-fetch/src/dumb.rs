@@ -50,7 +50,7 @@ impl<'a> Dumb<'a> {
         Ok(true)
     }
 
-    /// Downloads the pack that has an object.
+    /// Downloads the pack that contains the object `id`.
     pub(crate) fn pack_with(&self, id: ObjectId, git_dir: &Path) -> io::Result<Option<Bundle>> {
         let listing = self.text("objects/info/packs")?;
         let names = listing.lines().filter_map(|line| line.strip_prefix("P ")?.strip_suffix(".pack"));

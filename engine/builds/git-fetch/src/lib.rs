@@ -1,8 +1,8 @@
 //! Fetches one commit of a git repository and checks it out, for build contexts and `ADD`.
 //!
-//! gitoxide reads packs, objects and attributes. The conversation with the server is here, because gitoxide's
-//! transports run the ssh program and call getaddrinfo, and the image has neither. Nothing is kept between fetches,
-//! so there is nothing to negotiate. No hook or filter of a repository ever runs.
+//! gitoxide reads packs, objects and attributes. This crate implements the network protocol itself, because gitoxide's
+//! transports run the ssh program and call getaddrinfo, and the OS image has neither. Nothing is kept between fetches,
+//! so there are no common commits to negotiate. A repository's hooks and filters are never run.
 //!
 //! All functions block, so call them on a blocking thread of a tokio runtime. Errors are messages for the user.
 

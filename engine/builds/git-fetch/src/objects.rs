@@ -102,7 +102,7 @@ impl<'a> Objects<'a> {
     }
 }
 
-/// Stores and indexes a pack. `None` if it is empty.
+/// Stores and indexes a pack. Returns `None` if the pack is empty.
 fn store_pack(
     session: &Session<'_>,
     pack: &mut dyn Read,

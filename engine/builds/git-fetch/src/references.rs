@@ -19,7 +19,7 @@ pub struct Revision {
 pub(crate) struct Reference {
     pub name: String,
     pub id: ObjectId,
-    /// The commit of an annotated tag.
+    /// For an annotated tag, the commit that the tag points to.
     peeled: Option<ObjectId>,
     /// The branch that `HEAD` points to.
     pub target: Option<String>,
@@ -70,7 +70,7 @@ pub(crate) fn pinned(address: &Address) -> io::Result<Option<Reference>> {
     }
 }
 
-/// The full names that a ref may stand for. As in BuildKit, a branch wins over a tag.
+/// Returns the full ref names that a short name may stand for. As in BuildKit, a branch takes precedence over a tag.
 pub(crate) fn candidates(name: &str) -> Vec<String> {
     match name {
         "" | "HEAD" => vec!["HEAD".into()],

@@ -24,7 +24,7 @@ impl Remote {
         Ok(Self { url, is_scp: scp.is_some() })
     }
 
-    /// The remote of a submodule, whose URL may be relative to this one.
+    /// Returns the remote of a submodule, whose URL may be relative to this remote's URL.
     pub(crate) fn join(&self, text: &str) -> Result<Self, String> {
         if !text.starts_with("./") && !text.starts_with("../") {
             return Self::parse(text);
@@ -39,7 +39,7 @@ impl Remote {
         self.url.host_str().unwrap_or_default().trim_matches(['[', ']'])
     }
 
-    /// The argument of `git-upload-pack`.
+    /// Returns the repository path to pass to `git-upload-pack`.
     pub(crate) fn path(&self) -> String {
         let path = self.url.path();
         let is_relative = self.is_scp || path.starts_with("/~");

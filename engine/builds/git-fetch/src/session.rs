@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use crate::Environment;
 use crate::remote::Remote;
 
-/// The timeout for a silent server. Servers send keep-alive packets while they prepare a pack.
+/// How long a server may send nothing before the fetch fails. Servers send keep-alive packets while they prepare a
+/// pack.
 const LONGEST_SILENCE: Duration = Duration::from_secs(120);
 const CANCELLATION_CHECK: Duration = Duration::from_millis(100);
 

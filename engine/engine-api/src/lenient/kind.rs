@@ -1,4 +1,4 @@
-//! Derives Go's name for a type from the deserializer methods that the type calls.
+//! Derives the Go name of a Rust type from the deserializer methods that the type's `Deserialize` implementation calls.
 
 use std::fmt;
 

@@ -111,7 +111,7 @@ pub(super) struct Read<'a> {
 }
 
 impl<'a> Read<'a> {
-    /// Returns the error for finding this value where the Go type `wanted` is expected.
+    /// Returns the error for this value appearing where the Go type `wanted` is expected.
     fn mismatch(self, wanted: String) -> Mismatch {
         let found = match self.value {
             Value::Null => "null".into(),

@@ -1,6 +1,6 @@
 //! Measures how the cost of a start and of `docker ps` grows with the number of running containers. Only engined is
-//! measured, because dockerd takes minutes to start a thousand. The figure with a hundred containers serves as the
-//! floor for the figure with a thousand.
+//! measured, because dockerd takes minutes to start a thousand containers. The figure for a hundred containers is the
+//! baseline for the figure for a thousand.
 
 use std::time::Duration;
 

@@ -12,7 +12,7 @@ use crate::floor::BareHost;
 use crate::http::{Body, Client};
 use crate::pair::{Pair, timed};
 
-/// The index of the total of create, start and wait in the result of [`run_true`].
+/// The index, in the result of [`run_true`], of the total time for create, start and wait.
 pub(super) const WHOLE: usize = 3;
 const WARM: usize = 3;
 /// The pause between runs, so that no run pays for the clean-up of the previous run.

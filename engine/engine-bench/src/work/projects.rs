@@ -13,7 +13,7 @@ use crate::figures::{Report, Unit};
 use crate::pair::Pair;
 use crate::registry::{ADDRESS, Registry};
 
-/// Pulls an image with one layer of 30,000 files. There is one round, because dockerd takes long.
+/// Pulls an image with one layer of 30,000 files. Only one round is run, because the pull is slow in dockerd.
 pub(super) fn pull(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<()> {
     let client = Client::new(&plan.scratch.join("pull"))?;
     let _registries = registries(pair, plan)?;
@@ -89,7 +89,7 @@ fn registries(pair: &Pair, plan: &Plan) -> Result<Vec<Registry>> {
     pair.all().map(|engine| Registry::start(engine, &storage)).collect()
 }
 
-/// Pulls an image and tags it `debian-NAME`. Returns the milliseconds of the pull.
+/// Pulls an image and tags it `debian-NAME`. Returns the duration of the pull in milliseconds.
 fn pull_base(client: &Client, engine: &Engine, name: &str) -> Result<f64> {
     let took = client.time(engine, &format!("pull {ADDRESS}/{name}:gzip"))?;
     client.output(engine, &format!("tag {ADDRESS}/{name}:gzip debian-{name}"))?;

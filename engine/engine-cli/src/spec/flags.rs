@@ -152,7 +152,7 @@ pub(crate) fn create(options: &Options<'_>, env: &[String], lookup: Lookup<'_>) 
     Ok(spec)
 }
 
-/// A service's mode, without counts.
+/// Returns the spec's value for a named service mode, without replica counts.
 pub(crate) fn mode(name: &str) -> Result<Value, String> {
     match name {
         "" | "replicated" => Ok(json!({ "Replicated": {} })),
@@ -304,7 +304,7 @@ fn change_health(spec: &mut Value, options: &Options<'_>) -> Result<(), CliError
     Ok(())
 }
 
-/// Returns the default fields that a section of the spec gets once any of its flags is given.
+/// Returns the default fields of a section of the spec. They apply as soon as any flag of that section is given.
 fn defaults(section: &str) -> Value {
     const FIVE_SECONDS: i64 = 5_000_000_000;
     match section {

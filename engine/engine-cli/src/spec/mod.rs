@@ -15,7 +15,8 @@ use crate::display::text;
 /// Finds the ID of a `network`, `secret` or `config` by its name.
 pub(crate) type Lookup<'a> = &'a dyn Fn(&str, &str) -> Result<String, String>;
 
-/// The field at a dotted path, created if need be. `T` stands for the task template, `C` for its container.
+/// Returns the field at a dotted path, creating it if necessary. In the path, `T` is short for `TaskTemplate` and `C`
+/// for `TaskTemplate.ContainerSpec`.
 pub(crate) fn at<'a>(spec: &'a mut Value, path: &str) -> &'a mut Value {
     path.split('.').fold(spec, |value, key| match key {
         "T" => &mut value["TaskTemplate"],
@@ -29,7 +30,8 @@ pub(crate) fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Removes null fields, and objects that contain only nulls. [`at`] creates these even when it is used only to read.
+/// Removes null fields, and objects that contain only nulls. [`at`] creates such fields even when it is used only for
+/// reading.
 pub(crate) fn prune(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(prune),
@@ -44,7 +46,7 @@ pub(crate) fn prune(value: &mut Value) {
     }
 }
 
-/// How a single value is written.
+/// The syntax of a single value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scalar {
     Text,
@@ -97,7 +99,8 @@ pub(crate) fn integer(text: &str) -> Option<i64> {
     }
 }
 
-/// Splits at blanks. Unlike in a shell, a backslash between double quotes escapes any character.
+/// Splits a command line into words at blanks. Unlike in a shell, a backslash between double quotes escapes any
+/// character.
 fn words(line: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut word = None::<String>;
@@ -120,8 +123,8 @@ fn words(line: &str) -> Result<Vec<String>, String> {
     quote.map_or(Ok(words), |open| Err(format!("the quote {open} is not closed")))
 }
 
-/// Parses `[PUBLISHED[-LAST]:]TARGET[-LAST][/PROTOCOL]`. Also returns any leading host address, which a swarm cannot
-/// bind to.
+/// Parses `[PUBLISHED[-LAST]:]TARGET[-LAST][/PROTOCOL]`. A leading host address is returned separately, because a swarm
+/// cannot bind to it.
 pub(crate) fn ports(given: &str) -> Result<(Vec<Value>, String), String> {
     let mut bindings = crate::ports::Bindings::new();
     crate::ports::publish(given, &mut bindings).map_err(|error| error.to_string())?;
@@ -189,7 +192,8 @@ pub(crate) fn reference(kind: &str, name: &str, file: &Value, lookup: Lookup<'_>
     Ok(json!({ "File": whole, format!("{prefix}ID"): lookup(kind, name)?, format!("{prefix}Name"): name }))
 }
 
-/// An image's name without Docker Hub's prefixes, and with a tag unless it has a digest.
+/// Returns an image's name without Docker Hub's prefixes. A name that has neither a tag nor a digest gets the default
+/// tag.
 pub(crate) fn familiar(image: &str) -> String {
     let name = image.strip_prefix("docker.io/").or_else(|| image.strip_prefix("index.docker.io/"));
     let name = name.unwrap_or(image);

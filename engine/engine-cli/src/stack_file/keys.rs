@@ -6,8 +6,8 @@ use self::Form::{
 };
 use crate::spec::Scalar::{self, Bytes, Count, Cpus, Duration, Integer, Ratio, Switch, Text};
 
-/// A table of keys, each with its API field relative to the enclosing section, and its form. Lower-case fields are
-/// internal to [`super::service`].
+/// A table of stack file keys. Each row has the key, the API field that it sets (relative to the enclosing section),
+/// and the syntax of its value. Fields with lower-case names are internal to [`super::service`].
 pub(super) type Keys = &'static [(&'static str, &'static str, Form)];
 
 #[derive(Clone, Copy)]

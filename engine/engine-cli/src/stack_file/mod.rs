@@ -1,8 +1,8 @@
-//! Translates stack files to the specs that the stock client sends for them. Variables and files come from a
-//! [`Host`]; nothing here does I/O.
+//! Translates stack files to the specs that the stock client sends for them. Variables and files come from a [`Host`];
+//! nothing here does I/O.
 //!
-//! Each file is parsed ([`yaml`]) and brought into the shape of the API ([`forms`]). Then the files are merged, and
-//! names are resolved ([`service`]).
+//! Each file is parsed ([`yaml`]) and converted to the structure that the API uses ([`forms`]). Then the files are
+//! merged, and names are resolved ([`service`]).
 
 mod forms;
 mod keys;

@@ -99,7 +99,7 @@ impl Stack {
     }
 }
 
-/// The networks that a service names, or else the default one.
+/// Returns the networks that a service names, or the default network if it names none.
 pub(super) fn attached(networks: &Value) -> Vec<(String, Value)> {
     let named = networks.as_object().filter(|named| !named.is_empty());
     named.map_or_else(|| vec![("default".into(), json!({}))], |named| named.clone().into_iter().collect())

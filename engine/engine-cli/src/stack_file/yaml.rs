@@ -145,7 +145,8 @@ fn canonical(text: String) -> String {
     }
 }
 
-/// Expands `$$`, `$NAME`, `${NAME}`, `${NAME-default}` and `${NAME?error}`; with a colon, empty counts as unset.
+/// Expands `$$`, `$NAME`, `${NAME}`, `${NAME-default}` and `${NAME?error}`. With a colon before `-` or `?`, an empty
+/// variable counts as unset.
 fn interpolate(text: &str, host: &dyn Host) -> Result<String, String> {
     let invalid = || "invalid interpolation format: write $$ for a dollar sign".to_owned();
     let name_end =

@@ -1,6 +1,6 @@
-//! Waits until services match their specs. As in the stock client there is no time limit, because a task may wait for a
-//! node that has yet to join. Unlike in the stock client, the wait also ends for finished tasks and for a global
-//! service without nodes.
+//! Waits until services match their specs. As in the stock client, there is no time limit, because a task may wait for
+//! a node that has yet to join. Unlike in the stock client, the wait also ends when tasks have finished, or when a
+//! global service has no nodes to run on.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use crate::flags::Options;
 use crate::http::{CliError, Client, escape};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long tasks must stay up, unless the service says otherwise.
+/// How long tasks must stay up before a service counts as converged, unless the service sets its own monitor period.
 const MONITOR: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

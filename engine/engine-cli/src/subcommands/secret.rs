@@ -18,7 +18,7 @@ use crate::life::each;
 use crate::lists::filters;
 use crate::objects::look;
 
-/// The read limit for a secret, config or stack file. It exceeds what a swarm accepts.
+/// The maximum number of bytes to read from a secret, config or stack file. This is more than a swarm accepts.
 const MAX_FILE: u64 = 4 << 20;
 const HEADERS: Headers = &[
     ("ID", "ID"),

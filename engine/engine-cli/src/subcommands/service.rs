@@ -107,7 +107,8 @@ pub(super) fn lookup(client: &Client, kind: &str, name: &str) -> Result<String, 
     find().map_err(|error| error.to_string())?.ok_or_else(|| format!("{kind} not found: {name}"))
 }
 
-/// Creates a service, or updates `old`; returns its ID. With `resolve`, the image is pinned to its digest.
+/// Creates a service, or updates `old` if it is given, and returns the service's ID. With `resolve`, the image is
+/// pinned to its digest.
 pub(super) fn submit(
     client: &Client,
     options: &Options<'_>,
@@ -146,7 +147,7 @@ fn update_path(service: &Value) -> String {
     format!("/services/{}/update?version={}", text(&service["ID"]), service["Version"]["Index"])
 }
 
-/// Records the digest and platforms that the registry reported for the image in the spec.
+/// Pins the spec's image, by recording in the spec the digest and platforms that the registry reported.
 fn pin(spec: &mut Value, image: &str, found: &Value) {
     if let Some(digest) = found["Descriptor"]["digest"].as_str()
         && !image.contains('@')

@@ -84,8 +84,8 @@ fn load(name: &str, files: &[String], host: &ThisHost) -> Result<Stack, CliError
 }
 
 /// Checks a stack's files without an engine, and returns the specs that a deploy would store, each with its kind:
-/// `secret`, `config`, `network` or `service`. They hold the secrets' data, and names in place of ids.
-/// A variable that is not set and has no default is an error.
+/// `secret`, `config`, `network` or `service`. The specs contain the secrets' data, and use names in place of IDs. A
+/// variable that is not set and has no default is an error.
 pub fn stack_specs(name: &str, paths: &[String]) -> Result<Vec<(&'static str, Value)>, String> {
     let stack =
         load(name, paths, &ThisHost { requires_variables: true }).map_err(|error| error.to_string())?;

@@ -30,7 +30,7 @@ const SERVICE_COLUMNS: &str = "{{.ID}}\t{{.Name}}\t{{.Mode}}\t{{.Replicas}}\t{{.
 const TASK_COLUMNS: &str =
     "{{.ID}}\t{{.Name}}\t{{.Image}}\t{{.Node}}\t{{.DesiredState}}\t{{.CurrentState}}\t{{.Error}}\t{{.Ports}}";
 
-/// Lists the services that pass `--filter` and `more`.
+/// Lists the services that match both `--filter` and the additional filters in `more`.
 pub(super) fn services(
     client: &Client,
     options: &Options<'_>,

@@ -56,7 +56,8 @@ pub struct Plan {
 }
 
 impl CreateRequest {
-    /// Runs the checks that do not depend on the image, so that clients do not pull an image in vain.
+    /// Runs the checks that do not depend on the image, so that a client does not pull an image for a request that
+    /// would fail anyway.
     pub fn check(&self, system: &dyn System) -> Result<()> {
         settings::check_host(&self.host, system).map_err(Error::bad)?;
         checks::check(&self.config, &self.host).map_err(Error::bad)

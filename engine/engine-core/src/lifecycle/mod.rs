@@ -26,13 +26,13 @@ pub use state::{State, StopReason};
 /// An action that the engine must perform after an event. Effects are performed in the order returned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Emit an event of the container, with at most one attribute of its own.
+    /// Emit a container event with this action and at most one additional attribute.
     Emit(&'static str, Option<(&'static str, i32)>),
     /// Send a signal to the program.
     Signal(i32),
     /// Unfreeze the program.
     Thaw,
-    /// Probe the program's health, and report its end with `exited`.
+    /// Start the program's health probes, and call `exited` when the program ends.
     Watch,
     /// Release the run's exec sessions, network, cgroup and shim.
     CleanUp,

@@ -47,7 +47,8 @@ impl Record {
         vec![Effect::CleanUp, Effect::Save]
     }
 
-    /// Applies `--rm` and the restart policy to a container that has run. Call it after all containers are recovered.
+    /// Applies `--rm` and the restart policy to a container that has run before. Call this after all containers have
+    /// been recovered.
     pub fn resume(&self) -> Option<Effect> {
         if !self.state.is_stopped() || self.state.started_at == 0 {
             return None;

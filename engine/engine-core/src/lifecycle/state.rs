@@ -34,7 +34,7 @@ pub(super) enum Phase {
 pub enum StopReason {
     /// A user stopped the container. With `unless-stopped`, it stays down even after the engine restarts.
     User,
-    /// A start follows, so `--rm` does not apply.
+    /// The container is being restarted, so `--rm` does not apply.
     Restart,
     /// The engine is shutting down. The restart policy applies when the engine starts again.
     Shutdown,
@@ -49,7 +49,7 @@ pub struct State {
     /// Whether the last run has ended but still holds its network and cgroup.
     pub(super) needs_cleanup: bool,
     pub(super) stopping: Option<StopReason>,
-    /// The last signal requested for this run; nothing replaces SIGKILL.
+    /// The last signal requested for this run. A requested SIGKILL is never replaced by a later signal.
     pub(super) signal: Option<i32>,
     /// How many runs have ended since the engine started.
     pub exits: u64,
@@ -121,7 +121,8 @@ impl State {
         self.removing
     }
 
-    /// Whether the removal is complete. Only callers that already held the container can still see it.
+    /// Whether the removal is complete. A removed container is visible only to callers that already held a reference to
+    /// it.
     pub fn is_removed(&self) -> bool {
         self.phase == Phase::Removed
     }

@@ -24,7 +24,8 @@ impl Record {
         effects
     }
 
-    /// How long a stop waits before [`Record::stop_timed_out`]; negative seconds mean for ever.
+    /// Returns how long a stop waits before [`Record::stop_timed_out`] is due. A negative number of seconds means no
+    /// limit.
     pub fn stop_timeout(&self, requested: Option<i64>) -> Duration {
         let seconds = requested.or(self.config.stop_timeout).unwrap_or(STOP_TIMEOUT);
         u64::try_from(seconds).map_or(Duration::MAX, Duration::from_secs)

@@ -41,7 +41,8 @@ fn link_rules(bridge: &str, from: Ipv4Addr, link: &KnownLink) -> impl Iterator<I
     })
 }
 
-/// The source address that a network's options give its outgoing packets, in place of masquerading.
+/// Returns the source address for outgoing packets that a network's options configure as an alternative to
+/// masquerading.
 pub fn source_address(options: &BTreeMap<String, String>) -> Result<Option<Ipv4Addr>> {
     const KEY: &str = "com.docker.network.host_ipv4";
     let parse = |value: &String| {

@@ -1,8 +1,8 @@
 //! Chooses the network that provides a container's default route.
 //!
-//! Endpoints are ranked by highest `GwPriority`, then non-internal networks first, then gateways for both address
-//! families first, then by name. For each family, the first endpoint with a gateway wins. Its network gets the default
-//! route and the published ports.
+//! Endpoints are ranked by these criteria, in order: highest `GwPriority`, being in a non-internal network, having
+//! gateways for both address families, and name. For each family, the first endpoint with a gateway wins. Its network
+//! gets the default route and the published ports.
 
 use std::cmp::Reverse;
 

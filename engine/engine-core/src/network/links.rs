@@ -1,4 +1,5 @@
-//! The host names and variables that legacy links add. These are `--link`s on the default bridge, stored as `ID:ALIAS`.
+//! The host names and variables that legacy links add. A legacy link is a `--link` on the default bridge, and is stored
+//! as `ID:ALIAS`.
 
 use std::net::Ipv4Addr;
 
@@ -69,7 +70,7 @@ impl KnownLink {
     }
 }
 
-/// The ids that a container is linked to, each with its alias.
+/// Returns the IDs of the containers that a container is linked to, each with its alias.
 pub fn targets(host: &HostConfig) -> impl Iterator<Item = (&str, &str)> {
     let links = if are_legacy(host) { host.links.as_ref() } else { None };
     links.into_iter().flatten().map(|link| split(link))

@@ -25,8 +25,8 @@ pub enum Seccomp<'a> {
 }
 
 impl<'a> Seccomp<'a> {
-    /// Chooses the filter. The last `--security-opt seccomp=` wins. A privileged container is filtered only if it
-    /// provides a profile.
+    /// Chooses the filter. The last `--security-opt seccomp=` wins. A privileged container gets a filter only if its
+    /// options provide a profile.
     pub fn of(host: &'a HostConfig, config: &Config) -> Seccomp<'a> {
         let mut options = host.security_opt.iter().flatten().rev();
         match options

@@ -1,7 +1,7 @@
-//! Random sequences of requests, exits, failures and crashes against a model of the engine and the kernel.
+//! Runs random sequences of requests, exits, failures and crashes against a model of the engine and the kernel.
 //!
-//! Work that holds the lifecycle lock advances one step at a time, so that every other event can fall between two
-//! steps. A failure prints its seed and the events that led to it.
+//! Work that holds the lifecycle lock advances one step at a time, so that any other event can occur between two steps.
+//! A failure prints its seed and the events that led to it.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -1,6 +1,6 @@
 //! Measures the sizes of writable layers, which kubelet uses to decide on pod eviction.
 //!
-//! Calls never wait for a layer to be walked. They get the latest figures, and start the next walk if it is due.
+//! Calls never wait for a layer to be scanned. They return the latest figures, and start the next scan if it is due.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,7 +16,8 @@ use crate::{Cri, now};
 const PAUSE: Duration = Duration::from_secs(9);
 /// After a long scan, the pause is the scan's duration multiplied by this factor.
 const PAUSE_PER_WALK: u32 = 100;
-/// The longest pause between two walks. With a longer pause, a pod could fill the disk unnoticed.
+/// The longest pause between two scans of the writable layers. With a longer pause, a pod could fill the disk
+/// unnoticed.
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 #[derive(Default)]

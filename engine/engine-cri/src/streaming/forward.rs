@@ -18,8 +18,8 @@ use tokio::sync::oneshot;
 use crate::{Cri, Result};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The number of connection retries. They give a new server a second to listen, because kubectl exits at the first
-/// refusal.
+/// The number of connection retries. The retries give a server that has just started one second to begin listening,
+/// because kubectl exits at the first refused connection.
 const RETRIES: u32 = 10;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 

@@ -38,7 +38,8 @@ pub(crate) fn mount(requested: &proto::Mount) -> Result<Mount> {
     Err(invalid(format!("the mount at {} {problem}", requested.container_path)))
 }
 
-/// Returns the image's `VOLUME`s that are not at or below a mount. A volume there would hide part of the mount.
+/// Returns the image's `VOLUME`s that are not at or below a mount. A volume at or below a mount would hide part of that
+/// mount.
 pub(crate) fn uncovered_volumes(image: &RunConfig, mounts: &[Mount]) -> Vec<String> {
     let targets = image.volumes.iter().flatten().map(|(target, _)| clean(target));
     targets.filter(|target| !mounts.iter().any(|mount| is_within(target, &mount.target))).collect()
@@ -55,8 +56,8 @@ pub(crate) fn nested_volumes<'a>(image: &RunConfig, mounts: &'a [Mount]) -> Vec<
     image.volumes.iter().flatten().map(|(target, _)| clean(target)).filter_map(locate).collect()
 }
 
-/// Adds mounts to those that the engine provides. As with other runtimes, a volume at /etc does not hide the pod's
-/// files.
+/// Adds `mounts` to the mounts that the engine provides. As with other runtimes, a volume at /etc does not hide the
+/// pod's files.
 pub(crate) fn add(spec: &mut Spec, mounts: Vec<Mount>) {
     let is_covered = |target: &str| mounts.iter().any(|mount| mount.target == target);
     spec.mounts.retain(|own| !is_covered(&own.target));

@@ -11,7 +11,8 @@ use crate::{Result, invalid};
 /// The files that a pod's containers share. They have the same names in the pod's directory and in /etc.
 pub(crate) const FILES: [&str; 3] = ["resolv.conf", "hostname", "hosts"];
 
-/// The OOM score of a sandbox's init process. Killing that process would free nothing and would end the whole pod.
+/// The OOM score adjustment that protects a sandbox's init process. Killing that process would free nothing and would
+/// end the whole pod.
 const OOM_SCORE: i32 = -998;
 
 /// Builds a sandbox's spec, except for its ID and cgroup. A private network namespace appears as `New`.

@@ -10,8 +10,8 @@ pub(crate) struct Accounts {
     pub(crate) group: String,
 }
 
-/// Resolves the user and groups. `of_image` is the image's `USER`. A user that the pod sets replaces both its user and
-/// its group.
+/// Resolves the user and groups. `of_image` is the image's `USER`. If the pod sets a user, it replaces both the user
+/// and the group from the image.
 pub(crate) fn resolve(
     security: &LinuxContainerSecurityContext,
     of_image: &str,

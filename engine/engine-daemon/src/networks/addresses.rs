@@ -97,7 +97,8 @@ impl Daemon {
         }
     }
 
-    /// Marks the addresses of an endpoint that outlived the previous engine as taken. Returns its network's name.
+    /// Reserves the addresses of an endpoint that outlived the previous engine process. Returns the name of the
+    /// endpoint's network.
     pub(crate) fn reclaim_addresses(&self, endpoint: &Endpoint) -> Option<String> {
         let mut all = self.networks.table();
         let network = all.get_mut(&endpoint.network)?;

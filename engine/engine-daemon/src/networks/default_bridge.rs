@@ -41,8 +41,8 @@ impl Networks {
         Ok(())
     }
 
-    /// Stores the predefined networks, tolerating failure because they can be recreated. The engine must start on a
-    /// full disk, so that users can remove the images that fill it.
+    /// Stores the predefined networks. A failure is tolerated, because these networks can be recreated, and the engine
+    /// must start on a full disk so that users can remove images.
     fn keep_predefined(&self, records: Vec<NetRecord>) {
         if records.is_empty() {
             return;
@@ -115,7 +115,8 @@ impl Networks {
         with_router(Pool::new(subnet, Some(gateway), range), config.default_gateways[0])
     }
 
-    /// Chooses the default bridge's subnet: the previous subnet, that of an existing docker0, or the first free subnet.
+    /// Chooses the default bridge's subnet. In order of preference, this is the previous subnet, the subnet of an
+    /// existing docker0, or the first free subnet.
     fn default_subnet(&self, old: Option<&NetRecord>) -> Result<(Subnet, IpAddr)> {
         let there = bridge::addresses("docker0").unwrap_or_default();
         if let Some((address, prefix)) = there.into_iter().find(|(address, _)| address.is_ipv4()) {

@@ -1,8 +1,8 @@
 //! The editor through which all networks must be added and removed.
 //!
-//! Only one [`Editor`] exists at a time, so a name, subnet or bridge that it finds free stays free until it takes it.
-//! Containers start and stop without an editor. That is safe because a network is listed only while its bridge and
-//! rules exist, and is unlisted atomically with the check that none of its addresses is in use.
+//! Only one [`Editor`] exists at a time, so a name, subnet or bridge that the editor finds free stays free until the
+//! editor uses it. Containers start and stop without an editor. That is safe because a network is listed only while its
+//! bridge and rules exist, and is removed from the list atomically with the check that none of its addresses is in use.
 
 use std::ops::Deref;
 use std::sync::{MutexGuard, PoisonError};
@@ -15,8 +15,8 @@ use engine_options::Config;
 use super::{NetRecord, Networks};
 use crate::Daemon;
 
-/// The lock for changing networks. Take it after a container's network lock and the overlays' kernel lock, and before
-/// any record. All its methods block.
+/// Holds the lock for changing networks. Take this lock after a container's network lock and the overlays' kernel lock,
+/// and before locking any record. All methods of the editor block.
 pub(crate) struct Editor<'a> {
     networks: &'a Networks,
     pub(super) config: &'a Config,
@@ -60,7 +60,8 @@ impl Editor<'_> {
         self.write_firewall_with(Some(record))
     }
 
-    /// Removes a network. Returns false instead if a container, a build step or the routing mesh has an address in it.
+    /// Removes a network. If a container, a build step or the routing mesh has an address in the network, keeps it and
+    /// returns false.
     pub(crate) fn remove_unused(&self, id: &str) -> Result<bool> {
         self.remove_if(id, |network| network.net.pools().all(|pool| pool.taken.is_empty()))
     }

@@ -12,7 +12,8 @@ use engine_core::network::ports;
 use engine_core::record::Record;
 use tokio::sync::watch;
 
-/// How long a request waits before it continues and reports the conflict.
+/// How long a request waits for exited containers to release their resources. After that, the request continues and
+/// reports the conflict.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The resources that exited containers still hold, by container ID.

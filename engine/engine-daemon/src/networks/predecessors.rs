@@ -1,8 +1,8 @@
-//! The endpoints that have given up their addresses, but whose interfaces may still exist.
+//! Tracks endpoints that have released their addresses, but whose interfaces may still exist.
 //!
 //! A network namespace outlives its container while the kernel has data for a slow client, which can take minutes. The
-//! old interface stays up, so that the client receives everything. It is taken down when a new endpoint gets its
-//! address, because it would answer in that endpoint's place.
+//! old interface stays up, so that the client receives everything. It is taken down when a new endpoint gets the same
+//! address, because it would otherwise answer in place of the new endpoint.
 
 use std::sync::{Mutex, MutexGuard};
 
@@ -12,8 +12,8 @@ use engine_net::dual_stack::{Netns, bridge};
 
 use super::Networks;
 
-/// The maximum number of remembered endpoints, beyond which the oldest is dropped. Only addresses that are never reused
-/// accumulate.
+/// The maximum number of remembered endpoints, beyond which the oldest is dropped. Endpoints accumulate only if their
+/// addresses are never reused.
 const LIMIT: usize = 1024;
 
 #[derive(Default)]

@@ -21,10 +21,12 @@ use crate::networks::NetRecord;
 const FILE: &str = "attachments.json";
 const TIMEOUT: Duration = Duration::from_secs(20);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A network that was just created may not have reached the agent, so a denial counts only after this time.
+/// How long to wait before treating a denied attachment as final. A network that was just created may not have reached
+/// the agent yet.
 const SETTLE: Duration = Duration::from_millis(500);
 
-/// Tracks the containers that restart policies start before the engine serves requests, when no agent can answer.
+/// Tracks the containers that restart policies start during the engine's startup. The engine serves no requests yet, so
+/// the swarm agent cannot provide their addresses.
 #[derive(Default)]
 pub(super) struct Startup {
     finished: bool,
@@ -78,8 +80,8 @@ impl Overlays {
         });
     }
 
-    /// Waits until the cluster knows which containers have left, so that their network can be removed immediately
-    /// afterwards.
+    /// Waits until the cluster knows which containers have left their networks, so that those networks can be removed
+    /// immediately afterwards.
     pub(crate) async fn wait_for_releases(&self) {
         let is_released = |owner: &Owner| matches!(owner, Owner::Attachment(key) if !self.attachments.borrow().contains_key(key));
         let is_settled = |applied: &Option<Arc<Applied>>| {
@@ -124,8 +126,8 @@ impl Overlays {
 }
 
 impl Daemon {
-    /// Finds a network for a container, on this machine or in its swarm. The caller holds the lifecycle lock, and
-    /// calls [`Overlays::update_attachments`] unless the container then joins.
+    /// Finds a network for a container, on this machine or in its swarm. The caller must hold the lifecycle lock. If
+    /// the container does not go on to join the network, the caller must call [`Overlays::update_attachments`].
     pub(crate) async fn obtain_network(
         &self,
         called: &str,
@@ -165,7 +167,7 @@ impl Daemon {
         self.networks.find(&id)
     }
 
-    /// Obtains all networks of a container that is about to start, and lists them by name from then on.
+    /// Obtains all networks of a container that is about to start. Afterwards, the record lists these networks by name.
     pub(crate) async fn obtain_networks(&self, record: &mut Record) -> Result<()> {
         for (called, settings) in std::mem::take(&mut record.networks) {
             let network = self.obtain_network(&called, record, &settings).await?;

@@ -11,12 +11,12 @@ use engine_types::error::chain;
 
 use super::{Kernel, Overlays, lock};
 
-/// The underlay's file name, which is too short to collide with a network ID.
+/// The name of the underlay's file. The name is too short to collide with a network ID.
 const UNDERLAY_FILE: &str = "underlay";
 
 impl Overlays {
-    /// Admits the nodes that share an encrypted network with this one. Returns this node's public key, if it has
-    /// one. Blocking.
+    /// Sets the public keys of the nodes that share an encrypted network with this node. Returns this node's public
+    /// key, if it has one. Blocking.
     pub(crate) fn set_public_keys(&self, keys: &PublicKeys) -> Result<Option<String>> {
         let mut kernel = lock(&self.kernel);
         let Some(underlay) = &mut kernel.underlay else { return Ok(None) };

@@ -18,7 +18,8 @@ use super::{Overlays, lock, translate};
 use crate::networks::{NetRecord, Role};
 use crate::{Daemon, publish};
 
-/// The network that provides outside access to containers that are only in overlays. Users may create it in advance.
+/// The network that provides outside access to containers that are connected only to overlays. Users may create this
+/// network in advance.
 pub(crate) const GATEWAY_BRIDGE: &str = "docker_gwbridge";
 const UPLINK_FILE: &str = "uplink.json";
 

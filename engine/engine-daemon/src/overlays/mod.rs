@@ -1,8 +1,8 @@
 //! Manages the swarm networks on this machine, following the description that the swarm agent sends through
 //! `engine-node-api`.
 //!
-//! The last description is kept in the exec root, so a restarted engine takes its overlays over without the agent.
-//! Outside a swarm none of this exists.
+//! The last description is kept in the exec root, so a restarted engine takes over its overlays without the agent.
+//! Outside a swarm, none of this state exists.
 
 mod attach;
 mod encryption;
@@ -91,7 +91,7 @@ impl Overlays {
         self.applied()?.networks.networks.get(id).cloned()
     }
 
-    /// The agent's last description, with only other machines' tasks as backends.
+    /// Returns the agent's last description of the networks, with this machine's tasks removed from the backends.
     pub(crate) fn without_local_backends(&self) -> Option<Networks> {
         let mut all = self.applied()?.networks.clone();
         for Network { endpoints, services, .. } in all.networks.values_mut() {
@@ -103,7 +103,7 @@ impl Overlays {
         Some(all)
     }
 
-    /// The agent's last description, with no backends behind the published ports.
+    /// Returns the agent's last description of the networks, with the backends of published ports removed.
     pub(crate) fn without_ingress_backends(&self) -> Option<Networks> {
         let mut all = self.applied()?.networks.clone();
         for network in all.networks.values_mut().filter(|network| network.spec.ingress) {
@@ -208,8 +208,8 @@ impl Daemon {
     }
 
     /// Removes the networks that are no longer desired. `docker stack rm` deletes networks while their tasks are still
-    /// stopping. Such a network is added back to `desired` and reported, so that the agent calls again. A new network
-    /// that needs its name or VNI is postponed until then.
+    /// stopping. A network that is still in use is added back to `desired` and reported as an error, so that the agent
+    /// calls again. A new network that needs the same name or VNI is postponed until then.
     fn remove_obsolete(
         &self,
         kernel: &mut Kernel,

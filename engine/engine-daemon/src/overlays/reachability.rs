@@ -1,9 +1,9 @@
 //! Tracks which backend machines answer pings, and decides from that which backends receive connections. This module
 //! does no I/O.
 //!
-//! The swarm declares a killed machine lost after seven seconds, and only while the managers have a quorum. Each engine
-//! detects the loss sooner by itself. It counts unanswered pings instead of time, so that its own stall does not make
-//! other machines look silent.
+//! The swarm declares a killed machine lost only after seven seconds, and only while the managers have a quorum. Each
+//! engine detects the loss sooner by itself. The engine counts unanswered pings instead of elapsed time, so that a
+//! stall of the engine does not make other machines look silent.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,8 +13,8 @@ use engine_node_api::{Network, Owner};
 
 /// The number of consecutive unanswered pings after which a machine counts as silent.
 const MISSES: usize = 5;
-/// The maximum number of pings per round. Further machines take turns, so that a cluster's pings grow linearly with its
-/// size.
+/// The maximum number of pings per round. If there are more machines, they are pinged in rotation, so that the total
+/// number of pings grows only linearly with the cluster's size.
 const PINGS: usize = 64;
 
 #[derive(Default)]
@@ -97,7 +97,8 @@ impl Reachability {
         }
     }
 
-    /// Returns the network without the backends of silent machines. A service whose backends are all silent keeps them.
+    /// Returns the network without the backends of silent machines. If all backends of a service are silent, that
+    /// service keeps its backends.
     pub(super) fn reachable<'a>(&self, network: &'a Network) -> Cow<'a, Network> {
         let silent = network.endpoints.iter().filter(|it| !it.local && self.is_silent(&it.host));
         let silent: BTreeSet<_> = silent.map(|it| it.address).collect();
@@ -150,7 +151,7 @@ mod tests {
         reachability
     }
 
-    /// Returns the machines whose state changed.
+    /// Runs one round of pings, and returns the machines whose state changed.
     fn round(reachability: &mut Reachability, answers: &dyn Fn(&str, IpAddr) -> bool) -> Vec<IpAddr> {
         let mut sent = 0;
         let mut answered = Vec::new();

@@ -100,7 +100,8 @@ pub(super) fn topology(network: &Network) -> Topology {
     }
 }
 
-/// The names of services and of other machines' containers. Local containers have entries of their own.
+/// Returns the resolver entry with the names of services and of other machines' containers. Local containers have their
+/// own entries.
 pub(super) fn names(id: &str, network: &Network) -> Entry {
     let record = |address: Ipv4Addr, names: &[String], reverse: Option<&String>| Record {
         network: id.to_owned(),

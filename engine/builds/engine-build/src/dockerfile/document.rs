@@ -133,7 +133,7 @@ impl Statement {
         self.values(name).next().unwrap_or_default()
     }
 
-    /// Reads a boolean flag, which is true unless its value is `false`.
+    /// Reads a boolean flag. A flag that is present is true unless its value is `false`.
     pub(crate) fn switch(&self, name: &str) -> Option<bool> {
         self.values(name).next().map(|value| !value.eq_ignore_ascii_case("false"))
     }

@@ -4,7 +4,8 @@ use super::pattern::Pattern;
 
 /// How deep substitutions may be nested.
 const DEEPEST: usize = 100;
-/// The maximum bytes that substitutions may add to one word. The kernel does not pass larger variables to a program.
+/// The maximum number of bytes that substitutions may add to one word. The kernel does not pass larger variables to a
+/// program.
 const LARGEST: usize = 128 << 10;
 
 /// Expands words using a list of `NAME=value` pairs. If a name is repeated, the first value wins.
@@ -302,7 +303,8 @@ impl<'a, 'b> Scan<'a, 'b> {
         Ok(pattern.replace(value, &replacement, all))
     }
 
-    /// Reads one part of a substitution up to `end`, without adding its words to the words of the line.
+    /// Reads one operand of a substitution, up to `end`. The operand is not added to the list of words collected for
+    /// the line.
     fn part(&mut self, end: char, keeps_escapes: bool) -> Result<String, String> {
         let words = std::mem::take(&mut self.words);
         let outer = std::mem::replace(&mut self.keeps_escapes, keeps_escapes);

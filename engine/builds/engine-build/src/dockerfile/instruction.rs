@@ -68,7 +68,7 @@ pub fn parse_instruction(text: &str, line: usize, escape: char) -> Result<Instru
 /// Flags by name, without their dashes, in order.
 pub(super) type GivenFlags = Vec<(String, Option<String>)>;
 
-/// Parses one logical line, and also returns its flags, most of which [`Command`] has no field for.
+/// Parses one logical line. Also returns the instruction's flags, because [`Command`] has no field for most of them.
 pub(super) fn parse_with_flags(
     text: &str,
     line: usize,

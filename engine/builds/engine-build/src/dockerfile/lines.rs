@@ -22,7 +22,7 @@ pub struct Lines {
     pub warnings: Vec<String>,
 }
 
-/// Splits the text. A here-document is an error, since a [`Line`] cannot hold one.
+/// Splits the text into logical lines. A here-document is an error, because a [`Line`] cannot represent it.
 pub fn split(text: &str) -> Result<Lines, ParseError> {
     let Blocks { blocks, escape, warnings, .. } = blocks(text)?;
     let line = |block: Block| match block.heredocs.is_empty() {
@@ -128,7 +128,7 @@ fn without_comment(line: &str) -> &str {
     if line.starts_with('#') { "" } else { line }
 }
 
-/// The line without its continuation mark, and whether there was one.
+/// Returns the line without its continuation mark, and whether the line had such a mark.
 fn continued(line: &str, escape: char) -> (String, bool) {
     let trimmed = line.trim_end_matches([' ', '\t', '\r']);
     match trimmed.strip_suffix(escape) {

@@ -29,12 +29,12 @@ pub(crate) struct Copier<'a> {
     /// The UID and GID from `--chown`.
     pub owner: Option<(u32, u32)>,
     pub chmod: Option<&'a Chmod>,
-    /// Whether a directory may replace a file or link, and the reverse, as between layers. Set for `--link` and in
-    /// classic builds.
+    /// Whether a directory may replace a file or link and vice versa, as happens when layers are stacked. Set for
+    /// `--link` and in classic builds.
     pub replaces: bool,
     /// Whether the owners of the current source's files are ignored. Without `--chown`, root then owns the copies.
     pub drops_owners: bool,
-    /// How many bytes an archive may unpack to.
+    /// The maximum unpacked size of an archive, in bytes.
     pub room: u64,
     pub is_cancelled: &'a dyn Fn() -> bool,
     /// The destinations of hard-linked files that were already copied, by device and inode.
@@ -141,7 +141,7 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// Copies an entry to `target`, whose directory is `into`.
+    /// Copies an entry to `target`. `into` is the open parent directory of `target`.
     fn entry(
         &mut self,
         source: &Entry<'_>,

@@ -22,7 +22,8 @@ pub(crate) use select::Selected;
 
 /// The maximum number of symbolic links followed in one path, as in the kernel.
 const LINKS: usize = 40;
-/// The maximum depth of directories. The classic builder accepts any depth that a layer can hold.
+/// The maximum nesting depth of directories. The classic builder has a higher limit, and accepts any depth that a layer
+/// can hold.
 const DEEPEST: usize = 256;
 const DEEPEST_CLASSIC: usize = 512;
 
@@ -66,7 +67,7 @@ pub(crate) fn open_archive(
     is_archive.then(entries).transpose()
 }
 
-/// An entry of an open directory, not followed if it is a link.
+/// An entry of an open directory. If the entry is a symbolic link, this describes the link itself.
 struct Entry<'a> {
     parent: BorrowedFd<'a>,
     name: &'a OsStr,

@@ -21,7 +21,7 @@ pub(crate) struct Selected {
 }
 
 pub(super) struct Match {
-    /// The path as it was matched, relative to the pivot if there is one.
+    /// The path as it was matched, relative to the `--parents` base directory (`pivot`) if there is one.
     pub name: PathBuf,
     /// The resolved path. A final symbolic link is followed, except with `--parents`.
     pub path: PathBuf,

@@ -1,4 +1,4 @@
-//! Checks under random edits that selections with equal digests produce equal copies.
+//! Checks, by making random edits to a tree, that selections with equal digests produce equal copies.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -24,7 +24,7 @@ impl Random {
     }
 }
 
-/// Changes one path, unless its directory is missing or a link.
+/// Makes a random change to one path. Does nothing if the path's parent directory is missing or is a link.
 fn edit(root: &Path, random: &mut Random) -> &'static str {
     let name = random.pick(&PATHS);
     let path = root.join(name);

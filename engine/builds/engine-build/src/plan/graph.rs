@@ -197,7 +197,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Resolves a stage's `FROM` to its root and initial state.
+    /// Resolves a stage's `FROM` to the file tree that the stage starts from and the stage's initial state.
     fn begin(&mut self, index: usize, stage: &Stage) -> Result<(Root, State), Blocked> {
         let at = PlanError::at(&stage.lines);
         let name = self.expand(&stage.from).map_err(&at)?;
@@ -250,7 +250,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Returns the root for a stage, or for the named context that replaces the stage.
+    /// Returns the file tree of a stage, or of the named context that replaces the stage.
     fn stage_root(
         &mut self,
         index: usize,

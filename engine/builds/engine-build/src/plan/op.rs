@@ -49,7 +49,8 @@ pub(crate) struct Run {
 pub(crate) struct Sandbox {
     /// The build's network. Empty for the default network, and for a step that names its own.
     pub network: String,
-    /// The names of `--add-host`. As in BuildKit, their addresses may change between builds.
+    /// The host names from `--add-host`. Their addresses are left out because, as in BuildKit, they may change between
+    /// builds.
     pub hosts: BTreeSet<String>,
     pub shm_size: i64,
     /// The ulimits, each as JSON. They form a set because clients send them in any order.
@@ -72,7 +73,8 @@ pub(crate) enum MountKind {
     Cache {
         id: String,
         sharing: Sharing,
-        /// The owner and mode of the cache directory. `None` copies them from the seed.
+        /// The owner and mode of the cache directory. If `None`, they are copied from the directory that provides the
+        /// cache's initial content.
         access: Option<Access>,
         seed: Option<Selection>,
         /// The part of the cache to mount; empty for all of it.
@@ -94,7 +96,7 @@ pub(crate) enum MountKind {
     Tmpfs {
         size: u64,
     },
-    /// A here-document that begins with `#!`.
+    /// A here-document that begins with `#!`, mounted as a script file.
     Script(String),
 }
 
@@ -156,8 +158,8 @@ pub(crate) struct Selection {
     /// The relative, normalised path. Empty selects everything.
     pub path: String,
     pub wildcards: bool,
-    /// For `--parents`, the pattern of the directories that `path` is relative to. Directories below the pivot are
-    /// preserved in the copy.
+    /// The pivot for `--parents`: a pattern for the directories that `path` is relative to. The directory structure
+    /// below the pivot is preserved in the copy.
     pub pivot: Option<String>,
     pub exclude: Vec<String>,
 }

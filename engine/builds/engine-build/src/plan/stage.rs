@@ -26,7 +26,8 @@ pub(super) struct State {
 }
 
 impl State {
-    /// Copies the OCI fields of a base image, omitting those that describe the container that it was committed from.
+    /// Creates a state from the OCI fields of a base image. Omits the fields that describe the container from which the
+    /// image was committed.
     pub(super) fn of_image(base: &ImageConfig) -> Self {
         let old = base.config.clone().unwrap_or_default();
         let mut env = old.env.unwrap_or_default();
@@ -249,7 +250,7 @@ impl State {
     }
 }
 
-/// Replaces a variable of a list of `NAME=value`.
+/// Replaces a variable in a list of `NAME=value` pairs.
 pub(super) fn set_variable(variables: &mut Vec<String>, name: &str, value: &str) {
     variables.retain(|pair| pair.split('=').next() != Some(name));
     variables.push(format!("{name}={value}"));

@@ -3,7 +3,8 @@
 use super::*;
 use crate::dockerfile::document::Document;
 
-/// Plans with an empty configuration for each image, and returns the images that were asked for.
+/// Plans a Dockerfile, using an empty configuration for each image. Also returns the names of the images that the
+/// planner requested.
 fn planned(text: &str, options: &BuildOptions) -> (Result<Plan, PlanError>, Vec<String>) {
     let document = Document::parse(text).unwrap();
     let contexts = BTreeMap::from([("files".to_owned(), ContextKind::Files)]);

@@ -47,7 +47,8 @@ impl Scope<'_> {
         })
     }
 
-    /// Expands the value of `--from` or `from=`. An unset variable must not turn it into the main context.
+    /// Expands the value of `--from` or `from=`. Fails if the value expands to nothing, because an unset variable must
+    /// not select the main context.
     pub(super) fn source_name(&self, written: &str) -> Result<String, String> {
         match self.expander.word(written)? {
             name if name.is_empty() && !written.is_empty() => {
@@ -211,8 +212,8 @@ fn repository(statement: &Statement, url: &str, checksum: &str) -> Result<git_fe
     Ok(address)
 }
 
-/// Returns the script for the shell. If the command is only a here-document, its body is the script, or runs as a
-/// program if it begins with `#!`.
+/// Returns the script to pass to the shell. If the command is only a here-document, its body is the script. A body that
+/// begins with `#!` is run as a program instead.
 fn script(text: &str, heredocs: &[Heredoc], mounts: &mut Vec<Mount>) -> Result<String, String> {
     match heredocs {
         [only] if Heredoc::of_word(text).is_some() => {
@@ -260,7 +261,7 @@ pub(crate) fn without_any_credentials(text: &str) -> String {
     text.split(' ').map(without_credentials).collect::<Vec<_>>().join(" ")
 }
 
-/// Accepts Docker's own Dockerfile frontend in any version, also by way of a mirror.
+/// Checks that `image` is Docker's own Dockerfile frontend. Any version is accepted, also from a mirror.
 pub(crate) fn check_frontend(image: &str) -> Result<(), String> {
     let is_built_in = |reference: Reference| {
         let path = format!("/{}", reference.path());

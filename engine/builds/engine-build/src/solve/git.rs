@@ -15,7 +15,7 @@ use tokio::sync::OnceCell;
 use super::{Client, Directory, Runner, Solver, blocking};
 use crate::files::Scratch;
 
-/// The name in `--ssh default`.
+/// The ID of the ssh agent that git fetches use, as in `--ssh default`.
 const AGENT: &str = "default";
 
 #[derive(Default)]

@@ -19,7 +19,7 @@ pub(super) struct Base {
     pub shown: String,
 }
 
-/// Finds an image or the context that replaces it.
+/// Resolves a base image, or the named context that replaces the image.
 pub(super) async fn resolve(
     runner: &Runner,
     request: &Request,

@@ -50,7 +50,8 @@ pub(super) async fn solve(
     job.run().await
 }
 
-/// Repeats planning until no image is missing, because an image's `ONBUILD` may name further images.
+/// Plans the build, repeating until no image is missing. Several rounds may be needed because an image's `ONBUILD` may
+/// name further images.
 async fn make_plan(
     runner: &Runner,
     request: &Request,
@@ -103,7 +104,7 @@ struct Job<'a> {
     imported: Vec<(Digest, InlineStep)>,
 }
 
-/// The shared state of one stage, whose future waits until another stage needs the result.
+/// The shared state of one stage. The stage is not built until its result is needed.
 #[derive(Default)]
 struct Slot {
     needed: Notify,
@@ -288,7 +289,7 @@ impl Job<'_> {
         Ok(self.imported.iter().filter(|(known, _)| *known == key).map(|(_, step)| *step).collect())
     }
 
-    /// Whether a stage, or one that it needs, ignores the cache.
+    /// Whether this stage, or any stage that it needs, ignores the cache.
     fn is_rebuilt(&self, index: usize) -> bool {
         let mut rebuilt: Vec<bool> = Vec::new();
         for stage in &self.plan.stages[..=index] {

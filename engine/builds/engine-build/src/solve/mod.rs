@@ -39,8 +39,8 @@ use crate::{BoxFuture, BuildOptions, Fetched, StepOutput};
 pub enum Purpose {
     /// The Dockerfile names the image.
     Base,
-    /// `--cache-from` names the image. It must stay untagged, or `docker push --all-tags` would publish the old release
-    /// again.
+    /// `--cache-from` names the image. The image must stay untagged, or else `docker push --all-tags` would publish
+    /// that old release again.
     Cache,
 }
 
@@ -63,7 +63,8 @@ pub trait Engine: Send + Sync {
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, Result<ImageId, String>>;
 
-    /// Pulls an image like [`Engine::pull`], and protects it with the lease as soon as it is stored.
+    /// Pulls an image like [`Engine::pull`], and adds it to the lease as soon as it is stored, which protects it from
+    /// removal.
     fn pull_leased<'a>(
         &'a self,
         _lease: &'a Lease,

@@ -1,4 +1,5 @@
-//! Manages the mounts of a `RUN` step. They exist from before its container starts until its layer is created.
+//! Manages the mounts of a `RUN` step. The mounts are set up before the step's container starts and remain until the
+//! step's layer is created.
 //!
 //! Secrets, agent sockets, scripts and the overlays of bind mounts are on one tmpfs, so that they never reach the disk
 //! and one unmount removes them all.
@@ -151,7 +152,8 @@ impl Mounts {
         Ok(())
     }
 
-    /// Returns a path at which `source` of an input is visible. Writes go to a directory that is discarded.
+    /// Makes the path `source` of an input accessible, and returns the path to bind-mount. Writes go to a directory
+    /// that is discarded.
     fn bind(
         &mut self,
         input: usize,
@@ -195,7 +197,7 @@ impl Mounts {
         self.first_agent.as_ref().map(|socket| format!("SSH_AUTH_SOCK={socket}"))
     }
 
-    /// The runtime's mounts, and the variables that hold secrets.
+    /// Takes the mounts to pass to the runtime, and the environment variables that hold secrets.
     pub(super) fn take_specs(&mut self) -> (Vec<spec::Mount>, Vec<String>) {
         (std::mem::take(&mut self.specs), std::mem::take(&mut self.secret_env))
     }

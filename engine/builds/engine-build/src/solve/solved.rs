@@ -11,7 +11,7 @@ use super::images::InlineCache;
 use super::tree::View;
 use super::{Runner, Snapshot, SolveError, Solver};
 
-/// A finished build. Its layers stay in the store while it lives.
+/// A finished build. Its layers stay in the store until this value is dropped.
 pub struct Solved {
     solver: Solver,
     pub(super) image: ImageConfig,
@@ -24,7 +24,7 @@ pub struct Solved {
     view: std::sync::OnceLock<Result<View, String>>,
     /// The platform as it was requested. Empty for the engine's platform.
     platform: String,
-    /// The results for the further platforms of the build.
+    /// The results for the other platforms of a multi-platform build.
     pub(super) others: Vec<Solved>,
 }
 
@@ -85,13 +85,14 @@ impl Solved {
         ranked.min_by_key(|(rank, _)| *rank).map(|(_, one)| one).or(self.others.is_empty().then_some(self))
     }
 
-    /// Stores the image of each platform under these names. With `inline_cache`, it can serve as `--cache-from`. Blocks.
+    /// Stores the image of each platform under these names. With `inline_cache`, the image can be used for
+    /// `--cache-from`. This call blocks.
     pub fn store_image(&self, names: &[String], inline_cache: bool) -> Result<ImageId, SolveError> {
         self.store_image_leased(&self.solver.store().lease(), names, inline_cache)
     }
 
-    /// Stores the images like [`Self::store_image`], and protects them with the lease afterwards, for example during a
-    /// push.
+    /// Stores the images like [`Self::store_image`], and adds them to the lease, which protects them from removal, for
+    /// example during a push.
     pub fn store_image_leased(
         &self,
         store: &Lease,

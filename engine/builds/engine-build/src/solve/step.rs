@@ -1,4 +1,5 @@
-//! Performs one operation on a snapshot, and computes the digests of what it depends on. Both builders use it.
+//! Performs one operation on a snapshot, and computes the digests of the operation's dependencies. Both builders use
+//! this module.
 
 use std::collections::HashMap;
 use std::fs::{self, Permissions};

@@ -17,7 +17,7 @@ use super::tree::Tree;
 use crate::messages::session::Stat;
 use engine_grpc::{Channel, Status};
 
-/// The maximum number of unused trees. Together they may also use no more than a tenth of the disk.
+/// The maximum number of unused trees to keep. Their combined size is also limited to a tenth of the disk.
 const MAX_TREES: usize = 256;
 const MAX_ENTRIES: usize = 500_000;
 const MAX_AGE: Duration = Duration::from_secs(48 * 3600);
@@ -30,7 +30,8 @@ const RESERVE: u64 = 32 << 20;
 pub(crate) struct Contexts {
     root: PathBuf,
     kept: Mutex<Vec<Kept>>,
-    /// A lock per directory that serialises updates, so that the second update can reuse the tree of the first.
+    /// One lock per directory, which serialises updates so that a second update can reuse the tree from the first
+    /// update.
     turns: Mutex<HashMap<Key, Weak<tokio::sync::Mutex<()>>>>,
 }
 
@@ -179,8 +180,8 @@ impl Contexts {
         Ok(tree)
     }
 
-    /// Takes an unused tree that has the same filter, or else mostly the same files. A tree that mostly differs is left
-    /// alone, because it probably belongs to another Dockerfile in the same directory.
+    /// Takes an unused tree that has the same filter or, failing that, mostly the same files. A tree whose files mostly
+    /// differ is not taken, because it probably belongs to another Dockerfile in the same directory.
     fn take_closest(&self, key: &Key, filter: &Filter, entries: &[Stat]) -> Option<Kept> {
         let mut all = self.kept();
         let unused = || all.iter().enumerate().rev().filter(|(_, kept)| kept.serves(key) && !kept.in_use());

@@ -10,7 +10,7 @@ const MAX_PATH: usize = 4095;
 /// The maximum number of symbolic links followed in one path, as in the kernel.
 const MAX_LINKS: usize = 40;
 
-/// Go's bits for the types of files; a character device has two.
+/// The bits of Go's `FileMode` for each file type. A character device has two bits set.
 const TYPES: [(u32, FileType); 5] = [
     (1 << 31, FileType::Directory),
     (1 << 27, FileType::Symlink),
@@ -18,7 +18,7 @@ const TYPES: [(u32, FileType); 5] = [
     (1 << 26, FileType::BlockDevice),
     (1 << 25, FileType::Fifo),
 ];
-/// Go's bits for setuid, setgid and sticky, and those of POSIX.
+/// The setuid, setgid and sticky bits, each as a pair of Go's bit and the POSIX bit.
 const SPECIAL_BITS: [(u32, u32); 3] = [(1 << 23, 0o4000), (1 << 22, 0o2000), (1 << 20, 0o1000)];
 
 /// Go's `FileMode` for a POSIX mode. A socket becomes an empty file, as it does in BuildKit.
@@ -127,7 +127,7 @@ pub(super) fn changes(old: &[Stat], new: &[Stat]) -> Changes {
     changes
 }
 
-/// The position of the file that `path` leads to, with links resolved inside the listing.
+/// Returns the index of the file at `path`, resolving symbolic links within the listing.
 pub(super) fn find_file(entries: &[Stat], path: &[u8]) -> Option<usize> {
     let at = positions(entries);
     let mut ahead: Vec<&[u8]> = path.rsplit(|&byte| byte == b'/').collect();

@@ -1,8 +1,9 @@
 //! Transfers directory trees between the client and the engine.
 //!
 //! The sender lists every entry, parents first, and ends the listing with an empty packet. The receiver requests the
-//! content of the files that it lacks, by their position in the listing; the pieces of several files interleave, and an
-//! empty piece ends a file. Then each side sends `FINISH`. The client applies ignore patterns before it lists.
+//! content of the files that it lacks, by their position in the listing. The chunks of several files may be
+//! interleaved, and an empty chunk ends a file. Then each side sends `FINISH`. The client applies ignore patterns
+//! before it sends the listing.
 
 mod kept;
 mod listing;

@@ -13,7 +13,7 @@ use engine_grpc::{self as grpc, Channel, Receiver, Sender, Status};
 const METHOD: &str = "/moby.filesync.v1.FileSync/DiffCopy";
 const MAX_ENTRIES: usize = 1_000_000;
 const MAX_LISTING_BYTES: u64 = 256 << 20;
-/// The largest Dockerfile or ignore file.
+/// The maximum size of a Dockerfile or ignore file.
 const MAX_SMALL_FILE: usize = 16 << 20;
 /// The number of packets buffered between the connection and the disk.
 pub(super) const QUEUE: usize = 128;

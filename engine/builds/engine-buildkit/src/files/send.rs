@@ -16,12 +16,12 @@ use super::{DATA, ERROR, FINISH, REQUEST, STAT, listing};
 use crate::messages::session::{Packet, Stat};
 use engine_grpc::{self as grpc, Receiver, Sender, Status};
 
-/// The size of a piece of a file, and of a batch of packets.
+/// The size in bytes of a file chunk, and also of a batch of packets.
 const PIECE: usize = 32 * 1024;
 /// The number of batches buffered between the disk and the connection.
 const QUEUE: usize = 16;
 
-/// An entry of the listing, and where it is.
+/// An entry of the listing, with its location on disk.
 struct Listed<'a> {
     stat: Stat,
     root: BorrowedFd<'a>,
@@ -143,7 +143,7 @@ fn list<'a>(root: BorrowedFd<'a>, name: &str, out: &mut Output) -> io::Result<Ve
     Ok(entries)
 }
 
-/// Answers requests until their channel is closed.
+/// Answers requests for file content until the channel `requested` is closed.
 fn serve(entries: &[Listed<'_>], requested: &mpsc::Receiver<u32>, out: &mut Output) -> io::Result<()> {
     let mut buffer = vec![0; PIECE];
     loop {

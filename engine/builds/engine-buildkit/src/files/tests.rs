@@ -1,4 +1,4 @@
-//! Transfers from this crate's sender to its receiver, over an in-memory connection.
+//! Tests transfers from this crate's sender to its receiver, over an in-memory connection.
 
 use std::collections::BTreeMap;
 use std::fs;

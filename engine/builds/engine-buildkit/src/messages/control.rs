@@ -89,7 +89,7 @@ pub(crate) struct CacheOptions {
     pub(crate) imports: Vec<Typed>,
 }
 
-/// An exporter, or a place to import the cache from or to export it to.
+/// An exporter, or a source or destination for the build cache.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Typed {
     #[prost(string, tag = "1")]

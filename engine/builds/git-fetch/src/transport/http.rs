@@ -77,9 +77,9 @@ fn moved_to(response: &Response) -> io::Result<Url> {
     Ok(url)
 }
 
-/// Chooses the `Authorization` header for `url`. Credentials in a URL go only to its origin, and secrets without a host
-/// go only to the origin that the user named. Any other host, reached by a submodule or redirect, gets only its own
-/// secrets, and only over TLS.
+/// Chooses the `Authorization` header for `url`. Credentials embedded in a URL are sent only to that URL's origin.
+/// Secrets that name no host are sent only to the origin that the user named. Any other host, reached through a
+/// submodule or redirect, gets only the secrets that name that host, and only over TLS.
 fn authorization(session: &Session<'_>, remote: &Remote, url: &Url) -> io::Result<Option<HeaderValue>> {
     let header = |text: &str| {
         let invalid = |_| io::Error::other("the secret GIT_AUTH_HEADER must be one line of text");
@@ -162,7 +162,7 @@ fn has_type(response: &Response, name: &str) -> bool {
     response.headers().get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(name.as_bytes()))
 }
 
-/// The latest response of a repository.
+/// A repository on a web server, with the response to the latest request.
 struct Exchange<'a> {
     http: Http<'a>,
     response: Response,

@@ -20,7 +20,7 @@ use crate::session::Session;
 use crate::{packets, with_causes};
 
 const KNOWN_HOSTS: &str = "/etc/ssh/ssh_known_hosts";
-/// How much of the server's stderr is shown.
+/// The maximum number of bytes of the server's stderr to show.
 const LONGEST_MESSAGE: usize = 4096;
 
 pub(super) struct Ssh {

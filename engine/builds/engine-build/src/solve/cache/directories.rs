@@ -28,7 +28,7 @@ pub(super) struct MountRecord {
     usage: Usage,
     #[serde(skip)]
     size: u64,
-    /// The value of the usage count when `size` was last measured with no step mounting the directory.
+    /// The usage count at the time when `size` was last measured while no step had the directory mounted.
     #[serde(skip)]
     measured_at: Option<u64>,
 }
@@ -65,7 +65,7 @@ struct Wanted {
 }
 
 impl Cache {
-    /// Acquires the directories for the cache mounts among `mounts`, by index. A directory last used before
+    /// Acquires a directory for each cache mount in `mounts`, keyed by the mount's index. A directory last used before
     /// `not_before` is emptied.
     pub(in crate::solve) async fn acquire_mounts(
         self: &Arc<Self>,

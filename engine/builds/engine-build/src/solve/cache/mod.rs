@@ -30,7 +30,7 @@ pub use policy::{CacheRecord, Space};
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedMutexGuard;
 
-/// How many digests of files in layers are kept in memory.
+/// The maximum number of digests of layer files that are cached in memory.
 const MAX_DIGESTS: usize = 4096;
 /// The delay before garbage collection, so that one collection covers steps that end in quick succession.
 const COLLECTION_DELAY: Duration = Duration::from_secs(1);
@@ -171,8 +171,8 @@ impl Cache {
         Ok(digest)
     }
 
-    /// Returns a layer with the runtime's mount points. The layer goes below the image, so that it hides none of the
-    /// image's files.
+    /// Returns a layer directory that contains the mount points that the runtime needs. The layer goes below the image,
+    /// so that it hides none of the image's files.
     pub(super) fn mount_points(&self) -> io::Result<PathBuf> {
         let root = self.directory.join("mount-points");
         if !self.has_mount_points.load(Ordering::Acquire) {
@@ -343,12 +343,12 @@ fn system_time(nanoseconds: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_nanos(nanoseconds)
 }
 
-/// Shortens a key to the length of BuildKit's IDs, which the tables of clients expect.
+/// Shortens a key to the length of BuildKit's IDs, because clients lay out their tables for that length.
 fn short_id(key: &Digest) -> String {
     key.hex()[..25].to_owned()
 }
 
-/// The entries of a directory, with the keys that they are named after.
+/// Lists the entries of a directory, each with the cache key parsed from its file name.
 fn entries(directory: &Path) -> Vec<(Option<Digest>, PathBuf)> {
     let key = |path: &Path| Digest::from_hex(path.file_stem()?.to_str()?).ok();
     fs::read_dir(directory)

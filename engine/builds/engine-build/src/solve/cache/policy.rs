@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 use std::time::{Duration, SystemTime};
 
-/// The divisor of the disk's size that gives the cache's default limit.
+/// The cache's default limit is the size of the disk divided by this number.
 const DISK_SHARE: u64 = 5;
-/// The upper limit of the space that builds try to leave free, which is otherwise a tenth of the disk.
+/// Builds try to leave a tenth of the disk free, but no more than this many bytes.
 const MAX_RESERVE: u64 = 2 << 30;
 const MAX_RECORDS: usize = 20_000;
 const LONGEST_UNUSED: Duration = Duration::from_secs(60 * 24 * 3600);
