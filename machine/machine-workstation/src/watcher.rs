@@ -1,11 +1,12 @@
 //! The background process that reacts to workstation events on behalf of a local machine. It exits when the machine
 //! stops.
 //!
-//! At logout and shutdown every process gets SIGTERM, which QEMU takes for a power cut. So QEMU, the file server and
-//! the watcher start with that signal blocked. It stays pending, the watcher sees it and shuts the machine down, and
-//! the init system waits as for any other process. That needs no unit, and works for a plain `kill` too.
+//! At logout and shutdown every process gets SIGTERM, which QEMU treats as a power cut. So QEMU, the file server and
+//! the watcher start with that signal blocked. The signal stays pending, the watcher sees it and shuts the machine
+//! down, and the init system waits as it would for any other process. That needs no unit, and works for a plain `kill`
+//! too.
 //!
-//! The watcher also resumes a machine once a full disk has room again, and passes on changes of the network.
+//! The watcher also resumes a machine once a full disk has room again, and passes network changes on to the machine.
 
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::process::ExitCode;
@@ -30,12 +31,13 @@ use workstation_os::Notifications;
 use crate::settings::network::Follower;
 
 const TICK_MILLISECONDS: u16 = 500;
-/// The polling interval, since no event announces a signal that only QEMU gets, free disk space, or new name servers.
+/// The polling interval. Polling is needed because no event announces a signal that only QEMU gets, freed disk space,
+/// or new name servers.
 const IDLE_MILLISECONDS: u16 = 5000;
 /// How long the watcher polls quickly after an event. QEMU's signal arrives after the watcher's, and name servers
 /// change after routes.
 const ALERT: Duration = Duration::from_secs(5);
-/// QEMU is queried this often even if nothing points to a full disk.
+/// The interval at which QEMU is queried even if nothing points to a full disk.
 const QUERY_INTERVAL: Duration = Duration::from_secs(60);
 const SYNC_LIMIT: Duration = Duration::from_secs(3);
 /// The number of free bytes at which a halted machine is resumed.

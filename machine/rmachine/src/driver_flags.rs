@@ -1,4 +1,5 @@
-//! Drivers' flags on the command line. Which flags exist depends on `--driver`, so that is read before parsing.
+//! Handles drivers' flags on the command line. The set of flags depends on `--driver`, so that flag is read before the
+//! command line is parsed.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
@@ -41,7 +42,8 @@ impl<const ALL: bool> Args for DriverFlags<ALL> {
     }
 }
 
-/// Adapts the command to these arguments: the flags of the selected driver, and Go's `--flag=true` and `--flag=`.
+/// Adapts the command definition to these arguments. It adds the flags of the selected driver, and accepts Go's
+/// `--flag=true` and `--flag=`.
 pub(crate) fn adapt(command: Command, line: &mut Vec<OsString>) -> Result<Command, Failure> {
     let words: Vec<String> = line.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
     let args: Vec<&str> = words.iter().map(String::as_str).collect();

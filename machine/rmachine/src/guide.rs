@@ -1,6 +1,6 @@
 //! The layout of the help page, its examples, and synonyms for our commands.
 //!
-//! A new command is listed under the last heading until it is given a place here.
+//! A new command is listed under the last heading until it is added to a group here.
 
 use command_guide::Groups;
 

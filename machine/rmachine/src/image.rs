@@ -17,7 +17,7 @@ use machine_store::Image;
 
 /// This program's version. Images of the same version are preferred.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// In a cluster's file, the release that this program gives to machines by default.
+/// The `release` value in a cluster's file that stands for this program's default release.
 pub(crate) const CURRENT: &str = "current";
 /// The variable that names the web server with releases, each in a directory named by its version.
 const SERVER: &str = "RMACHINE_RELEASE_URL";
@@ -121,7 +121,7 @@ fn hold(image: Image, arch: Option<Arch>) -> Result<Image, Failure> {
     Ok(image)
 }
 
-/// Returns the architecture of an image, unless it is one that this program does not know.
+/// Returns the architecture of an image. Fails if this program does not know that architecture.
 pub(crate) fn arch_of(image: &Image) -> Result<Arch, Failure> {
     check_arch(&image.manifest, None)
 }
@@ -135,7 +135,7 @@ fn check_arch(manifest: &Manifest, needed: Option<Arch>) -> Result<Arch, Failure
     }
 }
 
-/// Returns whether an image has this version. A version that names no kernel stands for all of its builds.
+/// Returns whether an image has this version. A version without a kernel suffix matches all builds of that version.
 pub(crate) fn has_version(image: &Image, version: &str) -> bool {
     image.manifest.version == version || image.manifest.version.split('+').next() == Some(version)
 }
@@ -224,13 +224,15 @@ fn peek(dir: &Path) -> Option<Manifest> {
     serde_json::from_str(&text_input::read(dir.join(MANIFEST_FILE)).ok()?).ok()
 }
 
-/// Returns the release for `arch` that is beside a release for another architecture, as `vm-arm64` does beside `vm`.
+/// Returns the directory of the release for `arch` that is next to a release for another architecture, such as
+/// `vm-arm64` next to `vm`.
 fn sibling(dir: &Path, arch: Arch) -> Option<PathBuf> {
     let other = peek(dir).filter(|manifest| manifest.check_arch(arch).is_err())?;
     Some(dir.with_file_name(arch.release_directory(other.flavor))).filter(|dir| peek(dir).is_some())
 }
 
-/// Returns the image that a directory, an id or a version stands for. A version may have one of each architecture.
+/// Returns the image that a directory, an id or a version stands for. A version may have one image for each
+/// architecture.
 fn named(context: &Context, wanted: &str, arch: Option<Arch>) -> Result<Image, Failure> {
     let dir = Path::new(wanted);
     if wanted.contains('/') || dir.join(MANIFEST_FILE).exists() {

@@ -7,7 +7,7 @@ use std::io::IsTerminal as _;
 use time::macros::format_description;
 use time::{Date, OffsetDateTime};
 
-/// Debian usually publishes a kernel every few weeks.
+/// The age in days beyond which a kernel is reported as outdated. Debian usually publishes a kernel every few weeks.
 const OUTDATED_DAYS: i64 = 60;
 
 /// A kernel's version and current age.
@@ -52,7 +52,7 @@ impl fmt::Display for Kernel {
     }
 }
 
-/// Returns whether kernel ages are shown. Ages are printed on stderr, and only if a person reads all output.
+/// Returns whether kernel ages are shown. They are printed on stderr, and only if both stdout and stderr are terminals.
 pub(crate) fn is_shown() -> bool {
     std::io::stdout().is_terminal() && std::io::stderr().is_terminal()
 }

@@ -1,8 +1,8 @@
 //! The command line that creates and manages machines, compatible with docker-machine's.
 //!
-//! Here are the commands, their flags and what they print. They call `machine-control` for one machine,
+//! This crate has the commands, their flags and their output. The commands call `machine-control` for one machine,
 //! `machine-workstation` for its socket, ports and shares, and `machine-cluster` for clusters. There is no daemon: each
-//! command reads the present state, acts and ends.
+//! command reads the current state, acts and exits.
 
 #[macro_use]
 extern crate quiet_stdout;

@@ -89,8 +89,9 @@ impl Manager {
         })
     }
 
-    /// Runs a command of the machines' `docker` in this process, where the user's files and variables are. That client
-    /// has neither TLS nor timeouts, so it gets a private socket, whose closing also ends the command.
+    /// Runs a command of the machines' built-in `docker` client in this process, where it can read the user's files and
+    /// variables. That client has neither TLS nor timeouts, so it connects to a private socket that relays to the
+    /// engine. Closing the socket also ends the command.
     pub(crate) fn docker(&self, context: &Context, words: &[&str], limit: Duration) -> Result<(), Failure> {
         let failed = |error: io::Error| self.failure(&error);
         let dir =

@@ -1,5 +1,5 @@
-//! Looks up the machines that a command names before it runs: a machine may have joined a cluster, or moved, since the
-//! last command. Commands on machines that rmachine created query no cluster's store.
+//! Looks up the machines that a command names before the command runs, because a machine may have joined a cluster or
+//! moved since the last command. No cluster's store is queried for machines that rmachine created.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

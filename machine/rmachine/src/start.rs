@@ -1,5 +1,5 @@
-//! Starts one machine and everything around it, in order: switch, settings, driver, shares, certificate, socket, ports.
-//! Every command that starts a machine comes here.
+//! Starts one machine and everything that belongs to it, in this order: switch, settings, driver, shares, certificate,
+//! socket, ports. Every command that starts a machine uses this module.
 
 use std::time::Duration;
 

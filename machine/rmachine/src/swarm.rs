@@ -23,7 +23,8 @@ const DEFAULT_HOST: &str = "tcp://0.0.0.0:3376";
 const PING_TIMEOUT: Duration = Duration::from_secs(30);
 const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Returns the endpoint that a machine serves: its cluster's, or the one of a master that is managed elsewhere.
+/// Returns the URL of the Docker endpoint that a machine serves. That is its cluster's endpoint, or the endpoint of a
+/// swarm master that is managed elsewhere.
 pub(crate) fn url(context: &Context, machine: &Machine) -> Option<String> {
     if cluster_of(context, machine).is_some() {
         return Some(format!("tcp://{}", cluster::endpoint(machine, FLEET_PORT)?));

@@ -5,7 +5,8 @@ use std::sync::OnceLock;
 
 static COMMIT: OnceLock<Option<&str>> = OnceLock::new();
 
-/// Names the commit that the program was built from. `main` passes it in, so that a new commit does not rebuild this library.
+/// Sets the commit that the program was built from. `main` passes it in, so that a new commit does not rebuild this
+/// library.
 pub fn built_from(commit: Option<&'static str>) {
     COMMIT.get_or_init(|| commit);
 }
@@ -20,7 +21,7 @@ pub(crate) fn line() -> String {
     describe(env!("CARGO_PKG_VERSION"), commit(), std::io::stdout().is_terminal())
 }
 
-/// Formats the version line. Scripts take the last word for the version, so only a terminal shows the commit.
+/// Formats the version line. Scripts read the last word as the version, so the commit is included only on a terminal.
 fn describe(version: &str, commit: Option<&str>, is_terminal: bool) -> String {
     match commit {
         Some(commit) if is_terminal => format!("rmachine version {version} (commit {commit})"),

@@ -86,7 +86,7 @@ pub struct ContainerPort {
     pub container: String,
     /// Why the port is closed or has another number, or empty.
     pub note: String,
-    /// Whether the port is published on one address of the machine only, so that nothing but the companion reaches it.
+    /// Whether the port is published on only one address of the machine, so that only the companion can reach it.
     pub inner: bool,
 }
 
@@ -101,8 +101,8 @@ impl ContainerPort {
     }
 }
 
-/// Keeps the QEMUs that this process starts among its descendants, although they daemonize. Where only ancestors may
-/// trace a process, that lets it raise the backlog of their ports.
+/// Keeps the QEMUs that this process starts among its descendants, even though they daemonize. On systems where only
+/// ancestors may trace a process, this process can then still raise the backlog of QEMU's ports.
 pub fn adopt_hypervisors() {
     // Otherwise ssh and the engine keep QEMU's backlog there.
     let _ = workstation_os::adopt_descendants();
@@ -113,7 +113,7 @@ pub fn here(forward: &Forward) -> SocketAddr {
     SocketAddr::new(forward.host_address, forward.host_port)
 }
 
-/// Returns whether a forward has another number here than on the machine.
+/// Returns whether a forward's port number on the workstation differs from its number on the machine.
 pub(crate) fn is_moved(forward: &Forward) -> bool {
     forward.host_port != forward.guest_port
 }
@@ -136,8 +136,9 @@ pub fn launch(context: &Context, machine: &Machine) -> Result<(), Failure> {
     command.spawn().map(drop).map_err(failed)
 }
 
-/// After [`launch`]: waits until no container that started with the machine claims a port of another program. Returns a
-/// warning for each one that the engine stopped, and for each port that is known to have moved because it is taken.
+/// Waits, after [`launch`], until the engine has stopped every container that started with the machine and publishes a
+/// port that another program uses. Returns a warning for each stopped container, and for each port that is known to
+/// have moved because its number is taken.
 pub fn await_review(machine: &Machine) -> Vec<String> {
     let may_conflict = machine.forwards_published_ports() && machine.record.host_options.cluster.is_none();
     if !may_conflict || !machine.record.is_complete() {

@@ -23,7 +23,7 @@ pub(super) struct Table {
     added: Vec<(Forward, Front)>,
     /// The ports that the user closed. They stay closed for as long as they are published.
     pub(super) closed: BTreeSet<MachinePort>,
-    /// The forwards that a former companion opened, which are kept until the published ports are known.
+    /// The forwards left behind by an earlier companion. They are kept until the published ports are known.
     left: Vec<Forward>,
     /// Whether ports published on all of the machine's addresses are also opened on all of the workstation's addresses.
     pub(super) is_on_lan: bool,
@@ -45,7 +45,7 @@ enum Way {
     Hypervisor(Forward),
     /// The port is reached through ssh.
     Ssh(Forward),
-    /// A forward that the user opened already serves the port.
+    /// The port is already served by a forward that the user opened.
     Users(Forward),
     /// The port is not open on this workstation.
     Closed,
@@ -67,8 +67,8 @@ impl Table {
         self.published.iter().map(|(binding, opened)| opened.shown(*binding)).collect()
     }
 
-    /// Returns whether only this machine uses the port's number on the workstation. A port that was moved to that
-    /// number gives way when the number is published.
+    /// Returns whether this machine is the only user of the port's number on the workstation. That includes a port that
+    /// was moved to this number, because it moves again when the number is published.
     pub(super) fn holds(&self, port: MachinePort, recorded: &[Forward]) -> bool {
         // A front has a note if another program listens on IPv6.
         let whole = self.published.values().filter(|opened| opened.front.note.is_empty());
@@ -80,8 +80,8 @@ impl Table {
         own.any(|forward| (forward.protocol, forward.host_port) == (port.protocol, port.port))
     }
 
-    /// Closes the ports that are no longer wanted, and opens new ones. Unless `is_complete` is set, further ports may
-    /// be published.
+    /// Closes the ports that are no longer wanted, and opens new ones. Unless `is_complete` is set, `wanted` may lack
+    /// some published ports.
     pub(super) async fn reconcile(
         &mut self,
         vm: &dyn RunningMachine,
@@ -203,7 +203,8 @@ impl Table {
         }
     }
 
-    /// Has QEMU listen on the same port number, or else on a nearby number, or else on any.
+    /// Makes QEMU listen on the same port number as on the machine, or else on a nearby number, or else on any free
+    /// number.
     fn open_direct(
         &mut self,
         ports: &mut dyn PortTable,
@@ -240,8 +241,8 @@ impl Table {
         Ok((Way::Hypervisor(ports.open_anywhere(protocol, guest_port)?), note))
     }
 
-    /// Opens a port through ssh. A loopback address of the machine is the same address here; its other addresses are
-    /// `localhost`.
+    /// Opens a port through ssh. A port published on a loopback address of the machine opens on the same address here.
+    /// A port on any other address opens on `localhost`.
     fn open_tunnel(&self, port: MachinePort, address: IpAddr) -> (Way, Front, String) {
         if port.protocol == Protocol::Udp {
             let note =
@@ -277,7 +278,7 @@ impl Table {
 }
 
 impl Opened {
-    /// Returns the forward that QEMU has for this port alone.
+    /// Returns the QEMU forward that exists only for this port.
     fn in_qemu(&self) -> Option<&Forward> {
         let Way::Hypervisor(forward) = &self.way else { return None };
         Some(self.front.backend.as_ref().unwrap_or(forward))
@@ -302,7 +303,7 @@ impl Opened {
     }
 }
 
-/// Returns whether a port was moved to the number of one that is published.
+/// Returns whether this forward was moved to a number that a published port needs.
 fn is_in_the_way(forward: &Forward, published: &Bindings) -> bool {
     let occupied = MachinePort { protocol: forward.protocol, port: forward.host_port };
     let owners = published.keys().filter(|(port, _)| *port == occupied);
@@ -319,8 +320,8 @@ fn front(
     if is_served_by_qemu { Ok(Front::beside(forward)) } else { Front::instead(ports, forward) }
 }
 
-/// Returns the recorded forwards except rmachine's own, which come first. Those stay QEMU's, so that a machine is
-/// reachable without its companion.
+/// Returns the recorded forwards except rmachine's own, which come first in the record. QEMU keeps serving rmachine's
+/// own forwards, so that a machine is reachable without its companion.
 fn added_by_user(recorded: &[Forward]) -> Vec<Forward> {
     let mut own = BTreeSet::from(OWN);
     let is_own = |it: &Forward| it.protocol == Protocol::Tcp && it.host_address.is_ipv4();
@@ -328,7 +329,8 @@ fn added_by_user(recorded: &[Forward]) -> Vec<Forward> {
     added.filter(|it| it.host_port != 0).cloned().collect()
 }
 
-/// Explains why a port does not have its own number here, from the error of binding it now.
+/// Explains why a port could not keep its number on the workstation. `error` is the result of trying to bind that
+/// number now.
 fn why_not(port: u16, error: Option<io::Error>) -> String {
     match error.map(|error| error.kind()) {
         Some(ErrorKind::PermissionDenied) => format!("{NEEDS_ROOT} {port} here"),

@@ -19,7 +19,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 /// A published port, and the address of this workstation at which it is in use.
 pub(super) type Conflict = (MachinePort, SocketAddr);
 
-/// Returns the error for the first port that something other than the machine has.
+/// Returns the error message for the first port that is in use by something other than the machine.
 pub(crate) fn conflict(
     bindings: &Bindings,
     is_on_lan: bool,
@@ -28,7 +28,7 @@ pub(crate) fn conflict(
     conflicts(bindings, is_on_lan, is_own).first().map(message)
 }
 
-/// Returns all ports that something other than the machine has.
+/// Returns all ports that are in use by something other than the machine.
 pub(super) fn conflicts(
     bindings: &Bindings,
     is_on_lan: bool,
@@ -47,8 +47,8 @@ pub(super) fn message((port, address): &Conflict) -> String {
     )
 }
 
-/// Returns the TCP ports that the engine should not choose. A second machine or a local Docker begins with the same
-/// ones.
+/// Returns the TCP ports that the engine should not choose. A second machine or a local Docker starts choosing from the
+/// same numbers, so they would otherwise clash.
 pub(crate) fn list(is_own: impl Fn(MachinePort) -> bool) -> Vec<u16> {
     let all = BTreeSet::from_iter(workstation_os::listening_ports()).into_iter();
     all.filter(|&port| !is_own(MachinePort { protocol: Protocol::Tcp, port })).take(MAX_LISTED).collect()
@@ -88,7 +88,7 @@ fn is_served(address: SocketAddr) -> bool {
     }
 }
 
-/// Like [`is_served`], for UDP.
+/// Returns whether a UDP datagram sent to this address reaches a server, as [`is_served`] does for TCP.
 fn receives_datagrams(address: SocketAddr) -> bool {
     let target = if address.ip().is_unspecified() { LOCALHOST } else { address.ip() };
     let receives = |own: IpAddr| own == target || (own.is_unspecified() && own.is_ipv4() == target.is_ipv4());

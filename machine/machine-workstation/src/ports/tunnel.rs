@@ -14,8 +14,8 @@ use tokio::time::sleep;
 
 use super::listener::Listener;
 
-/// How long an idle ssh session stays open. A browser comes back soon, and logging in takes an emulated machine a
-/// while.
+/// How long an idle ssh session stays open. A browser soon sends more requests, and a new login is slow on an emulated
+/// machine.
 const LINGER: Duration = Duration::from_secs(10);
 /// The maximum number of connections in one session. The machine's ssh server allows 256, and notices closed
 /// connections later than we do.

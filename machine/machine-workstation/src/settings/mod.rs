@@ -22,7 +22,7 @@ pub use proxy::without_password;
 
 use crate::ports;
 
-/// The marker file in the directory of a machine that is not to get the proxy and the certificates.
+/// The marker file, in a machine's directory, that keeps the machine from getting the proxy and the certificates.
 const OPT_OUT: &str = "no-workstation-settings";
 
 /// A function that reads an environment variable. An empty variable counts as unset.

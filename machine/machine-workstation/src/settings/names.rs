@@ -13,7 +13,8 @@ const BUDGET: usize = 16 << 10;
 /// The maximum bytes that an entry with one IPv4 address needs besides its name.
 const OVERHEAD: usize = 24;
 
-/// Returns the names for the machine called `own`. A file that cannot be read counts as empty, as for the C library.
+/// Returns the search domains and host entries for the machine called `own`. An unreadable file counts as empty, as it
+/// does for the C library.
 pub(super) fn collect(own: &str, warnings: &mut Vec<String>) -> Names {
     let bytes = std::fs::read(HOSTS).unwrap_or_default();
     let text = text_input::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));

@@ -13,7 +13,7 @@ use super::message::Response;
 use super::pool::{Connection, MAX_AGE};
 use super::server::Server;
 
-/// The delay before spare connections are opened. Most requests have returned their connection by then.
+/// The delay before spare connections are opened. By then most requests have returned their connection to the pool.
 const REFILL_DELAY: Duration = Duration::from_secs(1);
 const COLLECT_DELAY: Duration = Duration::from_secs(30);
 const SUBSCRIBE_LIMIT: Duration = Duration::from_secs(20);

@@ -47,7 +47,7 @@ impl Contexts {
         Some(self.meta(name)?["Endpoints"]["docker"]["Host"].as_str()?.to_owned())
     }
 
-    /// Returns the context to return to, if `name` is one of ours.
+    /// Returns the context to switch back to, if `name` is one of rmachine's contexts.
     pub(crate) fn previous(&self, name: &str) -> Option<String> {
         let previous = self.meta(name)?["Metadata"][PREVIOUS].as_str()?.to_owned();
         Some(if self.meta(&previous).is_some() { previous } else { DEFAULT.to_owned() })

@@ -1,5 +1,5 @@
 //! Records in the store which directories machines have had write access to. The record outlives shares and machines,
-//! because symbolic links that containers leave behind do too.
+//! because the symbolic links that containers leave behind outlive them too.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -18,7 +18,8 @@ pub fn add(context: &Context, dir: &Path) -> Result<(), Failure> {
     record(context, &[dir], SystemTime::now()).map(drop)
 }
 
-/// Returns the record, after adding any of these shares that it lacks. The age of those shares is unknown.
+/// Returns the record of exposed directories, after adding any of these shares that it lacks. The time since when those
+/// shares have been exposed is unknown.
 pub fn with_shares(context: &Context, shares: &[Directory]) -> Result<Exposed, Failure> {
     let writable = shares.iter().filter(|share| !share.read_only && share.source.is_dir());
     record(context, &writable.map(|share| share.source.as_path()).collect::<Vec<_>>(), SystemTime::UNIX_EPOCH)

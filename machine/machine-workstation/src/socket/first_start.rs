@@ -1,5 +1,5 @@
-//! The first request after a login starts the machine. Later ones do not: editors poll the socket, and would undo
-//! `rmachine stop`.
+//! Starts the machine on the first request after a login. Later requests do not start it, because editors poll the
+//! socket and would undo `rmachine stop`.
 
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -12,7 +12,8 @@ use machine_types::{MachineName, State};
 use super::Usage;
 use crate::autostart::{LOGIN_LIMIT, local_machines, start_command};
 
-/// The environment variable that keeps `rmachine start` from replacing the server, whose clients are waiting for it.
+/// The environment variable that keeps `rmachine start` from replacing the socket server, whose clients are waiting for
+/// that start to finish.
 pub(super) const VARIABLE: &str = "RMACHINE_STARTED_BY_SOCKET";
 const STATE_LIMIT: Duration = Duration::from_secs(10);
 

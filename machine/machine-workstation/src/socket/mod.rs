@@ -45,7 +45,7 @@ use crate::autostart::{self, socket_entry};
 
 const FILE: &str = "docker.sock";
 const LOG: &str = "docker-socket.log";
-/// The file that exists once the machine was selected.
+/// The name of the file that is created when a machine is first selected.
 const USAGE: &str = "docker-context.json";
 /// The longest path that a client can connect to.
 const MAX_PATH: usize = 107;
@@ -58,7 +58,8 @@ struct Usage {
     docker_configs: BTreeSet<PathBuf>,
     homes: BTreeSet<PathBuf>,
     login_configs: BTreeSet<PathBuf>,
-    /// The variables of the shell that selected the machine, for a start that no shell runs.
+    /// The environment variables of the shell that selected the machine. They are used when the machine is started
+    /// without a shell.
     variables: BTreeMap<String, String>,
 }
 
@@ -125,7 +126,7 @@ pub fn is_selected(dir: &Path) -> bool {
     variable("DOCKER_HOST").or_else(of_context) == Some(url(&path(dir)))
 }
 
-/// Starts the server of a machine that was ever selected, unless it runs.
+/// Starts the socket server of a machine that has ever been selected, unless the server is already running.
 pub fn ensure(context: &Context, machine: &Machine) -> Result<(), Failure> {
     let name = &machine.record.name;
     let dir = &machine.place.dir;
@@ -155,8 +156,8 @@ pub fn ensure(context: &Context, machine: &Machine) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Restarts the socket's server for a machine that has just started. A server from before may be an older program, and
-/// its connections are dead.
+/// Restarts the socket server for a machine that has just started. The previous server may be an older version of
+/// rmachine, and its connections to the engine are dead.
 pub fn restart(context: &Context, machine: &Machine) -> Result<(), Failure> {
     if variable(first_start::VARIABLE).is_none() {
         retire(&machine.place.dir);
@@ -225,7 +226,8 @@ impl Usage {
         Some(serde_json::from_slice(&fs::read(dir.join(USAGE)).ok()?).unwrap_or_default())
     }
 
-    /// Returns the configurations that still have the machine's context: another store may have taken its name.
+    /// Returns the Docker configurations in which the machine's context still points to `socket`. Another store may
+    /// have reused the context's name.
     fn contexts_of(&self, machine: &MachineName, socket: &Path) -> Vec<Contexts> {
         let all = self.docker_configs.iter().map(|dir| Contexts { dir: dir.clone() });
         all.filter(|contexts| contexts.host(&context_name(machine)) == Some(url(socket))).collect()
@@ -236,7 +238,8 @@ fn write_context(contexts: &Contexts, name: &MachineName, dir: &Path, previous: 
     contexts.write(&context_name(name), &format!("rmachine {name}"), &url(&path(dir)), previous)
 }
 
-/// Ends a machine's socket server. The server checks its socket file whenever a connection ends.
+/// Stops a machine's socket server by removing its socket file. It also connects once, because the server checks its
+/// socket file whenever a connection ends.
 fn retire(dir: &Path) {
     let _connection = UnixStream::connect(path(dir));
     match fs::remove_file(path(dir)) {

@@ -114,7 +114,7 @@ impl Pool {
         self.state().prune();
     }
 
-    /// Opens spare connections. An engine that is gone is looked for only when a client needs it.
+    /// Opens spare connections. If the engine is gone, it is looked up again only when a client needs it.
     pub(super) async fn refill(&self) {
         self.prune();
         for _ in 0..SPARE {

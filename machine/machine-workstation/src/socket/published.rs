@@ -2,8 +2,8 @@
 //! as it does with dockerd. Otherwise the companion would choose a different port, and `localhost` would reach the
 //! other program.
 //!
-//! The engine makes the same check for every start, except in a cluster and with an image of 0.4.0 or earlier. That
-//! check admits a port that another machine publishes.
+//! The engine makes the same check for every start, except in a cluster or with an image of 0.4.0 or earlier. The
+//! engine's check allows a port that another machine publishes.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
@@ -68,7 +68,7 @@ fn leaves_a_choice(host_config: &Value) -> bool {
 
 /// Sends the engine the port numbers that are in use on the workstation, so that it does not choose them.
 fn send_taken_ports(server: &Server) -> Result<(), Failure> {
-    /// The lock that serialises these commands, which share a temporary file.
+    /// The lock that serialises the commands that send the taken ports, because they share a temporary file.
     static SENDING: Mutex<()> = Mutex::new(());
     let Some(machine) = forwarding(server) else { return Ok(()) };
     let _alone = SENDING.lock();
@@ -167,8 +167,8 @@ pub(super) fn conflict(server: &Server, bindings: &Bindings, tolerated: &[Forwar
     taken::conflict(bindings, is_on_lan, is_own)
 }
 
-/// Returns the hint for a port that is published on one address. Only the user opens a port to other computers, never
-/// what an engine reports.
+/// Returns the hint for a port that is published on one of the workstation's addresses. The port is not opened
+/// automatically: only the user, never a report from an engine, may open a port to other computers.
 fn address_hint(server: &Server, (port, only_at): Binding) -> Option<(&'static str, String)> {
     let address = only_at.filter(|address| !address.is_loopback())?;
     probe(port.protocol, SocketAddr::new(address, 0)).ok()?;

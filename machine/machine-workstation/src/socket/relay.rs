@@ -29,7 +29,8 @@ use super::{published, services};
 
 /// The timeout between two requests, and for reading a body that is searched for binds.
 const IDLE_LIMIT: Duration = Duration::from_secs(600);
-/// The time for a client that is still sending to notice its response, and for a client to read the head of a stream.
+/// How long a client that is still sending gets to notice its response, and how long a client gets to read the head of
+/// a stream.
 const LINGER: Duration = Duration::from_millis(500);
 /// The timeout for a ping on an open connection. A machine that is paused keeps its connections, and never answers.
 const PING_LIMIT: Duration = Duration::from_secs(3);
@@ -248,7 +249,7 @@ async fn exchange(
     }
 }
 
-/// Lets the engine know when the client stops sending: that ends `docker events` and a cancelled build.
+/// Notifies the engine when the client stops sending, which is what ends `docker events` and a cancelled build.
 async fn pass_hangup(
     client: &mut Reader<OwnedReadHalf>,
     engine: &mut (impl AsyncWrite + Unpin),
@@ -302,7 +303,7 @@ async fn stream(client: &mut Client, engine: &mut Connection, head: usize) -> io
 }
 
 /// Waits until the client has read what was just written. Docker's Python SDK reads the head of a stream through a
-/// buffer and the rest past it, so it would lose output that arrives together with the head.
+/// buffer and then bypasses that buffer, so it would lose output that arrives together with the head.
 ///
 /// A unix socket signals that it is writable each time its peer has consumed a write.
 async fn until_read(socket: &UnixStream) {

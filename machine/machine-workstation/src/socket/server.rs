@@ -1,5 +1,5 @@
-//! The process behind a machine's socket. It serves for as long as the socket file is its own, also while the machine
-//! is stopped, so that clients learn why their requests fail.
+//! The process behind a machine's socket. It serves until its socket file is removed or replaced. It keeps serving
+//! while the machine is stopped, so that clients learn why their requests fail.
 
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -36,7 +36,8 @@ pub(super) struct Server {
     pub(super) name: MachineName,
     /// Whether the next request starts the machine. It is locked during that start.
     starts_machine: Mutex<bool>,
-    /// Why the machine's automatic start failed. Clients begin with a ping, whose error they do not show.
+    /// Why the machine's automatic start failed. It is kept for later requests, because clients begin with a ping and
+    /// do not show the ping's error.
     start_failure: OnceLock<String>,
     pub(super) pool: Pool,
     pub(super) shares: Shares,
@@ -152,7 +153,8 @@ fn inherited_inode(path: &Path) -> Option<u64> {
     (address.as_pathname() == Some(path)).then_some(inode)
 }
 
-/// Binds the socket, which gets its name only once it is private and accepts connections.
+/// Binds the socket under a temporary name, and gives it its final name only once it is private and accepts
+/// connections.
 fn bind(path: &Path) -> io::Result<(UnixListener, u64)> {
     // No longer than the final name, which is known to fit.
     let draft = path.with_file_name(format!(".{}.s", std::process::id()));

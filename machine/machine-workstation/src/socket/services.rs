@@ -1,7 +1,8 @@
 //! Checks that the ports which a swarm service is about to publish are free on this workstation.
 //!
-//! If another program uses a port, the request fails. A warning would not do, because `docker stack deploy` does not
-//! print the warnings of a new service. A port that another machine publishes only moves, as it does for a container.
+//! If another program uses a port, the request fails. A warning would not be enough, because `docker stack deploy` does
+//! not print the warnings of a new service. A port that another machine publishes just gets a different number, as it
+//! does for a container.
 
 use std::io;
 use std::sync::Arc;

@@ -29,7 +29,8 @@ use serde_json::Value;
 use super::{exposed, group, warnings};
 use crate::{directories, ports};
 
-/// How long a share stays after a request for it: the container may not exist yet, and the next one finds warm caches.
+/// How long a share is kept after a request for it. The container may not exist yet, and the next container benefits
+/// from warm caches.
 const GRACE: Duration = Duration::from_secs(60);
 const ENGINE_LIMIT: Duration = Duration::from_secs(20);
 
@@ -65,7 +66,7 @@ impl Shares {
         self.are_possible
     }
 
-    /// Returns whether the machine has any share on demand.
+    /// Returns whether the machine has any on-demand share.
     pub(super) fn exist(&self) -> bool {
         Machine::load(&self.context, &self.name)
             .is_ok_and(|machine| !directories::on_demand(&machine).is_empty())
@@ -109,7 +110,7 @@ impl Shares {
         Ok(prepared)
     }
 
-    /// Returns the path on the machine for each bind. If one is refused, nothing is created or shared.
+    /// Returns the path on the machine for each bind. If any bind is refused, nothing is created or shared.
     fn share<'a>(
         &self,
         binds: &'a [Bind],
@@ -193,7 +194,8 @@ impl Shares {
         directories::share(&self.context, &self.name, path, read_only)
     }
 
-    /// Before a container starts again: restores its shares whose directory was deleted or whose server ended.
+    /// Restores those shares of a container whose directory was deleted or whose server has exited. It is called before
+    /// the container starts again.
     fn repair(&self, call: &Call, container: &str) -> Result<(), Failure> {
         let machine = Machine::load(&self.context, &self.name)?;
         failure::warn(ports::ensure(&self.context, &machine));

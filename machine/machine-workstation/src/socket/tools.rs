@@ -13,8 +13,8 @@ use super::{FILE, url, user_file};
 
 const LINK: &str = ".docker/run/docker.sock";
 const PROPERTIES: &str = ".testcontainers.properties";
-/// The testcontainers properties that name the engine. Python's library knows only the first, and Node's takes a unix
-/// socket only in the second.
+/// The testcontainers properties that name the engine. Python's library knows only the first, and Node's library
+/// accepts a unix socket only in the second.
 const KEYS: [&str; 2] = ["tc.host", "docker.host"];
 
 /// Points the programs to `socket`, or removes rmachine's settings if `socket` is `None`. Returns warnings.

@@ -64,8 +64,8 @@ pub(super) fn of_devices(host_config: &Value) -> Vec<String> {
     foreign.chain(gpu).map(no_device).collect()
 }
 
-/// Returns the warning for a bind that gets the machine's `path`, which is in no share. `exists` says whether the
-/// workstation has it.
+/// Returns the warning for a bind whose source `path` is in no share, and so refers to the machine's own filesystem.
+/// `exists` says whether the workstation has that path.
 pub(super) fn of_machine_path(path: &Path, exists: bool, machine: &MachineName) -> Option<String> {
     let real =
         path.strip_prefix("/var/run").map_or_else(|_| path.to_owned(), |rest| Path::new("/run").join(rest));
@@ -94,8 +94,8 @@ pub(super) fn of_machine_path(path: &Path, exists: bool, machine: &MachineName) 
     Some(format!("{shown} is the machine's, not the workstation's: {advice}"))
 }
 
-/// Returns the warnings for a bind of this path of the workstation. A share has the user's rights, whoever the
-/// container's user is.
+/// Returns the warnings for a bind of this workstation path. A share is accessed with the workstation user's
+/// permissions, whichever user the container runs as.
 pub(super) fn of_share(path: &Path, read_only: bool) -> Vec<String> {
     let mut entries: Vec<_> = children(path).take(MAX_ENTRIES).collect();
     let socket = entries.iter().find(|(_, kind)| kind.is_socket());
@@ -131,7 +131,7 @@ pub(super) fn of_share(path: &Path, read_only: bool) -> Vec<String> {
     warnings
 }
 
-/// Returns what the user may not do with a file, as a verb.
+/// Returns the operation that the user may not perform on a file, as a verb for a message: `read` or `write to`.
 fn denial(path: &Path, is_written: bool) -> Option<&'static str> {
     let is_denied = |right| access(path, right) == Err(Errno::EACCES);
     if is_denied(AccessFlags::R_OK) {

@@ -1,5 +1,5 @@
-//! `rmachine apply`: reads a cluster's file, observes the cluster, and performs the plan of `apply-core`. It then
-//! observes and plans again, so a run succeeds only if a second one would change nothing.
+//! `rmachine apply`: reads a cluster's file, observes the cluster, and performs the plan that `apply-core` computes. It
+//! then observes and plans again, so a run succeeds only if a second run would change nothing.
 
 mod backups;
 mod checks;
@@ -118,8 +118,8 @@ pub(crate) fn run(context: &Context, args: &Apply) -> Result<ExitCode, Failure> 
         .hint("is another workstation working on it?"))
 }
 
-/// Returns the longest timeout that the user has asked for. The default of `--timeout` allows for pulls, not for a slow
-/// computer.
+/// Returns the longest timeout that the user has explicitly set. The default of `--timeout` is ignored, because it
+/// allows for slow pulls and does not indicate a slow computer.
 fn requested_timeout(run: &Run<'_>) -> Duration {
     let of_entries = run
         .input

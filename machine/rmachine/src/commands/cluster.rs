@@ -354,7 +354,7 @@ fn remove_directory(context: &Context, name: &MachineName) -> Result<ExitCode, F
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints a join token. The fleet keeps the tokens; a client with the cluster's keys may see them.
+/// Prints a join token. fleet stores the tokens, and any client with the cluster's keys may read them.
 fn token(context: &Context, args: &Token) -> Result<ExitCode, Failure> {
     require_majority(context, &cluster::load(context, &args.name)?)?;
     let kv = Kv::of(context, &args.name)?;

@@ -119,7 +119,7 @@ fn lock_all(context: &Context, names: &[MachineName]) -> Result<Vec<Lock>, Failu
     sorted.iter().map(|name| context.lock(name)).collect()
 }
 
-/// Creates the machines at the same time, and takes those that fail off their cluster.
+/// Creates the machines in parallel, and removes those that fail from their cluster.
 fn create_all(
     context: &Context,
     args: &Create,

@@ -20,7 +20,7 @@ use serde_json::Value;
 use crate::table::align;
 
 const STATE_LIMIT: Duration = Duration::from_secs(5);
-/// The timeout for an engine's disk usage, for which it walks through all volumes.
+/// The timeout for querying an engine's disk usage, which makes the engine walk through all volumes.
 const ENGINE_LIMIT: Duration = Duration::from_secs(60);
 
 /// Flags of `df`.

@@ -22,8 +22,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::commands::snapshot::{copy_disk, now, refuse_member};
 
-/// The newest export format that this version reads. Format 1, which release 0.2.0 reads, is identical but supports
-/// only amd64.
+/// The newest export format that this version reads. Format 1, which release 0.2.0 reads, has the same layout but
+/// supports only amd64.
 pub(crate) const FORMAT: u32 = 2;
 /// The first file of an export.
 pub(crate) const DESCRIPTION: &str = "machine.json";

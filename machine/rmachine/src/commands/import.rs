@@ -106,7 +106,8 @@ impl PendingImport<'_> {
             .map_err(|error| unpacking(&error))
     }
 
-    /// Refuses what cannot be imported before anything large is read.
+    /// Checks the export's description and starts the import. A machine that cannot be imported is refused here, before
+    /// any large file is read.
     fn begin(&self, text: &[u8]) -> Result<StartedImport, Failure> {
         let damaged = |error| Failure::because(format!("{DESCRIPTION} does not describe a machine"), &error);
         let version: serde_json::Value = serde_json::from_slice(text).map_err(damaged)?;

@@ -47,10 +47,11 @@ const DEFAULT_FORMAT: &str = "table {{.Name}}\t{{.Active}}\t{{.DriverName}}\t{{.
 const SOON: i64 = 30;
 /// The longest time by which a cluster without a quorum can delay the list.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
-/// The format names of other tools. Read as a template, such a name would only be printed once for each machine.
+/// The `--format` values of other tools, which `ls` rejects. Treated as a template, such a word would just be printed
+/// once for each machine.
 const OTHER_FORMATS: [&str; 7] = ["yaml", "yml", "csv", "tsv", "xml", "text", "wide"];
 
-/// What a list needs to know beyond the records.
+/// What a listing must query in addition to the machines' records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Detail {
     Nothing,

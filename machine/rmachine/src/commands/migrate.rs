@@ -1,7 +1,7 @@
 //! `rmachine migrate`: copies images and volumes from another Docker engine. It replaces nothing on the machine, so a
-//! second run copies only what the first one did not.
+//! second run copies only what the first run did not.
 //!
-//! The stock client does the work, so whatever it can reach is a source.
+//! The stock Docker client does the work, so any engine that it can reach can be the source.
 
 mod engine;
 mod journal;

@@ -97,7 +97,7 @@ fn add(context: &Context, change: &Change) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Opens a forward that outlives containers. A conflicting forward that was opened for a container gives way.
+/// Opens a permanent forward. A conflicting forward that was opened for a container is closed or moved to make room.
 fn open_beside_containers(
     context: &Context,
     machine: &mut Machine,
@@ -131,7 +131,7 @@ fn has_same_number(one: &Forward, other: &Forward) -> bool {
     (one.protocol, one.host_port) == (other.protocol, other.host_port)
 }
 
-/// Opens a port again that only the machine's companion can reach.
+/// Reopens a port that only the machine's companion can reach.
 fn open_inner(
     context: &Context,
     machine: &Machine,

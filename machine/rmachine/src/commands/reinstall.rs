@@ -1,7 +1,8 @@
-//! `rmachine reinstall`: a real computer leaves its cluster, is erased, and returns under its name and in its role.
+//! `rmachine reinstall`: removes a real computer from its cluster, erases it, and brings it back with the same name and
+//! role.
 //!
-//! The record becomes that of an unfinished machine, and `create` does the rest. The machine gets a new id and new
-//! certificates, because its cluster has revoked the former ones.
+//! The machine's record is reset to unfinished, and `create` does the rest. The machine gets a new id and new
+//! certificates, because its cluster has revoked the old ones.
 
 use std::ffi::OsString;
 use std::net::Ipv4Addr;
@@ -58,7 +59,7 @@ pub(crate) struct Reinstall {
     metal_address: Option<String>,
 }
 
-/// The facts that a repeated command could no longer discover.
+/// The facts that a repeated command could no longer discover after an interruption.
 #[derive(Serialize, Deserialize)]
 struct Plan {
     former_id: Uuid,
@@ -69,7 +70,7 @@ struct Plan {
 struct Membership {
     cluster: MachineName,
     is_manager: bool,
-    /// The machine's cluster address, if that is not the one at which the workstation reaches it.
+    /// The machine's cluster address, if it differs from the address at which the workstation reaches the machine.
     address: Option<Ipv4Addr>,
 }
 

@@ -99,7 +99,7 @@ fn take_name(context: &Context, name: &MachineName) -> Result<Machine, Failure> 
     Ok(machine)
 }
 
-/// Returns the record with its paths leading into the directory of a machine of this name.
+/// Returns the record with this name, and with its paths pointing into the directory for that name.
 pub(crate) fn in_directory_of(mut record: Record, name: &MachineName) -> Record {
     let options = &mut record.host_options;
     let auth = &mut options.auth_options;
@@ -118,7 +118,7 @@ pub(crate) fn in_directory_of(mut record: Record, name: &MachineName) -> Record 
     record
 }
 
-/// Applies the new name on a running machine. What does not work now happens at its next start.
+/// Applies the new name on a running machine. Anything that fails now takes effect at the machine's next start.
 fn apply_name(context: &Context, machine: &mut Machine, printer: &Printer) {
     let name = machine.record.name.clone();
     let host = name.host_name();

@@ -59,21 +59,22 @@ pub(crate) fn run(context: &Context, args: &Rm) -> Result<ExitCode, Failure> {
     removal.perform(context).map(|_| ExitCode::SUCCESS)
 }
 
-/// Removes these machines and what is left of them; the clusters of others are not consulted.
-/// Returns the names of those whose servers may still exist at a provider.
+/// Removes these machines and their remains, without contacting clusters that they do not belong to. Returns the names
+/// of the machines whose servers may still exist at a provider.
 pub(crate) fn remove_all(context: &Context, names: &[MachineName]) -> Result<Vec<String>, Failure> {
     let words: Vec<String> = names.iter().map(ToString::to_string).collect();
     Removal::check(context, &words, true, Answer::Yes)?.perform(context)
 }
 
-/// Removes a machine that the user has confirmed. Unlike `-y`, that does not permit the loss of a majority.
+/// Removes a machine whose removal the user has already confirmed. Unlike `-y`, that confirmation does not allow the
+/// cluster to lose its majority.
 pub(super) fn remove_confirmed(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
     Removal::check(context, &[name.to_string()], false, Answer::Open)?
         .perform(context)
         .map(|_| ExitCode::SUCCESS)
 }
 
-/// What a removal will do. Until it is performed nothing has changed.
+/// The plan for removing machines. Nothing changes until it is performed.
 struct Removal {
     machines: Vec<MachineName>,
     departures: Vec<Departure>,
@@ -257,8 +258,8 @@ fn remove(
     Ok(left_over)
 }
 
-/// Saves the login key of an adopted host, which outlives its record. If a rotation has replaced the owner's ssh key,
-/// this may be the only key that still works.
+/// Saves the login key of an adopted host, because the host outlives the machine's record. If a rotation has replaced
+/// the owner's ssh key, this may be the only key that still works.
 fn keep_rotated_key(context: &Context, name: &MachineName) -> Result<(), Failure> {
     let Ok(machine) = Machine::load(context, name) else { return Ok(()) };
     let public = std::fs::read_to_string(machine.place.dir.join(LOGIN_PUBLIC_KEY)).unwrap_or_default();

@@ -110,7 +110,8 @@ pub(super) fn for_restart(context: &Context, name: &MachineName, args: &Set) -> 
     change(context, &mut machine, args).map(drop)
 }
 
-/// Checks every topic, and only then applies them. Returns whether something takes effect at the next start only.
+/// Checks every group of settings, and only then applies the changes. Returns whether any change takes effect only at
+/// the next start.
 fn change(context: &Context, machine: &mut Machine, args: &Set) -> Result<bool, Failure> {
     args.resources.check(context, machine)?;
     args.workstation_settings.map_or(Ok(()), |sharing| sharing.check(machine.kind))?;

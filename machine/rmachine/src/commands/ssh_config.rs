@@ -62,8 +62,8 @@ fn entry_of(machine: &Machine, program: &Path) -> Result<String, Failure> {
     Ok(format!("{}{}", entry.text()?, alias.unwrap_or_default()))
 }
 
-/// Returns the address under which a host key is pinned. A host with another Linux is pinned under its first address
-/// only.
+/// Returns the address under which a host key is pinned. The key of a host that runs another Linux is pinned only under
+/// the address that the host first had.
 fn pinned_address(known_hosts: &str) -> Option<&str> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".:[]".contains(&byte);
     known_hosts.split_whitespace().next().filter(|names| names.bytes().all(is_allowed))
@@ -106,7 +106,8 @@ impl Entry<'_> {
     }
 }
 
-/// OpenSSH expands `%` tokens and `${VARIABLE}`, and has no escape for the latter.
+/// Escapes a path for OpenSSH's configuration, in which `%` tokens and `${VARIABLE}` are expanded. Fails for a path
+/// that contains `${`, which cannot be escaped.
 fn escape(path: &Path) -> Result<String, Failure> {
     let text = path.to_str().filter(|text| !text.contains(char::is_control) && !text.contains("${"));
     text.map(|text| text.replace('%', "%%")).ok_or_else(|| {

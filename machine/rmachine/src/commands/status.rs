@@ -102,8 +102,8 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
     Ok(if seen["Healthy"] == true { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Returns a machine's kernel. A machine with a boot disk may have updated itself, so its engine knows better than its
-/// record.
+/// Returns a machine's kernel. A machine with a boot disk may have updated itself, so its engine's answer takes
+/// precedence over its record.
 fn kernel_of(machine: &Machine, state: State) -> Option<Kernel> {
     if state == State::Running {
         Kernel::of(health::engine_info(machine)["OSVersion"].as_str()?)
@@ -338,8 +338,8 @@ fn days_left_in_use(context: &Context, cluster: &MachineName, machine: &Machine)
     Some((end - OffsetDateTime::now_utc()).whole_days())
 }
 
-/// Returns the days left on the workstation's copy of a machine's certificate, unless the machine must have replaced it
-/// by now.
+/// Returns the days left on the workstation's copy of a machine's certificate. Returns `None` if the machine must have
+/// replaced that certificate by now.
 fn days_left_as_issued(context: &Context, cluster: &MachineName, machine: &Machine) -> Option<i64> {
     let text = |path: std::path::PathBuf| std::fs::read_to_string(path).ok();
     let ca = text(context.store.cluster(cluster).join("ca.pem"))?;

@@ -31,7 +31,8 @@ pub(crate) fn run(context: &Context, args: &Swarm) -> Result<ExitCode, Failure> 
     Err(Failure::because("could not start swarm", &command.args(words).exec()))
 }
 
-/// Resolves a token that has no service to the machines that were created with it.
+/// Converts a discovery URL that no token service serves into a `nodes://` list of the machines that were created with
+/// that URL.
 fn machines_of_token(context: &Context, url: &str) -> Option<String> {
     if url.is_empty() || discovery::is_served(context, url) {
         return None;

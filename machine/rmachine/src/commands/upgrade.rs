@@ -1,6 +1,6 @@
 //! `rmachine upgrade`: installs a new image, and rolls back if the machine does not work with it.
 //!
-//! Machines of one cluster take turns, and the first failure ends the upgrade of that cluster.
+//! The machines of a cluster are upgraded one at a time, and the first failure ends the upgrade of that cluster.
 
 pub(super) mod comparison;
 mod coordinator;
@@ -143,7 +143,7 @@ pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure
     Failure::join(results.into_iter().filter_map(Result::err).collect()).map_or(Ok(ExitCode::SUCCESS), Err)
 }
 
-/// Returns the new image of each machine. No machine is touched unless there is one for all.
+/// Returns the new image of each machine. No machine is touched unless every machine has an image.
 fn images_for(
     context: &Context,
     args: &Upgrade,
@@ -203,7 +203,7 @@ impl Job<'_> {
     }
 }
 
-/// Returns whether the machine's own updater changes its release, and not its driver.
+/// Returns whether the machine boots from its own disk, so that its updater changes its release instead of its driver.
 fn boots_from_disk(machine: &Machine) -> bool {
     machine.driver.image().is_none() || machine.record.driver["Boot"].is_string()
 }
@@ -223,7 +223,7 @@ fn check_upgradable(machine: &Machine) -> Result<(), Failure> {
     }
 }
 
-/// Returns the machines of these clusters without which the store keeps its majority.
+/// Returns the machines of these clusters that can go down without the store losing its majority.
 fn spare_machines<'a>(
     context: &Context,
     clusters: impl Iterator<Item = &'a MachineName>,

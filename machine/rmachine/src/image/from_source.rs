@@ -83,8 +83,8 @@ pub(super) fn offer(context: &Context, arch: Arch) -> Result<Image, Failure> {
     Err(failure.code(Failure::CHECK_FAILED))
 }
 
-/// Warns if the image was built from another commit than this program. All commits between two releases have one
-/// version, so the version does not show that this program was replaced.
+/// Warns if the image was built from a different commit than this program. All commits between two releases have the
+/// same version, so the version does not show that this program was replaced.
 pub(super) fn warn_if_of_other_commit(context: &Context, image: &Image) {
     let built_from = fs::read_to_string(commit_file(context, image)).unwrap_or_default();
     if !built_from.is_empty() && is_other_commit(&built_from) {

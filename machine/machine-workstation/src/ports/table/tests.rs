@@ -70,7 +70,7 @@ impl Hypervisor {
         Table::new(&mut self.clone(), recorded, login).unwrap()
     }
 
-    /// Returns the port of the machine where a connection to `address` arrives.
+    /// Returns the machine's port at which a connection to `address` arrives.
     async fn arrival(&self, address: impl Into<SocketAddr>) -> Option<u16> {
         let mut client = TcpStream::connect(address.into()).await.ok()?;
         for _ in 0..5000 {

@@ -1,7 +1,8 @@
-//! Compares options by digest. That works on any workstation, and also for options that no record stores.
+//! Compares machines' options by digest. That works on any workstation, and also for options that no record stores.
 //!
-//! A machine that `apply` creates keeps the digests of its entry in its directory. Its workstation publishes them in the
-//! cluster's store, together with those of its record. An option that has no digest gets a note in the plan.
+//! When `apply` creates a machine, it saves the digests of the machine's entry in the machine's directory. The creating
+//! workstation publishes these digests in the cluster's store, together with the digests of the machine's record. An
+//! option that has no digest gets a note in the plan.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +38,7 @@ struct Published {
     replace: Digests,
     creator: Digests,
     never: Digests,
-    /// Whether `apply` has created the machine, which therefore has no other options.
+    /// Whether `apply` created the machine, in which case these are all of its options.
     is_complete: bool,
 }
 
@@ -55,7 +56,7 @@ pub(super) fn desired(run: &Run<'_>, name: &MachineName) -> Digests {
     digests
 }
 
-/// Returns the digests of a machine's current options. `published` has the values below [`MACHINES`].
+/// Returns the digests of a machine's current options. `published` holds the values stored below [`MACHINES`].
 pub(super) fn observed(
     run: &Run<'_>,
     group: &Group,

@@ -1,5 +1,6 @@
-//! `rmachine cluster export`: writes the file of an existing cluster, with its units and configs beside it. Applying
-//! the result changes nothing. What cannot be read back, or may be a secret, is named in a comment instead.
+//! `rmachine cluster export`: writes the cluster file for an existing cluster, with its units and configs beside it.
+//! Applying the result changes nothing. Settings that cannot be read back, or may be secrets, are only mentioned in a
+//! comment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

@@ -120,7 +120,7 @@ pub(super) fn cluster_command(
     cluster::run(run.context, &arguments(words)?).map(drop)
 }
 
-/// Returns the settings that `cluster kubernetes` would leave with these flags.
+/// Returns the Kubernetes settings that would result from running `cluster kubernetes` with these flags.
 fn desired_kubernetes(run: &Run<'_>, flags: &[Setting]) -> Result<Settings, Failure> {
     let request = arguments::<kubernetes_flags::Flags>(flags.iter().flat_map(Setting::words))?.request()?;
     let present = kubernetes::installed(run.context, run.cluster)?.map(|record| record.settings);

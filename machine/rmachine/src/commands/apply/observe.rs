@@ -68,7 +68,7 @@ pub(super) fn both_sides(run: &Run<'_>, done: &[Step]) -> Result<(Desired, Obser
     Ok((desired, observed))
 }
 
-/// Returns the state, role and labels of each machine of a cluster, and of the machines `also`.
+/// Returns the state, role and labels of each machine of a cluster, and of the additional machines in `also`.
 pub(super) fn membership(
     context: &Context,
     name: &MachineName,
@@ -112,7 +112,8 @@ pub(super) fn has_record(context: &Context, name: &MachineName) -> Result<bool, 
     Ok(context.store.has(name)? && !context.store.is_unrecorded(name))
 }
 
-/// Returns whether the cluster can report its objects. It has none until one of its managers is finished.
+/// Returns whether the cluster can report its objects. A cluster has no objects until one of its managers has been
+/// fully created.
 fn is_serving(observed: &Observed) -> bool {
     cluster_core::quorum::is_majority(observed.serving, observed.voters)
         && observed.machines.iter().any(|found| found.serves && found.state != State::Unfinished)

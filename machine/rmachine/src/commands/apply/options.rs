@@ -1,7 +1,7 @@
 //! Normalises a machine's options from the file and from its record, and classifies how each can be changed.
 //!
-//! Built-in drivers store their flags under similar names, but may complete or convert the values. A false difference
-//! must not cost a machine, so only the options in [`DEFINING`] lead to a replacement.
+//! Built-in drivers store their flags under similar names, but may complete or convert the values. A spurious
+//! difference must not destroy a machine, so only the options in [`DEFINING`] lead to a replacement.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -70,7 +70,8 @@ pub(super) fn desired(
     options
 }
 
-/// Returns a file's content, or else a path that is the same in each checkout.
+/// Returns the content of the file at `path`. If it is not a readable file, returns the path relative to `directory`,
+/// which is the same in every checkout.
 fn portable(path: &str, directory: &Path) -> String {
     let path = Path::new(path);
     if path.is_file()

@@ -115,7 +115,7 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
     Ok(objects)
 }
 
-/// Returns the file's services that are bound to their data, and have no running task.
+/// Returns the file's services that are pinned to the machine with their data, and have no running task.
 pub(super) fn stranded(run: &Run<'_>) -> Result<Vec<String>, Failure> {
     let is_bound = |spec: &Value| {
         let restarts =
@@ -190,7 +190,8 @@ pub(super) fn stack_of(service: &Value) -> Option<&str> {
     service["Spec"]["Labels"][NAMESPACE_LABEL].as_str()
 }
 
-/// Stores an empty digest, by which the next run finds the stack even while it has only networks or secrets.
+/// Stores an empty digest before a deploy, so that the next run finds the stack even if it has only networks or secrets
+/// so far.
 fn begin(run: &Run<'_>, name: &str) -> Result<Manager, Failure> {
     let manager = manager(run)?;
     set_digest(run, name, Some(String::new()))?;
@@ -201,7 +202,7 @@ fn set_digest(run: &Run<'_>, name: &str, digest: Option<String>) -> Result<(), F
     Applied::open(run.context, run.cluster)?.set(STACKS, name, digest)
 }
 
-/// Waits for the swarm, whose leader may just have restarted.
+/// Connects to a swarm manager, and waits for it if necessary, since the swarm's leader may have just restarted.
 fn manager(run: &Run<'_>) -> Result<Manager, Failure> {
     eventually(run.context, ANSWER_TIMEOUT, || {
         let manager = Manager::of(run.context, run.cluster, &[])?;

@@ -130,7 +130,8 @@ fn voters(run: &Run<'_>) -> Result<Quorum, Failure> {
     Ok(quorum::observe(run.context, &cluster::load(run.context, run.cluster)?)?.quorum)
 }
 
-/// Starts machines. A machine that does not start is down in the next plan, which may do without it.
+/// Starts machines. A machine that fails to start only causes a warning: the next plan sees it as down, and may not
+/// need it.
 fn start(run: &Run<'_>, names: &[MachineName]) -> Result<(), Failure> {
     failure::warn(power::start_all(run.context, names, run.timeout).map(drop));
     failure::warn(eventually(run.context, ANSWER_TIMEOUT, || {
@@ -142,8 +143,8 @@ fn start(run: &Run<'_>, names: &[MachineName]) -> Result<(), Failure> {
     Ok(run.context.cancel().check()?)
 }
 
-/// Removes a local machine whose join was interrupted, as Ctrl-C would have. The machine kept booting after its command
-/// was killed, so its kv runs as the member that a repeated `create` would replace.
+/// Removes a local machine whose join was interrupted, as Ctrl-C would have done. The machine kept booting after its
+/// command was killed, so its kv is running as the member that a repeated `create` would replace.
 fn undo_interrupted_entry(run: &Run<'_>, name: &MachineName) -> Result<(), Failure> {
     let Some(record) = cluster::find(run.context, run.cluster)? else { return Ok(()) };
     let was_joining =

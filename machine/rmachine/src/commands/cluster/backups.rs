@@ -164,8 +164,8 @@ fn print_settings(settings: &Settings) {
     say!("region: {}\nrecipient: {recipient}", bucket.region);
 }
 
-/// Lists a cluster's backups. The managers' backups are printed even if the bucket cannot be listed, as without a
-/// quorum.
+/// Lists a cluster's backups. The backups on the managers are printed even if the bucket cannot be listed, for example
+/// without a quorum.
 fn list(context: &Context, args: &List) -> Result<(), Failure> {
     let reports = backups::reports(&Kv::of(context, &args.cluster)?, |_| true);
     let uploaded = uploaded(context, args);

@@ -17,7 +17,7 @@ pub(super) struct Provider {
 }
 
 impl Provider {
-    /// Fails if there is no bucket that the flags could apply to.
+    /// Fails if `--endpoint` or `--region` is given. It is called when there is no bucket that they could apply to.
     pub(super) fn require_unused(&self) -> Result<(), Failure> {
         if self.endpoint.is_some() || self.region.is_some() {
             return Err(Failure::new("--endpoint and --region apply only to backups in a bucket"));
@@ -32,7 +32,8 @@ impl Provider {
     }
 }
 
-/// Returns a bucket with the credentials in the environment, and the provider of the cluster's `present` bucket.
+/// Returns a bucket whose credentials come from the environment, and whose endpoint and region come from the cluster's
+/// `present` bucket.
 pub(super) fn from_environment(location: &Location, present: Option<&Bucket>) -> Result<Bucket, Failure> {
     let variable = |name| {
         std::env::var(name).map_err(|_| {

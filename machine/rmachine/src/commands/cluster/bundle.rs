@@ -1,8 +1,9 @@
-//! `rmachine cluster support-bundle`: versions, status and logs in one archive, for a bug report.
+//! `rmachine cluster support-bundle`: collects versions, status and logs in one archive, for a bug report.
 //!
 //! The bundle has a fixed list of parts, and omits everything that holds users' secrets: files, the store,
 //! environments, command lines, the console, and the output of containers and of users' units. [`redact`] is a second
-//! line of defence. It is for a cluster in trouble, so a part that fails only leaves its error in the archive.
+//! line of defence. The bundle is meant for a cluster in trouble, so a part that fails only leaves its error in the
+//! archive.
 
 mod redact;
 
@@ -45,7 +46,8 @@ const COMMANDS: [(&str, &str); 9] = [
     ("services.txt", "docker service ls"),
     ("tasks.txt", "for id in $(docker service ls -q); do docker service ps --no-trunc $id; done"),
 ];
-/// The units whose logs are collected. The engine has one name on our image, and another elsewhere.
+/// The units whose logs are collected. The engine's unit is listed under two names, one for our image and one for other
+/// systems.
 const UNITS: [&str; 7] =
     ["docker", "rmachine-engine", "kv", "fleet", "hostos-update", "kubernetes", "systemd-networkd"];
 

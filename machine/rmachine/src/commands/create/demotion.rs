@@ -16,7 +16,7 @@ use crate::manager::Manager;
 /// How long to wait for the cluster to accept a demotion, and again for the machine to follow it.
 const DEMOTION_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Demotes the machines that are named after the managers, one at a time. It can be repeated.
+/// Demotes the machines that follow the managers in `names`, one at a time. It is safe to repeat.
 pub(super) fn demote(context: &Context, args: &Create, names: &[MachineName]) -> Result<(), Failure> {
     let Some(cluster) = args.cluster_name() else { return Ok(()) };
     let workers = &names[args.manager_count()..];

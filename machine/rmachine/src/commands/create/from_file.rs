@@ -91,7 +91,8 @@ impl Create {
         self.kubernetes || self.from_file.has_kubernetes
     }
 
-    /// Returns the image that a flag has `requested`, or else that of the file's release, or else the default.
+    /// Returns the image that a flag has `requested`, or else the image of the file's release, or else the default
+    /// image.
     pub(super) fn image(
         &self,
         context: &Context,
@@ -106,7 +107,8 @@ impl Create {
     }
 }
 
-/// Returns whether a file implies `--hostos`: the driver creates servers at a provider.
+/// Returns whether a cluster file implies `--hostos` for this driver, which it does for drivers that create servers at
+/// a provider.
 pub(crate) fn gets_our_image_by_default(kind: &dyn DriverKind) -> bool {
     kind.info().scope == Scope::Machine && kind.hypervisor().is_none() && kind.bare_metal().is_none()
 }

@@ -1,5 +1,5 @@
-//! `create --kubernetes`, and new machines of a cluster that has Kubernetes: their size, the checks before anything is
-//! created, and the installation once the cluster is up.
+//! Handles Kubernetes for `create --kubernetes`, and for new machines of a cluster that has Kubernetes. It covers the
+//! machines' size, the checks before anything is created, and the installation once the cluster is up.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;

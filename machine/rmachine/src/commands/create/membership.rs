@@ -22,13 +22,13 @@ pub(super) fn check(context: &Context, args: &Create, names: &[MachineName]) -> 
     }
 }
 
-/// Returns whether the cluster's store has yet to serve for the first time.
+/// Returns whether the cluster is new, meaning that its store has never served.
 pub(super) fn is_new(context: &Context, args: &Create) -> Result<bool, Failure> {
     let known = args.cluster_name().map(|name| cluster::find(context, &name)).transpose()?.flatten();
     Ok(known.is_none_or(|cluster| !cluster.is_bootstrapped()))
 }
 
-/// Returns the cluster that a machine joins once it runs, because only then its address is known.
+/// Returns the cluster that a machine joins only after booting, because its address is not known earlier.
 pub(super) fn to_join_after_boot(args: &Create, machine: &Machine) -> Option<MachineName> {
     if machine.switch().is_none() { to_join(args, machine) } else { None }
 }
@@ -55,8 +55,8 @@ pub(super) fn announce(context: &Context, args: &Create, cluster: &MachineName) 
     }
 }
 
-/// Returns the cluster that a machine is to join. For an engine that is not ours, docker-machine's swarm flags are only
-/// recorded.
+/// Returns the cluster that a machine is to join. If the machine's engine is not ours, docker-machine's swarm flags are
+/// recorded but join no cluster.
 fn to_join(args: &Create, machine: &Machine) -> Option<MachineName> {
     let name = args.cluster_name()?;
     if args.cluster.is_none() && machine.driver.has_own_engine() {

@@ -95,7 +95,8 @@ pub(crate) fn prepare(
     prepare_from(context, kind, args, name, interrupted_create(context, args, name)?)
 }
 
-/// Runs the checks of [`prepare`] with the record of an unfinished machine that need not be stored yet.
+/// Runs the checks of [`prepare`]. `interrupted` is the record of an unfinished machine, which need not be in the store
+/// yet.
 pub(crate) fn prepare_from(
     context: &Context,
     kind: &'static dyn DriverKind,
@@ -160,7 +161,8 @@ pub(super) fn request<'a>(
     })
 }
 
-/// Applies the flags in which a repeated create differs from the interrupted one, or warns that it is too late for them.
+/// Applies the flags that differ between a repeated create and the interrupted create, or warns that it is too late to
+/// change them.
 fn follow_changed_flags(args: &Create, stored: &mut HostOptions, is_configured: bool, printer: &Printer) {
     let mut desired = stored.clone();
     if args.engine_options() != EngineOptions::default() {
@@ -182,7 +184,7 @@ fn follow_changed_flags(args: &Create, stored: &mut HostOptions, is_configured: 
     }
 }
 
-/// Refuses an `--arch` that the driver did not follow.
+/// Fails if the driver did not honour `--arch`.
 fn check_arch(args: &Create, machine: &Machine, resumed: bool) -> Result<(), Failure> {
     let name = &machine.record.name;
     let found = machine.driver.arch();

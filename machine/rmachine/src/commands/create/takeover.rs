@@ -73,7 +73,8 @@ pub(super) fn check(context: &Context, args: &Create, machine: &Machine) -> Resu
     Ok(())
 }
 
-/// Installs our image if that is requested and the driver has not. The driver then adopts the result.
+/// Installs our image if `--hostos` is given and the driver provides another system. The driver then adopts the
+/// installed host.
 pub(super) fn run(
     context: &Context,
     args: &Create,
@@ -107,14 +108,14 @@ pub(super) fn run(
     Ok(())
 }
 
-/// Returns whether a failed machine must be kept, unfinished, because its host remains and only the machine's directory
-/// allows continuing.
+/// Returns whether a failed machine must be kept as an unfinished machine. That is the case if its host still exists,
+/// and the takeover can be resumed only with the machine's directory.
 pub(super) fn must_stay(machine: &Machine) -> bool {
     is_older_server(machine) || is_existing_host(machine) && has_begun(&machine.place)
 }
 
-/// Adds a note on the state in which a failed create leaves an existing host. A server that a driver has created is
-/// removed.
+/// Adds a note on the state in which a failed create leaves an existing host. A server that a driver has created needs
+/// no note, because it is removed.
 pub(super) fn add_closing_note(args: &Create, machine: &Machine, failure: &mut Failure) {
     if args.hostos && (is_existing_host(machine) || is_older_server(machine)) {
         let note = machine_takeover::closing_note(&machine.place).unwrap_or_else(|error| error.message);

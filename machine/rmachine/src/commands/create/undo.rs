@@ -1,5 +1,5 @@
 //! Rolls back a failed create. The logs that explain the failure are kept, and shown below the error. The installation
-//! of a real computer or an existing host cannot be undone, so its machine stays, unfinished.
+//! of a real computer or an existing host cannot be undone, so such a machine is kept as unfinished.
 
 use std::time::Duration;
 

@@ -107,7 +107,7 @@ impl<'a> Inventory<'a> {
         Ok(())
     }
 
-    /// Builds a machine's entry. A machine that cannot be loaded is listed too: its probe has the reason.
+    /// Builds a machine's entry. A machine that cannot be loaded is listed too, and its probe reports the reason.
     fn entry(&self, name: &MachineName) -> Entry {
         let modified = self.modified(name);
         let loaded = Machine::load(self.context, name).ok();

@@ -165,7 +165,8 @@ pub(super) fn gather(store: &Store) -> Facts {
     }
 }
 
-/// Starts the work, and returns the function that waits for it. A thread that overruns ends with the process.
+/// Starts the work on a thread, and returns a function that waits for its result. A thread that misses the deadline is
+/// left to end with the process.
 fn spawn<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
     deadline: Instant,
     work: F,

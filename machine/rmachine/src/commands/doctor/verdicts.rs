@@ -77,7 +77,7 @@ fn machines(facts: &Facts) -> impl Iterator<Item = (&MachineName, &MachineFacts)
     facts.machines.iter().filter_map(|(name, found)| Some((name, found.as_ref().ok()?)))
 }
 
-/// Completes a sentence that begins with the program's name.
+/// Describes how a program failed, in words that follow the program's name in a sentence.
 fn failure(answer: &Answer) -> String {
     match answer {
         Answer::NotInstalled => "is not installed".into(),

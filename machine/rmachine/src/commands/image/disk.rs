@@ -95,7 +95,7 @@ pub(super) fn run(context: &Context, args: &Disk) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses a disk that would get no config, and so admit no login.
+/// Refuses to build a disk that would get no config on its platform, since no user could log in to it.
 fn check_platform(args: &Disk) -> Result<(), Failure> {
     let Some(name) = args.platform.as_deref() else { return Ok(()) };
     let is_cloud = Platform::detect(&format!("ignition.platform.id={name}"), &Firmware::default()).is_some();

@@ -1,7 +1,8 @@
-//! Rewrites an archive of `docker save` without the layers that its receiver has.
+//! Rewrites a `docker save` archive without the layers that the receiving engine already has.
 //!
-//! Such a layer becomes an empty file, named by its digest. Our engine and Docker's classic store look for a layer before they read
-//! its file, and check the digest of one that they do read, so a wrong guess fails and damages nothing.
+//! Such a layer becomes an empty file, named by its digest. Our engine and Docker's classic store check whether they
+//! have a layer before they read its file, and verify the digest of every layer that they do read. So wrongly omitting
+//! a layer makes the load fail, but damages nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -14,7 +15,7 @@ use serde_json::{Value, json};
 const MANIFEST: &str = "manifest.json";
 const MAX_JSON: u64 = 8 << 20;
 
-/// A part of a file. Several threads can read one file in this way.
+/// A byte range of a file. Several threads can read ranges of the same file at once.
 #[derive(Clone, Copy)]
 pub(super) struct Extent<'a> {
     file: &'a File,

@@ -16,7 +16,7 @@ use update_core::Version;
 use super::disk::{self, release_of};
 use crate::image;
 
-/// The directory in the store that holds `NAME.pem` and `NAME.pub` for the key that signs and for its spare.
+/// The directory in the store that holds `NAME.pem` and `NAME.pub` for the signing key and for its spare.
 const KEYS: &str = "release-keys";
 const KEY_NAMES: [&str; 2] = ["signing", "spare"];
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);

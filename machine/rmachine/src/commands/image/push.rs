@@ -1,8 +1,9 @@
 //! `rmachine image push`: copies container images from the engine that `docker` currently uses to the engines of
 //! machines.
 //!
-//! The stock client does the work, so whatever it can reach (a machine, Docker on this workstation, a context) is a source.
-//! The images are saved once, to a temporary file, and each machine gets the layers that it lacks.
+//! The stock Docker client does the work, so any engine that it can reach (a machine, Docker on this workstation, a
+//! context) can be the source. The images are saved once, to a temporary file, and each machine gets the layers that it
+//! lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Seek as _};
@@ -27,7 +28,8 @@ const INSPECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of a machine's newest images that are searched for existing layers.
 const MAX_INSPECTED: usize = 200;
 
-/// The archives by their images. Machines of another architecture may get fewer images.
+/// The saved archives, keyed by the images that each contains. Machines of another architecture may need an archive
+/// with fewer images.
 type Archives = Mutex<BTreeMap<Vec<String>, Arc<Saved>>>;
 
 /// Flags of `image push`.
@@ -181,7 +183,7 @@ fn load(
     })
 }
 
-/// Returns the digests of the layers that an engine need not be sent.
+/// Returns the digests of the layers that an engine already has and that can be left out of an archive.
 fn layers_at(reach: &Reach) -> Result<BTreeSet<String>, Failure> {
     // Docker's containerd store keeps an archive's files as they are, so it needs all of them.
     if output(client(reach).args(["info", "--format", "{{.DriverStatus}}"]))?
@@ -226,7 +228,7 @@ fn to_send(reach: &Reach, args: &Push, ids: &str, printer: &Printer) -> Vec<Stri
     images
 }
 
-/// Returns the stock client, pointed to a machine whatever the environment says.
+/// Returns a command for the stock Docker client that talks to this machine, regardless of the environment.
 pub(crate) fn client(reach: &Reach) -> Command {
     let mut docker = neutral_client();
     docker.args(["-H", &reach.url, "--tlsverify"]);

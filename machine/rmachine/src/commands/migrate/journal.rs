@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use machine_control::failure::Failure;
 use uuid::Uuid;
 
-/// The label of a volume that holds the id of the copy which created the volume.
+/// The volume label whose value is the id of the copy that created the volume.
 pub(super) const LABEL: &str = "rmachine.migration";
 
 /// The journal of one machine. Only one process at a time can have it open.

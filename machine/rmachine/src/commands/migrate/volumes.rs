@@ -1,5 +1,5 @@
-//! Copies a volume. Docker's API reaches its files only through a container, so each engine gets one that never starts
-//! and is removed afterwards.
+//! Copies a volume. Docker's API reaches a volume's files only through a container, so each engine gets a temporary
+//! container that never starts and is removed afterwards.
 
 use machine_control::failure::{Failure, warn};
 use serde_json::Value;

@@ -25,7 +25,8 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    /// Returns what is leased on the network in which the workstation has this address.
+    /// Returns the subnet from which to lease addresses: the network in which the workstation has this address, with
+    /// the flags applied.
     pub(super) fn subnet(&self, address: Ipv4Addr) -> Result<Subnet, Failure> {
         let refused = |reason: String| Failure::new(reason).code(Failure::CHECK_FAILED);
         let mut subnet = Subnet::of_workstation(address).map_err(refused)?;

@@ -28,7 +28,7 @@ use crate::image;
 
 /// The last byte of the boot server's address on the switch. The switch itself has 1.
 const HOST: u8 = 2;
-/// The last address bytes for machines that await approval. Members use the range in between.
+/// The ranges of the last address byte for machines that await approval. Members use the range between the two.
 const WAITING: [RangeInclusive<u8>; 2] = [3..=9, 251..=254];
 
 /// Serves until Ctrl-C or until `stop` is set.
@@ -115,8 +115,8 @@ fn groups(args: &Serve) -> Result<Groups, Failure> {
     Ok(groups)
 }
 
-/// Returns the images that `--image` names; or else the default one, and those of other architectures that the
-/// workstation uses.
+/// Returns the releases of the images that `--image` names. Without that flag, returns the default image, and the
+/// images for other architectures that the workstation already has.
 fn releases(
     context: &Context,
     args: &Serve,

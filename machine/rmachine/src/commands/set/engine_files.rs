@@ -1,4 +1,4 @@
-//! Writes new engine settings to a running machine over ssh and restarts its engine; restores the old ones if the
+//! Writes new engine settings to a running machine over ssh and restarts its engine. Restores the old settings if the
 //! engine does not come back.
 
 use std::time::Duration;
@@ -16,11 +16,12 @@ use machine_provision::Shell;
 use machine_types::EngineOptions;
 use serde_json::{Map, Value};
 
-/// The command that prints the engine's unit and its settings file: on a host that we provisioned, or on our image.
+/// The command that prints the names of the engine's unit and settings file. It works both on a host that we
+/// provisioned and on our image.
 const LOCATE: &str = "if test -e /etc/systemd/system/rmachine-engine.service; then echo rmachine-engine.service; \
                       elif test -x /usr/bin/engined; then echo docker.service; else exit 0; fi; \
                       ls /etc/docker/rmachine.json 2>/dev/null || echo /etc/docker/daemon.json";
-/// The settings whose change running containers do not survive.
+/// The settings that cannot be changed without stopping running containers.
 const DISRUPTIVE: [&str; 7] =
     ["data-root", "graph", "exec-root", "userns-remap", "bridge", "bip", "fixed-cidr"];
 const RESTART_SECONDS: u32 = 90;

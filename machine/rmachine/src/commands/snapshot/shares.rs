@@ -1,5 +1,5 @@
-//! The shares that a snapshot's containers may bind. A restore names those that are gone, but does not share them again:
-//! the user may have removed them on purpose.
+//! Records the shares that a snapshot's containers may bind. A restore lists the shares that no longer exist, but does
+//! not recreate them, because the user may have removed them on purpose.
 
 use std::path::Path;
 
@@ -38,7 +38,8 @@ pub(crate) fn warn_of_uncopied(machine: &Machine, printer: &Printer, consequence
     printer.step(&format!("warning: {} {verb} shared, not copied, so {consequence}", paths.join(", ")));
 }
 
-/// Says how to get back shares that the containers on a machine's disk may expect.
+/// Warns about each missing share that the containers on a machine's disk may expect, and prints the command that
+/// restores it.
 pub(crate) fn warn(machine: &Machine, missing: Vec<Directory>) {
     for Directory { source, target, read_only, .. } in missing {
         let source = source.display();

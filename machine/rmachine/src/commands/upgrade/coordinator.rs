@@ -22,7 +22,8 @@ use super::Job;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for the restart lock, which is longer than the server waits for units.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
-/// The interval between requests. Each request makes the server read the whole cluster, while its machine starts tasks.
+/// The interval between requests. Each request makes the server read the whole cluster's state, at a time when its
+/// machine is busy starting tasks.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Default)]
@@ -41,8 +42,8 @@ impl Coordinator {
         })
     }
 
-    /// Narrows the coordinator to the machines that have the job's image, if one of them answers within `limit`. Older
-    /// releases check less: 0.3.0 does not wait for swarm tasks.
+    /// Returns a coordinator that uses only the machines that already run the job's image, if one of them answers
+    /// within `limit`. They are preferred because older releases check less: 0.3.0 does not wait for swarm tasks.
     pub(super) fn newest(&self, job: &Job<'_>, limit: Duration) -> Self {
         let cluster =
             if self.endpoints.is_empty() { None } else { job.machine.record.host_options.cluster.as_ref() };

@@ -10,7 +10,8 @@ use machine_control::ssh::shell;
 
 use super::Upgrade;
 
-/// Returns whether the machine loads its image from the network. Flags that it could not follow are refused.
+/// Returns whether the machine loads its image from the network. For such a machine `--image` is an error, since the
+/// boot server chooses the image.
 pub(super) fn applies(machine: &Machine, args: &Upgrade) -> Result<bool, Failure> {
     if !is_diskless(machine)? {
         return Ok(false);

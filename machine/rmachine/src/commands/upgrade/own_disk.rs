@@ -1,4 +1,5 @@
-//! Upgrades a machine that boots from its own disk: hands the release to its updater over ssh, and follows it.
+//! Upgrades a machine that boots from its own disk. It hands the release to the machine's updater over ssh, and follows
+//! the updater's progress.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +18,7 @@ const UPLOAD: &str = "/var/lib/hostos/update/upload";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(15);
 /// The interval between status polls. Each poll is a login, which takes time from a slow machine that is still booting.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// The timeout for each step after the upload. It covers three tries that end by the watchdog.
+/// The timeout for each step after the upload. It covers three boot attempts that the watchdog ends.
 const STEP_TIMEOUT: Duration = Duration::from_secs(40 * 60);
 
 pub(super) fn status(machine: &Machine) -> Result<Status, Failure> {

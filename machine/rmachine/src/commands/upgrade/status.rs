@@ -34,7 +34,7 @@ impl Updates {
             .or_else(|| machine?.driver.image())
     }
 
-    /// Returns the line that the machine itself shows, if it says more than the release.
+    /// Returns the update status that the machine itself reports, if the status contains more than the release.
     pub(crate) fn activity(&self, id: &str) -> Option<String> {
         let status = self.overview.machines.get(id)?;
         let has_news =

@@ -1,4 +1,4 @@
-//! Removes what looks like a secret from text. A replacement never includes a quotation mark of JSON.
+//! Removes what looks like a secret from text. The replaced text never includes one of JSON's quotation marks.
 
 use std::sync::LazyLock;
 

@@ -89,7 +89,8 @@ pub(super) fn issue(
     Ok(())
 }
 
-/// Issues a certificate, and returns it with its serial number, and a client that presents it.
+/// Issues a certificate. Returns the certificate with its key, its serial number, and TLS settings for a client that
+/// presents it.
 fn sign(ca: &str, ca_key: &str, args: &Issue) -> Result<(Pair, Issued, Tls), Box<dyn Error>> {
     let now = OffsetDateTime::now_utc();
     let life = time::Duration::days(args.days.into());
