@@ -30,7 +30,7 @@ impl Console {
         Ok(console)
     }
 
-    /// Starts any command. `limit` is for each wait.
+    /// Starts any command. `limit` is the timeout of each later wait.
     ///
     /// # Errors
     /// The command cannot be started.

@@ -7,9 +7,10 @@ use anyhow::Result;
 
 use crate::ran;
 
-/// A cached directory with Debian's essential packages and these. Tests share it, so it must not be changed.
+/// Returns a cached root directory with Debian's essential packages and `packages`. Tests share it, so it must not be
+/// changed.
 ///
-/// A package with `-` after its name is left out, even if another one depends on it.
+/// A package with `-` after its name is left out, even if another package depends on it.
 ///
 /// # Errors
 /// The caller is not root, the mirror is unreachable, or a package does not install.

@@ -32,7 +32,8 @@ pub use release::Release;
 use test_kit::{Observation, Wait};
 pub use web::Web;
 
-/// The environment for small machines, since tests run in parallel. Other load must not change a cluster's timeouts.
+/// The environment variables that make machines small, since tests run in parallel. They also keep the load of other
+/// tests from lengthening a cluster's timeouts.
 const SMALL_MACHINES: [(&str, &str); 3] =
     [("QEMU_MEMORY", "1024"), ("QEMU_CPU_COUNT", "1"), ("RMACHINE_OVERLOADED", "0")];
 
@@ -350,7 +351,7 @@ pub fn image() -> Option<PathBuf> {
     program.ancestors().flat_map(built).find(|dir| dir.join("manifest.json").exists())
 }
 
-/// The processes with this word, or a part of it, in their command line.
+/// Returns the processes whose command line contains `word`, even as part of a longer word.
 #[must_use]
 pub fn processes_naming(word: &str) -> Vec<i32> {
     let Ok(entries) = std::fs::read_dir("/proc") else { return Vec::new() };

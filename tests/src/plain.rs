@@ -298,7 +298,7 @@ impl Running<'_> {
         Ok(())
     }
 
-    /// `kill -9` of QEMU: the machine has no chance to write anything more.
+    /// Kills QEMU with SIGKILL, so that the machine cannot write anything more.
     ///
     /// # Errors
     /// There is nothing to kill.

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result};
 use test_kit::installed;
 
-/// The user and group that root becomes. Images use neither, so a mix-up shows.
+/// The uid and gid that the tests switch to from root. Images do not use this id, so a mix-up is noticed.
 const ID: u32 = 4321;
 const CURRENT_QEMU: &str = "qemu-10";
 
@@ -104,7 +104,7 @@ impl User {
         self.home.join(".local/bin/rmachine")
     }
 
-    /// A program in the environment of a fresh login.
+    /// Builds a command that runs `program` in the environment of a fresh login.
     pub(crate) fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let mut path = OsString::from(self.home.join(".local/bin"));
         path.push(":");

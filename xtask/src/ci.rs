@@ -248,7 +248,8 @@ fn select(args: &Args, suite: &Suite, runner: &mut Runner) -> Result<Vec<Test>> 
     Ok(tests)
 }
 
-/// Writes the manual pages, assembles the image, and begins to pack both.
+/// Writes the manual pages, assembles the image, and starts building the packages in the background if a test needs
+/// them.
 fn prepare_machines(args: &Args, tests: &[Test], runner: &mut Runner) -> Result<()> {
     let programs = image::programs_dir(Arch::NATIVE, Profile::Release);
     runner.progress.stage("docs", || docs::write(&programs, args.is_whole()))?;
@@ -272,7 +273,7 @@ pub(crate) fn pure_packages() -> Vec<&'static str> {
     tidy::PURE.iter().chain(&["hostbox", docs::MANUAL_PAGES]).flat_map(|name| ["--package", *name]).collect()
 }
 
-/// Compiles the unit tests, and so lints the code that they are in. Then runs the examples of the documentation.
+/// Compiles the unit tests, which also lints their crates, and then runs the documentation's examples.
 pub(crate) fn lint_rest() -> Result<()> {
     Build::Image.tests("unit", UNIT)?;
     Build::Image.doc_examples(&[])

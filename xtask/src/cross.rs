@@ -36,8 +36,8 @@ pub(crate) fn prepare_check(arch: Arch) -> Result<String> {
     Ok(if sysroot.exists() { format!("--sysroot={}", sysroot.display()) } else { String::new() })
 }
 
-/// Provides the standard library for `arch`. Unless the toolchain has it, builds it into `sysroot` with cargo's `verb`.
-/// Otherwise `sysroot` is absent afterwards.
+/// Provides the standard library for `arch`. If the toolchain lacks it, it is built into `sysroot` with cargo's `verb`.
+/// If the toolchain has it, `sysroot` does not exist afterwards.
 fn library(arch: Arch, verb: &str, sysroot: &Path) -> Result<()> {
     let version = rustc(&["-V"])?;
     if fs::read_to_string(sysroot.join(VERSION_FILE)).is_ok_and(|built_by| built_by == version) {
@@ -94,7 +94,7 @@ fn compile(arch: Arch, verb: &str, source: &Path, work: &Path) -> Result<PathBuf
     Ok(sysroot)
 }
 
-/// Moves the compiled crates at any depth below `from`, since their place depends on Cargo's version.
+/// Moves the compiled crates from any depth below `from` into `to`, since their location depends on Cargo's version.
 fn move_libraries(from: &Path, to: &Path) -> Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;

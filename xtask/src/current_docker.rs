@@ -104,7 +104,8 @@ fn download(program: &Program, path: &Path) -> Result<()> {
     fetch::download(&program.url.replace("{}", program.version), program.sha256, path)
 }
 
-/// Debian 13's dockerd. It uses the runc of the other references, because that of Debian 13 needs a newer C library.
+/// Installs Debian 13's dockerd, and returns its path. It uses the runc of the other reference programs, because Debian
+/// 13's runc needs a newer C library.
 pub(crate) fn dockerd() -> Result<PathBuf> {
     debian13("debian13", &["docker.io", "containerd"], "usr/sbin/dockerd")
 }

@@ -30,7 +30,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     write(&cargo::target_dir().join("debug"), args.check)
 }
 
-/// Writes all pages with the generator in the directory `programs`. With `check`, the committed ones are only compared.
+/// Writes all pages with the generator in the directory `programs`. With `check`, it only compares the result with the
+/// committed pages.
 pub(crate) fn write(programs: &Path, check: bool) -> Result<()> {
     let path = cargo::root().join(CRATES);
     let text = crates_page(&Workspace::read()?);

@@ -1,9 +1,9 @@
-//! `cargo xtask image`: builds the programs of the image and `rmachine`, and assembles a release
-//! where the `rmachine` of this checkout finds it.
+//! `cargo xtask image`: builds the programs of the image and `rmachine`, and assembles a release where the `rmachine`
+//! of this checkout finds it.
 //!
-//! The programs are built with an explicit `--target`: under `crt-static` proc macros do not load otherwise, and
-//! other builds keep their cache. `rmachine` is built by the same call of cargo, so that what both share is built
-//! once. Their flags leave out every path of the builder's computer, so a release needs no build of its own.
+//! The programs are built with an explicit `--target`, because proc macros would not load under `crt-static` otherwise,
+//! and so that other builds keep their cache. `rmachine` is built by the same call of cargo, so that shared crates are
+//! built once. The compiler flags leave out every path of the builder's computer, so a release needs no separate build.
 
 use std::path::PathBuf;
 

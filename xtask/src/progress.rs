@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-/// The stages of one chore and how long each took.
+/// The stages of one task and how long each took.
 pub(crate) struct Progress {
     began: Instant,
     done: Vec<(String, Duration)>,

@@ -6,7 +6,8 @@ use anyhow::{Context, Result};
 
 use crate::{cargo, setup};
 
-/// A mock of AWS: `moto[server]` with those of its dependencies that EC2, IAM and STS import. The others would triple the time.
+/// The pinned packages for a mock of AWS: `moto[server]`, and only the dependencies that EC2, IAM and STS import. Its
+/// other dependencies would triple the installation time.
 pub(crate) const MOTO: &str = "moto[server]==5.2.7 blinker==1.9.0 boto3==1.45.8 botocore==1.45.8 certifi==2026.10.19.post1 \
     cffi==2.1.1 charset-normalizer==3.5.3 click==8.5.1 cryptography==51.0.1 flask==3.1.3 flask-cors==6.0.5 idna==3.22 \
     itsdangerous==2.2.0 jinja2==3.1.6 jmespath==1.1.0 markupsafe==3.0.4 python-dateutil==4.0.0 requests==2.34.2 \

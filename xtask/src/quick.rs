@@ -60,7 +60,7 @@ fn changed_files(since: Option<&str>) -> Result<String> {
     Ok(tracked + &cargo::output(&mut cargo::git(["ls-files", "--others", "--exclude-standard", "-z"]))?)
 }
 
-/// The innermost of `directories` for each file.
+/// Returns the innermost of `directories` that contains each file.
 fn owners<'a>(files: &str, directories: &[&'a Path]) -> BTreeSet<&'a Path> {
     let owner = |file| directories.iter().copied().filter(|dir| Path::new(file).starts_with(dir)).max();
     files.split('\0').filter_map(owner).collect()

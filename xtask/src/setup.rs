@@ -56,7 +56,8 @@ pub(crate) fn references() -> Result<()> {
     crate::qemus::CURRENT.install()
 }
 
-/// Adds what the container of a CI job lacks. Tests start machines as ordinary users too, who are in no group.
+/// Adds what the container of a CI job lacks. It opens `/dev/kvm` to all users, because tests also start machines as
+/// ordinary users who are in no group.
 pub(crate) fn runner() -> Result<()> {
     ensure!(
         std::env::var_os("CI").is_some(),
@@ -143,7 +144,8 @@ fn apt(words: &[&str]) -> Result<()> {
     cargo::run(&mut command)
 }
 
-/// The names that installed packages have or provide: a later release of Debian may have renamed one.
+/// Returns the names of the installed packages and the names that they provide, since a later release of Debian may
+/// have renamed a package.
 fn installed(listing: &str) -> BTreeSet<&str> {
     let names =
         listing.lines().filter_map(|line| line.strip_prefix("installed ")).flat_map(|line| line.split(','));

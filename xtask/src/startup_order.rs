@@ -97,7 +97,7 @@ fn is_rust(symbol: &str) -> bool {
     symbol.starts_with("_ZN") || symbol.starts_with("_R")
 }
 
-/// The functions that QEMU translated, by their crate.
+/// Returns the functions that ran, according to QEMU's log of translated code, grouped by crate.
 fn ran<'a>(sections: &[Section<'a>], log: &str) -> BTreeMap<&'a str, BTreeSet<&'a str>> {
     let index = |line: &str| {
         let address = u64::from_str_radix(line.strip_prefix("0x")?.split_once(':')?.0, 16).ok()?;

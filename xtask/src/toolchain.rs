@@ -1,5 +1,6 @@
-//! Whether lints and formatting are enforced. Each Rust release changes both, so they fail a run only with the release that the
-//! project names as its `rust-version`. Any other toolchain builds and tests the project, and shows its findings as warnings.
+//! Decides whether lints and formatting are enforced. Each Rust release changes both, so they fail a run only with the
+//! release that the project names as its `rust-version`. Any other toolchain builds and tests the project, and shows
+//! its findings as warnings.
 
 use std::process::Command;
 use std::sync::LazyLock;
@@ -9,7 +10,7 @@ use crate::cargo;
 pub(crate) const REFERENCE: &str = env!("CARGO_PKG_RUST_VERSION");
 
 /// Returns whether the compiler is the project's Rust release. A compiler that cannot run counts as that release, and
-/// fails the build later.
+/// the build then fails later.
 pub(crate) fn is_reference() -> bool {
     static IS_REFERENCE: LazyLock<bool> =
         LazyLock::new(|| match cargo::output(Command::new("rustc").arg("--version")) {

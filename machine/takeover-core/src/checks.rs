@@ -49,7 +49,8 @@ pub fn kexec(facts: &Facts) -> Result<(), Obstacle> {
     }
 }
 
-/// The smallest flavor that can suit the server. If that is `vm` and lacks drivers, `metal` is next.
+/// Returns the smallest flavor that may suit the server. If that is `vm` and it lacks a needed driver, `metal` is tried
+/// next.
 #[must_use]
 pub fn smallest_flavor(facts: &Facts) -> Flavor {
     if facts.has("virtual") && !has_secure_boot(facts) { Flavor::Vm } else { Flavor::Metal }
@@ -78,7 +79,7 @@ pub fn release(facts: &Facts, manifest: &Manifest) -> Result<(), Obstacle> {
     memory(facts, initramfs + manifest.files.values().map(|file| file.size).sum::<u64>())
 }
 
-/// The directory below which the old system can hold a release of this size, and run our program.
+/// Returns a directory in which the old system can store a release of this size and run our program.
 pub fn directory(facts: &Facts, release_bytes: u64) -> Result<String, Obstacle> {
     // The files are there twice, the second time in the initramfs, beside the unpacked program.
     let needed = (3 * release_bytes).div_ceil(MIB);

@@ -13,7 +13,7 @@ use crate::{Facts, Obstacle};
 
 /// The path prefix of the generated files. The user's files usually sort before them, and so take precedence.
 const PREFIX: &str = "/etc/systemd/network/70-kept-";
-/// The deepest stack of links: a VLAN on a bridge on a VLAN on a bond on a card.
+/// The maximum depth of stacked links, which allows a VLAN on a bridge on a VLAN on a bond on a card.
 const DEPTH: usize = 5;
 /// The metric for a gateway that the old system ignored, so that it is never preferred.
 const LAST_METRIC: u32 = 65535;
@@ -33,8 +33,8 @@ pub struct Network {
     pub(crate) cards: BTreeMap<String, Vec<String>>,
 }
 
-/// Keeps the cards that are in use, and the bonds, bridges and VLANs on them. `login` is the server's end of the ssh
-/// connection, which must be among them.
+/// Builds the new system's network from the cards that are in use, and the bonds, bridges and VLANs on them. `login` is
+/// the server's address in the ssh connection, and must be on one of those links.
 pub fn keep(facts: &Facts, login: Option<IpAddr>) -> Result<Network, Obstacle> {
     let old = Old {
         facts,
@@ -171,7 +171,7 @@ impl Old<'_> {
         ))
     }
 
-    /// The rest of `[Network]`, and the sections after it.
+    /// Returns the address settings of a link's file: the rest of `[Network]`, and the sections after it.
     fn addressing(&self, link: &Value) -> String {
         let (learned, fixed): (Vec<_>, Vec<_>) =
             addresses(link).partition(|address| address["dynamic"] == true);

@@ -36,7 +36,7 @@ fn address(local: &str, bits: u8, dynamic: bool) -> Value {
     json!({ "family": family, "local": local, "prefixlen": bits, "scope": "global", "dynamic": dynamic })
 }
 
-/// The text of a file, on one line.
+/// Returns the text of a generated file, joined into one line.
 fn file(network: &network::Network, name: &str) -> String {
     network.files[&format!("/etc/systemd/network/70-kept-{name}")]
         .split_whitespace()

@@ -14,10 +14,12 @@ use machine_directories::{Handled, Server, Share, serve};
 
 const HEADER: usize = 40;
 const LOOKUP: u8 = 1;
-/// RENAME, LINK, READ, WRITE, RELEASE, FSYNC, FALLOCATE, RENAME2, LSEEK and COPY_FILE_RANGE begin with a node or a handle.
+/// The opcodes whose body begins with a node id or a file handle: RENAME, LINK, READ, WRITE, RELEASE, FSYNC, FALLOCATE,
+/// RENAME2, LSEEK and COPY_FILE_RANGE.
 const NUMBERED: [u8; 10] = [12, 13, 15, 16, 18, 20, 43, 45, 46, 47];
 
-/// Each request is an opcode, a node, the length of its body, and the body. Spare bits of the first two bytes are choices.
+/// Splits the input into requests. Each has one byte each for the opcode, the node and the body's length, followed by
+/// the body. The spare bits of the first two bytes select variations of the request.
 fn requests(mut input: &[u8]) -> impl Iterator<Item = (u8, u8, &[u8])> {
     std::iter::from_fn(move || {
         let [opcode, node, length, rest @ ..] = input else { return None };
@@ -79,7 +81,8 @@ fn over_virtiofs(source: &Path, input: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// Sends one request and returns the reply. Each is in two buffers, of which the first has `split` bytes.
+/// Sends one request and returns the reply. The request and the reply are each split into two buffers, of which the
+/// first has `split` bytes.
 fn exchange(server: &Server, request: &[u8], split: usize, room: usize) -> Vec<u8> {
     let mut reply = vec![0; room];
     let (head, tail) = request.split_at(split.min(request.len()));
@@ -91,7 +94,8 @@ fn exchange(server: &Server, request: &[u8], split: usize, room: usize) -> Vec<u
     reply
 }
 
-/// Gives the server something to replay. No link is followed: the machine may have made one.
+/// Changes a file on the workstation, so that the server has a change to replay. It follows no symbolic link, because
+/// the machine may have created one.
 fn change_on_workstation(source: &Path, choice: u8) {
     let [one, other] =
         [choice / 4, choice / 16].map(|it| source.join(["f", "d", "l", "n"][usize::from(it % 4)]));

@@ -27,7 +27,7 @@ fn send(socket: &UnixStream, request: u32, words: &[u64], fd: Option<BorrowedFd<
     Ok(sendmsg(socket, &[IoSlice::new(&bytes)], &mut control, SendFlags::empty())?)
 }
 
-/// The first byte is the length of the messages, which follow it; the rest is the memory.
+/// Runs one input. Its first byte is the length of QEMU's messages, which come next. The rest is the guest's memory.
 fn run(input: &[u8]) -> io::Result<()> {
     let Some((length, rest)) = input.split_first() else { return Ok(()) };
     let (messages, memory) = rest.split_at(rest.len().min(usize::from(*length)));

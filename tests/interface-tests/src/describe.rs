@@ -57,7 +57,7 @@ fn enumeration(item: &ItemEnum, spelling: Spelling<'_>) -> Vec<String> {
     lines
 }
 
-/// What a trait offers its callers, and requires of its implementations.
+/// Describes what a trait offers its callers, and what it requires of its implementations.
 fn contract(item: &ItemTrait, spelling: Spelling<'_>) -> Vec<String> {
     let mut lines = vec![format!("trait{}", spelling.of_generics(&item.generics))];
     let bound = |bound: &TypeParamBound| match bound {
@@ -83,7 +83,8 @@ fn contract(item: &ItemTrait, spelling: Spelling<'_>) -> Vec<String> {
     lines
 }
 
-/// Describes the public fields. A literal or pattern may list all fields if all are public and the type is exhaustive.
+/// Describes the public fields. If all fields are public and the type is exhaustive, a further line says so, because
+/// other crates can then list all fields in a literal or pattern.
 fn fields(
     fields: &Fields,
     attributes: &[Attribute],

@@ -81,7 +81,7 @@ impl Interface {
     }
 }
 
-/// Every public path below `path`, which leads through `modules`.
+/// Returns every public path below `path`. `modules` holds the modules along `path`.
 fn exports(sources: &Sources, path: &str, modules: &[ModuleId]) -> Vec<(String, Target)> {
     let mut found = Vec::new();
     for (name, target) in Resolver::new(sources).exports(modules[modules.len() - 1]) {

@@ -10,7 +10,7 @@ use syn::{GenericArgument, Ident, Item, Path, PathArguments, PathSegment, Type};
 use crate::modules::{ItemId, ModuleId, Sources};
 use crate::resolve::{Resolver, Target};
 
-/// Stands for a type or trait that other crates cannot name.
+/// The placeholder for a type or trait that other crates cannot name.
 pub(crate) const PRIVATE: &str = "__private";
 
 /// Rewrites the paths in a declaration.

@@ -206,8 +206,8 @@ fn kubernetes_dir() -> PathBuf {
     server.expect("it is in PATH").with_file_name("")
 }
 
-/// Writes the workstation's files. The workstation is just the lab's network namespace, from which it can enter the
-/// nodes.
+/// Writes the workstation's files. The workstation is just the lab's network namespace, from which commands can enter
+/// the nodes.
 fn write_workstation(lab: &Lab, nodes: &[Node], dir: &Path) {
     let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
     let home = dir.display();

@@ -1,10 +1,11 @@
 //! Runs the real Kubernetes programs on our daemons for tests, in the namespaces of swarm-tests' lab.
 //!
-//! An API server takes long to start, so a story is one [`Cluster`] and many steps. A step is a script in `steps/`
-//! with the commands that a user types, and the system tests run the same ones on machines. `lab/` has the scripts that
-//! keep a kubelet away from this host's settings and cgroups, and `suites/` those that run Kubernetes' own tests.
+//! An API server is slow to start, so each test (a "story") runs many steps on one [`Cluster`]. A step is a script in
+//! `steps/` with the commands that a user types, and the system tests run the same steps on machines. `lab/` has the
+//! scripts that keep a kubelet away from this host's settings and cgroups, and `suites/` has the scripts that run
+//! Kubernetes' own tests.
 //!
-//! It needs `cargo build --workspace`, and in `PATH` what `cargo xtask setup --references` installs.
+//! The tests need `cargo build --workspace`, and the programs from `cargo xtask setup --references` in `PATH`.
 
 mod cluster;
 mod story;

@@ -5,7 +5,8 @@ use std::fmt::Display;
 use std::fs::File;
 use std::io::Write as _;
 
-/// Names a file that gets a line for each test that cannot run. `cargo xtask test --quick` leaves those tests out.
+/// The environment variable that names a file in which each test that cannot run is listed. `cargo xtask test --quick`
+/// leaves those tests out.
 const LIST: &str = "TESTS_NOT_RUN";
 
 /// Fails the test because it lacks a program or a privilege.

@@ -18,7 +18,7 @@ use test_kit::Daemon;
 use super::{Namespace, START_TIMEOUT};
 use crate::{Release, eventually};
 
-/// The firmware's UUID of every computer, as on many cheap boards.
+/// The firmware UUID of the test computers. They all share it, as many cheap boards do.
 pub const UUID: &str = "03000200-0400-0500-0006-000700080009";
 
 const OVMF: &str = "/usr/share/OVMF";

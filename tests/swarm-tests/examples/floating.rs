@@ -1,8 +1,8 @@
 //! Measures how long a floating address is unreachable after its holder loses power, for our implementation and for
 //! keepalived. Prints JSON.
 //!
-//! `cargo xtask bench --only mesh` runs it. One machine holds both addresses and leads the store, so both meet the same
-//! crash. keepalived has its defaults.
+//! `cargo xtask bench --only mesh` runs it. One machine holds both addresses and leads the store, so both
+//! implementations face the same crash. keepalived uses its default settings.
 
 use std::net::{SocketAddr, TcpStream};
 use std::thread::{scope, sleep};

@@ -118,13 +118,13 @@ impl Home {
     }
 }
 
-/// Whether a node's kernel has an address.
+/// Returns whether `address` is assigned in the node's kernel.
 #[must_use]
 pub fn has(node: &Node, address: &str) -> bool {
     node.inside(|| std::net::UdpSocket::bind((address, 0)).is_ok())
 }
 
-/// Waits until exactly one of these nodes has an address.
+/// Waits until exactly one of these nodes has `address`, and returns that node.
 #[track_caller]
 pub fn holder<'a>(nodes: impl IntoIterator<Item = &'a Node> + Clone, address: &str) -> &'a Node {
     let mut holders = Vec::new();

@@ -35,7 +35,7 @@ impl Lab {
         self.switch.file("net")
     }
 
-    /// A swarm of one manager, which comes first, and workers. All are ready.
+    /// Starts a swarm whose first node is its manager and whose other nodes are workers. Returns when all are ready.
     #[must_use]
     pub fn swarm<const N: usize>(&self) -> [Node; N] {
         self.swarm_with_managers(1)

@@ -3,7 +3,8 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 
-/// The first process reaps orphans until its input is closed. `/run` hides the sockets of the host's daemons.
+/// The script of the namespaces' first process, which reaps orphans until its input is closed. It mounts a private
+/// `/run` to hide the sockets of the host's daemons.
 const INIT: &str =
     "ip link set lo up && hostname \"$1\" && mount -t tmpfs run /run && echo ready && cat; exit";
 

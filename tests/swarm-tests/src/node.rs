@@ -170,7 +170,7 @@ impl Node {
         });
     }
 
-    /// The network namespace of one of its containers.
+    /// Opens the network namespace of one of the node's containers.
     #[must_use]
     pub fn container_network(&self, container: &str) -> std::fs::File {
         let pid = self.must(&format!("docker inspect -f '{{{{.State.Pid}}}}' {container}"));

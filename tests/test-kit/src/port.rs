@@ -1,7 +1,8 @@
-//! Ports for programs that a test starts.
+//! Allocates ports for programs that a test starts.
 //!
-//! A port from `bind(0)` may go to another test, or to an outgoing connection, before the program binds it. These come
-//! from a range that neither the kernel nor rmachine chooses from, and each is reserved until the test's process ends.
+//! A port from `bind(0)` may go to another test, or to an outgoing connection, before the program binds it. The ports
+//! from this module come from a range that neither the kernel nor rmachine chooses from, and each is reserved until the
+//! test's process ends.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};

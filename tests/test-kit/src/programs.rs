@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Where cargo puts a program of this workspace. It is there only if its crate was built.
+/// Returns the path at which cargo puts a program of this workspace. The program exists only if its crate was built.
 ///
 /// # Panics
 /// The test does not run from cargo's target directory.

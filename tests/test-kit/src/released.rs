@@ -1,8 +1,8 @@
 //! Provides the sample data recorded from earlier releases, which is in `tests/released`.
 //!
-//! Their container images held busybox, which is under the GPL, so its bytes are zeros in the archives. Each line of
-//! `ARCHIVE.busybox` names a file below the archive's data directory, an offset in it, and the range of busybox that
-//! belongs there.
+//! The recorded container images held busybox, which is under the GPL, so its bytes are replaced by zeros in the
+//! archives. Each line of `ARCHIVE.busybox` names a file below the archive's data directory, an offset in that file,
+//! and the byte range of busybox that belongs there.
 
 use std::fs::File;
 use std::io;

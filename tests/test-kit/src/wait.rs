@@ -70,7 +70,8 @@ impl Wait {
         self.backing_off_ms(pause, pause, 1)
     }
 
-    /// Pauses for a fraction of the time waited so far: for polls that take CPU time from what they wait for.
+    /// Makes each pause a fraction of the time waited so far. Use it for polls that take CPU time away from what they
+    /// wait for.
     #[must_use]
     pub const fn backing_off_ms(self, shortest: u64, longest: u64, divisor: u32) -> Self {
         let shortest_pause = Duration::from_millis(shortest);

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use system_tests::{Web, bad_config, refusal};
 
-/// Checks that every reader of the config `name` rejects it with the message `sentence`.
+/// Checks that both `rmachine create` and a booting machine reject the config `name` with the message `sentence`.
 fn is_refused_with(name: &str, sentence: &str) -> Result<()> {
     let refusal = refusal(name, &bad_config(name)?)?;
     ensure!(refusal.console.ends_with(sentence), "{name}: the console says `{}`", refusal.console);

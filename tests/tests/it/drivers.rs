@@ -69,7 +69,8 @@ fn machines_of_three_drivers_form_a_cluster() -> Result<()> {
     lan.rmachine("ssh host sudo test ! -e /var/lib/fleet/tls").map(drop)
 }
 
-/// Creates the machine `c` with the `generic` driver. Without its certificates, the host has no owner.
+/// Creates the machine `c` with the `generic` driver. The host's certificates are removed first, so that it has no
+/// owner.
 fn adopt_a_host(lan: &Lan) -> Result<()> {
     lan.create(4, &format!("{ON_TAP} tap4 host"))?;
     lan.rmachine("ssh host sudo rm /etc/docker/ca.pem /etc/docker/server.pem")?;

@@ -37,7 +37,8 @@ fn units_as_people_gave_them_to_fleet_run_as_they_are() -> Result<()> {
     those_that_belong_together_stop_together(&there)
 }
 
-/// The files of `units/` in this crate; `states` is what is expected of them.
+/// Builds a config with the units in this crate's `units/` directory. The file `states` there lists their expected
+/// states.
 fn units(image: &str) -> Result<Config> {
     let mut config = Config::default();
     for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("units"))? {
@@ -73,7 +74,7 @@ fn every_unit_gets_where_it_should(there: &dyn Fn(&str) -> Result<String>) -> Re
     settled.with_context(|| wrong.join("\n"))
 }
 
-/// `Id=`, `ActiveState=` and `SubState=` of one unit.
+/// Parses the `Id=`, `ActiveState=` and `SubState=` lines of one unit.
 fn state(block: &str) -> Option<(&str, String)> {
     let value = |key: &str| block.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
     Some((value("Id")?, format!("{} {}", value("ActiveState")?, value("SubState")?)))

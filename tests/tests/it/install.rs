@@ -96,7 +96,7 @@ fn cargo_install_gives_a_program_that_fetches_its_image() -> Result<()> {
     creates_a_machine(&debian, &serve, "w1")
 }
 
-/// The ordinary user runs the script `prepare`, and then makes a machine and logs in to it.
+/// Runs the script `prepare` as the ordinary user, then creates a machine and logs in to it.
 fn creates_a_machine(debian: &Debian, prepare: &str, name: &str) -> Result<()> {
     let script = format!(
         "{prepare}

@@ -23,7 +23,7 @@ enum Drive {
     Usb,
 }
 
-/// Puts a medium first in the boot order, where it stays.
+/// Inserts a boot medium, which stays first in the boot order.
 fn insert(computer: Computer, drive: Drive, file: &Path) -> Computer {
     let (media, controller, device) = match drive {
         Drive::Cd => ("cdrom", "ich9-ahci", "ide-cd"),

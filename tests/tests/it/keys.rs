@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(300);
 const SSH: &str = "log in by ssh";
 const SIGN: &str = "sign certificates";
 const ENGINE: &str = "use the engine";
-/// What a key may allow, with the port, path and body of a request for that.
+/// The kinds of access that a key may grant, each with the port, path and body of a request that tests it.
 const REQUESTS: [(&str, u16, &str, &str); 9] = [
     (ENGINE, 2376, "/info", ""),
     ("list machines on 2377", 2377, "/fleet/v1/machines", ""),
@@ -154,8 +154,8 @@ impl<'a> Manager<'a> {
     }
 }
 
-/// The port of a line of /proc/net/tcp, if it listens beyond the loopback and 10.0.2.15. That address is on QEMU's own
-/// network, where the engine relays name queries.
+/// Returns the port in a line of /proc/net/tcp, if the socket listens on an address other than loopback and 10.0.2.15.
+/// The latter is on QEMU's user network, where the engine relays DNS queries.
 fn public_port(line: &str) -> Option<u16> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let (address, port) = fields.get(1)?.split_once(':')?;

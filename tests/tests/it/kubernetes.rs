@@ -29,7 +29,7 @@ spec:
   volumes: [{name: settings, configMap: {name: settings}}]
 END
 "#;
-/// What the steps need of their rig.
+/// The script that installs the helper programs `on` and `docker-on`, which the steps need.
 const PROGRAMS: &str = r#"
     cd .local/bin
     cat > on <<'END'

@@ -155,7 +155,7 @@ fn containers_reach_the_workstations_networks_and_all_its_name_servers() -> Resu
     says(&here, "rmachine doctor", "the network `app` of `dev` (172.20.0.0/16) hides")
 }
 
-/// The steps are in `tests/laptop/host.sh`, which is reread for each step. Every step runs even after a failure, so
+/// Runs the steps in `tests/laptop/host.sh`, which is reread for each step. Every step runs even after a failure, so
 /// that one boot finds all faults.
 #[test]
 fn host_means_the_workstation_or_docker_says_why_not() -> Result<()> {

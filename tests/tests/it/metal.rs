@@ -3,7 +3,8 @@
 use anyhow::{Result, ensure};
 use system_tests::{Plain, Release};
 
-/// The kernel's driver, and QEMU's devices for a disk behind it. The drive has the driver's name.
+/// The disk controllers, each as its kernel driver and the QEMU devices for a disk behind it. Each drive is named after
+/// its driver.
 const CONTROLLERS: [(&str, &str); 6] = [
     ("nvme", "nvme,serial=1"),
     ("ahci", "ich9-ahci,id=sata ide-hd,bus=sata.0"),
@@ -13,7 +14,7 @@ const CONTROLLERS: [(&str, &str); 6] = [
     ("vmw_pvscsi", "pvscsi,id=vmware scsi-hd,bus=vmware.0"),
     ("usb-storage", "qemu-xhci,id=usb usb-storage,bus=usb.0"),
 ];
-/// The kernel's driver, and QEMU's device.
+/// The network cards, each as its kernel driver and its QEMU device.
 const CARDS: [(&str, &str); 5] = [
     ("e1000", "e1000"),
     ("e1000e", "e1000e"),
@@ -22,8 +23,8 @@ const CARDS: [(&str, &str); 5] = [
     ("vmxnet3", "vmxnet3"),
 ];
 
-/// Prints the drivers above each disk with the first line on it, and the driver of each card
-/// with its addresses.
+/// The script that prints each disk's chain of drivers with the disk's first line, and each card's driver with its
+/// addresses.
 const SURVEY: &str = r#"
     for disk in /sys/block/sd* /sys/block/nvme*; do
         path=$(readlink -f $disk)

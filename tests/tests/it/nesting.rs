@@ -11,7 +11,8 @@ use system_tests::{Workstation, busybox, debian_tar, eventually, ran};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/nesting");
 const PACKAGES: &[&str] = &["systemd", "docker.io", "docker-cli", "docker-buildx"];
-/// `BUILDKIT_DIR` may name a directory with `buildkitd` and `buildctl`, which Debian lacks.
+/// The script that copies the test's scripts into the working directory. `BUILDKIT_DIR` may name a directory with
+/// `buildkitd` and `buildctl`, which Debian lacks.
 const COPY: &str = r#"
     cp "$0"/* .
     if [ -n "$BUILDKIT_DIR" ]; then cp -r "$BUILDKIT_DIR" buildkit; fi"#;

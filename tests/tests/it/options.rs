@@ -116,7 +116,7 @@ fn an_upgrade_changes_the_image_and_comes_back_from_one_that_does_not_boot() -> 
     Ok(())
 }
 
-/// The image under test as another version, with its initramfs changed.
+/// Creates a copy of the image under test with another version and a changed initramfs.
 fn release(dir: &Path, version: &str, change: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
     let source = image().context("there is no image to make a second one of")?;
     fs::create_dir_all(dir)?;

@@ -63,7 +63,8 @@ fn without_a_router_a_diskless_worker_joins_under_secure_boot() -> Result<()> {
     Ok(())
 }
 
-/// Creates a cluster of one computer, and checks that the cluster is refused until that computer is its manager.
+/// Creates a cluster of one computer, and checks that `pxe serve` refuses the cluster until that computer is its
+/// manager.
 fn cluster(lan: &Lan) -> Result<(Computer, Workstation)> {
     let here = Workstation::unprivileged()?;
     lan.allow_sudo(&here)?;

@@ -1,4 +1,4 @@
-//! A create that is killed or interrupted midway.
+//! Tests a `create` that is killed or interrupted midway.
 
 use std::process::{Command, Stdio};
 use std::thread::sleep;

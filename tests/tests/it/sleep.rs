@@ -92,7 +92,8 @@ fn import(here: &Workstation) -> Result<()> {
     here.sh(&format!("docker import {} app", busybox(here.home())?.display())).map(drop)
 }
 
-/// In each cycle one request wakes the machine, and a second comes at about the time when it falls asleep again.
+/// Races requests against the machine falling asleep. In each cycle one request wakes the machine, and a second request
+/// arrives at about the time when it falls asleep again.
 fn race(here: &Workstation, cycles: u32) -> Result<()> {
     let ssh = format!("127.0.0.1:{}", here.sh("rmachine inspect -f '{{.Driver.SSHPort}}' dev")?.trim());
     let request = |turn: u32| match turn % 25 {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use system_tests::{Plain, Web, iso};
 
-/// The machine is up, with the config from `source`. Returns its name, addresses and IPv6 routes.
+/// Starts the machine, and checks that it took its config from `source`. Returns its name, addresses and IPv6 routes.
 fn took_its_config_from(machine: &Plain, source: &str) -> Result<String> {
     let mut running = machine.start()?;
     running.reached("ready")?;

@@ -11,7 +11,8 @@ use system_tests::{Web, Workstation, busybox, eventually, processes_naming, ran}
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// The web service renders its page from a source file, a row of the database and an answer of the workstation.
+/// The script that sets up the project. Its web service renders a page from a source file, a database row and a
+/// response from the workstation.
 const PROJECT: &str = r#"
     mkdir -p shop/src; cd shop
     echo first > src/page; echo 5432 > db.conf

@@ -1,16 +1,16 @@
 //! Measures the time from the start of a machine's kernel until every API responds, and compares it with the time that
 //! the kernel needs to reach PID 1.
 //!
-//! The machine counts time by the instructions it executes (`-icount`), so that a busy host changes
-//! nothing. Nor does it sleep (`idle=poll`): the clock of a machine that sleeps leaps to its next timer, and
-//! how often it does that while it waits for its disk is up to the host. The figures of several runs on a
-//! busy host differ by less than one in a hundred.
+//! The machine counts time by the instructions it executes (`-icount`), so that a busy host changes nothing. The
+//! machine also never sleeps (`idle=poll`). A sleeping machine's clock leaps to its next timer, and the host would
+//! determine how often that happens while the machine waits for its disk. The figures of several runs on a busy host
+//! differ by less than 1%.
 //!
-//! Under emulation a start pays for each line of code that runs for the first time, far more than for loops. So
-//! before it serves, a daemon does only what serving needs: it compiles no expression for a log filter, sets up no
-//! flags when there are none, and does not sync what can be created again. To see where a start spends its time,
-//! boot with `--qemu-cmdline "trace_event=raw_syscalls:sys_enter,raw_syscalls:sys_exit trace_buf_size=40M"` and
-//! read tracefs. Turn `tracing_on` off first, or the read never ends.
+//! Under emulation, code that runs for the first time costs far more than loops do. So before it serves, a daemon does
+//! only what serving needs: it compiles no expression for a log filter, sets up no flags when there are none, and does
+//! not sync what can be created again. To see where a start spends its time, boot with `--qemu-cmdline
+//! "trace_event=raw_syscalls:sys_enter,raw_syscalls:sys_exit trace_buf_size=40M"` and read tracefs. Turn `tracing_on`
+//! off first, or the read never ends.
 
 use anyhow::{Result, bail};
 

@@ -37,13 +37,13 @@ pub(super) fn run(release: &Release, json: bool) -> Result<()> {
     Ok(())
 }
 
-/// Bytes of the kernel and of the initramfs with the root.
+/// Returns the size in bytes of the kernel and of the initramfs, which contains the root file system.
 pub(super) fn image_size(release: &Release) -> u64 {
     let manifest = &release.manifest;
     manifest.files[&manifest.kernel].size + manifest.files[&manifest.initramfs].size
 }
 
-/// MiB in use with engine, store and fleet.
+/// Returns the MiB in use on a machine that runs the engine, the store and fleet.
 pub(super) fn used_by_all_daemons() -> Result<f64> {
     let guest = Guest::create("footprint", &["kv.service", "fleet.service"], &["--qemu-memory", "512"])?;
     Ok(measure(&guest, "all")?.0)

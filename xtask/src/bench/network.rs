@@ -53,7 +53,8 @@ fn machine(program: &Path, forwarded_by_qemu: SocketAddr) -> Result<Guest> {
     Ok(guest)
 }
 
-/// Runs each kind of work against our address and QEMU's, in turn. The ratio of throughput is that of the worse direction.
+/// Runs each workload alternately against our address and QEMU's. The throughput ratio is taken from the worse
+/// direction.
 fn compare(addresses: [String; 2], run: impl Fn(&str, &str) -> Result<String>) -> Result<Value> {
     let mut figures = json!({});
     let mut measure = |work: &str| -> Result<f64> {

@@ -100,7 +100,7 @@ fn machine() -> Result<Value> {
     Ok(figures)
 }
 
-/// Measures an installation, using the program that has the tests' network of bare computers.
+/// Measures an installation by running `install-bench`, which sets up the tests' network of bare computers.
 fn install() -> Result<Value> {
     setup::run(&setup::Args { references: true })?;
     let release = image::build(&image::Args::default(), &mut Progress::new())?;

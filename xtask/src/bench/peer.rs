@@ -1,8 +1,8 @@
 //! Compares waiting times and resource use on a workstation between our machine and a Debian guest with the same size
 //! and QEMU.
 //!
-//! Emulation distorts what a guest's CPU does. So each time comes with the workstation's share: the CPU time of clients,
-//! helpers, file servers and QEMU, without the thread that runs the guest.
+//! Emulation distorts the cost of work on the guest's CPU. So each time is reported together with the workstation's
+//! share: the CPU time of clients, helpers, file servers and QEMU, without the thread that runs the guest.
 
 mod cluster;
 mod debian;

@@ -20,7 +20,8 @@ use crate::{cargo, image};
 const ROUNDS: usize = 5;
 const BYTES: usize = 32 << 20;
 const BURST: usize = 500;
-/// A connection that opens within this time lost no SYN, since the kernel repeats a dropped SYN after a second.
+/// The connect time below which no SYN can have been dropped, since the kernel repeats a dropped SYN only after a
+/// second.
 const NOT_DROPPED: Duration = Duration::from_millis(950);
 const LIMIT: Duration = Duration::from_secs(120);
 /// The machine's ports: a sender, a receiver, and kvd, whose backlog is long enough for a burst.

@@ -42,7 +42,8 @@ const WORK: [(&str, &str); 12] = [
     ),
 ];
 
-/// Prints the table. A directory among `rest` is a metal release to measure instead of this checkout's.
+/// Prints the table. If `rest` names a directory, the metal release in it is measured instead of this checkout's
+/// release.
 pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
     let figures = match rest {
         [] => for_targets()?,

@@ -7,7 +7,8 @@ use anyhow::Result;
 use crate::workspace::Workspace;
 use crate::{docs, tidy};
 
-/// Cargo's flags for these packages. As in `pure_packages`, the two programs turn on the features of the whole workspace.
+/// Returns cargo's flags for the packages that have examples. As in `pure_packages`, two programs are added to enable
+/// the same features as the whole workspace.
 pub(super) fn packages() -> Result<BTreeSet<String>> {
     let workspace = Workspace::read()?;
     let mut names = vec!["hostbox", docs::MANUAL_PAGES];

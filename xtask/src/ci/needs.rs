@@ -15,7 +15,8 @@ use crate::{
     release, setup,
 };
 
-/// `long-tests.toml` has these names in lower case, with hyphens. They are prepared in this order.
+/// A prerequisite of some tests. `long-tests.toml` has these names in lower case, with hyphens. Needs are prepared in
+/// the order of the variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Need {
@@ -54,7 +55,7 @@ impl Preparations {
         Ok(())
     }
 
-    /// Prepares a need, and returns whether it is available. A failure affects only the tests with that need.
+    /// Prepares a prerequisite, and returns whether it is available. A failure affects only the tests that need it.
     pub(super) fn provide(&mut self, need: Need, progress: &mut Progress) -> bool {
         if let Some(&is_there) = self.attempted.get(&need) {
             return is_there;

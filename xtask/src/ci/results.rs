@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::Test;
 
-/// How many long tests share a call of nextest. A time limit takes effect between calls, and a core idles at the end of each.
+/// How many long tests share one call of nextest. A time limit takes effect only between calls, but a core sits idle at
+/// the end of each call.
 const BATCH: usize = 8;
 
 /// One line of the file of results.
@@ -65,8 +66,8 @@ impl Results {
 
     /// Groups the tests that have not passed into batches, one per call of nextest.
     ///
-    /// Long tests that passed on other code come late, since they are least likely to find a fault. Those that failed on
-    /// this code come last, or runs with a time limit would never get past them.
+    /// Long tests that passed on another version of the code come late, since they are least likely to find a fault.
+    /// Tests that failed on this version come last, because runs with a time limit would otherwise never get past them.
     pub(super) fn batches<'a>(&self, tests: &'a [Test]) -> Vec<Vec<&'a Test>> {
         let remaining = tests.iter().filter(|test| !self.has_passed(test));
         let (mut long, short): (Vec<_>, Vec<_>) = remaining.partition(|test| test.is_long);

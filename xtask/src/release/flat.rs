@@ -1,4 +1,5 @@
-//! A release without directories, as hosts such as GitHub need it: `vm/vmlinuz` becomes `vm-vmlinuz`. It has boot disks too.
+//! Builds a release without directories, as hosts such as GitHub require: `vm/vmlinuz` becomes `vm-vmlinuz`. Such a
+//! release also includes boot disks.
 
 use std::fs;
 use std::path::Path;

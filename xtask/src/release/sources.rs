@@ -17,7 +17,7 @@ use images::programs::Profile;
 use super::VERSION;
 use crate::{cargo, image};
 
-/// The directory of the sources, in a release that has directories and in a release source.
+/// The name of the directory that holds the sources, both in a release that is not flat and on a release server.
 pub(crate) const DIR: &str = "sources";
 
 /// The flags that `release` and `new-kernel` have for sources.

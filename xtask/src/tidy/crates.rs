@@ -10,10 +10,10 @@ use crate::workspace::Package;
 const LAYERS: &[&[&str]] =
     &[&["hostos"], &["engine", "kv"], &["fleetd"], &["machine"], &["images"], &["tests", "xtask"]];
 
-/// What the tests of every area may use. These depend on the bottom layer only.
+/// The crates that the tests of every area may use. They depend only on the bottom layer.
 const TEST_SUPPORT: &[&str] = &["must-run", "test-kit"];
 
-/// Crates that take time, disk and network as arguments.
+/// The pure crates, which get the time, the disk and the network only through arguments.
 pub(crate) const PURE: &[&str] = &[
     "access-core",
     "apply-core",

@@ -1,5 +1,5 @@
-//! Checks that only `replace-file` replaces files. Any other method would need a rename, so every rename must be listed
-//! with a reason.
+//! Checks that only the crate `replace-file` replaces files. Any other way to replace a file would need a rename, so
+//! every rename must be listed here with a reason.
 
 use super::Files;
 use super::sources::product_uses;

@@ -24,7 +24,7 @@ struct Member {
     serves: bool,
     /// The leader that this member names, if not the real one.
     stale_leader: Option<u64>,
-    /// Requests that a real member would have held until it had a leader.
+    /// The number of requests that a real member would have left unanswered until it had a leader.
     held_requests: u32,
     /// Whether this member's fleet responds only after another member got a request.
     is_slow: bool,
@@ -42,7 +42,8 @@ struct Demo {
 }
 
 impl Demo {
-    /// Creates a cluster `demo`; `b!` is a member that does not serve.
+    /// Creates a cluster named `demo` with these machines. A name that ends in `!`, such as `b!`, is a member that does
+    /// not serve.
     fn new(machines: &[&str]) -> Self {
         Self::with_certificates_of(machines, time::OffsetDateTime::now_utc())
     }

@@ -1,10 +1,12 @@
 //! Golden tests of every command: its arguments, its output on both streams, and its exit code.
 //!
-//! A script in `golden/` is a line `$ VARIABLE=… rmachine …` (a whole shell line, so pipes work) and
-//! below it what that prints. Lines from stderr begin with `! `, an exit code other than 0 stands last
-//! as `[N]`. `$ENGINE` is the address of an engine that answers, and shows as ENGINE; nothing answers at
-//! 127.0.0.N:1. The store's directory shows as STORE, a time as TIME, an empty line as `~`; `## ` begins a comment. `UPDATE_GOLDEN=1` writes down what comes out; read the
-//! difference before you commit it.
+//! A script in `golden/` consists of lines `$ VARIABLE=… rmachine …`, each followed by its output. Each is a whole
+//! shell line, so pipes work. Lines from stderr begin with `! `, and a non-zero exit code comes last as `[N]`.
+//! `$ENGINE` is the address of an engine that answers, and appears in the output as ENGINE. Nothing answers at
+//! 127.0.0.N:1. The store's directory appears as STORE, a time as TIME, and an empty line as `~`. `## ` begins a
+//! comment.
+//!
+//! `UPDATE_GOLDEN=1` rewrites the scripts with the actual output. Review the diff before you commit it.
 
 use std::fmt::Write as _;
 use std::path::Path;

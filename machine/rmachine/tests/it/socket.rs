@@ -60,7 +60,8 @@ impl User {
     }
 }
 
-/// Answers with the request's path, body and number on its connection, unless the path asks for something else.
+/// Answers each request with its path, its body and whether the connection was reused. Some paths select other
+/// behaviour, such as a stream.
 fn talk(mut stream: Stream, hangups: &Sender<()>) -> Option<()> {
     let say = |stream: &mut Stream, text: &str| stream.get_mut().write_all(text.as_bytes()).ok();
     for number in 1.. {

@@ -10,7 +10,8 @@ use crate::site::{Site, machine_id};
 
 const MEMBER: &str = "https://192.168.77.1:49153";
 
-/// Imports a certificate as the manual says, and answers the browser's question in advance.
+/// Starts a browser with a client certificate that is imported as the manual describes. The certificate is preselected,
+/// so that the browser does not prompt.
 fn browser_of(site: &Site, node: &Node, holder: Holder) -> Browser {
     site.certify_user("user", holder);
     let choice = json!({"auto_select_certificate": {format!("{MEMBER},*"): {"setting": {"filters": [{}]}}}});

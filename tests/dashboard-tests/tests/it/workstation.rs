@@ -78,7 +78,7 @@ fn a_machine_without_a_cluster_is_shown() {
     tab.audit();
 }
 
-/// The files of a QEMU machine that was ready, had a warning, and never shut down.
+/// Writes the files of a QEMU machine that became ready, reported a warning, and never shut down.
 fn add_killed_machine(site: &Site, name: &str) {
     let record = std::fs::read(site.path("store/machines/node1/config.json")).unwrap();
     let mut record: serde_json::Value = serde_json::from_slice(&record).unwrap();

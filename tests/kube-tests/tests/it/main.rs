@@ -17,7 +17,7 @@ fn a_manager_and_a_worker_run_everyday_workloads() {
     story.finish();
 }
 
-/// Checks the steps rather than the product.
+/// Runs steps against containerd and kube-proxy, which validates the steps themselves rather than the product.
 #[test]
 fn the_steps_hold_on_containerd_and_kube_proxy() {
     let Some(cluster) = Cluster::start(1, 1, settings()) else { return };

@@ -98,7 +98,7 @@ fn start_store(node: &Node) {
     ));
 }
 
-/// fleetd runs as a unit of the real supervisor, below the cgroup that the node removes at its end.
+/// Starts fleetd as a unit of the real supervisor, below the cgroup that the node removes when it is dropped.
 fn start_fleet(node: &Node, cgroups: &str) {
     let dir = node.dir().display();
     let id = machine_id(node);

@@ -1,4 +1,5 @@
-//! Debian's Prometheus scrapes a cluster with what `rmachine monitoring` wrote, and the machines keep a history.
+//! Tests that Debian's Prometheus scrapes a cluster with the files from `rmachine monitoring`, and that the machines
+//! keep a history.
 
 use metrics_api::{History, Kind};
 use serde_json::Value;
@@ -69,7 +70,8 @@ fn prometheus_fills_every_panel_and_machines_keep_a_history() {
     }
 }
 
-/// Leaves in `out` a configuration that a user has moved and edited.
+/// Writes the monitoring configuration, moves it to `out` and edits it as a user would, and checks that a second run
+/// keeps the edit.
 fn configure(node: &Node) {
     write(node, "other/prometheus.yml", "scrape_configs: []");
     node.refuses(&rmachine("monitoring -o other"), "does not scrape cluster `demo`");

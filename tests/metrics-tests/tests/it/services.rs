@@ -1,4 +1,4 @@
-//! A swarm service scales by a metric that it exports, before and after its leader loses power.
+//! Tests that a swarm service scales by a metric that it exports, before and after the swarm's leader loses power.
 
 use swarm_tests::{Lab, Node};
 

@@ -95,7 +95,7 @@ fn postgresql_keeps_every_row_and_a_web_service_every_request() {
     home.client.wait_for(status, "volume: db.1: data stayed on node2 (volume data)");
 }
 
-/// Does what the updater of a host does, and stays off until the swarm has noticed.
+/// Restarts a node as a host's updater would, and keeps the node off until the swarm has marked it as down.
 fn update_host(home: &Home, node: &Node) {
     let other = home.others(node)[0];
     let body = json!({"client_params": {"id": node.must("cat etc/machine-id"), "group": "default"}});
@@ -116,7 +116,7 @@ fn update_host(home: &Home, node: &Node) {
     home.client.wait_for(&format!("curl -fsS -m 2 -o /dev/null {}:8080/passwd", node.address), "");
 }
 
-/// Sends requests to all nodes but one for as long as `work` takes. None may fail.
+/// Sends requests to all nodes other than `except` while `work` runs. No request may fail.
 fn under_load(home: &Home, except: &Node, work: impl FnOnce() + Send) {
     std::thread::scope(|scope| {
         let work = scope.spawn(work);

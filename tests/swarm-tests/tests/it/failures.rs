@@ -25,7 +25,8 @@ fn lines(nodes: &[&Node], command: &str) -> Vec<String> {
     lines
 }
 
-/// Waits until each of the three slots has exactly one container on these nodes, the one that the swarm names.
+/// Waits until each of the three slots has exactly one container on these nodes, and that container belongs to the task
+/// that the swarm lists.
 #[track_caller]
 fn converged(nodes: &[&Node]) -> Vec<String> {
     nodes[0].wait_for("docker node ls | grep -c Ready", &nodes.len().to_string());

@@ -20,7 +20,7 @@ fn renumber(node: &Node, address: &str) {
     node.must(&format!("ip address flush dev eth0; ip address add {address}/24 dev eth0"));
 }
 
-/// A certificate that ended yesterday, and its key.
+/// Returns a certificate that expired yesterday, and its key.
 fn expired(authority: &Authority, id: &str, node: &Node, role: MemberRole) -> (String, String) {
     let request = SigningRequest::create(id).unwrap();
     let names = [node.address.to_string(), "127.0.0.1".into()];

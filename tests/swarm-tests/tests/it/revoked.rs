@@ -6,7 +6,7 @@ use swarm_tests::{Lab, Node, built};
 use crate::membership::STATE;
 
 const TLS: &str = "/var/lib/fleet/tls";
-/// Fleet's API, the dashboard, a node's route, the Docker endpoint, and the tunnel to the engine.
+/// The requests to try: fleet's API, the dashboard, a node's route, the Docker endpoint, and the tunnel to the engine.
 const REQUESTS: [&str; 5] = [
     "/fleet/v1/machines",
     "/dashboard/",

@@ -23,8 +23,8 @@ const WRITER: &str = r#"trap 'sleep 0.5; echo $id >>$1; exit' TERM
 id=$(cat /proc/sys/kernel/random/uuid); while :; do echo $id >>$1; sleep 0.2; done"#;
 /// The names of the workloads. `pinned` is a service that is bound to one node, as if it had a local volume.
 const WORKLOADS: [&str; 3] = ["pinned", "service", "unit"];
-/// Shortens the store's history. By default it keeps an hour of history and 20,000 log entries, and usage levels off
-/// only after that.
+/// The command that shortens the store's history. By default the store keeps an hour of history and 20,000 log entries,
+/// and its resource usage levels off only after that.
 const SHORT_HISTORY: &str = "printf 'ETCD_%s\\n' AUTO_COMPACTION_RETENTION=20s SNAPSHOT_COUNT=100 SNAPSHOT_CATCHUP_ENTRIES=100 \
                              >>etc/kv.env";
 const OBEYED_WITHIN: Duration = Duration::from_secs(10);
@@ -183,7 +183,8 @@ impl Soak {
         }
     }
 
-    /// Puts back copies of the members' directories: the revision goes back, and nothing announces it.
+    /// Restores earlier copies of the members' data directories, so that the store's revision goes back without any
+    /// notice to its clients.
     fn restore(&mut self) {
         let with_store_stopped = |nodes: &[Node], line| {
             for line in ["systemctl stop kv", line, "systemctl start --no-block kv"] {
@@ -200,7 +201,8 @@ impl Soak {
         self.nodes.iter().for_each(|node| node.wait_for(later, "0"));
     }
 
-    /// Waits until all nodes are back and each workload has one writer, and checks that it never had two.
+    /// Waits until all nodes are back and each workload has one writer, and checks that no workload ever had two
+    /// writers.
     fn settle(&self, was_unreachable: bool) {
         for node in &self.nodes {
             node.wait_for("docker node ls | grep -c Ready", "3");

@@ -1,4 +1,4 @@
-//! Two x86 machines and one arm64 machine share services and units, and lose one of the three.
+//! Tests that two x86 machines and one arm64 machine share services and units, and survive the loss of one machine.
 
 use anyhow::{Context as _, Result, ensure};
 use system_tests::{Cluster, Registry, eventually};

@@ -25,7 +25,8 @@ const RESTARTED: &str = "
     for _ in $(seq 60); do docker exec kept uname -m && break; sleep 1; done
     docker inspect -f '{{.RestartCount}}' kept";
 
-/// What tonistiigi/binfmt does: it mounts binfmt_misc itself, registers an emulator of its own, and unmounts.
+/// A script that does what tonistiigi/binfmt does: it mounts binfmt_misc itself, registers its own emulator, and
+/// unmounts.
 const INSTALLER: &str = r#"
     docker import root.tar native >&2
     docker run --rm --privileged -v /opt/kept:/kept native sh -ec '

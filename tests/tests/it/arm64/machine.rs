@@ -59,8 +59,9 @@ fn builds(here: &Workstation) -> Result<()> {
     Ok(())
 }
 
-/// Checks shared directories across architectures. arm64's `O_LARGEFILE`, which every `open` sets, is x86's
-/// `O_NOFOLLOW`, and its `O_DIRECT` is x86's `O_DIRECTORY`.
+/// Checks shared directories across architectures, whose `open` flags have different values. arm64's `O_LARGEFILE`,
+/// which every `open` sets, has the value of x86's `O_NOFOLLOW`, and arm64's `O_DIRECT` has that of x86's
+/// `O_DIRECTORY`.
 fn shares(here: &Workstation) -> Result<()> {
     let script = "cd /site; cat page; echo second >> page; mkdir made; ln -s ../page made/link; \
                   dd if=made/link of=made/copy iflag=direct bs=4096 status=none; ls made";

@@ -11,8 +11,8 @@ use system_tests::{Workstation, busybox, busybox_for};
 
 const TIMEOUT: Duration = Duration::from_secs(240);
 
-/// An ordinary user who has images for both architectures, and in the home directory the roots of three container
-/// images: `root.tar` for amd64, `arm64/root.tar` and `armhf/root.tar`.
+/// Creates a workstation for an ordinary user who has images for both architectures. The home directory holds the root
+/// file systems of three container images: `root.tar` for amd64, `arm64/root.tar` and `armhf/root.tar`.
 fn workstation() -> Result<Workstation> {
     let here = Workstation::unprivileged()?;
     here.add_arm64()?;

@@ -99,7 +99,7 @@ fn three_empty_computers_become_a_cluster_that_outlives_its_parts() -> Result<()
     })
 }
 
-/// A command that the guide shows.
+/// Asserts that the guide shows this command, and returns the command.
 fn typed(line: &str) -> &str {
     assert!(COMMANDS.contains(&line), "the guide lacks `{line}`");
     line

@@ -98,8 +98,9 @@ fn begin_on_terminal(here: &Workstation, line: &str) -> Result<Console> {
     Console::of(script.env("RMACHINE_STORAGE_PATH", here.store()).env("SHELL", "/bin/sh"), TIMEOUT)
 }
 
-/// One step of a long story. With `STORY_PAUSE=FILE`, a failure creates that file and keeps the computers running.
-/// Deleting the file repeats the step, with whatever `RMACHINE_BIN` is by then; emptying it continues with the next.
+/// Runs one step of a long test. With `STORY_PAUSE=FILE`, a failure creates that file and keeps the computers running.
+/// Deleting the file repeats the step with the program that is then at `RMACHINE_BIN`. Emptying the file continues with
+/// the next step.
 pub(crate) fn step(name: &str, mut work: impl FnMut() -> Result<()>) -> Result<()> {
     loop {
         let start = Instant::now();

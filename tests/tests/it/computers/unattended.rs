@@ -139,7 +139,7 @@ impl Story {
         eventually("the store takes writes", LIMIT, || self.keys().len() >= before + 2)
     }
 
-    /// Waits until the cluster can bear the next fault.
+    /// Waits until the cluster has recovered enough to survive the next fault.
     fn is_whole(&self, computers: &[Computer]) -> Result<()> {
         for computer in computers {
             eventually(&format!("{} is a healthy member", computer.address()), LIMIT, || {

@@ -7,6 +7,6 @@ mod platforms;
 mod qemus;
 mod toolchain;
 
-/// A compose project on the machine `dev`, through a restart and a snapshot. It needs `PORT`, and `root.tar` in the home
-/// directory.
+/// The script that takes a compose project on the machine `dev` through a restart and a snapshot. It needs `PORT`, and
+/// `root.tar` in the home directory.
 const DAYS_WORK: &str = include_str!("days-work.sh");

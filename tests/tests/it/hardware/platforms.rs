@@ -35,7 +35,7 @@ const OTHERS: [(&str, &str); 7] = [
     ),
 ];
 
-/// Shows that the engine answers and the network has an address.
+/// A unit that shows that the engine answers and the network has an address.
 const REPORT: &str = "[Unit]\nWants=docker.service network-online.target\nAfter=docker.service network-online.target\n\
                       [Service]\nExecStart=/bin/sh -c 'docker ps && ip -o address | sed s/^/report:/ >/dev/console'\n\
                       [Install]\nWantedBy=multi-user.target\n";

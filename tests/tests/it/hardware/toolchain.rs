@@ -1,4 +1,5 @@
-//! The image works when Debian unstable's GCC, glibc and Rust have built it. `xtask/src/newest_toolchain.rs` does that.
+//! Tests that the image works when it is built with Debian unstable's GCC, glibc and Rust.
+//! `xtask/src/newest_toolchain.rs` builds that image.
 
 use anyhow::{Context as _, Result, ensure};
 use system_tests::{Release, Workstation, busybox};

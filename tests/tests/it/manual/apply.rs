@@ -11,7 +11,8 @@ use crate::updates::variant;
 
 const ALL_ARE_UPGRADED: &str =
     "for name in a b c; do rmachine ssh $name grep story.next /proc/cmdline || exit; done";
-/// The story's own network namespace gets this address, at which both machines and rmachine reach the bucket.
+/// The address at which both the machines and rmachine reach the bucket. It is assigned in the test's own network
+/// namespace.
 const S3_ADDRESS: &str = "192.0.2.10";
 const START_S3: &str = include_str!("../../../../machine/rmachine/tests/it/drivers/moto/s3.sh");
 /// Adds state that is not in the files, so that only the backup can restore it.

@@ -1,7 +1,8 @@
-//! Takes commands and their output out of a page.
+//! Extracts commands and their output from a page of the manual.
 //!
-//! An `sh` block has commands, unless `<!-- not run: REASON -->` is the line above it. A `text` block has some of the lines that
-//! the commands before it print, in their order. There, `…` stands for any part of a line, and the width of columns is free.
+//! An `sh` block has commands to run, unless the line above it is `<!-- not run: REASON -->`. A `text` block has some
+//! of the lines that the preceding commands print, in order. In a `text` block, `…` matches any part of a line, and
+//! column widths are ignored.
 
 use std::path::Path;
 
@@ -19,7 +20,7 @@ pub(crate) struct Block {
     pub(crate) not_run: Option<String>,
 }
 
-/// The blocks of a page, which is named from the root of the checkout.
+/// Reads the blocks of a page, whose path is relative to the root of the checkout.
 pub(crate) fn read(page: &str) -> Result<Vec<Block>> {
     // rmachine's tests include this file too, and their crate is at another depth.
     let checkout =

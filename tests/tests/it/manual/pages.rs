@@ -1,6 +1,8 @@
-//! Runs the commands of the README, of "Your first hour" and of some guides as they stand, as an ordinary user in an empty directory.
+//! Runs the commands of the README, of "Your first hour" and of some guides unchanged, as an ordinary user in an empty
+//! directory.
 //!
-//! Nothing is retried or waited for here: where a reader would have to wait, the page's commands must.
+//! The test neither retries nor waits. Wherever a reader would have to wait, the page's own commands must do the
+//! waiting.
 
 use anyhow::{Result, ensure};
 use system_tests::{Workstation, ran};

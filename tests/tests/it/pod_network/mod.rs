@@ -17,7 +17,7 @@ use anyhow::{Result, ensure};
 use system_tests::{Workstation, ran};
 
 const ON_MACHINE: &str = "POD_NETWORK_ON_MACHINE";
-/// `root.tar` with the programs of the rig and their libraries. `$0` is this executable.
+/// The script that packs the rig's programs and their libraries into `root.tar`. `$0` is this executable.
 const PACK: &str = r#"
     mkdir -p root/bin root/tmp
     cp "$0" root/bin/tests

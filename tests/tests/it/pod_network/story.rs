@@ -1,4 +1,4 @@
-//! Encryption is turned on and off. In between, the network between the nodes forwards nothing but WireGuard.
+//! Tests turning encryption on and off. While it is on, the network between the nodes forwards only WireGuard.
 
 use serde_json::json;
 use test_kit::{equal, eventually};

@@ -29,7 +29,8 @@ const INTERVALS: [(&str, &str, u32, u32); 10] = [
     ("web-platform/prometheus.yml", "interval:", 10, 30),
 ];
 
-/// Waits for a condition. Polls get rare, because they take CPU time from the programs that are starting.
+/// Waits for a condition. Polls become less frequent over time, because they take CPU time from the programs that are
+/// starting.
 pub fn until<O: Observation>(what: &str, holds: impl FnMut() -> O) -> Result<()> {
     poll(Wait::up_to(TIMEOUT).backing_off_ms(100, 10_000, 3), what, holds)
 }

@@ -8,7 +8,7 @@ use serde_json::json;
 use system_tests::{Workstation, busybox, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// WireGuard replaces the keys of a session after two minutes.
+/// The timeout for a key rotation. WireGuard replaces the keys of a session after two minutes.
 const ROTATION: Duration = Duration::from_secs(150);
 const VXLAN_PORT: u16 = 4789;
 const WIREGUARD_PORT: u16 = 4790;
@@ -122,7 +122,8 @@ impl Capture {
         Ok(packets)
     }
 
-    /// The receiver's index in the last WireGuard data packet to `w`. Each handshake chooses a new one with the keys.
+    /// Returns the receiver index in the last WireGuard data packet to `w`. Each handshake chooses a new index along
+    /// with the new keys.
     fn latest_session(&self) -> Result<Vec<u8>> {
         let is_data = |packet: &Vec<u8>| {
             let is_udp_to_w = packet[9] == 17 && packet[16..20] == [203, 0, 113, 2];

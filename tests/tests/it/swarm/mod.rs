@@ -1,5 +1,5 @@
-//! Two machines become a swarm by Docker's own commands, and keep serving through updates and faults.
-//! The machines of a cluster take the same commands.
+//! Tests that two machines become a swarm through Docker's own commands, and keep serving through updates and faults.
+//! The machines of a cluster accept the same commands.
 
 mod encryption;
 
@@ -125,7 +125,8 @@ fn rmachine_follows_a_cluster_that_docker_changes() -> Result<()> {
     until_voters(1)
 }
 
-/// `a` was demoted, which rmachine's record does not show, and `b` is the only manager.
+/// Checks that a demoted machine stays a worker. On entry `a` has been demoted, which rmachine's record does not show,
+/// and `b` is the only manager.
 fn a_demoted_machine_stays_a_worker(
     cluster: &Cluster,
     until_healthy: impl Fn() -> Result<()>,

@@ -15,7 +15,8 @@ const MACHINES: [&str; 3] = ["a", "b", "c"];
 const WEB: &str =
     "[Service]\nExecStart=/home/core/busybox httpd -f -p 8080 -h /usr/lib\n[X-Fleet]\nConflicts=web*\n";
 
-/// `a` and `b` have boot disks and `c` has none, so that both ways to restart use one lock.
+/// Tests updates in a cluster where `a` and `b` have boot disks and `c` has none, so that both kinds of restart share
+/// one lock.
 #[test]
 fn one_machine_tries_a_bad_release_and_all_take_a_good_one_in_turn() -> Result<()> {
     let source = Source::start()?;
@@ -49,7 +50,7 @@ fn one_machine_tries_a_bad_release_and_all_take_a_good_one_in_turn() -> Result<(
     the_lock_protects_the_quorum(here)
 }
 
-/// Three machines with UEFI boot disks update in turn without any command.
+/// Tests that three machines with UEFI boot disks update one at a time without any command.
 #[test]
 fn three_machines_take_turns_by_themselves() -> Result<()> {
     let source = Source::start()?;

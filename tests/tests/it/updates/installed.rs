@@ -13,7 +13,7 @@ use super::{Process, TIMEOUT, read_log, wait_for_line};
 
 const MAC: &str = "52:54:00:00:00:21";
 
-/// A SCSI disk, as in most clouds. The image must find its driver too.
+/// The QEMU devices for a SCSI disk, as in most clouds. The image must find the driver for it too.
 const SCSI: &str = "virtio-scsi-pci -device scsi-hd";
 
 fn start<'a>(store: &'a Path, disk: &str, more: &str) -> Result<Computer<'a>> {

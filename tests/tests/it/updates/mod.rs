@@ -87,7 +87,8 @@ impl Source {
     }
 }
 
-/// The directory of the release under test as another version, with a further kernel argument.
+/// Creates a copy of the release under test with another version and a further kernel argument, and returns its
+/// directory.
 pub(crate) fn variant(here: &Workstation, version: &str, argument: &str) -> Result<String> {
     variant_of(&Release::find()?, here, version, argument)
 }

@@ -5,7 +5,8 @@ use system_tests::{Config, Workstation};
 
 use super::{PANICS, Source, console, wait_for_line};
 
-/// An updater that needs more memory is killed for good. One that never starts leaves a trial hanging.
+/// The drop-in for the updater's unit. It kills the updater for good if it uses more than 20 MB. With the kernel
+/// argument `story.hang` the updater never starts, which leaves a trial boot hanging.
 const UPDATER: &str =
     "[Unit]\nConditionKernelCommandLine=!story.hang\n[Service]\nMemoryMax=20M\nRestart=no\n";
 

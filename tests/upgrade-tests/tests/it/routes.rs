@@ -54,7 +54,8 @@ fn every_released_route_is_served() {
     }
 }
 
-/// Sends a body that is not JSON, so that handlers refuse it instead of acting or waiting.
+/// Returns whether the server has no handler for this request. It sends a body that is not JSON, so that a handler
+/// rejects the request instead of acting or waiting.
 fn has_no_handler(mut stream: impl Read + Write, request: &str) -> bool {
     let headers = "Host: test\r\nConnection: close\r\nContent-Type: application/json\r\nContent-Length: 2";
     stream.write_all(format!("{request} HTTP/1.1\r\n{headers}\r\n\r\n]\n").as_bytes()).unwrap();

@@ -12,7 +12,7 @@ const MACHINES: usize = 50;
 const ROUNDS: usize = 20;
 const STORES: usize = 5;
 
-/// Medians in milliseconds, and a ratio.
+/// The commands' median times in milliseconds, and the ratio of creating three machines to creating one.
 pub(super) struct Figures {
     pub(super) ls: f64,
     pub(super) ls_quiet: f64,

@@ -55,8 +55,8 @@ fn peers(dir: &Path, inputs: &Path) -> Result<Value> {
     serve(first, dir, began)
 }
 
-/// QEMU's flags for a peer's second card, to which `inputs.sh` gives the address 10.77.0.NUMBER. The first QEMU is the hub,
-/// and each card drops the frames for others before its guest sees them.
+/// Returns QEMU's flags for a peer's second network card, to which `inputs.sh` gives the address 10.77.0.NUMBER. The
+/// first QEMU acts as the hub. Each card drops frames addressed to other cards before its guest sees them.
 fn network(number: u8) -> String {
     let cable = |id: &str, own: &str, other: &str| {
         format!(
@@ -74,7 +74,8 @@ fn network(number: u8) -> String {
     format!("{link} -device virtio-net-pci,netdev=lan,romfile=,mac=52:54:00:77:00:0{number}")
 }
 
-/// The figures of the machines in `dir`.
+/// Starts a service, and returns the time from `began` until it responds, along with the idle cost of the machines in
+/// `dir`.
 fn serve(home: &Home, dir: &Path, began: Instant) -> Result<Value> {
     home.sh(&format!(
         "exec 2>&1; docker service create -d --no-resolve-image --replicas 3 -p $PORT:80 localhost/box /busybox httpd -f -h /etc

@@ -1,5 +1,5 @@
-//! What a machine costs the workstation, read from `/proc`. A machine's processes are those that run in its directory,
-//! name it in their arguments, or have a file in it open. QEMU does only the last.
+//! Reads from `/proc` what a machine costs the workstation. A machine's processes are those that run in its directory,
+//! name the directory in their arguments, or have a file in it open. QEMU matches only the last condition.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -90,7 +90,7 @@ impl Home {
         assert!(is_reached(), "{file}");
     }
 
-    /// Stops, starts, restarts and kills a machine, whose secrets only its owner may read.
+    /// Stops, starts, restarts and kills a machine, and checks that only its owner can read its secrets.
     fn exercise(&self, name: &str) {
         for (command, state) in
             [("stop", "Stopped"), ("start", "Running"), ("restart", "Running"), ("kill", "Stopped")]

@@ -20,7 +20,7 @@ pub(crate) fn run() -> Option<()> {
     Some(())
 }
 
-/// Prints the figures of `steps/measure-policies.sh`, which has no reference.
+/// Prints the figures of `steps/measure-policies.sh`, which is not compared with a reference implementation.
 pub(crate) fn policies() -> Option<()> {
     let cluster = one_node()?;
     let status = cluster.workstation(cluster.dir().join("steps/run")).arg("measure-policies").status();

@@ -1,4 +1,5 @@
-//! Follows the guide: each role does its work, is refused anything more, and appears in the audit log.
+//! Tests the roles as the guide describes them: each role can do its work, is refused anything more, and appears in the
+//! audit log.
 
 use swarm_tests::users::User;
 

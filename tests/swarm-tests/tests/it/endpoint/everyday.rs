@@ -99,7 +99,8 @@ fn images(client: &Client<'_>, worker: &Node) {
     worker.fails("docker image inspect app");
 }
 
-/// Each node has a registry on its own loopback, which needs no TLS; both serve one directory.
+/// Checks pushing and pulling images through the endpoint. Each node has a registry on its own loopback, which needs no
+/// TLS, and both registries serve the same directory.
 fn registry(client: &Client<'_>, worker: &Node) {
     const IMAGE: &str = "127.0.0.1:5000/base";
     if installed("docker-registry").is_none() {

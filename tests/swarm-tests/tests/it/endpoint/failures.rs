@@ -1,4 +1,5 @@
-//! With two managers, names stay unique, and one manager keeps serving after losing the other and the quorum.
+//! Tests a cluster with two managers: names stay unique, and one manager keeps serving after it loses the other manager
+//! and the quorum.
 
 use swarm_tests::Lab;
 

@@ -62,7 +62,7 @@ fn the_database_outlasts_a_renewal_and_a_new_ca() -> Result<()> {
     load.finish(&site).map(drop)
 }
 
-/// A new certificate for the database.
+/// Issues a new certificate for the database.
 pub fn issue_on(site: &Namespaces) -> Result<String> {
     rmachine(site, &format!("cluster cert issue site db --prefix {PREFIX}"))
 }

@@ -13,7 +13,7 @@ use crate::software::{NODES, Site, until};
 /// Writers on the workstation.
 pub struct Load {
     writers: Daemon,
-    /// The commit through the proxy at which the last [`Load::pause`] ended.
+    /// The position, among the commits through the proxy, at which the last [`Load::pause`] ended.
     measured: usize,
 }
 
@@ -39,7 +39,7 @@ struct Commit {
 }
 
 impl Load {
-    /// Returns when the first rows are committed.
+    /// Starts the writers, and returns once the first rows are committed.
     pub fn start(site: &dyn Site) -> Result<Self> {
         let mut writers = client(site)?;
         writers.arg("write");
@@ -52,7 +52,7 @@ impl Load {
         Ok(load)
     }
 
-    /// Waits for new commits through the proxy. Returns the longest time without one since the last call.
+    /// Waits for new commits through the proxy. Returns the longest gap between commits since the last call.
     pub fn pause(&mut self) -> Result<Duration> {
         let before = proxied(&self.commits()?).len();
         until("rows are committed through the proxy", || {
@@ -116,7 +116,8 @@ fn parse(log: &str) -> Result<Vec<Commit>> {
     Ok(commits)
 }
 
-/// A timeline has one server, which accepts no new write once a later timeline has committed one.
+/// Checks that there was only one primary at a time: each timeline has one server, which accepts no new write once a
+/// later timeline has committed a write.
 fn check_one_primary(commits: &[Commit]) -> Result<()> {
     let mut firsts = BTreeMap::new();
     for commit in commits {

@@ -1,4 +1,4 @@
-//! The operator's actions that depend on the kind of site. On machines rmachine performs them, and in namespaces the
+//! The operator's actions that depend on the kind of site. On machines, rmachine performs them. In namespaces, the
 //! store may be etcd.
 
 use std::path::PathBuf;
@@ -140,7 +140,8 @@ impl Operator for InNamespaces<'_> {
         if self.etcd.is_some() { ETCD_PORT } else { KVD_PORT }
     }
 
-    /// Cuts or restores a link. A wrong MAC address makes packets vanish without an error.
+    /// Cuts or restores a link. It is cut with ARP entries for a wrong MAC address, which make packets vanish without
+    /// an error.
     fn link(&self, node: &str, up: bool) -> Result<()> {
         let others = NODES.into_iter().filter(|other| *other != node);
         for (from, to) in others.flat_map(|other| [(node, other), (other, node)]) {
@@ -164,7 +165,7 @@ impl Operator for InNamespaces<'_> {
         self.site.as_root(NODES[0], &save).map(drop)
     }
 
-    /// The steps of `rmachine cluster restore`, which needs ssh.
+    /// Performs the steps of `rmachine cluster restore` directly, because that command needs ssh.
     fn restore(&self) -> Result<()> {
         let file = backup_file(self.site);
         if let Some(programs) = &self.etcd {

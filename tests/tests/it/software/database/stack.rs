@@ -23,7 +23,8 @@ const PACKAGES: &str =
 /// The files to leave out of the image, since an emulated machine imports only a few megabytes a second.
 const UNUSED: &str = "llvmjit* bitcode gconv perl* man apt* libapt* libdb-* libsqlite* sqv test tests pydoc_data ./var/cache \
     ./var/lib/dpkg ./var/lib/postgresql/17";
-/// The first wait covers `initdb` and two copies of its data. Each attempt costs the primary a login.
+/// The timeout and poll intervals of the waits. The first wait must cover `initdb` and two copies of its data. Polls
+/// are infrequent, because each costs the primary a login.
 const WAIT: Wait = Wait::up_to(TIMEOUT).backing_off_ms(2000, 8000, 4);
 
 /// Deploys the stack `db` with the output of `cluster cert issue`, and waits until it has all its members.
@@ -112,7 +113,7 @@ pub(super) fn client(site: &dyn Site) -> Result<Command> {
     Ok(command)
 }
 
-/// The end of what the newest containers have logged, for an error.
+/// Returns the end of the newest containers' logs, for an error message.
 pub(super) fn logs(site: &dyn Site) -> String {
     let script = "for id in $(docker ps -qn 3 -f name=db_); do docker logs -t --tail 30 $id 2>&1; done";
     NODES

@@ -14,7 +14,7 @@ pub use platform::{check, deploy, import_images};
 
 type Step = fn(&Platform<'_>) -> Result<()>;
 
-/// The drain comes first, while each node has a task of `api`.
+/// The steps of the test. The drain comes first, while each node still has a task of `api`.
 const STEPS: [(&str, Step); 3] =
     [("drain", drain), ("rolling update", update), ("failing update", fail_and_roll_back)];
 
@@ -49,7 +49,8 @@ fn loses_no_request(site: &dyn Site) -> Result<()> {
     Ok(())
 }
 
-/// Deploys the stack, and takes each step while visitors come to these nodes.
+/// Deploys the stack, and runs each step while visitors send requests to these nodes. Returns the number of failed
+/// requests.
 fn failed_requests(platform: &Platform<'_>, nodes: &[&str], steps: &[(&str, Step)]) -> Result<u64> {
     platform.install()?;
     platform.until_scraped(3)?;
@@ -84,7 +85,7 @@ fn update(platform: &Platform<'_>) -> Result<()> {
     serves_version_2(platform)
 }
 
-/// One application exits at its start, and the other runs but is unhealthy.
+/// Deploys an update that must be rolled back: one application exits at its start, and the other runs but is unhealthy.
 fn fail_and_roll_back(platform: &Platform<'_>) -> Result<()> {
     platform.sh("docker service update -d --env-add VERSION=3 --secret-rm web_redis-password web_api")?;
     platform

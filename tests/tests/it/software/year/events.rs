@@ -25,7 +25,7 @@ pub(super) fn upgrade(site: &Machines, _: &dyn Workload) -> Result<()> {
     Ok(())
 }
 
-/// Expires the certificates. All except an engine's are renewed without the operator.
+/// Expires the certificates. All of them except the engine's are renewed without the operator's help.
 pub(super) fn expire_certificates(site: &Machines, _: &dyn Workload) -> Result<()> {
     let here = &site.cluster.here;
     NODES.iter().try_for_each(|node| expiry::of_member(site, node))?;
@@ -77,7 +77,7 @@ pub(super) fn fill_disk(site: &Machines, _: &dyn Workload) -> Result<()> {
     site.as_root(&leader, "rm -f /var/filler*").map(drop)
 }
 
-/// Cuts the power until an engine's certificate has expired.
+/// Simulates a power cut of all machines that lasts until one engine's certificate has expired.
 pub(super) fn cut_power(site: &Machines, _: &dyn Workload) -> Result<()> {
     expiry::of_engine(site, NODES[2])?;
     NODES.iter().try_for_each(|node| site.cluster.pull_the_plug(node))?;

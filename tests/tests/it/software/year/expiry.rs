@@ -1,4 +1,5 @@
-//! Replaces certificates by equal ones that ended yesterday. A test cannot advance the workstation's clock.
+//! Replaces certificates with otherwise identical ones that expired yesterday, because a test cannot advance the
+//! workstation's clock.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -16,7 +16,7 @@ use system_tests::{Cluster, Workstation, ran};
 use super::{Machines, NODES, until};
 
 const CLUSTER: &str = "site";
-/// Two stacks leave little CPU time for their clients.
+/// The factor by which clients and health checks are slowed down. Two stacks leave little CPU time for their clients.
 const SLOWDOWN: u32 = 20;
 
 #[test]
@@ -44,7 +44,8 @@ trait Workload {
         Ok(())
     }
 
-    /// Has clients work during an event, and waits until all is well again. Fails if an acknowledged write is lost.
+    /// Runs clients during an event, and waits until the workload has recovered. Fails if an acknowledged write is
+    /// lost.
     fn survive(&self, site: &Machines, event: &dyn Fn() -> Result<()>) -> Result<()>;
 }
 

@@ -5,7 +5,7 @@ use anyhow::Result;
 use super::{CLUSTER, Workload};
 use crate::software::{Machines, NODES, database, web};
 
-/// The guide's setting for managers that are short of CPU time.
+/// The path of the Ignition config with the guide's setting for managers that are short of CPU time.
 const DAEMONS_FIRST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/software/year/daemons-first.ign");
 
 pub(super) struct Stacks;
@@ -15,7 +15,8 @@ impl Workload for Stacks {
         &["--memory=1536M", "--disk=4G", "--ignition", DAEMONS_FIRST]
     }
 
-    /// The database begins with a manager's certificate, and gets its own when the certificates are renewed.
+    /// Deploys both stacks. The database starts with a manager's certificate, and gets its own when the certificates
+    /// are renewed.
     fn deploy(&self, site: &Machines) -> Result<()> {
         database::deploy(site, &database::node_credentials(site)?)?;
         web::deploy(site)
@@ -31,7 +32,8 @@ impl Workload for Stacks {
         database::renew(site, &site.cluster.here.rmachine(&issue)?)
     }
 
-    /// Visitors come to one node only, to spare the CPUs. So their requests fail while that node is down.
+    /// Runs the clients of both stacks during an event. Visitors use only one node, to save CPU time, so their requests
+    /// fail while that node is down.
     fn survive(&self, site: &Machines, event: &dyn Fn() -> Result<()>) -> Result<()> {
         let writers = database::Load::start(site)?;
         let visitors = web::Load::start(site, &[NODES[1]])?;

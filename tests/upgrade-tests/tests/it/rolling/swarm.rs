@@ -1,5 +1,5 @@
-//! Upgrades three managers with services, one after another. While the releases are mixed, each release changes the
-//! role of a node that runs the other.
+//! Upgrades three managers with services, one after another. While the releases are mixed, a node of each release
+//! changes the role of a node that runs the other release.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -85,7 +85,7 @@ fn until_managers(nodes: &[Node]) {
     nodes.iter().for_each(|node| node.wait_for(list, "Ready Leader\nReady Reachable\nReady Reachable"));
 }
 
-/// Each node reaches the tasks through the routing mesh, and by name through the overlay.
+/// Waits until each node reaches the tasks through the routing mesh, and by name through the overlay.
 fn until_serving(nodes: &[Node]) {
     until_managers(nodes);
     let by_name = "docker exec $(docker ps -qf name=client) timeout 2 wget -qO- web/password";

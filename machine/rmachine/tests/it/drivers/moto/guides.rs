@@ -8,7 +8,8 @@ use markdown::Block;
 use super::IMPORT_BUSYBOX;
 use super::rig::Cloud;
 
-/// The hosts cannot reach a registry, so each gets a busybox web server under the name `nginx`.
+/// The script that gives each host a busybox web server as the image `nginx`, because the hosts cannot reach a
+/// registry.
 const IMPORT_NGINX: &str = r#"mkdir -p nginx/bin; cp /usr/bin/busybox nginx/bin
 echo '<title>Welcome to nginx!</title>' > nginx/index.html
 for name in a b c; do
@@ -17,14 +18,16 @@ for name in a b c; do
 done"#;
 const STACK: &str = r#"services: { web: { image: "shop:1", command: [busybox, sleep, 1h] } }"#;
 
-/// Unlike the stories, this test runs in CI, so that a new block cannot stay untested.
+/// Checks that every command block of the guides has a test step. Unlike the tests that run the guides, this one runs
+/// in CI, so a new block cannot stay untested.
 #[test]
 fn every_block_has_its_step() {
     cloud_blocks();
     team_blocks();
 }
 
-/// These hosts cannot boot an image. The system test `computers::takeover::cloud` runs the guide's `create` with `--hostos`.
+/// Runs the cloud guide without `--hostos`, because these hosts cannot boot an image. The system test
+/// `computers::takeover::cloud` runs the guide's `create` with `--hostos`.
 #[test]
 #[ignore = "needs root: `cargo xtask test` provides for it"]
 fn the_cloud_guide_serves_a_page() {

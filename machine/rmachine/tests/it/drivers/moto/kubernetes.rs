@@ -160,7 +160,8 @@ fn a_backup_is_restored(cloud: &Cloud) {
     cloud.eventually("kubectl exec -n before-loss client -- wget -qO- web/cgi-bin/who");
 }
 
-/// Checks that removing a node moves its pod. The pod begins on `d`, which has its image only from another manager.
+/// Checks that removing a node moves its pod. The pod starts on `d`, which can get the pod's image only from another
+/// manager.
 fn a_removed_node_is_drained(cloud: &Cloud) {
     let node = "kubectl rollout status --timeout=120s deployment/mover >&2; kubectl get pods -o jsonpath={..spec.nodeName}";
     cloud.ok("kubectl cordon b c; kubectl create deployment mover --image=tools:1");

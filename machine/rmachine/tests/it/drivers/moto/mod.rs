@@ -17,7 +17,8 @@ mod workstations;
 
 use rig::Cloud;
 
-/// A user-data script that runs once rmachine waits for it, and ends that session as a restart of sshd would.
+/// A user-data script that runs once rmachine is waiting for it, and then kills rmachine's ssh session as a restart of
+/// sshd would.
 const USER_DATA: &str = r#"until test -e /run/waited-for; do sleep 0.1; done
 kill $(ps -o pid= --ppid $(ps -o pid= --ppid $(cat /run/sshd.pid) | xargs | tr ' ' ,))
 test -e /opt/rmachine || touch /run/was-first
@@ -115,7 +116,7 @@ fn a_new_address_is_followed(cloud: &Cloud, name: &str) {
     assert!(!cloud.ok("rmachine ls").contains("its address has changed"));
 }
 
-/// `b` is adopted once more, by a name that only the workstation's own /etc/hosts has.
+/// Checks that `b` can be adopted again by a host name that only the workstation's `/etc/hosts` contains.
 fn a_host_is_reached_by_name(cloud: &Cloud) {
     let hosts = cloud.path("hosts");
     std::fs::write(&hosts, format!("{} box.example\n", cloud.ok("rmachine ip b"))).unwrap();
@@ -126,7 +127,8 @@ fn a_host_is_reached_by_name(cloud: &Cloud) {
     assert_eq!(cloud.ok("rmachine url box; rmachine ssh box hostname"), "tcp://box.example:2376\nbox");
 }
 
-/// The other account is reached by a role, which is assumed in both ways.
+/// Checks that `rm` refuses the credentials of another account. That account's role is assumed once through a profile
+/// and once through a web identity token.
 fn another_account_removes_nothing(cloud: &Cloud) {
     let role = "arn:aws:iam::210987654321:role/other";
     let config = format!("[profile other]\nrole_arn = {role}\nsource_profile = default\n");

@@ -1,4 +1,4 @@
-//! Hosts on the workstation's own network get new addresses, and then move to networks behind its router.
+//! Tests hosts that get new addresses on the workstation's own network, and then move to networks behind its router.
 
 use super::rig::Cloud;
 

@@ -1,5 +1,5 @@
-//! Tests the ownership of hosts and keys: a second storage path meets the hosts of the first, and a backup outlives its
-//! CA.
+//! Tests the ownership of hosts and keys: a second storage path tries to use the hosts of the first, and a backup
+//! outlives its CA.
 
 use super::IMPORT_BUSYBOX;
 use super::rig::Cloud;

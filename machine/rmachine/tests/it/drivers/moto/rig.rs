@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 const ENDPOINT: &str = "http://127.0.0.1:5000";
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// The script that starts the rig. The checkout may be closed to other users, so its programs are mounted. The program
-/// to install is a script that runs the real one, which saves copying a debug build.
+/// The script that starts the rig. Other users may be unable to read the checkout, so its programs are bind-mounted.
+/// The `hostbox` to install is a script that runs the real program, which avoids copying a large debug build.
 const START: &str = r#"chmod 755 .; mkdir -p bin home/.aws; mount --bind "$PROGRAMS" bin
 printf '#!/bin/bash\nexec -a "${0##*/}" %s/bin/hostbox "$@"\n' "$PWD" > hostbox
 printf '[default]\naws_access_key_id = a\naws_secret_access_key = s\n' > home/.aws/credentials
@@ -148,7 +148,7 @@ impl Cloud {
         self.ok(&format!("curl -sSf -H '{header}' -d 'Version=2016-11-15&Action={action}' {ENDPOINT}"))
     }
 
-    /// Calls EC2 without rmachine, and returns the texts of the response's elements of one name.
+    /// Calls EC2 without rmachine, and returns the text of every `element` in the response.
     pub(super) fn ec2(&self, action: &str, element: &str) -> Vec<String> {
         texts(&self.request(action), element)
     }

@@ -1,4 +1,5 @@
-//! A new build reaches a running service by `image push`, and a support bundle of that cluster has none of its secrets.
+//! Tests that a new build reaches a running service through `image push`, and that a support bundle of that cluster
+//! contains none of its secrets.
 
 use super::IMPORT_BUSYBOX;
 use super::rig::Cloud;

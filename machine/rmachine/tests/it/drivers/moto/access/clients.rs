@@ -10,8 +10,8 @@ use super::Cloud;
 /// The routes whose responses stream without end.
 const STREAMS: [&str; 5] =
     ["events", "/dashboard/api/rows", "/dashboard/api/watch", "/v3/watch", "/v3/election/observe"];
-/// A request body that is complete enough for each call of the store to get as far as its check of rights. The lease
-/// does not exist.
+/// A request body with enough fields for every store call to reach its permission check. The lease that it names does
+/// not exist.
 const STORE_BODY: &str = r#"{"key":"YQ==","name":"YQ==","role":"a","lease":7,"leader":{"key":"YQ==","rev":1},
     "perm":{"key":"YQ=="},"create_request":{"key":"YQ=="},"success":[{"request_put":{"key":"YQ=="}}]}"#;
 /// curl's exit codes for a handshake, a tunnel or a connection that the server has ended.

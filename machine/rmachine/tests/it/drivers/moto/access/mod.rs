@@ -9,7 +9,7 @@ use clients::Holder;
 
 use super::rig::Cloud;
 
-/// The port of kubernetes' DNS, which takes no credential.
+/// The listening ports that have no row in the table. The only one is Kubernetes' DNS, which takes no credential.
 const OTHER_PORTS: [u16; 1] = [10053];
 /// The route that removes the requesting machine if the request is allowed.
 const LEAVE: (&str, &str) = ("POST", "/swarm-node/leave");

@@ -1,4 +1,5 @@
-//! Finds the routes in the sources of all routers, so that a new one needs a row in `access_core::table`.
+//! Finds the routes in the source code of all routers, so that the test fails if a new route has no row in
+//! `access_core::table`.
 
 use std::fs;
 use std::path::Path;
