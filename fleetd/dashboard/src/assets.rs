@@ -1,8 +1,9 @@
 //! Serves the page's static files. The JavaScript modules are concatenated into one script and the style sheets into
 //! one file, without a build step.
 //!
-//! So a module begins with its imports, renames none, and shares no top-level name with another.
-//! A debug build reads the files from the directory in `DASHBOARD_PAGE`, if that is set, at each request.
+//! For that to work, each module must begin with its imports, must not rename an import, and must not share a top-level
+//! name with another module. If `DASHBOARD_PAGE` is set, a debug build reads the files from that directory at each
+//! request.
 
 use std::io::Read as _;
 use std::path::Path;

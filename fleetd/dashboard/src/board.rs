@@ -1,9 +1,10 @@
-//! Turns observations into a sequence of immutable boards, and their differences into events.
+//! Turns observations into a sequence of immutable boards, and their differences into events. A board is a snapshot of
+//! everything that the page shows.
 //!
-//! All rows are derived again for each board, so none can go stale. This runs on its own thread, because on a member it
-//! must never delay the renewal of a lease.
+//! All rows are derived again for each board, so no row can go stale. This work runs on its own thread, because on a
+//! cluster member it must never delay the renewal of a lease.
 //!
-//! Each browser is sent the difference from what it last received, so a slow one needs no queue.
+//! Each browser is sent the difference from the board that it last received, so a slow browser needs no queue.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! An HTTP client of one engine or fleetd. It keeps connections: a TLS handshake costs more than most requests.
+//! An HTTP client for one engine or fleetd. It reuses connections, because a TLS handshake costs more than most
+//! requests.
 
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ impl Endpoint {
         Self { remote: Remote::at(address.to_owned(), tls, None, MAX_KEPT, CONNECT_TIMEOUT) }
     }
 
-    /// A server that the dialer reaches by this name.
+    /// Creates a client for the server that `dialer` reaches under `name`.
     pub(crate) fn dialed(name: &str, dialer: Dialer) -> Self {
         Self { remote: Remote::at(format!("http://{name}:0"), None, Some(dialer), MAX_KEPT, CONNECT_TIMEOUT) }
     }

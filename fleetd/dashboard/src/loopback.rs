@@ -1,8 +1,8 @@
-//! The server of `rmachine dashboard`. Other users and any web page can reach a loopback port, so it checks `Host` and
-//! `Origin`, and trades a one-time token for a session key.
+//! The server of `rmachine dashboard`. Other users and any web page can reach a loopback port, so the server checks
+//! `Host` and `Origin`, and exchanges a one-time token for a session key.
 //!
-//! The key is a bearer token and not a cookie: browsers send a host's cookies to all its ports, which here includes
-//! those that containers publish.
+//! The key is a bearer token rather than a cookie, because browsers send a host's cookies to all its ports, including
+//! the ports that containers publish.
 
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -35,13 +35,13 @@ struct Server {
     dashboard: Dashboard,
     access: Access,
     port: u16,
-    /// The link with the one token that has not been used.
+    /// The current login link, which contains the only unused token.
     link: watch::Sender<String>,
     sessions: Mutex<HashSet<String>>,
 }
 
 impl Loopback {
-    /// Opens the port, a free one for 0, and starts to follow the topology.
+    /// Opens the port, or any free port if `port` is 0, and starts following the topology.
     ///
     /// # Errors
     /// Fails if the port cannot be opened.
@@ -72,7 +72,7 @@ impl Loopback {
         Ok(Self { listener, server: Arc::new(server) })
     }
 
-    /// The link that admits one browser. It is replaced when it is used.
+    /// Returns the login link, which admits one browser. The link is replaced as soon as it is used.
     #[must_use]
     pub fn link(&self) -> watch::Receiver<String> {
         self.server.link.subscribe()

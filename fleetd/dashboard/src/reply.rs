@@ -55,7 +55,7 @@ pub(crate) fn error(error: Error) -> Reply {
     reply
 }
 
-/// Streams what `produce` sends. It is cancelled when the browser leaves.
+/// Returns a response that streams what `produce` sends. `produce` is cancelled when the browser disconnects.
 pub(crate) fn stream<F>(produce: impl FnOnce(mpsc::Sender<Bytes>) -> F) -> Reply
 where
     F: Future<Output = Option<()>> + Send + 'static,

@@ -24,18 +24,20 @@ const MAX_ATTEMPTS: usize = 7;
 /// A path that fleetd answers without the store.
 const PING: &str = "/discovery";
 
-/// Everything to show. Connections stay open for as long as an entry is the same `Arc`.
+/// Everything that the dashboard shows. An entry's connections stay open across updates as long as the entry remains
+/// the same `Arc`.
 #[derive(Clone, Default)]
 pub struct Topology {
     /// The machines by id, which for a member is its fleet id. Members missing here are shown without their containers.
     pub machines: BTreeMap<String, Arc<Machine>>,
     /// The source of units and keys.
     pub cluster: Option<Arc<Cluster>>,
-    /// A sentence about what is left out.
+    /// A sentence that tells the user what the dashboard is not showing.
     pub notice: String,
 }
 
-/// Finds out why a machine's engine does not answer; `None` if the machine seems to run. It may block.
+/// A callback that finds out why a machine's engine does not answer. It returns `None` if the machine seems to be
+/// running, and may block.
 pub type Probe = Arc<dyn Fn() -> Option<Status> + Send + Sync>;
 
 /// A machine, and how to reach it.
@@ -63,7 +65,7 @@ pub struct Cluster {
     pub(crate) registry: Registry,
     pub(crate) fleet: Vec<Endpoint>,
     pub(crate) load: StoreLoad,
-    /// The index in `fleet` that answered last.
+    /// The index in `fleet` of the member that answered last.
     preferred: AtomicUsize,
 }
 
@@ -89,8 +91,8 @@ impl Cluster {
         self.name.is_empty()
     }
 
-    /// Reads from one member. A slow answer usually means a slow store, which all members share, so the request is
-    /// never repeated at another.
+    /// Sends a read request to one member. The request is never repeated at another member, because a slow answer
+    /// usually means a slow store, which all members share.
     pub(crate) async fn get(&self, request: Request) -> Result<Response<Incoming>> {
         let index = self.find_member().await?;
         let response = self.fleet[index].call_fleet(request).await;
@@ -101,7 +103,7 @@ impl Cluster {
         response
     }
 
-    /// Sends a change once, to a member that has just answered.
+    /// Sends a modifying request exactly once, to a member that has just answered.
     pub(crate) async fn change(&self, request: Request) -> Result<Response<Incoming>> {
         self.fleet[self.find_member().await?].call_fleet(request).await
     }

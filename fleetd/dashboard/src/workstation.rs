@@ -16,7 +16,7 @@ pub trait Workstation: Send + Sync {
     /// The action failed. The message is shown on the page.
     fn power(&self, machine: &str, action: PowerAction) -> Result<(), String>;
 
-    /// What needs attention in the Kubernetes of a cluster, if it has one.
+    /// Returns the problems that need attention in a cluster's Kubernetes, if the cluster runs Kubernetes.
     fn kubernetes(&self, _cluster: &str) -> Vec<KubernetesProblem> {
         Vec::new()
     }

@@ -1,8 +1,8 @@
 //! One pass that synchronizes a node with its swarm: store addresses, root certificates, certificate, role, lock and
 //! vote.
 //!
-//! The node performs each step and reports what it observed, which decides the next ones. Every step can be repeated,
-//! so a pass that fails half way is dropped and a new one begins.
+//! The node performs each step and reports what it observed, and that observation decides the next steps. Every step
+//! can be repeated, so a pass that fails halfway is dropped and a new pass begins.
 
 use std::collections::VecDeque;
 
@@ -35,8 +35,8 @@ pub enum Step {
     UseCertificate,
     /// Wait for the change of voters that follows the member's removal, because that change needs the member's vote.
     AwaitHandover,
-    /// Replace the credentials, including the CA's key, and start again: the store authorizes a connection by the
-    /// certificate that opened it. This ends the pass of a hosted node.
+    /// Replace the credentials, including the CA's key, and restart. A restart is needed because the store authorizes
+    /// each connection by the certificate that opened it. On a hosted node, this step ends the pass.
     ChangeRole,
     /// Record the certificate's serial number, so that it can be revoked.
     NoteCertificate,
@@ -58,7 +58,8 @@ pub enum Step {
     Promote,
     /// Send requests to the node's own member from now on.
     PreferOwn,
-    /// Wait for what follows a demotion or a removal. Observes [`Observation::Desired`].
+    /// Wait for a possible demotion or removal to complete, then check whether the node should still be a manager.
+    /// Observes [`Observation::Desired`].
     ConfirmRole,
     /// Stop the node's member and delete its data.
     EraseStore,
@@ -70,15 +71,16 @@ pub enum Step {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Observation {
-    /// The node's certificate is stale if it is old, has another issuer than the swarm, or names another address.
+    /// The result of checking the node's certificate. The certificate is stale if it is old, was not issued by the
+    /// swarm's current CA, or names another address.
     Certificate { certified: Role, assigned: Option<Role>, is_stale: bool },
     /// The node has a new certificate, which it does not use yet.
     Issued { changes_role: bool },
     /// The node's membership in the store. Only a hosted node needs to read its assigned role.
     Member { member: Option<Member>, assigned: Option<Role> },
-    /// The member votes, unless it has been removed.
+    /// The result of a promotion. The member is now a voter, unless it has been removed from the store.
     Promoted { is_member: bool },
-    /// Whether the node's spec still says manager, and it has not been removed.
+    /// Whether the node should still be a manager: its spec says so, and it has not been removed.
     Desired { is_manager: bool },
 }
 
@@ -133,7 +135,7 @@ struct Node {
 }
 
 impl Node {
-    /// The steps up to the next decision.
+    /// Returns the steps that follow `last`, up to the next point at which a decision is needed.
     fn plan(&self, last: Step, observed: Option<Observation>) -> Vec<Step> {
         use Step::*;
         let Some(observed) = observed else {
@@ -214,8 +216,8 @@ impl Node {
     }
 }
 
-/// The steps of a promotion. The node is listed again first, because a demotion may have just unlisted it, and managers
-/// cannot find an unlisted voter.
+/// The steps of a promotion. The node is first listed as a manager again, because a demotion may have just removed it
+/// from that list, and the managers cannot find a voter that is not listed.
 const PROMOTION: &[Step] = &[Step::Enlist, Step::Promote];
 
 /// Returns `steps`, preceded by `first` if `applies` is true.

@@ -41,8 +41,8 @@ pub const EXPEL: &[Step] = &[
 /// The steps of `docker node rm`. The node may have been demoted only a moment ago.
 pub const REMOVE: &[Step] = &[Step::RemoveMember, Step::Unlist, Step::Revoke, Step::Forget];
 
-/// Returns the steps for a hosted machine that an administrator removes or readmits. Its next certificate then
-/// determines its role.
+/// Returns the steps that clear the assigned role of a hosted machine that an administrator removes or readmits.
+/// Afterwards, the machine's next certificate determines its role.
 #[must_use]
 pub fn reset(assigned: Role) -> &'static [Step] {
     match assigned {

@@ -2,17 +2,18 @@
 //! `fleet-discover` performs. Nothing here reads a clock, a disk or a network.
 //!
 //! One machine bootstraps the cluster: it creates the CA and the store. All others join as workers, and the first
-//! machine promotes some of them, once. The only hard question is which machine may bootstrap, and a missing response
-//! never decides it:
+//! machine then promotes some of them, only once. The only hard question is which machine may bootstrap. The answer
+//! never depends on a missing response:
 //!
-//! - With a **list**, its first addresses are the managers, and only the very first may bootstrap. It does so when all
-//!   managers have said in two successive surveys, from the same disks, that they are in no cluster. A disk never
-//!   leaves its cluster, so there was a moment between the surveys at which no manager had one. One survey would not
-//!   show that, because its answers are from different moments.
-//! - With a **token**, the service keeps the id of the first machine that claims it. An id is lost with its disk.
+//! - With a **list** of addresses, the first addresses are the managers, and only the very first may bootstrap. It does
+//!   so when all managers have reported in two successive surveys, from the same disks, that they are in no cluster. A
+//!   disk never leaves its cluster, so there was a moment between the surveys at which no manager was in a cluster. A
+//!   single survey would not prove that, because its answers are from different moments.
+//! - With a **token**, the discovery service stores the id of the first machine that claims the token. A machine loses
+//!   its id when it loses its disk.
 //!
-//! The tests simulate this with lost messages, restarts and lost disks. `CLUSTER_SEEDS=n` sets how many random
-//! histories they go through, `CLUSTER_SEED=n` the first one.
+//! The tests simulate this with lost messages, restarts and lost disks. `CLUSTER_SEEDS=n` sets the number of random
+//! histories, and `CLUSTER_SEED=n` sets the first seed.
 
 #[cfg(test)]
 mod simulation;
@@ -75,7 +76,8 @@ pub struct Search {
 }
 
 impl Search {
-    /// Decides after a survey of the other machines, which must have begun after the previous call.
+    /// Decides the next step from `peers`, the result of a survey of the other machines. That survey must have begun
+    /// after the previous call to this method.
     pub fn next_step(&mut self, managers: &Managers, own: &Peer, peers: &[Peer]) -> Step {
         let previous = self.empty_managers.take();
         match agreed_cluster(peers) {
@@ -121,9 +123,9 @@ pub fn agreed_cluster(peers: &[Peer]) -> Result<Option<&str>, String> {
     }
 }
 
-/// The ids of the `workers` to promote in a cluster that has `present` managers, or `None` while there are too few.
-/// They are chosen together, because two managers are less available than one. The caller stores the choice before it
-/// acts on it, and never chooses again.
+/// Returns the ids of the `workers` to promote in a cluster that has `present` managers, or `None` while there are too
+/// few workers. All managers are chosen together, because a cluster with two managers is less available than a cluster
+/// with one. The caller must store the choice before acting on it, and must never choose again.
 #[must_use]
 pub fn choose_managers(managers: &Managers, present: usize, workers: &[Peer]) -> Option<Vec<String>> {
     let mut candidates: Vec<&Peer> = workers.iter().filter(|worker| worker.has_disk).collect();

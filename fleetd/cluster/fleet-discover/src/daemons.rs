@@ -19,7 +19,7 @@ use crate::{FLEET_PORT, REQUEST_TIMEOUT, Settings};
 
 const START_TIMEOUT: Duration = Duration::from_secs(100);
 
-/// Starts a store of one member, whose worker token is the shared secret.
+/// Starts the cluster's first manager with a one-member store, and makes the shared secret the cluster's worker token.
 pub(crate) async fn start_first_manager(settings: &Settings, machine: &Machine) -> Result<()> {
     let keys = Keys::default();
     let credentials = keys.load()?;

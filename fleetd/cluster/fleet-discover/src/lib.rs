@@ -1,10 +1,12 @@
-//! Machines that boot with one shared config find each other and form a cluster. `fleetctl discover` calls [`run`] on
-//! each of them; rmachine writes their [`Settings`], and finds the cluster by the same [`survey`].
+//! Lets machines that boot with one shared config find each other and form a cluster. `fleetctl discover` calls [`run`]
+//! on each machine. rmachine writes their [`Settings`], and finds the cluster with the same [`survey`] that the
+//! machines use.
 //!
-//! A join token is a secret and the digest of a CA. The config has the secret, but the CA does not exist yet. So the
-//! first machine makes that secret the cluster's worker token, with the config's expiry, and the others learn the
-//! digest in a [`survey`], whose answers the secret authenticates. The rest is fleetd's ordinary joining and promotion.
-//! A config for a cluster that exists has the digest too. `discovery-core` makes the decisions.
+//! A join token consists of a secret and the digest of a CA. The config contains the secret, but not the digest,
+//! because the CA does not exist yet. The first machine makes the secret the cluster's worker token, with the config's
+//! expiry time. The other machines learn the digest from a [`survey`], whose answers are authenticated with the secret.
+//! From there on, fleetd's ordinary joining and promotion apply. A config for an existing cluster contains the digest
+//! too. `discovery-core` makes the decisions.
 //!
 //! The tests with real daemons are `discovery` in `swarm-tests`.
 

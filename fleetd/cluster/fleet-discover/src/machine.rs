@@ -48,8 +48,8 @@ impl Machine {
         }
     }
 
-    /// Gives the host a unique id and name. The firmware's UUID is unsuitable: machines may share it, and a wiped
-    /// machine must not be mistaken for the former member.
+    /// Gives the host a unique id and name. The firmware's UUID is not used as the id, because several machines may
+    /// share it, and because a wiped machine must not be mistaken for the member that it was before.
     pub(crate) async fn create(settings: &Settings) -> Result<Self> {
         let address = own_address(settings).await?;
         let has_disk = has_disk()?;

@@ -1,4 +1,4 @@
-//! The first manager promotes the others through its engine, as `docker node promote` does.
+//! Lets the first manager promote the other managers through its engine, as `docker node promote` does.
 
 use anyhow::{Context as _, Result};
 use discovery_core::{Peer, choose_managers};

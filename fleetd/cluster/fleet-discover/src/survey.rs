@@ -2,8 +2,9 @@
 //! shared secret.
 //!
 //! One TCP connection carries one exchange. The request is 32 random bytes and their HMAC-SHA256. The response is an
-//! HMAC of those bytes and an [`Answer`], followed by that answer as JSON. Nothing in it is confidential. An answer
-//! names its own address, so relaying one gains nothing, and the random bytes keep it from being replayed.
+//! HMAC over those bytes and an [`Answer`], followed by that answer as JSON. Nothing in the exchange is confidential.
+//! An answer contains its sender's address, so an attacker gains nothing by relaying it. The random bytes prevent
+//! replays.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;

@@ -20,7 +20,7 @@ pub struct Token {
 }
 
 impl Token {
-    /// `service` is a base URL, such as `http://10.0.0.1:7654`.
+    /// Creates a client for the token `id`. `service` is the service's base URL, such as `http://10.0.0.1:7654`.
     #[must_use]
     pub fn new(service: String, id: String) -> Self {
         Self { service, id }
@@ -33,7 +33,8 @@ impl Token {
         Ok((url.host().with_context(invalid)?.to_owned(), url.port_u16().unwrap_or(80)))
     }
 
-    /// The listed machines. Anyone may add entries, so those that are not addresses are skipped.
+    /// Returns the addresses of the listed machines. Anyone may add entries to the list, so entries that are not
+    /// addresses are skipped.
     pub async fn addresses(&self) -> Result<Vec<Ipv4Addr>> {
         Ok(self.source().entries().await?.iter().filter_map(|entry| address_of(entry)).collect())
     }
@@ -43,7 +44,8 @@ impl Token {
         Ok(self.source().register(&format!("{address}:2376"), Duration::ZERO).await?)
     }
 
-    /// Claims the right to bootstrap, and returns whether `id` has it. It can be repeated.
+    /// Claims the right to bootstrap for the machine `id`, and returns whether that machine holds it. The call can
+    /// safely be repeated.
     pub async fn claim(&self, id: &str) -> Result<bool> {
         let url = format!("{}?prevExist=false", self.claim_url());
         let (status, _, text) =

@@ -1,7 +1,7 @@
-//! The text of a join token: `SWMTKN-1-<50 digits>-<25 digits>`, both numbers in base 36.
+//! The text of a join token: `SWMTKN-1-<50 digits>-<25 digits>`, with both numbers in base 36.
 //!
-//! The first number is the SHA-256 digest of the authority's certificate in its canonical PEM form, the
-//! second 128 random bits. Docker writes and reads the same, so `docker swarm join` can read ours.
+//! The first number is the SHA-256 digest of the CA's certificate in canonical PEM form, and the second is 128 random
+//! bits. Docker uses the same format, so `docker swarm join` accepts our tokens.
 
 use std::fmt;
 use std::str::FromStr;
@@ -21,7 +21,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// An invitation to a cluster. Its `Display` is the secret text; `Debug` hides the secret.
+/// An invitation to a cluster. `Display` prints the whole token including the secret, whereas `Debug` hides the secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JoinToken {
     /// SHA-256 of the authority's certificate.

@@ -1,5 +1,5 @@
-//! Reads the store keys that tell a restart whether Kubernetes is ready for it. kubed writes these keys, and drains the
-//! node of every machine that fleet drains.
+//! Reads the store keys that show whether Kubernetes is ready for a machine's restart. kubed writes these keys, and
+//! drains the Kubernetes node of every machine that fleet drains.
 
 use kv_client::Client;
 
@@ -9,8 +9,8 @@ use crate::error::Error;
 pub const PREFIX: &str = "/_rmachine/kubernetes/";
 /// The prefix of the keys that map a node's name to the id of its machine.
 pub const NODES: &str = "/_rmachine/kubernetes/node/";
-/// The prefix that marks a machine, by id, as drained. The key exists from when the pods have left until the node is
-/// ready for new pods.
+/// The prefix of the keys that mark machines as drained, by machine id. A key exists from the time that the pods have
+/// left until the node is ready for new pods.
 pub const DRAINED: &str = "/_rmachine/kubernetes/drained/";
 
 /// Whether the node of a machine is drained; `None` for a machine that is not a node.

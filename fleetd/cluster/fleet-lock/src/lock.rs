@@ -25,8 +25,8 @@ impl Default for Semaphore {
     }
 }
 
-/// The semaphore of one group, and the restarts of all groups. Both change in one transaction, so that two groups cannot
-/// each count on the other's member for the quorum.
+/// The semaphore of one group, and the restarts of all groups. Both are changed in one transaction. Otherwise two
+/// groups could each restart a store member while relying on the other's member for the quorum.
 struct Lock {
     semaphore: Stored<Semaphore>,
     restarts: Stored<Vec<Restart>>,
@@ -52,7 +52,7 @@ impl Lock {
 }
 
 impl Coordinator<'_> {
-    /// Succeeds once the client may restart.
+    /// Handles a request to take the lock. Succeeds only when the client may restart.
     pub(crate) async fn pre_reboot(&self, client: &LockClient) -> Result<(), Error> {
         self.release_removed().await?;
         let mut lock = self.read(&client.group).await?;
@@ -88,7 +88,7 @@ impl Coordinator<'_> {
         if has_pods { Err(Error::Draining("a pod of Kubernetes".into())) } else { Ok(()) }
     }
 
-    /// Succeeds once the client holds no lock.
+    /// Handles a request to release the lock. Succeeds only when the client no longer holds a lock.
     pub(crate) async fn steady_state(&self, client: &LockClient) -> Result<(), Error> {
         let mut lock = self.read(&client.group).await?;
         if let Some(restart) = lock.restart_of(client) {

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::Slots;
 
-/// Seconds that units get to start elsewhere, and again to return. A broken unit must not stop all updates.
+/// The number of seconds that units get to start on other machines, and later to run again after the restart. The limit
+/// keeps a broken unit from blocking all updates.
 const UNIT_TIMEOUT: u64 = 300;
 /// The number of seconds after which an unscheduled unit is assumed to fit no machine.
 const SCHEDULE_TIMEOUT: u64 = 10;
@@ -52,7 +53,7 @@ impl Restart {
         }
     }
 
-    /// A unit that is still on its way to another machine.
+    /// Returns a unit that is still moving to another machine.
     pub(crate) fn moving_unit(&self, cluster: &Snapshot, now: u64) -> Option<&String> {
         if !self.waits_for_drain(now) {
             return None;
@@ -84,7 +85,7 @@ impl Restart {
         self.launched_units(cluster).find(is_missing)
     }
 
-    /// A swarm task that has not stopped yet, or whose replacement is still starting.
+    /// Returns a swarm task that has not stopped yet, or whose replacement is still starting.
     pub(crate) fn moving_task(&self, slots: &Slots, now: u64) -> Option<String> {
         if !self.waits_for_drain(now) {
             return None;

@@ -14,7 +14,7 @@ pub(crate) struct Stored<T> {
 }
 
 impl<T: Default + Serialize + DeserializeOwned> Stored<T> {
-    /// A missing key reads as the default.
+    /// Reads the value at `key`. A missing key gives the default value.
     pub(crate) async fn read(client: &Client, key: String) -> Result<Self, Error> {
         let Some(found) = client.get(key.clone()).await? else {
             return Ok(Self { key, revision: 0, value: T::default() });

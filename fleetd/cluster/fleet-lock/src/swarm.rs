@@ -1,5 +1,5 @@
-//! What a restart needs to know of the swarm. A task that moves or restarts is replaced by another, so a restart follows
-//! slots, named `SERVICE.SLOT`. A task with a health check counts as running only once it is healthy.
+//! The swarm state that a restart needs. A task that moves or restarts is replaced by a new task, so a restart tracks
+//! slots instead, which are named `SERVICE.SLOT`. A task with a health check counts as running only once it is healthy.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The restart lock against a real etcd. The tests play scheduler and agents by writing their keys.
+//! Tests the restart lock against a real etcd. The tests simulate the scheduler and the agents by writing their keys.
 
 use fleet_lock::{Coordinator, Request, Slots};
 use fleet_registry::Registry;
@@ -74,7 +74,7 @@ impl Cluster {
         }
     }
 
-    /// The tasks of a service's only slot, oldest first. All but the last were evicted.
+    /// Sets the tasks of a service's only slot, oldest first. All but the last task are marked as evicted.
     fn set_tasks(&mut self, tasks: &[(Option<&str>, TaskState)]) {
         let mut state = State::default();
         state.services.insert(String::new(), Box::default());

@@ -1,16 +1,16 @@
 //! One manager's part in the election for one address.
 //!
 //! Every manager broadcasts beacons. When the holder's beacons are late, the other managers probe the address by ARP,
-//! and the fittest takes it only if nothing answers. A kernel answers even while its daemon is slow, so load never
-//! moves an address, and an address is never taken from another host. Time is counted in ticks, so a stalled manager
-//! does not mistake its own stall for a peer's silence.
+//! and the fittest manager takes it only if nothing answers. The holder's kernel answers even while its daemon is slow,
+//! so high load never moves an address, and an address is never taken from another host. Time is counted in ticks, so a
+//! stalled manager does not mistake its own stall for a peer's silence.
 //!
 //! Each claim has a higher term than any that the manager has seen. If two managers hold the address, the one with the
 //! lower term releases it. A planned move works the same way, so both machines have the address for one tick and it is
 //! never unassigned.
 //!
-//! No majority is needed, because the last machine can still serve. A manager counts as cut off when it hears neither a
-//! beacon nor a *witness*: the router, or another manager's kernel.
+//! No majority is needed, because even the last remaining machine can serve. A manager counts as cut off when it hears
+//! neither a beacon nor a *witness*, which is the router or another manager's kernel.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,15 +31,16 @@ const LATE: u64 = 5;
 const VACANT: u64 = 10;
 /// The additional ticks that each lower-ranked manager waits.
 const STAGGER: u64 = 2;
-/// How often other hosts must be heard while the probes for the address go unanswered.
+/// How many times a manager must hear other hosts, while its probes for the address go unanswered, before it may claim
+/// the address as vacant.
 const CONFIRMATIONS: u64 = 3;
 /// The number of silent ticks after which a peer is left out of the ranking.
 const ABSENT: u64 = 8;
 const CUT_OFF: u64 = 20;
 /// How long a holder that must give the address up waits for a successor.
 const HANDOVER: u64 = 8;
-/// The ticks that fitness gets to settle. Managers recover from a shared problem one after the other, which should not
-/// move the address.
+/// The number of ticks for which a manager's fitness must be stable before it takes over from an unhealthy holder.
+/// Managers recover from a shared problem one after the other, and that should not move the address.
 const SETTLED: u64 = 40;
 /// The ticks between repeated announcements, for neighbours that missed the first ones.
 const ANNOUNCE_INTERVAL: u64 = 20;
@@ -55,8 +56,8 @@ const MAX_PEERS: usize = 64;
 pub enum Fitness {
     /// The manager is stopping, removed or cut off, and holds no address.
     Unable = 0,
-    /// The manager is used only as a last resort, so that a problem shared by all managers does not take the services
-    /// off the network.
+    /// The manager has a problem, and holds the address only as a last resort. It stays eligible so that a problem
+    /// shared by all managers does not take the services off the network.
     Unhealthy = 1,
     /// The manager is about to restart.
     Drained = 2,
@@ -144,7 +145,7 @@ impl Election {
         }
     }
 
-    /// Whether the machine is to have the address.
+    /// Returns whether this machine should currently hold the address.
     #[must_use]
     pub fn holds(&self) -> bool {
         self.own.holds
@@ -162,7 +163,7 @@ impl Election {
         self.present().any(|(_, beacon)| beacon.fitness != Fitness::Unable)
     }
 
-    /// A host that uses the address and takes no part in the election.
+    /// Returns the MAC address of a host that uses the address without taking part in the election.
     #[must_use]
     pub fn other_host(&self) -> Option<Mac> {
         let (mac, heard_at) = self.other_host?;

@@ -1,7 +1,7 @@
 //! Encodes the election's messages as Ethernet broadcasts, which are either ARP packets (RFC 5227) or beacons.
 //!
-//! A beacon is `rmfloat1`, the address, a byte each for the fitness and for whether the sender holds, and a term of 64
-//! bits in network order. Readers ignore what follows.
+//! A beacon consists of the text `rmfloat1`, the address, one byte for the fitness, one byte for whether the sender
+//! holds the address, and a 64-bit term in network byte order. Readers ignore any further bytes.
 
 use std::fmt;
 use std::net::Ipv4Addr;
@@ -45,7 +45,8 @@ impl fmt::Display for Mac {
 pub struct Station {
     /// The MAC address of the manager's card on the link.
     pub mac: Mac,
-    /// The MAC addresses of all the manager's cards. A second card on the link answers the manager's own probes.
+    /// The MAC addresses of all the manager's network cards. They are needed because a second card on the same link
+    /// answers the manager's own probes.
     pub cards: Vec<Mac>,
     /// The router and the other managers.
     pub witnesses: Vec<Ipv4Addr>,

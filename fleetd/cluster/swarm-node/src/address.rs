@@ -13,7 +13,7 @@ use crate::wire::EntryRequest;
 /// The default port of a swarm.
 pub const DEFAULT_PORT: u16 = 2377;
 
-/// Every machine has this address in the NAT of QEMU and VirtualBox, where no other machine reaches it.
+/// The address that the NAT networks of QEMU and VirtualBox give to every machine. Other machines cannot reach it.
 pub(crate) const BEHIND_NAT: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 2, 15));
 
 /// Where a standalone node listens and is reached.
@@ -197,7 +197,8 @@ fn interfaces() -> Result<Vec<Interface>> {
     Ok(nix::ifaddrs::getifaddrs().context("could not list network interfaces")?.filter_map(convert).collect())
 }
 
-/// Returns the local address that leads to `host`. It connects a datagram socket, which sends nothing.
+/// Returns the local source address for reaching `host`. The address is found by connecting a datagram socket, which
+/// sends no packet.
 async fn source_towards(host: &str) -> Option<IpAddr> {
     let target = *kv_client::resolve::lookup(host).await.ok()?.first()?;
     let any = if target.is_ipv4() { IpAddr::from([0u8; 4]) } else { IpAddr::from([0u8; 16]) };

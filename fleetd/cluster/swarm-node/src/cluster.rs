@@ -107,7 +107,7 @@ impl Cluster {
         self.table(ROLES).await
     }
 
-    /// Decides the role in a machine's next certificate.
+    /// Assigns the role that a machine's next certificate will have.
     pub async fn set_role(&self, machine: &str, role: MemberRole) -> Result<()> {
         self.put(ROLES, machine, &role).await
     }
@@ -127,8 +127,8 @@ impl Cluster {
         Ok(stores)
     }
 
-    /// Returns the nodes' trust reports. A node reports only if it can follow a change of its role, the root or the
-    /// lock.
+    /// Returns the nodes' trust reports. A node reports only if it supports changes to its role, the root certificate
+    /// and autolock.
     pub async fn reports(&self) -> Result<BTreeMap<String, TrustReport>> {
         self.table(REPORTS).await
     }
@@ -145,7 +145,7 @@ impl Cluster {
         Ok(self.client().txn(Txn::new().then(deletes)).await.map(drop)?)
     }
 
-    /// Signals whenever the record or a public key may have changed, until it is cancelled.
+    /// Notifies `changed` whenever the record or a public key may have changed. Runs until it is cancelled.
     pub async fn watch(&self, changed: &watch::Sender<()>) {
         loop {
             if let Ok((_, mut watcher)) = self.client().read_and_watch(WatchOptions::prefix(PUBLIC)).await {

@@ -15,12 +15,13 @@ use tokio::sync::watch;
 
 use crate::kvd::Ports;
 
-/// The number of endpoints: the node's own member and six others. With up to eleven managers, any six include a member
-/// of every majority.
+/// The number of endpoints: the node's own member and six others. Six are enough because, with up to eleven managers,
+/// any six managers include at least one from every majority.
 const SLOTS: u16 = 7;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The delay after each refused connection, until a member has been reached. Without it, every caller would try all
-/// slots five times a second at boot, using the CPU that the local member needs to start.
+/// The delay after each refused connection, until a member has been reached for the first time. Without it, every
+/// caller would try all slots five times a second at boot, and take CPU time from the local member that is trying to
+/// start.
 const STARTUP_DELAY: Duration = Duration::from_millis(100);
 
 /// Creates a client whose endpoints track the current values of `own` and `others`.

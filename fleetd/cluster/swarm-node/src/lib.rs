@@ -38,7 +38,7 @@ pub fn fingerprint(root: &str) -> String {
     hex::encode(fleet_join::digest_of(root))
 }
 
-/// Whether a machine is a standalone node: only those use their node id as their machine id.
+/// Returns whether a machine is a standalone node. Only standalone nodes use their node id as their machine id.
 #[must_use]
 pub fn is_standalone(machine: &str) -> bool {
     swarm_api::node_id(machine) == machine

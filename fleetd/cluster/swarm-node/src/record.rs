@@ -147,10 +147,11 @@ impl Record {
         Ok(())
     }
 
-    /// Makes `new` the only root at once, and keeps the data key. This is for a backup whose nodes have moved on to `new`.
+    /// Makes `new` the only root immediately, and keeps the data key. This is used to restore a backup after the
+    /// cluster's nodes have rotated to `new`.
     ///
     /// # Errors
-    /// Fails if `old` is not an authority of this record.
+    /// Fails if `old` is not a CA of this record.
     pub fn replace_root(&mut self, old: &Authority, new: &Authority) -> Result<()> {
         let data_key = self.data_key(old)?;
         self.seal_under(new, &data_key);
@@ -164,7 +165,8 @@ impl Record {
         self.swarm.root_rotation_in_progress = false;
     }
 
-    /// Takes the next step if the reports of all nodes allow it; returns whether it did.
+    /// Advances the root rotation by one step if the reports of all nodes allow it. Returns whether the rotation
+    /// advanced.
     pub fn advance_rotation(&mut self, reports: &[TrustReport]) -> bool {
         let prints: Vec<String> = self.roots.iter().map(|root| fingerprint(&root.certificate)).collect();
         if prints.len() < 2 || reports.iter().any(|it| it.roots != prints || it.issuer != prints[0]) {

@@ -1,8 +1,8 @@
 //! Handles a host that loses its node's address, for example after a new DHCP lease.
 //!
 //! An address that was chosen automatically or by interface name is chosen again. An explicit address is kept, and its
-//! loss is reported. This requires a record of the addresses that the host once had, because behind NAT a host never
-//! has its advertised address.
+//! loss is reported. Detecting a loss requires a record of the addresses that the host once had, because a host behind
+//! NAT never has its advertised address.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -33,7 +33,8 @@ pub fn save_choice(directories: &Directories, request: &EntryRequest, first: Add
     )
 }
 
-/// The addresses that a node should have now; its ports stay. `None` if no choice is stored or none can be made.
+/// Returns the addresses that a node should use now, with its ports unchanged. Returns `None` if no choice is stored or
+/// no address can be chosen.
 pub async fn choose_again(
     directories: &Directories,
     present: Addresses,
@@ -74,7 +75,7 @@ pub fn note_local(record: &Path, addresses: &[IpAddr]) -> Result<()> {
     write(record, &local.map(|it| format!("{it}\n")).collect::<String>())
 }
 
-/// One of a node's addresses that the host had, and has no longer.
+/// Returns one of the node's addresses that the host once had but has lost.
 #[must_use]
 pub fn lost(record: &Path, addresses: &[IpAddr]) -> Option<IpAddr> {
     let host = own_addresses().ok()?;

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 /// The same rules that rmachine gives a new cluster.
 pub const RULES: &str = include_str!("../../../../machine/machine-core/src/store-rules.json");
-/// While this key exists, the units that workers submit run on workers only.
+/// The key whose presence restricts the units that workers submit to running on workers.
 pub const CONFINED_WORKERS: &str = "/_rmachine/cluster/confined-workers";
 /// A configuration line that only the store of an rmachine cluster has.
 pub(crate) const OF_A_CLUSTER: &str = "ETCD_TRUSTED_CA_FILE=/var/lib/fleet/tls/ca.pem";
@@ -105,7 +105,8 @@ pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
         .with_context(|| format!("could not write {}", path.display()))
 }
 
-/// Tries each member of the store with a worker's certificate, deleting keys that do not exist.
+/// Checks that every member of the store restricts workers, by trying to delete nonexistent keys with a worker's
+/// certificate.
 ///
 /// # Errors
 /// A member allows the deletion. A member that does not answer passes the check.

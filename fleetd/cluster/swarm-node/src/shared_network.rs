@@ -15,8 +15,9 @@ use crate::wire::EntryRequest;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Replaces 127.0.0.1 in a request on a local QEMU machine. The advertised address becomes the machine's address on the
-/// switch, and a manager's address becomes all listening neighbours. The token's digest then selects the right swarm.
+/// Replaces 127.0.0.1 in a request on a local QEMU machine. An advertised address becomes the machine's address on the
+/// switch. A manager's address becomes the addresses of all neighbours that listen on its port, and the token's digest
+/// then selects the right swarm among them.
 pub async fn translate(request: &mut EntryRequest) -> Result<()> {
     let Some(own) = address_on_switch(&own_addresses()?) else { return Ok(()) };
     for address in [&mut request.listen_addr, &mut request.advertise_addr, &mut request.data_path_addr] {

@@ -45,7 +45,8 @@ pub fn new_swarm(request: &EntryRequest) -> Result<Swarm, ApiError> {
     })
 }
 
-/// The spec after `init --force-new-cluster`: what the request sets, and the stored values for the rest. The CA stays.
+/// Returns the spec after `init --force-new-cluster`. Settings in the request override the stored settings. The CA is
+/// not changed.
 ///
 /// # Errors
 /// Fails if a setting is invalid.

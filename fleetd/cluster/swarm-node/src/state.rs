@@ -1,8 +1,8 @@
 //! The persistent state of a standalone node. It consists of `node.json` and two files about the node's addresses.
 //! Managers also have `store/` and `crl.pem`.
 //!
-//! `node.json` is replaced as a whole, and its presence makes the host a node. The daemons read their keys from
-//! copies in the run directory, which is in memory, so that a locked manager has none on its disk.
+//! `node.json` is replaced as a whole, and its presence makes the host a node. The daemons read their keys from copies
+//! in the run directory, which is in memory, so that a locked manager has no unencrypted keys on its disk.
 
 use std::fs::{self, DirBuilder};
 use std::io;

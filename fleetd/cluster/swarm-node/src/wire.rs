@@ -28,7 +28,7 @@ pub struct UnlockKey {
     pub unlock_key: String,
 }
 
-/// The member `Swarm` of `GET /info`.
+/// The `Swarm` field of the response to `GET /info`.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Info {

@@ -149,8 +149,8 @@ impl Collector {
     }
 }
 
-/// The metadata that was set at run time. A snapshot merges it into the records, but a machine that registers again
-/// writes its record without it.
+/// Reads the metadata that was set at run time. It is read separately because, although a snapshot merges it into the
+/// machine records, a machine that registers again writes a record without it.
 async fn metadata(registry: &Registry) -> Result<Vec<Change>, RegistryError> {
     let pairs = registry.client().get_prefix(registry.keys().settings()).await?.kvs;
     let changes = pairs.iter().filter_map(|pair| match registry.keys().parse(&pair.key)? {

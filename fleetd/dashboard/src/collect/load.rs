@@ -14,10 +14,10 @@ use super::RETRY_DELAY;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const SLOW: Duration = Duration::from_secs(1);
-/// A store that is always slow is still read this often.
+/// The longest time for which a request is postponed, so that even a store that is always slow is still read.
 const MAX_DELAY: Duration = Duration::from_secs(30);
 
-/// Whether the store answers promptly. Clones share it.
+/// Tracks whether the store answers promptly. Clones share this state.
 #[derive(Clone)]
 pub(crate) struct StoreLoad {
     is_prompt: watch::Sender<bool>,
@@ -30,7 +30,7 @@ impl Default for StoreLoad {
 }
 
 impl StoreLoad {
-    /// Measures the store once, after a pause, and returns whether it was prompt.
+    /// Pauses, times one read from the store, and returns whether the store answered promptly.
     pub(super) async fn probe(&self, registry: &Registry) -> bool {
         sleep(PROBE_INTERVAL).await;
         let mut read = std::pin::pin!(registry.client().get(registry.keys().scheduler()));
@@ -54,7 +54,8 @@ impl StoreLoad {
     }
 }
 
-/// The pause between attempts at an expensive operation. It doubles until an attempt keeps working for a while.
+/// The pause between attempts at an expensive operation. The pause doubles after each failure, and is reset once an
+/// attempt has kept working for a while.
 pub(crate) struct Backoff {
     delay: Duration,
     started: Instant,

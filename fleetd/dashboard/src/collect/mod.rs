@@ -30,7 +30,7 @@ const DISK_INTERVAL: Duration = Duration::from_secs(20);
 #[derive(Clone)]
 struct Collector {
     observations: mpsc::Sender<Observation>,
-    /// Docker's events do not cover tasks, so anything that may have changed one is signalled here.
+    /// Signals anything that may have changed a swarm task. This is needed because Docker's events do not cover tasks.
     swarm_changed: watch::Sender<()>,
     workstation: Option<Arc<dyn Workstation>>,
 }

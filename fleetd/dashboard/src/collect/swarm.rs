@@ -20,7 +20,8 @@ use crate::observed::{EngineChange, Observation};
 const INTERVAL: Duration = Duration::from_secs(5);
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
-/// The pause after a reading, as a multiple of the time that it took: a busy manager is read less often.
+/// The pause after each read, as a multiple of the time that the read took. A busy manager is therefore read less
+/// often.
 const REST: u32 = 3;
 
 /// A swarm as one of its managers sees it.

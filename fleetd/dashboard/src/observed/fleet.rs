@@ -142,7 +142,7 @@ impl Fleet {
     }
 }
 
-/// The container that a command line is attached to, also inside `sh -c`.
+/// Returns the name of the container that a command line attaches to, even if the command is inside `sh -c`.
 fn container_of(line: &str) -> Option<&str> {
     let words: Vec<_> = line.split_whitespace().map(|word| word.trim_matches(['"', '\''])).collect();
     let start = words.iter().position(|word| word.rsplit('/').next() == Some("docker"))?;

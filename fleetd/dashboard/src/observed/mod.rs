@@ -1,4 +1,5 @@
-//! The latest report of every source. It is kept when the source fails, so that unreachable things stay on the page.
+//! The latest report from every source. A report is kept when its source fails, so that unreachable objects stay on the
+//! page.
 
 mod fleet;
 
@@ -17,7 +18,7 @@ pub(crate) use fleet::Fleet;
 /// The disk usage, in percent, above which a disk needs attention.
 const FULL_DISK: u8 = 90;
 
-/// What a collector reports. The strings before a value are machine ids.
+/// What a collector reports. Where a variant has a string before its value, that string is a machine id.
 pub(crate) enum Observation {
     /// A new topology, and the machines whose engines are followed.
     Topology(Topology, BTreeSet<String>),

@@ -133,7 +133,7 @@ pub(super) async fn revisions(store: &Client, uri: &Uri) -> Result<Reply> {
     Ok(reply::json(&history))
 }
 
-/// Replaces or deletes a key, if it is still at the revision that the user saw. It keeps its lease.
+/// Replaces or deletes a key, if it is still at the revision that the user saw. A replaced key keeps its lease.
 pub(super) async fn change(store: &Client, request: Request<Incoming>) -> Result<Reply> {
     let key = bytes_parameter(request.uri(), "key")?;
     let revision = parameter(request.uri(), "revision")

@@ -130,9 +130,10 @@ impl Dashboard {
     }
 }
 
-/// Whether a page of another origin made a browser send this request. Following a link does not count.
+/// Returns whether a page of another origin made the browser send this request. Following a link does not count.
 ///
-/// A browser presents its client certificate on behalf of any page, so every route of such a port needs this check.
+/// A browser presents its client certificate on behalf of any page, so every route on a port that accepts client
+/// certificates needs this check.
 pub fn is_from_another_site<B>(request: &Request<B>) -> bool {
     let header = |name: &str| request.headers().get(name).map(|it| it.to_str().unwrap_or_default());
     if let Some(origin) = header(header::ORIGIN.as_str()) {

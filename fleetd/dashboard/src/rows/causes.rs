@@ -1,4 +1,4 @@
-//! Finds the problems that are only effects of another, so that the page lists one cause as one row.
+//! Finds the problems that are only effects of another problem, so that the page lists each cause as a single row.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use super::{Health, Kind, Row, store};
 /// member.
 const MAX_DEPTH: usize = 4;
 
-/// Replaces the suspects of each row by the root causes among them.
+/// Replaces each row's candidate causes with the root causes that they lead to.
 pub(super) fn resolve(rows: &mut [Row]) {
     let problems: BTreeMap<&str, &Row> =
         rows.iter().filter(|row| row.status.health >= Health::Warning).map(|row| (&*row.id, row)).collect();

@@ -57,8 +57,8 @@ pub(super) fn members(observed: &Observed) -> impl Iterator<Item = &String> {
     ids(observed).into_iter().filter(|id| observed.topology.machines.get(*id).is_none_or(|it| it.is_member))
 }
 
-/// Returns the problem that a machine reports through its fleetd, engine or swarm node. Such a report names the cause,
-/// whereas "lost" is only the effect.
+/// Returns the problem that a machine reports through its fleetd, engine or swarm node. Such a report is more useful
+/// than the state "lost", because it names the cause rather than the effect.
 fn reported(observed: &Observed, id: &str, outage: bool) -> Option<Status> {
     // The rows of the store say what is wrong with that.
     let is_own = |it: &&Problem| it.kind != "store" && !(outage && it.kind == "lag");

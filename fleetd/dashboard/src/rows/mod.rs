@@ -211,7 +211,7 @@ pub(crate) struct Summary {
     /// The cluster's name. It is empty on a member, and `None` without a cluster.
     pub(crate) cluster: Option<String>,
     pub(crate) notice: String,
-    /// Every source has answered or failed: before that the page does not claim that all is well.
+    /// Whether every source has answered or failed. Until then, the page does not claim that all is well.
     pub(crate) complete: bool,
     /// The store answers late or not at all, so the page postpones the requests that read it.
     pub(crate) slow: bool,
@@ -238,7 +238,7 @@ pub(crate) fn derive(observed: &Observed, now: Millis) -> (Summary, Vec<Row>) {
     )
 }
 
-/// A row that only sums up others.
+/// Creates a row that only summarises other rows.
 fn group(kind: Kind, key: &str, state: String, parts: &[&Status]) -> Row {
     let health = parts.iter().map(|it| it.health).fold(Health::Idle, Health::max);
     let status = Status::new(health, state).since(parts.iter().filter_map(|it| it.since).max());

@@ -10,7 +10,7 @@ use crate::PortAccess;
 use crate::collect::swarm::Swarm;
 use crate::observed::{Engine, Observed};
 
-/// The label by which a manager says which data a task has left on other nodes.
+/// The label in which a manager reports the data that a task has left behind on other nodes.
 const LEFT_BEHIND: &str = "rmachine.volumes.left-behind";
 
 pub(super) fn rows(observed: &Observed) -> Vec<Row> {

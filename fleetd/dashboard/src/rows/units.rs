@@ -8,9 +8,9 @@ use fleet_unit::{TargetState, UnitName};
 use super::{Health, Kind, Row, Status, causes, machines};
 use crate::observed::Observed;
 
-/// The largest cluster for which obstacles are listed by machine rather than counted.
+/// The maximum number of machines to name. In a larger cluster, obstacles are counted instead of listed by machine.
 const MAX_NAMED: usize = 6;
-/// How many pairs of a waiting unit and a machine are examined for one board.
+/// The maximum number of (waiting unit, machine) pairs that are examined while building one board.
 const MAX_CHECKS: usize = 100_000;
 
 pub(super) fn rows(observed: &Observed, outage: bool) -> Vec<Row> {
@@ -47,7 +47,7 @@ pub(super) fn rows(observed: &Observed, outage: bool) -> Vec<Row> {
     fleet.units.iter().map(row).collect()
 }
 
-/// The worst state of a unit, and its machines.
+/// Returns a unit's worst state and the machines that it is on.
 fn placed(observed: &Observed, spec: &UnitSpec) -> Option<(Status, Vec<String>)> {
     let fleet = &observed.fleet;
     let states = fleet.states.get(&spec.name);

@@ -128,7 +128,8 @@ fn duration(text: &str) -> Result<Duration, ParseError> {
     duration.ok_or_else(|| ParseError::new(text, "a duration of at least 1s, such as 30s or 5m"))
 }
 
-/// Parses a percentage. Values below 1 are rejected: `0.7` is meant as 70%, but would scale to the maximum.
+/// Parses a percentage. Values below 1 are rejected, because a user who writes `0.7` probably means 70%, and a target
+/// of 0.7% would scale to the maximum.
 fn percentage(text: &str) -> Option<f64> {
     positive(text.strip_suffix('%').unwrap_or(text)).filter(|percent| *percent >= 1.0)
 }

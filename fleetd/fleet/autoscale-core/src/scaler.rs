@@ -1,5 +1,5 @@
-//! Decides when to scale: up after two high measurements in a row, and down only to the highest need seen during the
-//! delay.
+//! Decides when to scale. The scaler scales up after two high measurements in a row. It scales down only to the highest
+//! number of instances that was needed during the scale-down delay.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,9 +11,10 @@ use crate::target::Assessment;
 
 /// The most instances that one step adds or removes, so that it fits into one transaction of the store.
 pub const MAX_STEP: u32 = 100;
-/// A step may double the instances, or add this many.
+/// The number of instances that a step may always add. Beyond that, a step may at most double the instances.
 const SMALL_STEP: u32 = 4;
-/// The rounds that a problem must last before it is reported. Starting instances lack measurements for a round or two.
+/// The number of rounds that a problem must last before it is reported. The delay is needed because starting instances
+/// lack measurements for a round or two.
 const ROUNDS_BEFORE_REPORT: u32 = 4;
 
 /// The in-memory state of one autoscaler. Losing it is safe, because a new scaler waits for the whole delay before it
@@ -54,7 +55,8 @@ impl Scaler {
         &self.policy
     }
 
-    /// Notes that a problem is on record, perhaps from another leader: it stays until a round finds none.
+    /// Tells the scaler that a problem is already recorded, possibly by another leader. The problem stays reported
+    /// until a round finds no problem.
     pub fn keep_reporting(&mut self) {
         self.troubled_rounds = ROUNDS_BEFORE_REPORT;
     }

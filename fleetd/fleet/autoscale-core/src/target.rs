@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use metrics_api::{Reading, rate};
 
-/// A load within this fraction of the target changes nothing.
+/// The fraction by which the load may differ from the target without causing any scaling.
 const TOLERANCE: f64 = 0.1;
 
 /// The load that one instance should carry.

@@ -9,7 +9,7 @@ use crate::UnitStatus;
 
 /// The settings that make a unit stop when a unit listed in them is stopped.
 const SETTINGS: [&str; 6] = ["BindsTo", "BindTo", "PartOf", "Requires", "Requisite", "StopPropagatedFrom"];
-/// Starting a unit also starts the units that it names in these settings.
+/// The settings whose listed units are also started when a unit starts.
 const PULLING: [&str; 5] = ["BindsTo", "BindTo", "Requires", "Upholds", "Wants"];
 const PULLED_BY: [(&str, &str); 3] =
     [("Install", "RequiredBy"), ("Install", "UpheldBy"), ("Install", "WantedBy")];
@@ -32,8 +32,8 @@ impl<'a> Dependents<'a> {
         Self::by_settings(&PULLING, &PULLED_BY, units)
     }
 
-    /// Reads the dependencies by which a start waits for another start, because it triggers that start or is ordered
-    /// after it.
+    /// Reads the dependencies that make one unit's start wait for another unit's start, because the first unit triggers
+    /// the second or is ordered after it.
     pub fn waiting(units: impl IntoIterator<Item = (&'a UnitName, &'a UnitOptions)>) -> Self {
         let inverse = [&PULLED_BY[..], &[("Unit", "Before")]].concat();
         Self::by_settings(&[&PULLING[..], &["After"]].concat(), &inverse, units)
@@ -85,7 +85,8 @@ impl<'a> Dependents<'a> {
     }
 }
 
-/// The units that a setting of `[Unit]` names. In an instance, a template's name stands for the same instance of that template.
+/// Returns the units that a setting in `[Unit]` names. If `name` is an instance, a template name in the setting refers
+/// to the same instance of that template.
 pub(crate) fn named_in(name: &UnitName, options: &UnitOptions, setting: &str) -> Vec<String> {
     words_of(name, options, "Unit", setting)
 }
@@ -117,9 +118,11 @@ fn words_of(name: &UnitName, options: &UnitOptions, section: &str, setting: &str
     named.map(|other| name.expand(&other.replace("@.", "@%i."))).collect()
 }
 
-/// Whether a dependent with these options and this status is to start again with `dependency`, which is about to stop.
+/// Returns whether a dependent unit should be started again together with `dependency`, which is about to stop.
+/// `options` and `status` describe the dependent unit.
 ///
-/// A dependent that exited successfully while the dependency was running stays stopped, and so does a one-shot job.
+/// A dependent that exited successfully while the dependency was running stays stopped, and so does a finished one-shot
+/// job.
 #[must_use]
 pub fn returns_with(options: &UnitOptions, status: &UnitStatus, dependency: &UnitStatus) -> bool {
     let runs =

@@ -25,7 +25,8 @@ pub struct HostosManager {
     questions: Option<BufReader<UnixStream>>,
     events: Option<BufReader<UnixStream>>,
     last_id: u64,
-    /// Why the supervisor refused to start units; their states do not show it.
+    /// The reasons why the supervisor refused to start units. They are kept here because the units' states do not show
+    /// them.
     refused: BTreeMap<UnitName, String>,
 }
 

@@ -13,12 +13,14 @@ use crate::order::{self, Order};
 
 const MANAGER_FILE: &str = "ledger.manager";
 
-/// The ledger; every change is on disk when the call returns.
+/// The record of the units that are loaded on this machine. Each method that changes it writes the file before
+/// returning.
 #[derive(Debug)]
 pub struct Ledger {
     path: PathBuf,
     units: BTreeMap<UnitName, Loaded>,
-    /// The units interrupted by the stop of other units, each with the causes that have not been started since.
+    /// The units that were stopped because other units stopped. Each maps to those other units that have not been
+    /// started again yet.
     interrupted: BTreeMap<UnitName, BTreeSet<String>>,
     /// The ordering of each unit. It is kept here because the store no longer has the text of a departing unit.
     orders: BTreeMap<UnitName, Order>,
@@ -116,8 +118,9 @@ impl Ledger {
         self.set(name, Loaded { hash: options.hash(), launched: false })
     }
 
-    /// Records the [instance](crate::UnitManager::instance) of the unit manager. If it has replaced another, returns
-    /// true, and all units count as outdated, so that they are unloaded, loaded and started again.
+    /// Records the [instance](crate::UnitManager::instance) of the unit manager, and returns true if it has replaced
+    /// another instance. In that case all units are marked as outdated, so that they are unloaded, loaded and started
+    /// again.
     ///
     /// # Errors
     /// Fails if a file cannot be written.
@@ -159,9 +162,10 @@ impl Ledger {
         self.write()
     }
 
-    /// Records that a unit's start is about to be requested. Until [`Self::set`] confirms the start, the unit counts as
-    /// both launched and resumable: a restarted daemon cannot know whether the request arrived, and must repeat it or
-    /// stop the unit.
+    /// Records that a unit's start is about to be requested.
+    ///
+    /// Until [`Self::set`] confirms the start, the unit counts as both launched and resumable. A restarted daemon
+    /// cannot know whether the request arrived, so it must either repeat the request or stop the unit.
     ///
     /// # Errors
     /// Fails if the file cannot be written.
@@ -185,8 +189,8 @@ impl Ledger {
         self.write()
     }
 
-    /// Records that a merely loaded unit was started again because it ran before an update. Unless it is a job, it
-    /// should keep running, so a rollback must start it too if it has ended.
+    /// Records that a unit that is loaded but not launched was started again, because it was running before an update.
+    /// Unless the unit is a job, it should keep running, so a rollback must also start it if it has exited.
     ///
     /// # Errors
     /// Fails if the file cannot be written.
@@ -221,7 +225,7 @@ impl Ledger {
         self.interrupted.iter().filter(|(_, causes)| causes.is_empty()).map(|(name, _)| name)
     }
 
-    /// Units by name, each with its hash and whether its start was requested.
+    /// Serialises the units by name, each with its hash and whether its start was requested.
     #[must_use]
     pub fn to_json(&self) -> String {
         let entry = |name: &UnitName, it: &Loaded| Entry {

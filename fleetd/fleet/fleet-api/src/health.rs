@@ -50,7 +50,7 @@ pub struct Problem {
 }
 
 impl Health {
-    /// A machine is healthy if it has no problem.
+    /// Creates the response for a machine, which is healthy if `problems` is empty.
     #[must_use]
     pub fn new(machine_id: String, problems: Vec<Problem>) -> Self {
         let reason = problems.iter().map(ToString::to_string).collect::<Vec<_>>().join(". ");

@@ -135,7 +135,7 @@ pub struct MetadataPatch {
     pub op: String,
     /// The path to change: `/MACHINE/metadata/KEY`.
     pub path: String,
-    /// The value to set, in either of the forms that fleet's manual and fleet's code ask for.
+    /// The value to set. fleet's manual and fleet's code require different forms, and both are accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<PatchValue>,
 }

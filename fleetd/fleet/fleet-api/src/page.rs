@@ -68,7 +68,7 @@ impl PageToken {
         Ok(token)
     }
 
-    /// The items of this page, and the token of the next if there may be one.
+    /// Returns the items of this page, and the token of the next page if there may be one.
     #[must_use]
     pub fn slice<T: Clone>(self, all: &[T]) -> (Vec<T>, Option<PageToken>) {
         let limit = usize::from(self.limit);

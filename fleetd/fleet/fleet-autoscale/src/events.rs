@@ -46,7 +46,7 @@ impl Events {
     }
 }
 
-/// Action and detail of each event.
+/// Returns the action and detail of each event that a change of an autoscaler causes.
 fn changes(old: &Autoscaler, new: Option<&Autoscaler>) -> Vec<(&'static str, String)> {
     let Some(new) = new else { return vec![("removed", String::new())] };
     let mut changes = Vec::new();

@@ -19,7 +19,7 @@ use crate::measure::Machines;
 use crate::records::{self, Records};
 use crate::round::{Job, Round};
 
-/// How often the copy of the services in memory is searched for labels.
+/// The interval at which the in-memory copy of the services is searched for autoscaling labels.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 const INVALID_POLICY_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -60,8 +60,8 @@ pub async fn run(
     }
 }
 
-/// Returns a transaction condition that holds while this machine leads, and the cluster's state. Returns `None` if
-/// another machine leads.
+/// Returns the cluster's state, and a transaction condition that holds while this machine is the leader. Returns `None`
+/// if another machine is the leader.
 async fn leadership(
     registry: &Registry,
     machine: &str,
@@ -118,8 +118,10 @@ impl State {
         }
     }
 
-    /// Sets when the jobs of a round are due again, and returns when to wake. Those times are multiples of the interval,
-    /// so that jobs share their snapshots, and at least half an interval away, so that rates mean something.
+    /// Sets the next due time of each job that ran in this round, and returns the time at which to wake up.
+    ///
+    /// Due times are multiples of the job's interval, so that jobs can share a snapshot. They are also at least half an
+    /// interval away, so that rates are measured over a meaningful period.
     fn reschedule(&mut self, began: Duration, now: Duration) -> Duration {
         for job in self.jobs.values_mut().filter(|job| job.due <= began) {
             let interval =

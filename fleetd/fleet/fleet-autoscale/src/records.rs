@@ -74,7 +74,8 @@ pub(crate) fn key(registry: &Registry, id: &str) -> String {
     format!("{}autoscale/{id}", registry.keys().all())
 }
 
-/// Extends a transaction to write a key that is still at this revision; 0 is for a new key.
+/// Extends a transaction to write a key, provided that the key is still at `revision`. A revision of 0 means that the
+/// key must not exist.
 pub(crate) fn replace(txn: Txn, key: &str, revision: i64, value: &impl serde::Serialize) -> Txn {
     let value = serde_json::to_vec(value).expect("records hold only strings and integers");
     txn.when([compare::modified_at(key.to_owned(), revision)]).then([op::put(key.to_owned(), value)])
@@ -89,7 +90,7 @@ pub(crate) struct Record {
 /// The autoscalers' records, by template name or service id.
 pub(crate) type Records = BTreeMap<String, Record>;
 
-/// Mirrors one change, and returns what was there before.
+/// Applies one change from the store to `records`, and returns the record that it replaced.
 pub(crate) fn apply(records: &mut Records, entry: &Entry) -> Option<Record> {
     match entry.record() {
         Some(autoscaler) => {

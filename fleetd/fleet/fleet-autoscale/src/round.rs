@@ -23,7 +23,8 @@ pub(crate) struct Job {
     pub(crate) id: String,
     pub(crate) kind: Kind,
     pub(crate) settings: Settings,
-    /// The scaler, or the reason why the settings are invalid. Another release may have written them.
+    /// The scaler, or the reason why the settings are invalid. Stored settings can be invalid if another release wrote
+    /// them.
     pub(crate) scaler: Result<Scaler, String>,
     pub(crate) due: Duration,
     pub(crate) usage: String,
@@ -41,8 +42,8 @@ pub(crate) struct Round<'a, M> {
 }
 
 impl<M: Machines> Round<'_, M> {
-    /// Runs one round of a job. If another writer wins, the transaction is dropped and the next round starts from that
-    /// writer's record.
+    /// Runs one round of a job. If another writer has changed the record in the meantime, the transaction is dropped,
+    /// and the next round starts from the changed record.
     pub(crate) async fn run(&self, job: &mut Job, old: Record) {
         let mut new = Autoscaler { kind: job.kind, policy: job.settings.clone(), ..old.autoscaler.clone() };
         let txn = match job.kind {
@@ -136,7 +137,7 @@ impl<M: Machines> Round<'_, M> {
 }
 
 impl Job {
-    /// Skips a round. Time without measurements must not count towards the delay before scaling down.
+    /// Skips a round, so that time without measurements does not count towards the delay before scaling down.
     pub(crate) fn pause(&mut self, usage: &str) {
         usage.clone_into(&mut self.usage);
         if let Ok(scaler) = &mut self.scaler {

@@ -101,7 +101,8 @@ impl Client {
         }
     }
 
-    /// What a drain would do to each replica whose data is on a machine. Older managers report nothing.
+    /// Returns warnings about what a drain would do to each replica that has data on the machine. Older managers return
+    /// no warnings.
     pub async fn drain_warnings(&self, machine: &str) -> Result<Vec<String>, Error> {
         let report: serde_json::Value = match self.get("/volumes").await {
             Err(Error::Api { code: 404, .. }) => return Ok(Vec::new()),

@@ -49,7 +49,8 @@ impl Client {
         Self { remote, name, timeout, on_request: |_, _| {} }
     }
 
-    /// Passes on a body as it arrives. Returns the exit code of the program that wrote it, or 0 if there is none.
+    /// Passes each chunk of a response body to `each` as it arrives. Returns the exit code of the program that wrote
+    /// the body, or 0 if the response has none.
     pub async fn stream(&self, path: &str, mut each: impl FnMut(&[u8])) -> Result<u8, Error> {
         let response = self.send(Request::get(path)).await?;
         if response.status() != StatusCode::OK {

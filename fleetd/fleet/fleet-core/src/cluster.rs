@@ -28,7 +28,7 @@ pub(crate) struct MachineEntry {
 }
 
 impl MachineEntry {
-    /// The larger of the reserved shares of memory and CPU, in thousandths.
+    /// Returns the reserved fraction of the machine's memory or CPU, whichever is larger, in thousandths.
     pub(crate) fn share(&self) -> u64 {
         let Some(capacity) = self.machine.capacity else { return 0 };
         let part = |used: u64, all: u64| used.saturating_mul(1000).checked_div(all).unwrap_or(0);
@@ -55,13 +55,13 @@ pub struct Cluster {
     pub(crate) by_pair: HashMap<(String, String), ByLoad>,
     pub(crate) conflicts: GlobIndex,
     pub(crate) replaces: GlobIndex,
-    /// The global units that machines are to load. They have no assignments.
+    /// The global units that machines should load. They have no assignments.
     pub(crate) globals: BTreeSet<UnitName>,
     /// Followers of a unit (`MachineOf`).
     pub(crate) followers: BTreeMap<String, BTreeSet<UnitName>>,
     /// Units to look at in the next pass.
     pub(crate) dirty: BTreeSet<UnitName>,
-    /// Units that found no machine: any change of the cluster may help them.
+    /// The units for which no machine was found. Any change in the cluster may make them schedulable.
     pub(crate) unschedulable: BTreeSet<UnitName>,
     /// The resources that swarm tasks and plain containers reserve on each machine.
     pub(crate) reserved_by_tasks: BTreeMap<MachineId, Resources>,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::MachineId;
 use crate::cluster::MachineEntry;
 
-/// Machines by their load. A machine is removed before its load changes, and inserted again after.
+/// Machines sorted by their load. A machine must be removed before its load changes, and inserted again afterwards.
 #[derive(Debug, Default)]
 pub(crate) struct ByLoad {
     by_count: BTreeSet<(usize, MachineId)>,

@@ -137,7 +137,7 @@ fn size(groups: &[&ByLoad]) -> usize {
     groups.iter().map(|group| group.len()).sum()
 }
 
-/// The machines that a unit names, by their id or by a peer.
+/// Returns the machines to which a unit is pinned, either by machine id or by running beside a `MachineOf` peer.
 fn named_machines<'a>(cluster: &'a Cluster, placement: &Placement) -> Option<Vec<&'a MachineId>> {
     if placement.machine_id.is_some() {
         return Some(cluster.by_id.keys().filter(|id| placement.wants_machine(&id.0)).collect());
@@ -182,7 +182,7 @@ pub(crate) fn obstacle(cluster: &Cluster, unit: &UnitSpec, slot: Slot) -> Option
         .or_else(|| lacking(cluster, unit, slot))
 }
 
-/// An obstacle in the machine itself, or in the units that are assigned to it.
+/// Returns an obstacle that is caused by the machine's own properties or by the units that are assigned to it.
 fn mismatch(cluster: &Cluster, unit: &UnitSpec, slot: Slot) -> Option<Obstacle> {
     let entry = cluster.entry(slot);
     let placement = &unit.placement;
@@ -202,7 +202,8 @@ fn mismatch(cluster: &Cluster, unit: &UnitSpec, slot: Slot) -> Option<Obstacle> 
     conflict(cluster, unit, slot)
 }
 
-/// The global units that a machine runs. Each yields to the machine's assigned units, and to global ones whose names sort earlier.
+/// Returns the global units that a machine runs. In a conflict, a global unit gives way to the machine's assigned
+/// units, and to global units whose names sort earlier.
 fn globals_on(cluster: &Cluster, slot: Slot) -> Vec<&UnitSpec> {
     let mut running: Vec<&UnitSpec> = Vec::new();
     for global in cluster.globals.iter().filter_map(|name| cluster.unit(name)) {

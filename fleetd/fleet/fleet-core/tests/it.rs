@@ -225,7 +225,8 @@ proptest! {
     }
 }
 
-/// Measures the target scale: 5,000 machines and 50,000 units, with a constraint, a reservation and conflicts.
+/// Measures the scheduler at the scale that it is designed for: 5,000 machines and 50,000 units, with a constraint, a
+/// reservation and conflicts.
 #[test]
 fn ten_thousand_placements_a_second() {
     let (machines, units) = if cfg!(debug_assertions) { (500, 5_000) } else { (5_000, 50_000) };

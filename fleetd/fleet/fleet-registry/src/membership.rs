@@ -6,7 +6,7 @@ use kv_client::{ErrorKind, Txn, compare, op};
 use crate::registry::{json, read};
 use crate::{Key, MachineRecord, Registry, RegistryError};
 
-/// How often a removal is attempted when it conflicts with renewals.
+/// The maximum number of attempts at a removal that conflicts with certificate renewals.
 const TRIES: u32 = 4;
 
 impl Registry {
@@ -161,9 +161,9 @@ impl Registry {
         self.put_member(&Member { certificates, ..member }.holding(issued, now), false).await.map(drop)
     }
 
-    /// Revokes a worker's earlier certificates once it has presented its newest, unless they are known to be worker
-    /// certificates too. A demotion cannot revoke them, because the machine needs its manager certificate to request
-    /// the next one.
+    /// Revokes a worker's earlier certificates once it has presented its newest certificate, unless they are known to
+    /// be worker certificates too. They cannot be revoked at the time of a demotion, because the machine needs its
+    /// manager certificate to request its worker certificate.
     ///
     /// # Errors
     /// The store does not answer, or every attempt conflicts with a renewal.

@@ -1,6 +1,6 @@
 //! The values that the registry stores. They are JSON, so that the output of `etcdctl get` is readable.
 //!
-//! Two machines with one id are told apart by their boot id; the second runs nothing.
+//! If two machines have the same id, their boot ids distinguish them, and the second machine runs no units.
 
 use std::collections::BTreeMap;
 
@@ -87,11 +87,11 @@ impl MachineRecord {
         !self.boot.is_empty() && !other.boot.is_empty() && self.boot != other.boot
     }
 
-    /// Checks that `own` may replace this registration of the same id. After a power loss, a machine finds its own old
-    /// record, with the same address and name, until the old lease expires.
+    /// Checks that the record `own` may replace this existing registration, which has the same id.
     ///
     /// # Errors
-    /// The existing registration belongs to another boot.
+    /// The existing registration belongs to another boot. If it has the same address and name, it is the machine's own
+    /// record from before a power loss, which remains until its lease expires.
     pub fn makes_room_for(&self, own: &Self) -> Result<(), RegistryError> {
         if !self.is_twin_of(own) {
             return Ok(());

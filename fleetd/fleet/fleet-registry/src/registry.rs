@@ -80,7 +80,7 @@ pub struct Registry {
     pub(crate) keys: Keys,
 }
 
-/// How often a change is attempted when it conflicts with other writers.
+/// The maximum number of attempts at a change that conflicts with other writers.
 const TRIES: u32 = 8;
 
 impl Registry {
@@ -431,7 +431,7 @@ impl Registry {
 pub(crate) enum Expects {
     Nothing,
     Something,
-    /// Content that should not be kept as the previous version.
+    /// The stored content is a bad version, which should not be kept as the previous version.
     BadVersion,
 }
 

@@ -9,7 +9,8 @@ use crate::registry::{Expects, json, read};
 use crate::{Registry, RegistryError, StoredUnit};
 
 impl Registry {
-    /// The key of a template's or unit's rollout; with an empty name, the prefix of all. Snapshots do not read these.
+    /// Returns the key of a template's or unit's rollout. An empty name gives the prefix of all rollouts. Snapshots do
+    /// not read these keys.
     #[must_use]
     pub fn rollout_key(&self, name: &str) -> String {
         format!("{}update/rollout/{name}", self.keys.all())
@@ -24,9 +25,10 @@ impl Registry {
         Ok((pair.as_ref().and_then(read), pair.map_or(0, |pair| pair.mod_revision)))
     }
 
-    /// Writes a rollout if it is still at `revision`, and returns whether it did. In the same transaction,
-    /// `replacement` changes the content of a unit that still exists. Its flag keeps the unit's [`Registry::previous`]
-    /// content.
+    /// Writes a rollout if it is still at `revision`, and returns whether it was written.
+    ///
+    /// If `replacement` is given, the same transaction changes that unit's content, provided that the unit still
+    /// exists. If the tuple's `bool` is true, the unit's [`Registry::previous`] content is left unchanged.
     ///
     /// # Errors
     /// Fails if the store does not answer.

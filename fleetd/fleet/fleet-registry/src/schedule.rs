@@ -1,7 +1,7 @@
 //! Writes the scheduler's unit moves, in transactions that fail if the scheduler is no longer the leader.
 //!
-//! All moves to one machine go into one transaction, so that it wakes once. A thousand machines with ten units each
-//! cost the store a third of what single writes do.
+//! All moves to one machine go into one transaction, so that the machine's agent wakes only once. For a thousand
+//! machines with ten units each, this puts a third as much load on the store as individual writes would.
 
 use std::time::Duration;
 
@@ -128,7 +128,7 @@ impl Registry {
     }
 }
 
-/// All pairs that the reads of a transaction found.
+/// Returns all key-value pairs that the reads in a transaction found.
 pub(crate) fn pairs(answer: TxnResponse) -> Vec<KeyValue> {
     answer
         .responses

@@ -66,8 +66,8 @@ impl Registry {
         Ok(self.decode(answer.header.map_or(0, |header| header.revision), pairs(answer)))
     }
 
-    /// Reads one unit with its assignment and its state there, and the record of one machine. Of the other units it
-    /// reads only the keys of their assignments.
+    /// Reads one unit, its assignment, its state on the assigned machine, and the record of `machine`. For all other
+    /// units, only the keys of their assignments are read.
     ///
     /// # Errors
     /// Fails if the store does not answer.

@@ -13,7 +13,8 @@ const GET: usize = 0;
 const SET: usize = 1;
 const LEASE: usize = 2;
 const WATCH: usize = 3;
-/// The number of keys per page. The store counts the rest of the range for each page, so smaller pages cost more.
+/// The number of keys per page. It is large because the store counts all remaining keys in the range for each page,
+/// which makes small pages expensive.
 const PAGE: i64 = 20_000;
 
 /// Requests to the store: their number, failures and total duration.
@@ -82,7 +83,7 @@ impl Store {
         self.counted(GET, self.client.get_prefix(prefix)).await
     }
 
-    /// Reads in pages of one revision, so that no request of a large fleet outlasts the request timeout.
+    /// Reads a key range in pages, all at the same revision, so that no single request times out in a large fleet.
     pub(crate) async fn get_range(&self, first: String, end: String) -> Result<RangeResponse> {
         let mut request =
             RangeRequest { key: first.into(), range_end: end.into(), limit: PAGE, ..Default::default() };
@@ -120,7 +121,8 @@ impl Store {
         Ok(self.counted(WATCH, self.client.read_and_watch(options)).await?.1)
     }
 
-    /// Campaigns for leadership. This is not counted, because it lasts as long as the current leader does.
+    /// Campaigns for leadership. The request is left out of the statistics, because it blocks for as long as another
+    /// leader is in place.
     pub(crate) async fn campaign(&self, name: &str, lease: &LeaseKeeper, who: String) -> Result<Ownership> {
         self.client.campaign(name, lease, who).await
     }

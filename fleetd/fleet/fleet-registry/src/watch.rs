@@ -119,8 +119,8 @@ impl Registry {
 }
 
 impl ChangeWatch {
-    /// Makes the watch skip unit states. They are most of a busy cluster's changes, and are then neither parsed nor
-    /// wake a task.
+    /// Makes the watch skip unit states, which are most of a busy cluster's changes. Skipped changes are not parsed and
+    /// wake no task.
     #[must_use]
     pub fn without_states(self) -> Self {
         Self { states: false, ..self }

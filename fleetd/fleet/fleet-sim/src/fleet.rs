@@ -133,7 +133,7 @@ pub(crate) struct Observer {
     /// Where each unit runs.
     running: BTreeMap<UnitName, Vec<String>>,
     pub(crate) machines: BTreeSet<String>,
-    /// How often a machine's key was deleted, or written again: its lease was lost.
+    /// The number of lost leases, counted as the times that a machine's key was deleted or written again.
     pub(crate) lost_leases: usize,
     /// The last unit that stopped on each machine.
     pub(crate) stopped: BTreeMap<String, UnitName>,

@@ -31,7 +31,7 @@ pub struct Figures {
     pub requests_per_unit: [f64; 2],
     /// The CPU seconds used while the fleet fills: first by the store, then by machines, schedulers and the simulation.
     pub cpu_s: [f64; 2],
-    /// The 99th percentile of the time from submitting one unit to a full fleet until it runs.
+    /// The 99th percentile of the time from submitting one more unit until it runs, measured when the fleet is full.
     pub p99_ms: f64,
     /// The seconds from losing a tenth of the machines until every unit runs again, including lease expiry.
     pub storm_s: f64,

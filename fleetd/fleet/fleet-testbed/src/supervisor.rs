@@ -91,7 +91,7 @@ impl Supervisor {
         self.lock().operations.clone()
     }
 
-    /// The name of [`Self::operations`] in earlier releases.
+    /// An alias of [`Self::operations`], under the name that earlier releases used.
     #[must_use]
     pub fn deeds(&self) -> Vec<Operation> {
         self.operations()
@@ -130,12 +130,12 @@ impl Supervisor {
         self.lock().units.entry(unit.to_owned()).or_default().is_busy = is_busy;
     }
 
-    /// The next request to start a unit is lost, so that its sender waits.
+    /// Makes the supervisor drop the next request to start a unit, so that the sender keeps waiting for a reply.
     pub fn lose_next_start(&self, unit: &str) {
         self.lock().lost_starts.insert(unit.to_owned());
     }
 
-    /// Whether the requests named by [`Self::lose_next_start`] have come.
+    /// Returns whether all requests that [`Self::lose_next_start`] marked have arrived and been dropped.
     #[must_use]
     pub fn has_lost_starts(&self) -> bool {
         self.lock().lost_starts.is_empty()

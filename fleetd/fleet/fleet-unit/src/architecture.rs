@@ -1,7 +1,7 @@
-//! The CPU architecture of a machine, and the one that a unit's conditions require.
+//! The CPU architecture of a machine, and the architecture that a unit's conditions require.
 //!
-//! The architecture is published as the metadata key `arch`. Only arm64 machines publish it, because machines of
-//! earlier releases are all amd64 and do not publish it either.
+//! The architecture is published as the metadata key `arch`. Only arm64 machines publish it. A missing key means amd64,
+//! which is also correct for machines of earlier releases: they are all amd64 and never publish the key.
 
 use crate::UnitOptions;
 
@@ -16,8 +16,8 @@ pub(crate) fn of_machine(value: &str) -> &'static str {
     if ["arm64", "aarch64"].contains(&value) { "arm64" } else { DEFAULT }
 }
 
-/// Returns the only architecture that the unit's conditions and assertions allow, or `None` if they allow any. If they
-/// allow none, returns the conditions as written.
+/// Returns the only architecture that the unit's conditions and assertions allow, or `None` if they allow every
+/// architecture. If they allow no architecture, returns the conditions as written.
 pub(crate) fn required(options: &UnitOptions) -> Option<String> {
     let starts = |systemd: &str| ["Condition", "Assert"].iter().all(|kind| may_hold(options, kind, systemd));
     match NAMES.map(|(own, systemd)| starts(systemd).then_some(own)) {

@@ -1,8 +1,9 @@
-//! Keeps a unit that a worker submitted away from managers.
+//! Prevents a unit that a worker submitted from running on managers.
 //!
-//! The manager that accepts it adds a requirement, which therefore follows the unit into its instances and its previous version. A
-//! scheduler of an older release finds no machine that meets it. It is not a part of the unit's text or hash, so the user's file
-//! still equals the stored unit.
+//! The manager that accepts the unit adds a metadata requirement to it. The requirement is stored with the unit, so it
+//! also applies to the unit's instances and to its previous version. A scheduler of an older release finds no machine
+//! that meets the requirement. The requirement is not part of the unit's text or hash, so the user's file still equals
+//! the stored unit.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,8 @@ use crate::{UnitOption, UnitOptions};
 
 const ROLE_KEY: &str = "rmachine.role";
 const OPTION: &str = "MachineMetadata";
-/// The requirement. It is a comparison, because further values for the key could widen a `key=value` pair.
+/// The metadata requirement that confines a unit to workers. It is a `==` comparison, because a unit could widen a
+/// `key=value` pair by listing further values for the same key.
 const REQUIREMENT: &str = "rmachine.role==worker";
 
 /// Adds a machine's role to the metadata by which units are placed.

@@ -6,7 +6,7 @@ use unit_file::{Spelling, UnitFile, spelling};
 use crate::placement::SECTION;
 use crate::{Metadata, UnitName};
 
-/// systemd refuses to start a service that has none of these settings.
+/// The settings of which a service needs at least one. Otherwise systemd refuses to start the service.
 const STARTS: [&str; 3] = ["ExecStart", "ExecStop", "SuccessAction"];
 
 /// Returns the warnings for a unit file, most with a line number. A file that is rejected entirely has no warnings.
@@ -77,7 +77,7 @@ fn odd_placement(name: &UnitName, key: &str, value: &str) -> Option<String> {
     }
 }
 
-/// Whether a unit can have this name, or one that fits this pattern.
+/// Returns whether `word` is a valid unit name, or a pattern that a unit name could match.
 fn can_match(name: &UnitName, word: &str) -> bool {
     // An instance may itself be the name of a unit.
     let is_open = word.contains(['*', '?', '[']) || word.starts_with("%i");

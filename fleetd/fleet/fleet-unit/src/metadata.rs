@@ -98,7 +98,7 @@ impl Metadata {
         self
     }
 
-    /// The first item of a line that names a key and no value, so that it demands nothing.
+    /// Returns the first item in a line that has a key but no value, and therefore imposes no requirement.
     #[must_use]
     pub fn without_value(line: &str) -> Option<String> {
         items(line).ok()?.into_iter().find(|item| has_no_value(item))
@@ -173,7 +173,8 @@ fn has_no_value(item: &str) -> bool {
     key.len() < item.len() && !key.is_empty() && !key.contains(['=', '<', '>', '!', ' '])
 }
 
-/// A line that begins with a quote is a list of quoted items, any other line is one item.
+/// Splits a line into items. A line that begins with a quote is a list of quoted items, and any other line is a single
+/// item.
 fn items(line: &str) -> Result<Vec<String>, MetadataError> {
     let line = line.trim();
     if line.is_empty() {

@@ -31,14 +31,14 @@ pub struct Check {
     pub(crate) dependents: BTreeSet<String>,
     /// The dependents that should have run and did not.
     pub(crate) were_down: BTreeSet<String>,
-    /// Whether the units in `were_down` must run afterwards. Otherwise they only cause a warning, since the change did
-    /// not break them.
+    /// Whether the units in `were_down` must be running after the change. If false, a unit that stays down only causes
+    /// a warning, since the change did not break it.
     needs_recovery: bool,
-    /// The machines on which other units were active beside the changed unit, or beside a unit that it displaces.
+    /// The other active units on each machine that runs the changed unit or a unit that the changed unit displaces.
     neighbours: BTreeMap<String, BTreeSet<String>>,
     /// The machines on which the failure of a neighbour fails the check.
     pub(crate) watched: BTreeSet<String>,
-    /// An earlier run has changed the unit.
+    /// Whether the unit was already changed by an earlier run of the update.
     pub(crate) is_repeated: bool,
 }
 
@@ -104,7 +104,7 @@ impl Check {
         }
     }
 
-    /// The unit whose explanation [`Check::judge`] needs next.
+    /// Returns the unit whose placement explanation the next call to [`Check::judge`] needs.
     #[must_use]
     pub fn awaited(&self, cluster: &Cluster, timers: &Timers) -> Option<String> {
         self.next(cluster, timers).map(|(unit, _)| unit.name.clone())

@@ -1,11 +1,13 @@
 //! Implements rolling updates of units as functions that take the cluster's reported state and return the next write.
 //! This crate uses no clock, disk or network.
 //!
-//! A [`Rollout`] is stored in one transaction with each unit that it replaces, and holds a [`Check`] with what ran before
-//! that change. So any manager can continue it, and a repeated update judges a failed unit as the first one did. Only the
-//! [`Timers`] are not stored: they begin again, which never makes a check easier to pass.
+//! Each time a [`Rollout`] replaces a unit, it is stored in the same transaction. It holds a [`Check`] that records
+//! what was running before that change. Any manager can therefore continue the rollout, and a repeated update judges a
+//! failed unit as the first update did. Only the [`Timers`] are not stored. They restart from zero, which never makes a
+//! check easier to pass.
 //!
-//! fleetd performs the steps. fleetctl does so itself for an older fleetd, and uses a [`Check`] for a rolling restart.
+//! fleetd performs the steps. If fleetd is too old for that, fleetctl performs them. fleetctl also uses a [`Check`] for
+//! a rolling restart.
 
 mod check;
 mod cluster;

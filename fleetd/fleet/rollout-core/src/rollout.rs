@@ -26,7 +26,8 @@ pub struct Rollout {
     wait_seconds: u64,
     /// The check of the most recently changed unit, until it has passed.
     current: Option<Check>,
-    /// The unfinished check from the rollout of another version. It records what ran before that rollout.
+    /// The unfinished check of an earlier rollout, which deployed another version. It records what was running before
+    /// that rollout.
     inherited: Option<Check>,
     /// The units that already had the new content. Other units are updated only if these are healthy.
     unchecked: Vec<String>,
@@ -113,7 +114,7 @@ impl Rollout {
         Ok(Step { rollout, replacement })
     }
 
-    /// The unit whose explanation [`Rollout::advance`] needs.
+    /// Returns the unit whose placement explanation the next call to [`Rollout::advance`] needs.
     #[must_use]
     pub fn awaited(&self, cluster: &Cluster, timers: &Timers) -> Option<String> {
         self.current.as_ref()?.awaited(cluster, timers)

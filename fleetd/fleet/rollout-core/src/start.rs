@@ -53,8 +53,8 @@ impl Start {
         })
     }
 
-    /// Determines the progress from the unit's copies. This applies to global units, loaded units that others may
-    /// start, and a fleetd that sends no reports.
+    /// Determines the progress from the unit's states on its machines. This is used for global units, for loaded units
+    /// that other units may start, and when fleetd sends no reports.
     fn of_copies(cluster: &Cluster, unit: &Unit, why: &Why, must_run: bool) -> Option<Self> {
         let hash = options(unit).hash();
         if let Some(report) =

@@ -145,7 +145,8 @@ fn print_json(value: &impl serde::Serialize) {
     say!("{}", serde_json::to_string(value).expect("autoscalers hold only strings and integers"));
 }
 
-/// Warns that an autoscaler may undo a manual change of this template. An older fleetd has none.
+/// Warns that an autoscaler may undo a manual change to this template. An older fleetd has no autoscalers, and causes
+/// no warning.
 pub(crate) async fn warn_of_autoscaler(client: &Client, template: &str) {
     if client.autoscalers().await.is_ok_and(|all| all.iter().any(|autoscaler| autoscaler.name == template)) {
         let warning =

@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const ATTEMPT: Duration = Duration::from_millis(500);
 /// The time after which a waiting start reports why it waits.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
-/// A service that exits within this time is considered to have failed to start.
+/// How long a service must keep running for its start to count as successful.
 const STEADY: Duration = Duration::from_millis(500);
 /// How long to wait for a unit's first result, which equals systemd's start timeout. A unit without a timeout may take
 /// longer, and then counts as launched, as in fleet.
@@ -110,7 +110,8 @@ fn refuse_signing(args: &SubmittingUnits) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Returns the states in which `--replace` may replace a unit: none later than the command's own target.
+/// Returns the states in which `--replace` may replace a unit. These are the states up to the command's own `target`,
+/// in the order inactive, loaded, launched.
 fn replaceable(args: &SubmittingUnits, target: TargetState) -> Option<&'static [TargetState]> {
     let states: &[TargetState] = match target {
         TargetState::Inactive => &[TargetState::Inactive],
@@ -175,7 +176,8 @@ async fn warn_if_mounted(client: &Client, name: &str) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Warns about a running unit that was not launched. As in fleet, machines stop only launched units.
+/// Warns if a unit is running without having been launched. As in fleet, machines stop only launched units, so such a
+/// unit keeps running.
 async fn warn_if_started_otherwise(client: &Client, name: &str, action: &str) -> Result<(), CliError> {
     let runs = |state: &UnitState| {
         ["active", "activating", "reloading"].contains(&state.systemd_active_state.as_str())
@@ -254,8 +256,8 @@ enum Relaunch {
     NotRequested,
 }
 
-/// Stops a unit and launches it again. It always waits for the stop, regardless of the flags, or the stop would never
-/// happen.
+/// Stops a unit and launches it again. This always waits for the stop, regardless of the flags, because an immediate
+/// launch request would cancel the stop.
 async fn stop_and_launch(client: &Client, unit: &Unit, blocking: &Blocking) -> Result<Relaunch, CliError> {
     let mut outcome = Relaunch::Requested;
     if unit.desired_state == TargetState::Loaded.as_str() {
@@ -451,7 +453,8 @@ async fn wait_for_all(
     }
 }
 
-/// Warns about global units that have already failed. As in fleet they are not awaited, but most mistakes show at once.
+/// Warns about global units that have already failed. As in fleet, the command does not wait for global units, but most
+/// mistakes make a unit fail immediately.
 async fn warn_of_failed_globals(client: &Client, units: &[Unit]) {
     let first_results = tokio::time::Instant::now() + STEADY * 2;
     for unit in units.iter().filter(|unit| is_global(unit)) {

@@ -1,7 +1,7 @@
 //! Simulates fleetd on one node, which either repeats its pass or leaves the swarm.
 //!
-//! One assumption about time is made: what a manager has begun is finished, or has failed, before a new member of the
-//! store has started and caught up.
+//! The simulation makes one assumption about timing: any work that a manager has begun finishes or fails before a new
+//! member of the store has started and caught up.
 
 use super::world::{Cause, World, require, url};
 use crate::leave::{self, Next, Notice};
@@ -31,7 +31,7 @@ pub(super) struct Node {
     issued: Role,
     /// Whether the node's member was removed but is still needed for the change of voters.
     pub(super) owes_vote: bool,
-    /// The manager that the user counts on to stay, while this node leaves.
+    /// While this node is leaving, the manager that the user expects to stay.
     pub(super) leaving: Option<usize>,
     /// The outcome that the node's request to leave will have unless it is accepted.
     notice: Option<Notice>,

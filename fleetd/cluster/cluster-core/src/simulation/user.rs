@@ -1,8 +1,10 @@
 //! Simulates user requests and outages. A request that the swarm would reject has no effect.
 //!
-//! The user does not force what is documented to end a swarm: a manager leaves only while another stays, and no
-//! machine is off. Nor is a node removed, or made to leave, between its demotion and the end of an attempt to add its
-//! member that it began earlier. That leaves a learner behind, which only `kvctl member remove` removes.
+//! The simulated user does not force actions that are documented to destroy a swarm: a manager leaves only while
+//! another manager stays and no machine is off.
+//!
+//! The user also does not remove a demoted node, or make it leave, while the node's earlier attempt to add its member
+//! is still in progress. Doing so would leave a learner behind, which only `kvctl member remove` can remove.
 
 use super::node::Node;
 use super::world::{Cause, World};

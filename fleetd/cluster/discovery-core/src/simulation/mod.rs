@@ -1,5 +1,5 @@
-//! Random histories of machines with one config. Each answer of a survey is an event of its own, and so is the step
-//! that follows, so anything may happen between them.
+//! Simulates random histories of machines that share one config. Each answer to a survey is a separate event, and so is
+//! the step that follows the survey, so any other event can happen in between.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

@@ -1,8 +1,9 @@
 //! Detects that a machine has lost its cluster address, and writes the new address into the machine's settings and
 //! certificate.
 //!
-//! This requires a record of the interface that had the address: behind NAT no interface ever has it, and an address on
-//! another network would be useless. Nothing here needs the store.
+//! The module records which interface had the address, for two reasons. Behind NAT, no interface ever has the address,
+//! so its absence is not a loss. And a replacement address on another network would be useless. Nothing here needs the
+//! store.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -32,7 +33,7 @@ struct Note {
     former: Vec<Ipv4Addr>,
 }
 
-/// The address that should replace `present`, if the host has lost that.
+/// Returns the address that should replace `present`, if the host no longer has `present`.
 pub fn successor(present: Ipv4Addr) -> Result<Option<Ipv4Addr>> {
     let stored = Note::load();
     let mut note = stored.clone();
@@ -45,8 +46,8 @@ pub fn successor(present: Ipv4Addr) -> Result<Option<Ipv4Addr>> {
     Ok(next)
 }
 
-/// Changes the address in the settings, and restarts the store. fleetd's own setting changes last, so an interrupted
-/// change is repeated.
+/// Changes the address in the settings, and restarts the store. fleetd's own setting is changed last, so that an
+/// interrupted change is detected and repeated.
 pub async fn change(old: Ipv4Addr, new: Ipv4Addr) -> Result<()> {
     let mut note = Note::load();
     note.former.retain(|address| *address != old);
@@ -73,7 +74,7 @@ pub fn names_after_move(certified: &[String], address: IpAddr) -> Option<Vec<Str
     Note::load().names_after_move(certified, address)
 }
 
-/// Whether [`certify`] has work left.
+/// Returns whether the machine still needs a new certificate from [`certify`].
 #[must_use]
 pub fn lacks_certificate(address: IpAddr) -> bool {
     let keys = Keys::default();

@@ -13,7 +13,8 @@ const KV: &str = "/etc/kv.env";
 const FLEET: &str = "/etc/fleet/fleet.conf";
 const ENVIRONMENT: &str = "/etc/environment";
 
-/// Whether rmachine configured this machine, and no other store has a member on it.
+/// Returns whether the settings belong to rmachine: rmachine configured this machine, and no member of another store
+/// runs on it.
 #[must_use]
 pub fn are_rmachines() -> bool {
     let has =
@@ -24,7 +25,7 @@ pub fn are_rmachines() -> bool {
     has(ENVIRONMENT, "ETCDCTL_CACERT=/var/lib/fleet/tls/ca.pem")
 }
 
-/// Notes where the next fleetd, and `etcdctl`, find the store.
+/// Writes the store's addresses to the settings, for `etcdctl` and for the next start of fleetd.
 pub fn set_endpoints(stores: &[SocketAddr]) -> Result<()> {
     let urls: Vec<String> = stores.iter().copied().map(url).collect();
     edit(FLEET, &[], &[format!("etcd_servers = {urls:?}")])?;

@@ -21,10 +21,11 @@ use crate::{search, state, voters};
 const IDENTITY: &str = "/var/lib/kv/member/identity.json";
 const HINTS: &str = "/var/lib/kv/member/hints.json";
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// The maximum number of answers tried per search. The next search tries others.
+/// The maximum number of hosts that are tried among those that answer a search. The next search may try different
+/// hosts.
 const MAX_HINTS: usize = 32;
 
-/// The id of this machine's member, once that has started.
+/// Returns the id of this machine's store member, or `None` if the member has never started.
 #[must_use]
 pub fn own_member() -> Option<u64> {
     #[derive(Deserialize)]
@@ -55,7 +56,7 @@ pub async fn find(own: Ipv4Addr, known: &[SocketAddr], tls: &Tls) -> Result<BTre
     Ok(queries.join_all().await.into_iter().flatten().collect())
 }
 
-/// Tells this machine's kvd, if it has one, where to try members that it does not reach.
+/// Gives this machine's kvd, if there is one, the addresses to try for members that it cannot reach.
 pub fn set_hints(members: &BTreeMap<u64, IpAddr>) -> Result<()> {
     if members.is_empty() || own_member().is_none() {
         return state::remove(Path::new(HINTS));
@@ -81,8 +82,8 @@ async fn member_at(address: IpAddr, tls: Tls) -> Result<u64> {
     Ok(Client::new(config)?.status().await?.header.context("its status has no header")?.member_id)
 }
 
-/// Connects to `address` and verifies that the peer is a manager. A worker also has a certificate for its address, and
-/// must not get the store's log by answering a search.
+/// Connects to `address` and verifies that the peer is a manager. Verifying the address is not enough: a worker also
+/// has a certificate for its address, and could otherwise obtain the store's log by answering a search.
 async fn connect_to_manager(address: SocketAddr, tls: Tls) -> io::Result<Stream> {
     let stream = TcpStream::connect(address).await?;
     let stream = TlsConnector::from(tls.for_protocol(b"h2")).connect(address.ip().into(), stream).await?;

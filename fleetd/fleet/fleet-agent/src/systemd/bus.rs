@@ -1,6 +1,6 @@
 //! Connects to systemd through its private socket, or else through the message bus. The private socket exists even
-//! without a bus, but only systemd's own user may use it. A connection lasts for one operation, because systemd sends
-//! signals to every client of that socket and they must not pile up unread.
+//! without a bus, but only the user that systemd runs as may use it. Each connection lasts for one operation, because
+//! systemd sends signals to every client of that socket, and unread signals would pile up.
 //!
 //! We encode the D-Bus messages ourselves, because only ten methods are called, with strings, lists and flags as
 //! arguments. zbus would add ten crates, and enable features of syn and serde that force a rebuild of the whole
@@ -30,8 +30,8 @@ const BUS: Callee<'_> = Callee {
     path: "/org/freedesktop/DBus",
     interface: "org.freedesktop.DBus",
 };
-/// The handshake, which authenticates with the socket's peer credentials. It is sent in one write, because no reply
-/// would change the following lines.
+/// The handshake, which authenticates with the socket's peer credentials. All its lines are sent in one write, because
+/// no line depends on the reply to an earlier line.
 const HANDSHAKE: &[u8] = b"\0AUTH EXTERNAL\r\nDATA\r\nBEGIN\r\n";
 /// The start of the last line of a successful handshake reply.
 const WELCOME: &str = "OK ";

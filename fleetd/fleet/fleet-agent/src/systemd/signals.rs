@@ -42,7 +42,7 @@ pub(super) struct Ended {
     pub(super) result: String,
 }
 
-/// The job that was removed, if the signal says so.
+/// Returns the job that has ended, if the signal is `JobRemoved`.
 pub(super) fn job_ended(signal: &Message) -> Option<Ended> {
     (signal.member == "JobRemoved").then(|| ended(signal).ok())?
 }

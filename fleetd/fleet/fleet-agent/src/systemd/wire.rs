@@ -10,7 +10,7 @@ pub(super) enum Argument<'a> {
     Flag(bool),
 }
 
-/// The kinds of messages.
+/// The message type of a method call. The following constants are the other message types.
 pub(super) const CALL: u8 = 1;
 pub(super) const ANSWER: u8 = 2;
 pub(super) const ERROR: u8 = 3;
@@ -23,7 +23,8 @@ const FIXED: usize = 16;
 /// The protocol's size limit for a message.
 const LONGEST: usize = 128 << 20;
 
-/// The codes of header fields.
+/// The code of the header field that holds the object path. The following constants are the codes of the other header
+/// fields.
 const PATH: u8 = 1;
 const INTERFACE: u8 = 2;
 const MEMBER: u8 = 3;
@@ -303,7 +304,7 @@ mod tests {
 
     const TO: Callee<'_> = Callee { destination: "a.b", path: "/a/b", interface: "a.b.C" };
 
-    /// Calls are read as they were written, whatever surrounds them.
+    /// An encoded call parses back to the same values, even if another message follows it in the buffer.
     #[test]
     fn what_is_written_is_read() {
         let arguments = [Argument::Texts(&["one", "", "drei"]), Argument::Flag(true), Argument::Text("é")];

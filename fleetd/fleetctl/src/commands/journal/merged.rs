@@ -1,6 +1,6 @@
 //! Merges the journals of all instances of a template, or of all units that match a pattern, in timestamp order.
 //!
-//! With `--follow` the list of instances is polled, so those that start or move later are included.
+//! With `--follow`, the list of instances is polled, so that instances that start or move later are included.
 
 use std::{
     cell::RefCell,
@@ -18,7 +18,8 @@ use crate::{cli::JournalArgs, client::Client, error::CliError, machines::Machine
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(60);
-/// Lines requested when following begins, to cover the time since the last request.
+/// The number of past lines requested when following begins, so that no line written since the previous request is
+/// missed.
 const OVERLAP: u32 = 1000;
 
 /// A unit on a machine.
@@ -45,7 +46,8 @@ enum Message {
     Bytes(Vec<u8>),
 }
 
-/// The pattern that an argument stands for, unless it names one unit.
+/// Returns the glob pattern for an argument that is a pattern or a template name. Returns `None` if the argument names
+/// a single unit.
 pub(super) fn pattern(arg: &str) -> Option<String> {
     if arg.contains(['*', '?', '[']) {
         return Some(arg.to_owned());
@@ -125,7 +127,7 @@ async fn backlog(
     Ok(lines)
 }
 
-/// Prints what is newer than `newest`, until interrupted.
+/// Prints each source's lines that are newer than its timestamp in `newest`, until interrupted.
 async fn follow(client: &Client, pattern: &str, args: &JournalArgs, newest: &RefCell<BTreeMap<Source, i64>>) {
     let mut followed = BTreeSet::new();
     let mut streams = FuturesUnordered::new();

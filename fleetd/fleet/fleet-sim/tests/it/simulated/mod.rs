@@ -1,13 +1,15 @@
-//! The reconcile loops of a whole fleet under fault injection. Real schedulers, agents and clients use turmoil's
+//! Tests the reconcile loops of a whole fleet under fault injection. Real schedulers, agents and clients use turmoil's
 //! network and clock, and an in-memory store. One seed determines all faults: connections to the store that are delayed
 //! or cut in one or both directions, crashes of daemons and machines, and outages of the store. Users keep changing
 //! units meanwhile. The invariants are:
 //!
-//! - no unit is started by a machine that has lost it: its fence never falls;
-//! - no unit is started while it runs elsewhere, but on a machine that was given up since it got it;
-//! - once all is well again every unit that is to run does, on one machine, and no other.
+//! - A machine never starts a unit that is no longer assigned to it, so a unit's fence never decreases.
+//! - A unit is never started while it runs on another machine, unless that machine was considered lost after it got the
+//!   unit.
+//! - Once the faults have ended, every unit that should run is running on exactly one machine, and no other unit is
+//!   running.
 //!
-//! `FLEET_SEED=n` runs one seed, `FLEET_SEEDS=n` that many. A failure prints its seed.
+//! `FLEET_SEED=n` runs the seed n, and `FLEET_SEEDS=n` runs n seeds. A failure prints its seed.
 
 mod server;
 mod store;
@@ -73,7 +75,8 @@ fn unit(number: u64) -> UnitName {
     format!("unit-{number}.service").parse().expect("a valid name")
 }
 
-/// Returns a unit's content. Every third unit conflicts with the others of its kind; some run anywhere.
+/// Returns a unit's content. Every third unit has a `Conflicts=` setting that keeps such units apart. The other units
+/// can run anywhere.
 fn content(number: u64, version: u64) -> UnitOptions {
     let apart = if number.is_multiple_of(3) { "[X-Fleet]\nConflicts=unit-[0369].service\n" } else { "" };
     let text = format!("[Service]\nExecStart=/bin/sleep {version}\n{apart}");

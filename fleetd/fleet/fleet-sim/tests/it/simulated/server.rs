@@ -23,7 +23,7 @@ use super::store::Core;
 pub(crate) const PORT: u16 = 2379;
 const EXPIRES_EACH: Duration = Duration::from_millis(100);
 
-/// A handle to the store: what it holds outlives a crash of its server.
+/// A handle to the store. The store's data survives a crash of its server.
 #[derive(Clone)]
 pub(crate) struct Store {
     core: Arc<Mutex<Core>>,
@@ -167,7 +167,7 @@ type Answers<T> = ReceiverStream<Result<T, Status>>;
 impl Watch for Store {
     type WatchStream = Answers<WatchResponse>;
 
-    /// The fleet's client has one watch on each stream.
+    /// Serves one watch per stream, which is all that the fleet's client uses.
     async fn watch(
         &self,
         request: Request<Streaming<WatchRequest>>,
