@@ -14,8 +14,8 @@ const ANCHORS: [&str; 4] = [
     "etc/pki/trust/anchors",
 ];
 
-/// The paths of the public root CAs that those distributions ship. They are not passed on, because machines have their
-/// own list.
+/// The paths of the public root CAs that the supported distributions ship. These CAs are not passed on, because
+/// machines have their own list.
 const DISTRIBUTED: [&str; 4] = [
     "usr/share/ca-certificates/mozilla",
     "usr/share/pki/ca-trust-source/ca-bundle.trust.p11-kit",
