@@ -1,5 +1,7 @@
 //! Validates peer and client URLs, with etcd's error messages.
 
+/// Validates a peer or client URL.
+///
 /// # Errors
 /// Returns a message that explains why the URL is invalid.
 pub fn check_url(url: &str) -> Result<(), String> {

@@ -28,6 +28,8 @@ fn damaged(what: &str) -> io::Error {
 }
 
 impl Reader {
+    /// Opens a bbolt file for reading.
+    ///
     /// # Errors
     /// Fails if the file cannot be read or is not a bbolt file.
     pub fn open(file: File) -> io::Result<Self> {

@@ -1,6 +1,6 @@
 //! Restricts clients that have an application certificate (`net_tls::Application`). They may use the keys below their
-//! prefix and their own leases, and may list the members. Calls and paths are on an allow-list, so a new one is denied
-//! until it is added here.
+//! prefix and their own leases, and may list the members. Calls and paths are on an allow-list, so a new call or path
+//! is denied until it is added here.
 //!
 //! The store does not record who owns a lease. Instead, an application's lease IDs begin with a hash of its prefix,
 //! which needs no new storage format and survives a renewal or restore. If two hashes collide, the access checks on a
@@ -32,7 +32,7 @@ const CALLS: &[&str] = &[
 const SERVICES: &[&str] = &["/v3lockpb.Lock/", "/v3electionpb.Election/", "/grpc.health.v1.Health/"];
 /// The plain HTTP paths that an application may request, in addition to the gateway.
 const PATHS: &[&str] = &["/version", "/health", "/livez", "/readyz"];
-/// The bits of a lease's id that do not name its owner.
+/// The mask of the low bits of a lease ID, which do not identify the lease's owner.
 const FREE_BITS: i64 = (1 << 40) - 1;
 
 /// The access restrictions of one application.

@@ -77,7 +77,7 @@ impl Restrictions {
         request.extensions().get::<Self>()?.application.as_deref()
     }
 
-    /// Returns why a change of the cluster is refused.
+    /// Returns the message that explains why this restricted client may not administer the cluster.
     pub fn reason(&self) -> String {
         self.keys.first().map(|it| it.no_administration().to_string()).unwrap_or_default()
     }

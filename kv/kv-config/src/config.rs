@@ -18,7 +18,7 @@ use crate::{
 };
 pub use error::ConfigError;
 
-/// The sampling rate of traces counts spans per million.
+/// The trace sampling rate that samples every span. The rate is given in spans per million.
 pub const MAX_SAMPLING_RATE: i64 = 1_000_000;
 
 /// The policy for how much history automatic compaction retains.
@@ -146,12 +146,13 @@ pub struct Config {
     pub storage: StorageFlags,
     pub tracing: TracingFlags,
     pub pre_vote: bool,
-    /// How far the revision is raised when the state is made from a snapshot, and by `force_new_cluster`.
+    /// The amount by which the revision is raised when the state is restored from a snapshot, or when
+    /// `force_new_cluster` is set.
     pub snapshot_bump: i64,
     pub forced_bump: i64,
     /// The v3 prefix that holds the keys of /v2.
     pub v2_prefix: Option<String>,
-    /// The member must not start while v2 keys exist.
+    /// Whether the member must refuse to start while v2 keys exist.
     pub forbids_v2_keys: bool,
 }
 
@@ -401,8 +402,8 @@ pub async fn is_same_address(a: &str, b: &str) -> bool {
     a.iter().any(|address| b.contains(address))
 }
 
-/// Extends `0.0.0.0` listeners to IPv6 if an IPv6 URL is advertised. etcd always includes IPv6, but doing so here would
-/// open a port on upgrade.
+/// Extends `0.0.0.0` listeners to IPv6 if an IPv6 URL is advertised. etcd always listens on IPv6 too, but doing that
+/// unconditionally here would open a new port when a member is upgraded.
 fn listen_on_advertised_ipv6(listen: &mut [String], advertised: &[String]) {
     let is_ipv6 = |url: &String| url.contains("://[");
     if advertised.iter().any(is_ipv6) && !listen.iter().any(is_ipv6) {

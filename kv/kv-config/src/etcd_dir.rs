@@ -36,7 +36,7 @@ pub fn database(data_dir: &Path) -> PathBuf {
     data_dir.join(RENAMED).join("snap/db")
 }
 
-/// Renames etcd's `member` directory, if it is a restored one.
+/// Moves etcd's `member` directory out of the way by renaming it, if a restore created that directory.
 pub fn make_room(data_dir: &Path) -> io::Result<()> {
     let member = data_dir.join("member");
     if read(&member).is_none() {

@@ -1,7 +1,8 @@
 //! Parses etcd's flags and `ETCD_*` variables. The `config` module interprets and validates them.
 //!
-//! `ignored` lists etcd's other flags, which have no effect here or another name; `environment` and `file` are the
-//! other places to set a flag; `go_syntax` is how flags and values may be spelled; `usage` reports mistakes as etcd does.
+//! `ignored` lists etcd's other flags, which have no effect here or were renamed. `environment` and `file` read flags
+//! from variables and from a configuration file. `go_syntax` accepts Go's spellings of flags and values, and `usage`
+//! reports mistakes as etcd does.
 
 mod environment;
 mod file;
@@ -23,7 +24,8 @@ pub use usage::Misuse;
 pub(crate) const CLIENT: &str = "http://localhost:2379";
 const PEER: &str = "http://localhost:2380";
 
-/// Flags with a fixed set of values, which configuration files leave empty for the default.
+/// The flags that have a fixed set of values. In a configuration file, an empty value for one of them selects the
+/// default.
 const CHOICES: [&str; 4] = ["proxy", "discovery-fallback", "log-format", "v2-deprecation"];
 
 /// A replicated key-value store that speaks etcd's API
@@ -285,7 +287,8 @@ fn is_switch(arg: &clap::Arg) -> bool {
 }
 
 impl Flags {
-    /// Reads a command line, its environment, and the file one of them names. `args[0]` is the program.
+    /// Reads the flags from a command line, from the environment, and from the configuration file that either of them
+    /// names. `args[0]` is the program.
     pub fn read(args: Vec<OsString>) -> Result<Self, Misuse> {
         Self::read_in(args, &Environment::of_process())
     }

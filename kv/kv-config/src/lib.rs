@@ -1,8 +1,9 @@
 //! The settings of `kvd`: etcd's flags, variables and configuration file, and the files that they name.
 //!
-//! - [`flags`] only parses; [`Config`] is the checked result
-//! - [`tls`]: certificates; [`Jwt`]: signed tokens; [`CertRules`] and [`Scope`]: what a certificate's holder may not do
-//! - [`role`], [`etcd_dir`]: what the data directory overrides
+//! - [`flags`] only parses the settings, and [`Config`] is the validated result.
+//! - [`tls`] handles certificates, and [`Jwt`] handles signed tokens.
+//! - [`CertRules`] and [`Scope`] restrict what a certificate's holder may do.
+//! - [`role`] and [`etcd_dir`] detect contents of the data directory that override the flags.
 
 mod applications;
 mod cert_rules;

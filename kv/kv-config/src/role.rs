@@ -15,7 +15,7 @@ pub(crate) fn is_member(data_dir: &Path) -> bool {
     identity_file(&data_dir.join("member")).exists()
 }
 
-/// Returns where a member stores its id and that of its cluster.
+/// Returns the path of the file in which a member stores its own ID and its cluster's ID.
 pub fn identity_file(member_dir: &Path) -> PathBuf {
     member_dir.join("identity.json")
 }

@@ -136,7 +136,8 @@ impl Acceptor {
 
 /// Waits until an application's certificate expires. For other clients, the future never completes.
 async fn expiry(application: Option<&Application>) {
-    /// The longest single sleep, which is limited because the wall clock may be changed.
+    /// The maximum duration of one sleep while waiting for a certificate to expire. Sleeps are limited because the wall
+    /// clock may be changed.
     const LONGEST_SLEEP_SECS: u64 = 3600;
     let Some(application) = application else { return std::future::pending().await };
     let end = u64::try_from(application.valid_until).unwrap_or(0);

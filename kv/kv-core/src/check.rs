@@ -58,6 +58,8 @@ pub fn txn_depth(txn: &TxnRequest) -> usize {
     1 + nested.max().unwrap_or(0)
 }
 
+/// Validates a range request.
+///
 /// # Errors
 /// Returns etcd's error for a malformed range request.
 pub fn check_range(request: &RangeRequest) -> Result<(), ErrorKind> {
@@ -69,6 +71,8 @@ pub fn check_range(request: &RangeRequest) -> Result<(), ErrorKind> {
     if known { Ok(()) } else { Err(ErrorKind::InvalidSortOption) }
 }
 
+/// Validates a put request.
+///
 /// # Errors
 /// Returns etcd's error for a malformed put request.
 pub fn check_put(request: &PutRequest) -> Result<(), ErrorKind> {
@@ -83,6 +87,8 @@ pub fn check_put(request: &PutRequest) -> Result<(), ErrorKind> {
     }
 }
 
+/// Validates a delete request.
+///
 /// # Errors
 /// Returns etcd's error for a malformed delete request.
 pub fn check_delete(request: &DeleteRangeRequest) -> Result<(), ErrorKind> {
@@ -143,7 +149,8 @@ impl Writes {
     }
 }
 
-/// Returns the keys a branch may write. Within one outcome no key may be put twice, or put and deleted.
+/// Returns the keys that a branch may write. Whichever nested branches run, no key may be put twice, or both put and
+/// deleted.
 fn writes(ops: &[RequestOp]) -> Result<Writes, ErrorKind> {
     let mut all = Writes::default();
     for op in ops {

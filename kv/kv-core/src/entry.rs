@@ -18,7 +18,7 @@ pub struct LogEntry {
     #[prost(bytes = "bytes", repeated, tag = "2")]
     ops: Vec<Bytes>,
     /// The amount passed to [`crate::State::bump_revision`] after the operations. Earlier releases skip this field, so
-    /// only a member that has removed all others may write it.
+    /// only a member that has removed all other members may set it.
     #[prost(int64, tag = "3")]
     pub bump_revision: i64,
 }

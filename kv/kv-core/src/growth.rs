@@ -9,7 +9,8 @@ use prost::Message as _;
 
 use crate::{Caller, View};
 
-/// The size above which a transaction with a put counts as growth whichever branch runs, because it fills the log.
+/// The size above which any transaction that contains a put counts as adding data, whichever branch runs. Such a
+/// transaction fills the log by its size alone.
 const SMALL_TXN: usize = 64 << 10;
 
 impl View {

@@ -9,7 +9,8 @@ use crate::{
 };
 
 impl View {
-    /// Returns the checksum of history up to `revision` (0: newest), and that revision.
+    /// Returns the checksum of the history up to `revision`, together with that revision. A `revision` of 0 means the
+    /// newest.
     ///
     /// # Errors
     /// Fails if the revision is compacted or not there yet, or the storage fails.
@@ -29,8 +30,8 @@ impl View {
         Ok((hasher.finalize(), revision))
     }
 
-    /// Returns whether a record survives compaction: it is newer than the compacted revision, or was its key's live
-    /// version then.
+    /// Returns whether a record survives compaction. It does if it is newer than the compacted revision, or if it was
+    /// its key's live version at that revision.
     pub(crate) fn is_kept(&self, record: &Record) -> io::Result<bool> {
         let at = record.generation.at;
         if at.main > self.compacted {

@@ -20,7 +20,7 @@ use crate::{
 pub struct Change {
     /// The key space, v2 or v3, that the key belongs to.
     pub space: Space,
-    /// Put or delete; `prev_kv` is not filled in, see [`View::before`].
+    /// The put or delete event. Its `prev_kv` is not filled in; use [`View::before`] to get that.
     pub event: Event,
     previous: At,
     /// The record's stored value, which the event of a deletion does not contain.
@@ -65,8 +65,8 @@ impl Change {
 }
 
 impl View {
-    /// Returns about `enough` changes in whole revisions, starting at revision `first`, and the revision to continue
-    /// from. `first` must not be below [`View::compacted`].
+    /// Returns roughly `enough` changes, starting at revision `first`, and the revision to continue from. A revision's
+    /// changes are never split. `first` must not be below [`View::compacted`].
     ///
     /// # Errors
     /// Fails if the storage fails.
@@ -101,9 +101,9 @@ impl View {
         Ok((found, self.revision + 1))
     }
 
-    /// All changes of these v3 keys from revision `first` on, found through the index, so that the changes of other
-    /// keys cost nothing. `None` if the keys have more than `max_versions` kept versions, or the changes more than `max_bytes`.
-    /// `first` must not be below [`View::compacted`].
+    /// Returns all changes to these v3 keys from revision `first` on. The lookup uses the index, so changes to other
+    /// keys cost nothing. Returns `None` if the keys have more than `max_versions` retained versions, or if the changes
+    /// exceed `max_bytes`. `first` must not be below [`View::compacted`].
     ///
     /// # Errors
     /// Fails if the storage fails.
@@ -138,7 +138,8 @@ impl View {
         Ok(Some(found))
     }
 
-    /// Returns the pair as it was before the change, unless it was new or that version is compacted away.
+    /// Returns the key-value pair as it was before the change, or `None` if the key was new or that version has been
+    /// compacted.
     ///
     /// # Errors
     /// Fails if the storage fails.

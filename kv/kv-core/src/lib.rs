@@ -7,14 +7,16 @@
 //!
 //! Reads go through a [`View`]: a consistent, cheap copy of the state at one revision, which outlives later writes.
 //!
-//! - `layout`: which keys of the ordered map hold what
-//! - `view` and `range`: reading; `history`: what a watch is fed from; `hash`: comparing members
-//! - `state`, `txn`, `lease`, `member`, `compact`: writing
-//! - `check`: what is refused before it is even proposed; `growth`: what is refused when space is short
-//! - `entry`: how the log's entries are read
-//! - `auth`: users, roles and tokens; `rights`: what they may do; `restriction`: what no user makes up for
-//! - `etcd`: the same state in etcd's tables
-//! - `v2`: the tree of etcd's first API, in a key space of its own within the same revisions
+//! - `layout` defines how the state is stored in the ordered map.
+//! - `view` and `range` serve reads, `history` provides the changes for watches, and `hash` compares members.
+//! - `state`, `txn`, `lease`, `member` and `compact` apply writes.
+//! - `check` rejects malformed requests before they are proposed, and `growth` finds those to reject when space is
+//!   short.
+//! - `entry` decodes the log's entries.
+//! - `auth` stores users, roles and tokens, and `rights` checks their permissions.
+//! - `restriction` denies key ranges regardless of a user's permissions.
+//! - `etcd` converts the state to and from etcd's tables.
+//! - `v2` implements the tree of etcd's v2 API, which has its own key space but shares the revisions.
 
 mod auth;
 mod check;

@@ -32,7 +32,8 @@ impl State {
         Ok(())
     }
 
-    /// Removes all other members. `reported` describes this member, in case the cluster had removed it.
+    /// Removes all members except this one. `reported` describes this member, so that it can be added back if the
+    /// cluster had removed it.
     pub(crate) fn member_only(&mut self, reported: &Member) -> Result<(), OpError> {
         let (ours, others): (Vec<_>, Vec<_>) =
             self.view.members()?.into_iter().partition(|member| member.id == reported.id);
@@ -85,7 +86,7 @@ impl State {
         Ok(())
     }
 
-    /// Calls [`Self::bootstrap`], which had this name in earlier releases.
+    /// An alias of [`Self::bootstrap`], under the name that earlier releases used.
     #[doc(hidden)]
     #[deprecated(note = "use `bootstrap`")]
     pub fn found(&mut self, members: impl IntoIterator<Item = Member>) -> io::Result<()> {

@@ -56,7 +56,8 @@ impl View {
         request.revision <= 0 && self.scan(&start, &end).is_ok_and(|mut keys| keys.nth(FEW).is_none())
     }
 
-    /// The pairs a request wants, sorted but not yet limited, and how many keys its range holds.
+    /// Returns the pairs that match a request, sorted but not yet cut to its limit, and the total number of keys in the
+    /// range.
     fn find(
         &self,
         keys: &KeyRange,

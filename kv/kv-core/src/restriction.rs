@@ -8,8 +8,8 @@ use kv_api::{KeyRange, authpb::permission::Type, prefix_end};
 
 use crate::{OpError, Rights, Space, View, rights::covers};
 
-/// The prefix of the keys that declare closed prefixes: the rest of such a key is the closed prefix. Unlike a rules
-/// file, these keys are the same on all members.
+/// The prefix of the keys that declare closed prefixes, which restricted callers may not access. The rest of such a key
+/// is the closed prefix. Unlike a rules file, these keys are the same on all members.
 static CLOSED_PREFIXES: Bytes = Bytes::from_static(b"/_rmachine/closed/");
 
 /// A range, and the text by which messages name it.
@@ -41,7 +41,7 @@ impl ClosedKeys {
 /// The access restrictions for one kind of caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restriction {
-    /// Who is restricted, for messages: "a certificate of the unit x".
+    /// A description of the restricted caller for use in messages, such as "a certificate of the unit x".
     pub who: String,
     pub read: ClosedKeys,
     pub write: ClosedKeys,
@@ -59,9 +59,9 @@ impl Restriction {
         }
     }
 
-    /// Checks a range against the closed prefixes in the store. `known` caches the prefixes for the request's other
-    /// keys, such as those of its lease. The rules' exceptions, where a machine's daemons write, stay open and need no
-    /// lookup.
+    /// Checks a range against the closed prefixes in the store. `known` caches those prefixes for later checks in the
+    /// same request, such as those of a lease's keys. Ranges that the rules list as exceptions, where a machine's
+    /// daemons write, stay open and need no lookup.
     pub(crate) fn check_closed_prefixes(
         &self,
         view: &View,
@@ -98,7 +98,7 @@ impl Restriction {
 }
 
 impl View {
-    /// Returns the rights that a restriction leaves, without considering users and roles.
+    /// Returns the rights that remain under a restriction, without considering users and roles.
     #[must_use]
     pub fn rights_within<'v>(&'v self, restriction: &'v Restriction) -> Rights<'v> {
         Rights::within(self, restriction)

@@ -26,7 +26,8 @@ pub struct Rights<'v> {
     /// The granted permissions. `None` grants everything.
     granted: Option<Vec<(Type, KeyRange)>>,
     restriction: Option<&'v Restriction>,
-    /// The prefixes that the store itself names as closed, if they add to the restriction.
+    /// A lazily filled cache of the closed prefixes that the store declares, or `None` if they do not apply to this
+    /// caller.
     closed_prefixes: Option<OnceLock<Vec<KeyRange>>>,
 }
 
@@ -76,7 +77,7 @@ impl View {
 }
 
 impl<'v> Rights<'v> {
-    /// Returns the rights that a restriction leaves to any user.
+    /// Returns the rights that remain to any user under a restriction.
     pub(crate) fn within(view: &'v View, restriction: &'v Restriction) -> Self {
         Self { view, granted: None, restriction: Some(restriction), closed_prefixes: None }
     }
@@ -89,6 +90,8 @@ impl<'v> Rights<'v> {
 }
 
 impl Rights<'_> {
+    /// Checks the caller's permissions for an operation.
+    ///
     /// # Errors
     /// Fails if any part of the operation is not permitted.
     pub fn operation(&self, op: &Kind) -> Result<(), OpError> {
@@ -102,6 +105,8 @@ impl Rights<'_> {
         }
     }
 
+    /// Checks that the caller has all permissions.
+    ///
     /// # Errors
     /// Fails unless the caller has all permissions.
     pub fn everything(&self) -> Result<(), OpError> {
@@ -111,12 +116,16 @@ impl Rights<'_> {
         if self.granted.is_none() { Ok(()) } else { Err(ErrorKind::PermissionDenied.into()) }
     }
 
+    /// Checks read permission for a key range.
+    ///
     /// # Errors
     /// Fails unless the caller may read the whole range.
     pub fn read(&self, key: &Bytes, range_end: &Bytes) -> Result<(), OpError> {
         self.check(Type::Read, key, range_end)
     }
 
+    /// Checks read permission for a range request.
+    ///
     /// # Errors
     /// Fails unless the caller may read the whole range.
     pub fn range(&self, request: &RangeRequest) -> Result<(), OpError> {
@@ -135,12 +144,16 @@ impl Rights<'_> {
         keys.iter().try_for_each(|key| self.check(Type::Write, key, &Bytes::new()))
     }
 
+    /// Checks read permission for all keys of a lease.
+    ///
     /// # Errors
     /// Fails if a key of the lease may not be read.
     pub fn lease_keys(&self, id: i64) -> Result<(), OpError> {
         self.view.lease_keys(id)?.iter().try_for_each(|key| self.read(key, &Bytes::new()))
     }
 
+    /// Checks the caller's permissions for a transaction.
+    ///
     /// # Errors
     /// Fails if any part of the transaction, in either branch, is not permitted.
     pub fn txn(&self, request: &TxnRequest) -> Result<(), OpError> {

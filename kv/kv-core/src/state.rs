@@ -36,7 +36,7 @@ pub struct State {
     /// The values that the current operation overwrote, kept while it may still be rolled back.
     undo: Option<Vec<(Bytes, Option<Option<Bytes>>)>>,
     pub(crate) swept: u64,
-    /// Bytes of the values and their keys in the active overlay, and in the sealed one.
+    /// The total size in bytes of the keys and values in the active overlay and in the sealed overlay, respectively.
     unstored: [usize; 2],
 }
 
@@ -100,12 +100,12 @@ impl State {
         &self.view
     }
 
-    /// Performs an operation. `time_ms` is the proposer's clock, milliseconds since 1970.
+    /// Performs an operation. `time_ms` is the proposer's clock, in milliseconds since 1970.
     ///
     /// # Errors
-    /// Fails only if the storage fails, and the member must then stop. A rejection becomes a reply. So does a panic,
-    /// which would otherwise recur on every member at every start. A [`Backend`] must therefore report its own failures
-    /// as errors.
+    /// Fails only if the storage fails, and the member must then stop. A rejected operation returns an error reply
+    /// instead. A panic is also turned into an error reply, because it would otherwise recur on every member at every
+    /// start. A [`Backend`] must therefore report its own failures as errors, not by panicking.
     pub fn apply(&mut self, op: Op, time_ms: i64) -> io::Result<Reply> {
         self.next = At { main: self.view.revision + 1, sub: 0 };
         let (caller, op) = match op.op {
@@ -200,7 +200,7 @@ impl State {
         self.unstored[1] = 0;
     }
 
-    /// About how many bytes are not in the base yet.
+    /// Returns the approximate number of bytes that are not stored in the base yet.
     #[must_use]
     pub fn unstored_bytes(&self) -> usize {
         self.unstored.iter().sum()
@@ -249,7 +249,7 @@ impl State {
         result
     }
 
-    /// Undoes what the current operation wrote, unless it succeeds.
+    /// Runs the current operation, and rolls back its writes if it fails.
     pub(crate) fn all_or_nothing<T, E>(
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T, E>,
@@ -395,7 +395,7 @@ impl State {
         self.keep(block, space, key, saying, generation, Some(before));
     }
 
-    /// Records a write in history, and what it made obsolete.
+    /// Records a write in history, together with a record of the data that the write made obsolete.
     fn keep(
         &mut self,
         mut block: Block,

@@ -19,8 +19,9 @@ use crate::{
     layout::{Generation, Space},
 };
 
-/// The number of bytes read after which a transaction may start no further range or comparison. Every member runs the
-/// transaction, and a small request can name the whole store thousands of times.
+/// The read budget of a transaction in bytes. Once it is used up, the transaction may start no further range or
+/// comparison. The limit is needed because every member runs the transaction, and a small request can name the whole
+/// store thousands of times.
 const MAX_READ_BYTES: usize = 256 << 20;
 /// The cost charged to a transaction's read budget for each key that it examines.
 const VISIT_BYTES: usize = 16;

@@ -204,7 +204,7 @@ fn compare(node: &Node, request: &V2Request) -> Result<(), KeyError> {
     }
 }
 
-/// Makes the directories above a node, unless one of them is a file.
+/// Creates the missing parent directories of a node. Fails if one of the parents is a file.
 fn make_parents(state: &mut State, path: &str) -> Result<(), Error> {
     for (slash, _) in path.match_indices('/').skip(1) {
         let parent = &path[..slash];
@@ -309,7 +309,7 @@ impl View {
     }
 }
 
-/// Returns the first node due at `now_ms`, for the leader to propose its expiry.
+/// Returns the first node that has expired by `now_ms`, so that the leader can propose its expiry.
 ///
 /// # Errors
 /// Fails if the storage fails.
@@ -347,7 +347,8 @@ fn expire(state: &mut State, path: &str, now_ms: i64) -> Result<String, Error> {
     Ok(gone("expire", node, state.view.revision() + 1, now_ms))
 }
 
-/// Removes a node and everything below, the node first: watchers learn of it as one change.
+/// Removes a node and all its descendants. The node itself is removed first, and watchers see the whole removal as one
+/// change.
 fn remove(state: &mut State, path: &str, operation: Operation) -> Result<(), Error> {
     let mut doomed = vec![Bytes::from(path.to_owned())];
     doomed.extend(below(&state.view, path)?.map(|(path, _)| path));

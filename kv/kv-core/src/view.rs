@@ -141,7 +141,7 @@ impl View {
         Ok((!record.generation.is_deletion()).then(|| pair(record)))
     }
 
-    /// Checks a revision that a reader asks for; 0 stands for the newest.
+    /// Checks that a requested revision can be read, and returns it. A `revision` of 0 means the newest.
     pub(crate) fn readable(&self, revision: i64) -> Result<i64, OpError> {
         match revision {
             ..=0 => Ok(self.revision),

@@ -86,7 +86,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Keys that are prefixes of each other and hold zero bytes.
+/// Returns one of the test keys, which are prefixes of each other and contain zero bytes.
 fn key(n: u8) -> Bytes {
     let keys: [&[u8]; 12] =
         [b"a", b"a\0", b"a\0\0", b"a\0b", b"a\xff", b"aa", b"ab", b"b", b"b\0", b"c", b"\xff", b"\xff\xff"];
@@ -175,7 +175,7 @@ impl Pair {
         self.model.commit(world);
     }
 
-    /// If `a` exists, write both, reading in between; else delete `b`.
+    /// Runs a transaction that writes both keys if `a` exists, and otherwise deletes `b`.
     fn swap(&mut self, world: &mut World, a: &Bytes, b: &Bytes, value: Bytes) {
         if a == b {
             return;

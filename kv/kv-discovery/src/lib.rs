@@ -1,9 +1,9 @@
-//! Discovers machines through a URL that names one of five kinds of source.
+//! Discovers machines through a URL that names their source.
 //!
-//! - `nodes://a:1,b:[2:4]`: these, ranges written out
-//! - `file:///path`: one entry or range a line, `#` comments; read again at every look
-//! - `token://HOST[:PORT]/ID`: a token service (`POST /v1/clusters`, then `GET` and `POST /v1/clusters/ID`); with
-//!   `token://ID` the service is the one given as default
+//! - `nodes://a:1,b:[2:4]`: the listed addresses, with ranges expanded
+//! - `file:///path`: a file with one entry or range per line and `#` comments, which is read again at every lookup
+//! - `token://HOST[:PORT]/ID`: a token service (`POST /v1/clusters`, then `GET` and `POST /v1/clusters/ID`);
+//!   `token://ID` uses the default service
 //! - `etcd://HOST,HOST/PREFIX`: keys under a prefix of an etcd or kvd
 //!
 //! [`Source::parse`] parses a URL, [`Source::entries`] lists the members, and [`Source::register`] adds a member.

@@ -15,7 +15,7 @@ const TOKEN_LIFE: u64 = 7 * 24 * 3600;
 pub(crate) const ENTRY_LIFE: u64 = 180;
 const MAX_TOKENS: usize = 10_000;
 const MAX_ENTRIES: usize = 1_000;
-/// Largest cluster that can be bootstrapped at once, as at etcd's own service.
+/// The maximum number of initial members of a cluster, which is the same as in etcd's own discovery service.
 const MAX_MEMBERS: usize = 64;
 
 /// All tokens of a service, with their registrations.
@@ -147,7 +147,7 @@ impl Registry {
         self.initial_members(token)
     }
 
-    /// Returns a number that grows with every initial member.
+    /// Returns the registry's index, which grows with every registration of an initial member.
     #[must_use]
     pub fn index(&self) -> u64 {
         self.index

@@ -1,10 +1,10 @@
 //! An HTTP discovery service. It serves CoreOS's discovery protocol (v2 keys below a token) to etcd members, and
 //! Docker's swarm tokens to `swarm join`.
 //!
-//! - `GET` or `PUT /new?size=N` answers the URL of a new token
-//! - `/TOKEN/_config/size`, `/TOKEN`, `/TOKEN/MEMBER` are keys, as also below `/v2/keys`; `wait=true`
-//!   waits for the next initial member
-//! - `POST /v1/clusters` answers a new token; `POST` an entry to `/v1/clusters/TOKEN`, `GET` them
+//! - `GET` or `PUT /new?size=N` returns the URL of a new token.
+//! - `/TOKEN/_config/size`, `/TOKEN` and `/TOKEN/MEMBER` are v2 keys, which are also served below `/v2/keys`.
+//!   `wait=true` waits for the next initial member.
+//! - `POST /v1/clusters` returns a new token. `POST /v1/clusters/TOKEN` adds an entry, and `GET` lists the entries.
 //!
 //! The service holds no secrets. Knowing a token is the only authorization.
 

@@ -39,7 +39,7 @@ pub struct Gateway {
     services: Services,
     /// The method descriptors, loaded on first use because most members never receive JSON.
     methods: OnceLock<HashMap<&'static str, MethodDescriptor>>,
-    /// The limit on concurrent calls. All gateway clients share the limit of a single connection.
+    /// The limit on concurrent calls. All gateway clients together get the limit that applies to a single connection.
     turns: Arc<Semaphore>,
     /// The maximum size of one JSON message.
     max_bytes: usize,
@@ -300,7 +300,7 @@ fn http_status(code: i32) -> StatusCode {
     }
 }
 
-/// Returns a failure's JSON, its fields in the order that scripts look for.
+/// Builds a JSON error response, with its fields in the order that scripts expect.
 fn failure(status: StatusCode, code: i32, message: &str) -> Response<Body> {
     let message = json!(message);
     reply(

@@ -44,15 +44,16 @@ pub use upgrade::Upgrade;
 pub const MAX_CLIENTS: usize = 60_000;
 pub const MAX_PEERS: usize = 4096;
 
-/// How often revocations are looked for.
+/// How often the TLS files are checked for newly revoked certificates.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long a client may take to open a TLS connection.
 const HANDSHAKE: Duration = Duration::from_secs(10);
 /// The type of the record that each TLS connection begins with.
 const HANDSHAKE_RECORD: u8 = 22;
-/// The number of calls that a client may cancel before they start, beyond which its connection is closed. `Yielding`
-/// starts calls late, and a client with hundreds of watches cancels them together.
+/// The maximum number of calls that a client may cancel before they start. Beyond that, its connection is closed. The
+/// limit is high because `Yielding` delays the start of calls, and a client with hundreds of watches cancels them
+/// together.
 const CANCELLED_EARLY: usize = 1000;
 
 /// The frame size for snapshots between members. It is large because each frame costs a system call on both sides.
@@ -167,8 +168,8 @@ impl Security {
     }
 }
 
-/// Listens on URLs and serves them with `handler`, in tasks of `tasks`. An address may be given as `http://` and as
-/// `https://`.
+/// Listens on URLs and serves them with `handler`, spawning the tasks into `tasks`. The same address may be given both
+/// as `http://` and as `https://`.
 pub async fn listen_all<H: Handler>(
     urls: &[String],
     files: &TlsFiles,
@@ -362,8 +363,8 @@ async fn serve_http<H: Handler>(stream: Box<dyn Wire>, handler: H) {
     serve_boxed(stream, connections, max_frame, Box::new(move |request| handler.handle(request))).await;
 }
 
-/// Serves one connection. If this were generic or `async`, hyper's server would be compiled forty times, for each kind
-/// of stream and handler.
+/// Serves one connection. This function is neither generic nor `async`, because hyper's server would then be compiled
+/// forty times, once for each combination of stream and handler.
 #[inline(never)]
 fn serve_boxed(
     stream: Box<dyn Wire>,

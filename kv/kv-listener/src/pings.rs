@@ -1,8 +1,8 @@
 //! `--grpc-keepalive-min-time`: closes the connection of a client that pings too often, as gRPC servers do.
 //!
-//! A ping that comes too soon after the last one is a strike, and any response clears the strikes. The third strike is
-//! answered with GOAWAY `too_many_pings`, which tells gRPC clients to ping less often. hyper answers pings without
-//! reporting them, so the frames are followed here.
+//! A ping that comes too soon after the previous ping is a strike, and any response clears the strikes. The third
+//! strike is answered with GOAWAY `too_many_pings`, which tells gRPC clients to ping less often. hyper answers pings
+//! without reporting them, so this module inspects the HTTP/2 frames itself.
 
 use std::{
     io,

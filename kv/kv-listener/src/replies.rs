@@ -15,7 +15,7 @@ pub fn reply(status: StatusCode, kind: &'static str, body: impl Into<bytes::Byte
     response
 }
 
-/// Go's reply for an unknown path.
+/// Returns the same response for an unknown path as Go's HTTP server.
 pub fn not_found() -> Response<Body> {
     reply(StatusCode::NOT_FOUND, PLAIN, "404 page not found\n")
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::future::BoxFuture;
 
-/// An extension of the requests that ask for an upgrade.
+/// A request extension that is attached to upgrade requests. The handler uses it to register the session to run.
 #[derive(Clone, Default)]
 pub struct Upgrade {
     handler: Arc<Mutex<Option<BoxFuture<'static, ()>>>>,

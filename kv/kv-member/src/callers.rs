@@ -68,8 +68,8 @@ impl Credentials {
         restrictions.try_for_each(allows).map_err(refused)
     }
 
-    /// Returns the caller's rights under a restriction. Closed prefixes exist to protect applications, each of which is
-    /// already limited to its own prefix.
+    /// Returns the caller's rights under a restriction. Closed prefixes exist to protect applications, so they apply
+    /// only to other callers. An application is already limited to its own prefix.
     fn rights<'v>(&self, view: &'v View, restriction: &'v Restriction) -> Rights<'v> {
         let rights = view.rights_within(restriction);
         if self.application().is_some() { rights } else { rights.without_closed_prefixes() }

@@ -45,8 +45,8 @@ pub async fn respond(core: &Core, query: Option<&str>) -> Response<Body> {
     reply(StatusCode::OK, "application/json", serde_json::to_vec(&digest).unwrap_or_default())
 }
 
-/// Returns the members whose hash differs from this member's. If no other member agrees with this member, returns this
-/// member instead.
+/// Returns the members whose hash differs from this member's. If some members differ and none agrees with this member,
+/// returns only this member, as the likely corrupt one.
 pub async fn suspects(config: &Config, view: View, own_id: u64) -> Vec<u64> {
     let revision = view.revision();
     let members = view.members().unwrap_or_default();
@@ -67,7 +67,7 @@ pub async fn suspects(config: &Config, view: View, own_id: u64) -> Vec<u64> {
     if is_confirmed || different.is_empty() { different } else { vec![own_id] }
 }
 
-/// Follows the alarm and, on the leader, runs the checks that the flags call for.
+/// Tracks whether the `CORRUPT` alarm is raised and, on the leader, runs the corruption checks that the flags enable.
 pub(crate) async fn run(core: Arc<Core>) {
     let flags = &core.config.tuning;
     let mut checked_at = Instant::now();

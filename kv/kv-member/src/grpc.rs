@@ -34,7 +34,7 @@ use crate::{Core, audit::ClusterUser};
 
 pub use methods::ROUTES;
 
-/// The bytes that a message may have in addition to its data.
+/// The number of bytes by which a gRPC message may exceed the configured request size limit.
 pub(crate) const OVERHEAD: usize = 512 << 10;
 
 /// All services that a client may call, with metrics for each call.

@@ -5,8 +5,8 @@
 //! catches up from history in batches. A slow client therefore uses no extra memory and delays no other client. Each
 //! watch tracks its own next revision, so no event is lost or sent twice.
 //!
-//! The hub may share one worker with the heartbeats, so each of its turns is short: watches also fall behind when too
-//! many events are due at once, and are then fed over several turns.
+//! The hub may share a worker thread with the heartbeats, so each iteration of its loop must be short. Watches
+//! therefore also fall behind when too many events are due at once, and then catch up over several iterations.
 
 mod listed;
 mod response;
@@ -42,11 +42,12 @@ use response::{events, fragments};
 const PIECE: usize = 1000;
 /// The maximum bytes read from history at a time, unless a single revision is larger.
 const PIECE_BYTES: usize = 8 << 20;
-/// The maximum number of versions for which a watch that is far behind uses the key index instead of scanning history.
+/// The maximum number of versions that a watch's keys may have for the key index to be used when the watch is far
+/// behind. With more versions, the watch scans history instead.
 const FEW_VERSIONS: usize = 256;
 /// The maximum number of events that all synced watches together receive from one batch of changes.
 const MAX_EVENTS: usize = 50_000;
-/// How long watches that are behind are fed in one turn.
+/// The maximum time that one iteration of the hub spends sending history to watches that are behind.
 const FEED_TURN: Duration = Duration::from_millis(5);
 /// The pause after a round in which a lagging watch made progress.
 const FEED_PAUSE: Duration = Duration::from_millis(1);
@@ -80,7 +81,7 @@ struct Watch {
     progress: bool,
     /// The maximum size of a response fragment, if the client enabled fragmentation.
     fragment: Option<usize>,
-    /// First revision not reported yet.
+    /// The first revision that has not been sent to this watch yet.
     next: i64,
     out: Out,
     notified_at: Instant,
@@ -128,8 +129,8 @@ struct Hub {
     watches: HashMap<u64, Watch>,
     next_watch: u64,
     by_id: BTreeMap<(u64, i64), u64>,
-    /// The next watch ID of each stream. IDs are never reused, or a late response for an old watch could be attributed
-    /// to a new watch.
+    /// The next watch ID of each stream. IDs are never reused, because a late response for an old watch could then be
+    /// attributed to a new watch.
     next_ids: HashMap<u64, i64>,
     /// Synced watches.
     listed: Listed,

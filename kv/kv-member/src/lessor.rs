@@ -31,7 +31,7 @@ use batch::Batcher;
 /// The interval between checkpoints of a lease's remaining time. Shorter leases get no checkpoints.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(300);
 
-/// A renewal waits this long for a leader to be found.
+/// How long a renewal waits for a leader to be found.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// The maximum number of leases revoked together, so that their proposals share log entries.
@@ -138,7 +138,8 @@ impl Lessor {
         self.catch_up().await
     }
 
-    /// Renews the leases that need no entry in the log, so that none of them waits for another.
+    /// Renews those leases in `ids` whose renewal needs no log entry, so that no renewal in the batch waits for
+    /// another. Returns each lease's TTL, or `None` if the lease must be renewed separately.
     async fn renew_batch(&self, ids: &[i64]) -> Result<Vec<Option<i64>>, ErrorKind> {
         self.prepare_to_renew().await?;
         let view = self.node.view();
@@ -237,7 +238,7 @@ impl Lessor {
         Ok(Bytes::copy_from_slice(&left.to_be_bytes()))
     }
 
-    /// Ends leases and forwards renewals, as long as the member runs.
+    /// Revokes expired leases and forwards renewals to the leader, for as long as the member runs.
     pub(crate) async fn run(&self) {
         let send = |request| self.node.call_member(None, Kind::KeepAlive, request);
         tokio::join!(self.expire(), self.batcher.run(send));

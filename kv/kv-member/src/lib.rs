@@ -1,10 +1,11 @@
-//! Handles the requests to a running member. `kv-server` opens the ports and files and starts a [`Core`]; this crate
-//! opens neither.
+//! Handles the requests to a running member. This crate opens no ports or files; `kv-server` opens them and starts a
+//! [`Core`].
 //!
-//! - [`grpc`]: etcd's services, one file each; [`callers`]: authentication and permissions
-//! - `hub`: feeding watches; [`lessor`]: when leases expire; [`peer`]: the protocol between members
-//! - `compactor`: removing history; [`space`]: the quota and full disks; [`corruption`]: comparing the members' data
-//! - [`metrics`], [`traces`], [`v2_stats`]: what is counted; [`audit`]: what a cluster's users did
+//! - [`grpc`] has etcd's services, one file each, and [`callers`] handles authentication and permissions.
+//! - `hub` delivers watch events, [`lessor`] expires leases, and [`peer`] is the protocol between members.
+//! - `compactor` removes history, [`space`] handles the quota and full disks, and [`corruption`] compares the members'
+//!   data.
+//! - [`metrics`], [`traces`] and [`v2_stats`] collect statistics, and [`audit`] reports what a cluster's users did.
 //!
 //! `kv-raft` implements consensus, and `kv-core` implements the semantics of the API.
 

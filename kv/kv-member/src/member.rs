@@ -44,7 +44,7 @@ pub struct Core {
 }
 
 impl Core {
-    /// Puts the parts together, and starts the member's background work in `tasks`.
+    /// Assembles the member from its parts, and spawns its background work into `tasks`.
     pub fn start(
         config: Config,
         cluster_id: u64,
@@ -84,8 +84,8 @@ impl Core {
         core
     }
 
-    /// Returns whether the member list marks this member as a learner. In Raft, a future voter may also be a learner at
-    /// first.
+    /// Returns whether the member list marks this member as a learner. This may differ from its role in Raft, where a
+    /// future voter also starts as a learner.
     pub fn is_learner(&self) -> bool {
         !self.node.votes() && {
             let known = self.node.view().member(self.node.id()).ok().flatten();

@@ -38,7 +38,8 @@ pub struct Metrics {
     leaders: AtomicU64,
     /// The second in which a slow request was last logged.
     warned: AtomicU64,
-    /// Reads for which no quorum confirmed the leader in time, and those that failed at once.
+    /// The counts of failed linearizable reads: those that timed out before a quorum confirmed the leader, and those
+    /// that failed at once.
     reads: [AtomicU64; 2],
     pub(crate) defrags: Activity,
     pub(crate) hashes: Activity,
@@ -117,7 +118,8 @@ impl Metrics {
         self.done.add(took);
     }
 
-    /// Returns true at most once a second, to limit warnings. One stalled sync makes thousands of requests slow.
+    /// Returns true at most once a second. This limits warnings, because one stalled sync makes thousands of requests
+    /// slow.
     pub(crate) fn may_warn(&self) -> bool {
         let second = crate::callers::now_ms() as u64 / 1000;
         self.warned.swap(second, Ordering::Relaxed) != second

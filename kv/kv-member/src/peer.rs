@@ -31,7 +31,8 @@ use crate::{
 use hints::Hints;
 use line::{Lines, Parties};
 
-/// The reply to calls from a removed member. The peer protocol has no code for it, so this text must not change.
+/// The reply to calls from a removed member. The peer protocol has no error code for this case, so callers match this
+/// text and it must not change.
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 const MAX_MESSAGE: usize = 256 << 20;
 /// How long requests may go unanswered before their connection is dropped. After a partition, TCP itself may wait much
@@ -91,13 +92,13 @@ impl Wire {
         Self { hints: Hints::in_file(file), ..self }
     }
 
-    /// Returns once another member has said that this one was removed.
+    /// Waits until another member reports that this member was removed.
     pub async fn refused_as_removed(&self) {
         self.removed.notified().await;
     }
 
-    /// Adds a member's hinted URL and its previous URL. After `member update`, a member listens at the previous URL
-    /// until it restarts.
+    /// Returns `peer` with two more URLs to try: its hinted URL, and the URL at which it last responded. After `member
+    /// update`, a member keeps listening at its previous URL until it restarts.
     fn with_further_urls<'p>(&self, to: u64, peer: &'p Peer) -> Cow<'p, Peer> {
         let mut peer = Cow::Borrowed(peer);
         if let Some(hint) = self.hints.url(to).filter(|url| !peer.urls.contains(url)) {

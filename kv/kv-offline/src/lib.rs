@@ -1,7 +1,7 @@
 //! Accesses a member's data directory without a server. `kvctl backup`, `kvctl migrate` and `kvd` share this code.
 //!
-//! Nothing here changes a member's log or state. [`StateCopy`] reads copies of them, and what the commands produce
-//! are files that `kvd` takes in at its next start. The tests are those of the commands, in `kvd/tests`.
+//! Nothing here changes a member's log or state. [`StateCopy`] reads copies of them, and the commands write separate
+//! files that `kvd` imports at its next start. The commands' tests in `kvd/tests` cover this crate.
 //!
 //! The keys that `migrate` produces go through the log at the member's next start, so members cannot diverge.
 

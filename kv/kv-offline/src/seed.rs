@@ -1,4 +1,4 @@
-//! Seeds: the directories in which a restore or a backup waits for a member's first start.
+//! Manages seeds. A seed is a directory of restored or backed-up data that a member imports at its first start.
 //!
 //! Procedures written for etcd move or delete only the `member` directory, so new seeds are placed inside it. Every
 //! seed also records which member imported it, and is ignored once that member is gone.
@@ -14,9 +14,10 @@ use std::{
 const CURRENT: &str = "member/restored";
 /// The seed directory that kvctl and kvd 0.3.0 use.
 const EARLIER: &str = "restored";
-/// What the `member` directory of etcdctl's restore is renamed to.
+/// The new name of the `member` directory that an etcdctl restore created.
 pub const OF_ETCDCTL: &str = "member.etcd";
-/// A copy of the importing member's identity; empty or missing before the import.
+/// The name of the file in a seed that holds a copy of the importing member's identity. The file is empty or missing
+/// before the import.
 const MARK: &str = "imported-by";
 const IDENTITY: &str = "member/identity.json";
 

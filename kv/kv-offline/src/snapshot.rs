@@ -9,10 +9,11 @@ use sha2::{Digest as _, Sha256};
 
 /// The length in bytes of the checksum at the end of a snapshot.
 const CHECKSUM: u64 = 32;
-/// About how much of a snapshot is sent at a time.
+/// The approximate number of bytes of a snapshot that are sent at a time.
 const BLOB: usize = 256 << 10;
 
-/// Passes the file to `send` in pieces, each with the number of bytes after it. The tables in `omit` stay empty.
+/// Encodes the snapshot file and passes it to `send` in pieces, each with the number of bytes that remain after that
+/// piece. The tables in `omit` stay empty.
 ///
 /// # Errors
 /// Fails if the storage or `send` fails.

@@ -1,8 +1,8 @@
 //! Implements `--proxy=on|readonly`, in which the process forwards HTTP requests to members instead of being a member.
 //! The `members` module maintains the member list.
 //!
-//! A request goes to a second member only if nothing of it was sent to the first, so no write is applied twice.
-//! gRPC is not forwarded: that is `grpc_proxy`.
+//! A request goes to a second member only if no part of it was sent to the first, so no write is applied twice. This
+//! proxy does not forward gRPC; `grpc_proxy` does that.
 
 mod members;
 
@@ -35,7 +35,7 @@ const HOP_BY_HOP: [&str; 8] = [
     "upgrade",
 ];
 
-/// Returns whether a member that could not start goes on as a proxy (`--discovery-fallback`).
+/// Returns whether a member that could not start should continue as a proxy (`--discovery-fallback`).
 pub fn is_fallback(config: &Config, error: &ServerError) -> bool {
     config.discovery.is_some()
         && config.discovery_service.discovery_fallback == "proxy"
@@ -153,7 +153,8 @@ impl Handler for Proxy {
         Self { is_tls: true, ..self }
     }
 
-    /// Rejects restricted clients. Members see only the proxy's certificate, so a client would lose its restrictions.
+    /// Rejects restricted clients. Members see only the proxy's certificate, so such a client would escape its
+    /// restrictions.
     fn for_holder_of(self, certificate: &CertificateDer<'_>) -> Option<Self> {
         self.config.cert_rules.restrict(certificate).is_none().then_some(self)
     }

@@ -294,7 +294,7 @@ fn batch(node: &Node, ops: Vec<Op>) -> Batch {
     Batch { time_ms: (node.inner.options.clock)(), ops }
 }
 
-/// Sends what was queued, for as long as the member runs.
+/// Sends the queued operations as log entries, for as long as the member runs.
 pub(crate) async fn run(node: Node) {
     struct Close<'n> {
         node: &'n Node,
@@ -426,8 +426,9 @@ async fn write_there(node: &Node, leader: u64, batch: &Batch) -> Result<Vec<Repl
     Ok(replies.replies)
 }
 
-/// Handles an entry that a follower forwarded, by queuing its operations with the local operations. The follower's
-/// release may check less, so each operation is validated again and fails separately.
+/// Handles an entry that a follower forwarded, by queuing its operations with the local operations. The follower may
+/// run a release with fewer checks, so each operation is validated again, and an invalid operation does not fail the
+/// others.
 pub(crate) async fn answer(node: &Node, payload: Bytes) -> Result<Bytes, String> {
     let entry = LogEntry::decode(payload).map_err(|error| error.to_string())?;
     let not_leader = || Err(ErrorKind::NotLeader.name().to_owned());

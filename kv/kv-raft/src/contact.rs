@@ -17,7 +17,7 @@ use crate::Node;
 
 #[derive(Default)]
 pub(crate) struct Contact {
-    /// When the leader was last heard of.
+    /// The time of the last message from the leader.
     heard: Mutex<Option<Instant>>,
     lapse: Mutex<Lapse>,
 }
@@ -53,9 +53,9 @@ impl Node {
         silence.is_some_and(|silence| silence < self.inner.options.election * 3 / 2)
     }
 
-    /// Returns whether this member is certainly the only leader: a quorum acknowledged it too recently to have started
-    /// an election. Followers campaign sooner if the leader's port refuses connections, but a live leader's port does
-    /// that only behind a firewall.
+    /// Returns whether this member is certainly the only leader, because a quorum acknowledged it too recently to have
+    /// started an election. Followers campaign sooner if the leader's port refuses connections, but for a live leader
+    /// that happens only behind a firewall.
     #[must_use]
     pub fn surely_leads(&self) -> bool {
         self.is_leader() && self.unconfirmed().is_some_and(|silence| silence < self.inner.options.election)

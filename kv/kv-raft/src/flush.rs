@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use self::schedule::{Backlog, LogSize, Schedule};
 use crate::{Node, Pace};
 
-/// The number of entries kept in the log before the stored index. They serve slightly lagging followers, and keep
-/// purges far from the entries being applied (openraft#2116).
+/// The number of entries kept in the log before the last index that is stored in the state. They serve slightly lagging
+/// followers, and keep purges far from the entries being applied (openraft#2116).
 pub const KEPT_ENTRIES: u64 = 20_000;
 /// The minimum number of entries per purge, which keeps purges rare.
 pub(crate) const PURGE_STEP: u64 = 5_000;
@@ -22,8 +22,8 @@ pub(crate) const PURGE_STEP: u64 = 5_000;
 /// disk.
 pub(crate) const KEPT_BYTES: u64 = 128 << 20;
 
-/// The free space that a store needs in addition to its changes, because a store that does not fit uses up all
-/// remaining space. Until there is room, the log retains the unstored changes.
+/// The free space required to store the state, in addition to the size of the changes. An attempt that does not fit
+/// would use up all remaining space. Until there is room, the log retains the unstored changes.
 const ROOM_TO_STORE: u64 = 2 << 20;
 
 pub(crate) async fn run(node: Node) {
@@ -121,8 +121,9 @@ pub(crate) async fn stop_if_fatal<T>(node: &Node, result: io::Result<T>) -> io::
     result
 }
 
-/// Returns whether the log's first entry is purged. A cluster may have been bootstrapped from a snapshot, whose data is
-/// in no entry. A new member therefore needs a snapshot, which Raft sends only if the log's start is purged.
+/// Returns whether the log's first entry is purged. That purge is needed because a cluster may have been bootstrapped
+/// from a snapshot, whose data is in no log entry. A new member must then receive a snapshot, which Raft sends only if
+/// the log's start is purged.
 pub(crate) fn starts_later(node: &Node) -> bool {
     node.inner.log.range().start > 1
 }

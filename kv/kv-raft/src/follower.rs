@@ -1,8 +1,8 @@
 //! Answers the leader's appends.
 //!
 //! openraft responds to an append, even a heartbeat, only after all earlier entries are synced. A slow disk would then
-//! delay reads and lease renewals too. A heartbeat that needs no more than an earlier response confirmed is therefore
-//! answered at once.
+//! delay reads and lease renewals too. This module therefore answers a heartbeat at once if an earlier response has
+//! already confirmed every entry that the heartbeat refers to.
 
 use std::{
     io,
@@ -19,8 +19,8 @@ use crate::{
     types::{LogId, Vote},
 };
 
-/// A leader's vote, and the last entry that this member reported to that leader as synced. A leader never retracts an
-/// entry.
+/// A leader's vote, and the last entry that this member reported to that leader as synced. The report stays valid,
+/// because a leader never retracts an entry.
 #[derive(Default)]
 pub(crate) struct Acknowledged {
     latest: Mutex<Option<(Vote, Option<LogId>)>>,

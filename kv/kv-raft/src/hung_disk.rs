@@ -1,4 +1,5 @@
-//! Detects a hung disk. Its member still serves what the other members commit, so only health checks can reveal it.
+//! Detects a hung disk. A member with a hung disk still serves what the other members commit, so only health checks can
+//! reveal the problem.
 
 use std::{
     sync::{Mutex, MutexGuard, PoisonError},

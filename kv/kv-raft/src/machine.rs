@@ -196,15 +196,15 @@ impl Machine {
         self.publish(&live);
     }
 
-    /// Returns whether `log` has all entries after this state. If not, the state's file was lost or replaced by an
-    /// older one.
+    /// Returns whether `log` still has all entries that follow this state. If not, the state's file was lost or
+    /// replaced by an older file.
     #[must_use]
     pub fn is_continued_by(&self, log: &crate::LogStore) -> bool {
         log.purged().map(|id| id.index) <= self.live().applied.map(|id| id.index)
     }
 
-    /// Applies the rest of `log`, without a cluster. That includes entries not known to be committed, since they may
-    /// have been acknowledged: so this is for copies of a member's files only.
+    /// Applies the rest of `log` without a cluster. This includes entries not known to be committed, since they may
+    /// have been acknowledged. Use this method only on copies of a member's files.
     ///
     /// # Errors
     /// Fails if the storage fails, or the log does not reach back to the state.
@@ -212,7 +212,7 @@ impl Machine {
         self.view_after(&log.reader())
     }
 
-    /// Returns the state as it would be after all entries of `log`. This machine stays as it is.
+    /// Returns the state as it would be after all entries of `log`, without changing this state machine.
     pub(crate) fn view_after(&self, log: &kv_wal::Reader) -> io::Result<View> {
         let mut copy = self.live().fork()?;
         for index in copy.applied.map_or(0, |id| id.index + 1)..log.range().end.saturating_sub(1) {

@@ -58,17 +58,19 @@ pub struct Options {
     pub election: Duration,
     /// The timeout of a proposal or a read.
     pub request_timeout: Duration,
-    /// The state is stored at least this often while it changes.
+    /// The maximum interval between flushes of the state while it changes.
     pub flush_interval: Duration,
     /// The number of log entries that are kept before the stored index.
     pub kept_entries: u64,
     pub purge_step: u64,
     /// The size limit for kept entries. If entries are large, fewer are kept.
     pub kept_bytes: u64,
-    /// Whether a read waits for a quorum to confirm the leader. Only a test that plants a bug turns this off.
+    /// Whether a read waits for a quorum to confirm the leader. Only a test that deliberately injects a bug turns this
+    /// off.
     pub confirm_reads: bool,
-    /// Whether a restarted leader continues its term. That is unsafe: it may lack acknowledged entries that others have
-    /// synced, and would reuse their indices. Only a test that plants a bug turns this on.
+    /// Whether a restarted leader continues its term. That is unsafe, because the leader may lack acknowledged entries
+    /// that other members have synced, and would reuse their indices. Only a test that deliberately injects a bug turns
+    /// this on.
     pub restore_leader: bool,
     /// The proposer's clock, milliseconds since 1970.
     pub clock: fn() -> i64,
@@ -132,7 +134,7 @@ pub(crate) struct Inner {
     pub(crate) log: kv_wal::Reader,
     pub(crate) contact: Contact,
     pub(crate) acknowledged: Acknowledged,
-    /// Held while this member finds out whether the leader is gone.
+    /// The lock that is held while this member checks whether the leader's process has exited.
     pub(crate) succession: tokio::sync::Mutex<()>,
     pub(crate) log_writes: Arc<Writes>,
     pub(crate) pending: PendingEntry,
@@ -152,7 +154,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a member on its log and state. It waits for others to call, or for [`Node::bootstrap`].
+    /// Starts a member on its log and state. A new member then waits for calls from other members, or for
+    /// [`Node::bootstrap`].
     ///
     /// # Errors
     /// Fails if the stored log or state is unusable.
@@ -254,7 +257,7 @@ impl Node {
         }
     }
 
-    /// Calls [`Self::bootstrap`], which had this name in earlier releases.
+    /// An alias of [`Self::bootstrap`], under the name that earlier releases used.
     #[doc(hidden)]
     #[deprecated(note = "use `bootstrap`")]
     pub async fn found(&self, members: BTreeMap<u64, Peer>) -> io::Result<()> {
@@ -296,8 +299,9 @@ impl Node {
         Ok(self.view())
     }
 
-    /// Returns a view that may be behind the cluster. A crash makes a member forget that its last entries were
-    /// committed, so just after a start this waits to catch up, rather than go back in time.
+    /// Returns a view that may be behind the cluster. Just after a start, this method first waits for the member to
+    /// catch up. A crash makes a member forget that its last entries were committed, so the view could otherwise be
+    /// older than one served before the crash.
     pub async fn serializable(&self) -> View {
         let deadline = self.inner.started + self.inner.options.election * RECOVERY;
         if !self.inner.has_recovered.load(Ordering::Acquire)
@@ -379,7 +383,7 @@ impl Node {
         (&self.inner.log_writes.timing, &self.inner.machine.shared.stores)
     }
 
-    /// Returns what was applied since the member started.
+    /// Returns the counts of operations applied since the member started.
     #[must_use]
     pub fn counts(&self) -> &Applied {
         &self.inner.machine.shared.counts
@@ -420,7 +424,7 @@ impl Node {
         self.leader() == Some(self.inner.id)
     }
 
-    /// Returns whether this member has a vote.
+    /// Returns whether this member is a voter.
     #[must_use]
     pub fn votes(&self) -> bool {
         self.inner.raft.metrics().borrow_watched().membership_config.voter_ids().any(|id| id == self.inner.id)
@@ -492,7 +496,7 @@ impl Node {
         })
     }
 
-    /// Calls [`Self::call_member`], which had this name in earlier releases.
+    /// An alias of [`Self::call_member`], under the name that earlier releases used.
     #[doc(hidden)]
     #[deprecated(note = "use `call_member`")]
     pub async fn ask(&self, to: Option<u64>, kind: Kind, payload: Bytes) -> Result<Bytes, ErrorKind> {
@@ -513,7 +517,7 @@ impl Node {
         }
     }
 
-    /// Returns whether the log's membership has this member.
+    /// Returns whether the member `id` is in the log's membership.
     #[must_use]
     pub fn replicates_to(&self, id: u64) -> bool {
         self.inner.raft.metrics().borrow_watched().membership_config.get_node(&id).is_some()

@@ -1,5 +1,5 @@
-//! Replaces a leader that cannot be called. Its heartbeats use outgoing connections, so behind a firewall it keeps its
-//! followers while all their forwarded requests fail.
+//! Replaces a leader that cannot receive calls. A leader sends heartbeats on outgoing connections, so behind a firewall
+//! it keeps its followers even though all requests that they forward to it fail.
 //!
 //! A follower probes the leader when a call to it is slow or fails. If the follower receives heartbeats but cannot call
 //! the leader, and can reach a quorum without the leader, it requests leadership in its heartbeat responses. The leader
@@ -13,7 +13,8 @@ use tokio::{sync::Notify, task::JoinSet, time::sleep};
 
 use crate::{Kind, Node, is_quorum};
 
-/// The number of probes, each with one election timeout. On a slow link, the first probes may only open a connection.
+/// The number of probes sent to the leader, each of which may take one election timeout. Several are needed because on
+/// a slow link the first probes may only open a connection.
 const PROBES: usize = 3;
 /// How long further requests for leadership are ignored after a transfer that may have failed, in election timeouts.
 const PAUSE: u32 = 30;

@@ -54,7 +54,8 @@ async fn round(node: &Node) -> Result<u64, ErrorKind> {
     }
 }
 
-/// Returns the index to wait for, if this member leads.
+/// Confirms this member's leadership, and returns the log index that a read must wait for. Returns `None` if this
+/// member is not confirmed as the leader.
 async fn here(node: &Node) -> Option<u64> {
     if !node.inner.options.confirm_reads {
         return Some(node.inner.machine.shared.applied.borrow().saturating_sub(1));

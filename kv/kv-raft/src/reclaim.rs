@@ -11,13 +11,14 @@ use tokio::task::spawn_blocking;
 use crate::{Image, Machine, Node, flush, space::MIN_FREE};
 
 const PURGE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long readers of the file may keep it from being shrunk.
+/// How long to wait for readers of the state file that block it from being shrunk.
 const READERS_TIMEOUT: Duration = Duration::from_secs(4);
-/// The maximum lag in entries for which the leader keeps a follower's missing entries, because a snapshot would need
-/// room on the follower's disk.
+/// The maximum lag, in entries, up to which the leader keeps the log entries that a follower lacks. Without those
+/// entries the follower would need a snapshot, which takes room on its disk.
 const NEARBY: u64 = 1000;
 
-/// Stores the state and purges the log, unless more than `bytes` are spare. Returns the spare bytes afterwards.
+/// Frees disk space for a write of `bytes` by storing the state and purging the log, unless more than `bytes` are
+/// already spare. Returns the spare bytes afterwards.
 pub(crate) async fn for_write(node: &Node, bytes: u64) -> u64 {
     let _alone = node.inner.space.reclaiming.lock().await;
     if node.spare_bytes() <= bytes {
@@ -53,8 +54,8 @@ async fn cut_log(node: &Node) {
 }
 
 impl Node {
-    /// Gives the space of compacted history back to the file system. The member serves meanwhile if there is room for a
-    /// copy of its data; else the file is compacted in place, and requests wait.
+    /// Returns the space of compacted history to the file system. If there is room for a copy of the data, the member
+    /// keeps serving meanwhile. Otherwise the file is compacted in place, and requests wait.
     ///
     /// # Errors
     /// Fails if there is room for neither a copy nor an in-place compaction, or if the storage fails.

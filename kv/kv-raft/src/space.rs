@@ -1,10 +1,11 @@
-//! Handles nearly full disks. A member never stops because a disk is full.
+//! Handles nearly full disks. A member never stops because its disk is full. Instead, it behaves as follows:
 //!
-//! - It admits no operation that adds data, after `reclaim` found no more room, until there is clearly room again. Its
-//!   clients' writes are forwarded to a leader that has room: etcd's clients would not try another member.
-//! - As a follower it takes entries while its log can hold them. After that it is *stalled*: it falls behind.
-//! - As the leader it hands over, if a quorum has room. If none has, all members refuse to add data, so that what is
-//!   left serves deletions.
+//! - Once `reclaim` can free no more space, the member admits no operation that adds data until there is clearly room
+//!   again. It forwards its clients' writes to a leader that has room, because etcd's clients would not try another
+//!   member.
+//! - A follower accepts entries while its log can hold them. After that it is *stalled*, and falls behind.
+//! - A leader transfers leadership if a quorum has room. If no quorum has room, all members refuse to add data, so that
+//!   the remaining space is available for deletions.
 //!
 //! Members report their disk state to each other through a list of IDs that follows each append request and response.
 //! Earlier releases ignore the list.
@@ -40,7 +41,7 @@ const COPIES: u64 = 3;
 const LARGE_WRITE: u64 = 2 << 20;
 /// The log space reserved for votes and purges. A leader reserves twice as much, for the entries of elections.
 const LOG_MARGIN: u64 = 64 << 10;
-/// A follower that cannot store its state keeps at most this much of it in memory.
+/// The maximum size of the unstored changes that a follower keeps in memory while it cannot store its state.
 const MAX_UNSTORED: u64 = 128 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The spare space above which the disk is polled less often. Each write still checks for space.
@@ -93,8 +94,8 @@ impl Space {
         self.others().iter().filter(|(_, report)| report.full).map(|(id, _)| *id).chain(own).collect()
     }
 
-    /// Encodes the IDs of full members, to follow an append or its response. The trailer is empty while all disks have
-    /// room.
+    /// Encodes the IDs of the members whose disks are full, as the trailer of an append or its response. The trailer is
+    /// empty while all disks have room.
     pub(crate) fn trailer(&self) -> Vec<u8> {
         self.full_members().into_iter().flat_map(u64::to_be_bytes).collect()
     }
@@ -182,7 +183,7 @@ impl Node {
         self.inner.space.stalled.load(Ordering::Relaxed) && self.is_disk_full() && !self.is_leader()
     }
 
-    /// Takes writes again as soon as there is any room, without waiting for a margin.
+    /// Accepts writes again if the disk has any spare room, without waiting for the usual margin.
     pub fn recheck_disk(&self) {
         if self.spare_bytes() > 0 {
             self.inner.space.set_full(false);

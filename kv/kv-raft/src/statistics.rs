@@ -21,7 +21,7 @@ const TTL_BOUNDS: [f64; 24] = {
     bounds
 };
 
-/// Counters beyond [`Applied`].
+/// The counters that [`Applied`] does not cover.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Statistics {
@@ -99,7 +99,7 @@ impl Statistics {
 }
 
 impl Node {
-    /// Returns what this member did since it started.
+    /// Returns this member's operation statistics since it started.
     #[must_use]
     pub fn statistics(&self) -> &Statistics {
         &self.inner.machine.shared.statistics

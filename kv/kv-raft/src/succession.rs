@@ -4,8 +4,8 @@
 //!
 //! Each follower must observe the exit itself. Until then it stays with the leader and rejects candidates.
 //!
-//! A leader that restarts stands for election again, because a quorum may have synced entries that it had not. A
-//! sole voter elects itself at once.
+//! A leader that restarts must be elected again, because a quorum may have synced entries that the leader itself had
+//! not synced. A sole voter elects itself at once.
 
 use std::{io, time::Duration};
 
@@ -54,8 +54,8 @@ impl Node {
         false
     }
 
-    /// Campaigns when it is this follower's turn, so that votes are not split. The turns repeat, because some followers
-    /// may notice the leader's exit later.
+    /// Campaigns in this follower's time slot. Followers take turns so that votes are not split. The turns repeat,
+    /// because some followers may notice the leader's exit later.
     async fn stand_in_turn(&self, gone: u64) {
         let (vote, voters) = {
             let metrics = self.inner.raft.metrics();

@@ -1,11 +1,12 @@
 //! The timers that decide when a member sends heartbeats and when it starts an election.
 //!
-//! openraft's own timer is off. It ties the timeout of a call to the interval between calls, so that an answer which
-//! takes longer than one heartbeat counts as lost, and it wakes every member five times for each heartbeat. Here a
-//! leader wakes once for each heartbeat, a follower once for each election timeout, and a sole member never.
+//! openraft's own timer is off, for two reasons. It ties a call's timeout to the interval between calls, so a response
+//! that takes longer than one heartbeat counts as lost. It also wakes every member five times for each heartbeat. With
+//! these timers, a leader wakes once for each heartbeat, a follower once for each election timeout, and a sole member
+//! never.
 //!
-//! Raft's safety does not depend on these timers. Leases do: a follower grants no vote, and does not stand, until it has
-//! heard nothing from its leader for an election timeout.
+//! Raft's safety does not depend on these timers, but leases do: a follower neither grants a vote nor campaigns until
+//! it has heard nothing from its leader for an election timeout.
 
 use std::{ops::Range, time::Duration};
 
@@ -18,8 +19,8 @@ use crate::{Node, TypeConfig, types::Vote};
 const SILENCE: Range<f64> = 1.05..1.5;
 /// The delay before campaigning after a start or a failed pre-vote, in election timeouts.
 const RETRY: Range<f64> = 0.3..0.75;
-/// The delay after a lost election, in election timeouts. Without pre-vote, a candidate with a short log must leave the
-/// next term to a member that can win.
+/// The delay after a lost election, in election timeouts. It is long because, without pre-vote, a candidate with a
+/// short log must leave the next term to a member that can win.
 const LOST: Range<f64> = 3.0..4.0;
 
 pub(crate) async fn run(node: Node) {
@@ -95,7 +96,7 @@ impl<'n> ElectionTimer<'n> {
         self.due = Instant::now() + self.timeout;
     }
 
-    /// Stands for election, unless that is postponed.
+    /// Starts an election, unless the election has been postponed.
     async fn expire(&mut self) -> Result<(), Fatal<TypeConfig>> {
         let options = &self.node.inner.options;
         // If this process was not running, heartbeats may be waiting, or the leader was paused with it.

@@ -30,7 +30,7 @@ impl Transfers {
         Transfer { all: self, index }
     }
 
-    /// Returns whether purging up to this index would remove an entry that follows a snapshot.
+    /// Returns whether purging up to this index would remove an entry that a follower needs after its snapshot.
     pub(crate) fn need(&self, upto: u64) -> bool {
         self.current().iter().any(|(index, _)| *index < upto)
     }

@@ -7,7 +7,7 @@ use std::{
 
 use crate::{Machine, Node};
 
-/// What [`Node::tune`] sets.
+/// The settings that [`Node::tune`] changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Tuning {

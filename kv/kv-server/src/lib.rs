@@ -1,7 +1,7 @@
 //! A member of the store as a library. [`Server`] owns the log, the state, the listeners and every task.
 //!
-//! - `server`: starting and stopping; `restore`, `migration`: importing what `kvctl` prepared
-//! - `http`: which port serves what; `health`: probes; [`profiles`]: `/debug/pprof`
+//! - `server` starts and stops the member, and `restore` and `migration` import what `kvctl` prepared.
+//! - `http` routes the requests of each port, `health` answers probes, and [`profiles`] serves `/debug/pprof`.
 //!
 //! Requests are answered by `kv-member`, `kv-gateway` and `kv-v2`.
 

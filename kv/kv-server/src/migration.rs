@@ -1,7 +1,8 @@
 //! Imports the keys that `kvctl migrate` left in the data directory, before the member serves clients.
 //!
 //! The keys go through the log, so members cannot diverge, however many of them ran the command. A key that was written
-//! since keeps its value. A hidden v2 key stops a member that starts late from repeating the migration.
+//! after the command ran keeps its newer value. A hidden v2 key stops a member that starts late from repeating the
+//! migration.
 
 use std::{fs, io, time::Duration};
 

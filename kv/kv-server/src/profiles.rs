@@ -1,7 +1,8 @@
 //! `--enable-pprof`: profiles below `/debug/pprof/`, for `go tool pprof` or, with `?debug=1`, as text.
 //!
-//! The figures come from the kernel, so they resolve to threads and kinds of memory, not to functions: that needs
-//! `perf`. What only Go's runtime has (goroutine blocking, mutexes, execution traces) is not served.
+//! The figures come from the kernel, so they are broken down by thread and by kind of memory. Use `perf` for a
+//! breakdown by function. The profiles that only Go's runtime has (goroutine blocking, mutexes, execution traces) are
+//! not served.
 
 use std::{collections::BTreeMap, fs, io, io::Write as _, time::Duration};
 
@@ -23,7 +24,7 @@ const INDEX: &str = "<!doctype html><title>/debug/pprof/</title><ul>
 </ul>
 ";
 
-/// Values by stack, leaf first.
+/// The sampled values, keyed by stack. Each stack lists its leaf frame first.
 type Samples = BTreeMap<Vec<String>, i64>;
 
 /// Handles a profile request, or returns `None` for any other path.

@@ -173,8 +173,8 @@ impl Server {
         Self::start_boxed(config).await
     }
 
-    /// Boxes the start so that it is compiled in this crate, whose `opt-level` Raft's tasks need. An `async fn` is
-    /// compiled in the crate that awaits it.
+    /// Boxes the startup future so that it is compiled in this crate, at the `opt-level` that Raft's tasks need. A
+    /// plain `async fn` would be compiled in the crate that awaits it.
     #[inline(never)]
     fn start_boxed(config: Config) -> BoxFuture<'static, Result<Self, ServerError>> {
         Box::pin(Self::assemble(config))

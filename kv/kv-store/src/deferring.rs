@@ -1,5 +1,5 @@
-//! The file backend of redb, which hides a full disk from it. After a failed write, redb would reject all operations,
-//! including reads.
+//! A file backend that hides a full disk from redb. After a failed write, redb would reject all operations, including
+//! reads.
 //!
 //! Once a write fails for lack of space, all further writes and syncs are queued in memory in order, and reads see the
 //! queued data. The file then looks as if a crash had interrupted a commit, which redb can recover from.
@@ -37,7 +37,7 @@ impl Deferring {
         Self { file: Arc::new(file), waiting: Arc::default(), _last_handle: None }
     }
 
-    /// Keeps another handle to the file for as long as it is used.
+    /// Attaches another handle to the file. The handle is dropped last, so it is what finally closes the file.
     pub(crate) fn closed_by(self, handle: LateClose) -> Self {
         Self { _last_handle: Some(Arc::new(handle)), ..self }
     }

@@ -14,8 +14,8 @@ use std::{
 use redb::StorageBackend;
 
 const MAX_COLLECTED: usize = 4 << 20;
-/// The maximum size of one write call. The kernel caches larger writes in larger units, which slows later single-page
-/// writes.
+/// The maximum size of one write call. The kernel would cache a larger write in larger units, which slows later
+/// single-page writes.
 const MAX_RUN: u64 = 256 << 10;
 
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub(crate) struct Gathering {
 struct Collector {
     file: File,
     data: Vec<u8>,
-    /// Parts of `data` by their offset in the file. They do not overlap.
+    /// The buffered writes, each as a range of `data`, keyed by its offset in the file. The writes do not overlap.
     writes: BTreeMap<u64, Range<usize>>,
 }
 

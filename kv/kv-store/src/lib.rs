@@ -42,7 +42,7 @@ pub trait Store: Send + Sync + 'static {
     /// # Errors
     /// Fails if the storage fails.
     fn begin(&self) -> io::Result<Box<dyn Incoming>>;
-    /// Replaces the state by a collected one, durably.
+    /// Durably replaces the state with a state that was received in full.
     ///
     /// # Errors
     /// Fails if the storage fails. The process must then exit.

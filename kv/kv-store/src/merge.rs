@@ -1,13 +1,14 @@
 //! Writes sorted changes into the table.
 //!
-//! History and whole states arrive as long runs of new keys between two old ones. A cursor fills whole pages with
-//! them, where single inserts would search the tree for each and leave pages half empty.
+//! History and whole states arrive as long runs of new keys that fall between two existing keys. A cursor fills whole
+//! pages with such a run, whereas single inserts would search the tree for each key and leave pages half empty.
 
 use std::{iter::Peekable, ops::Bound};
 
 use redb::{CursorError, Table};
 
-/// The number of changes applied singly before looking for another run. A cursor is slower for scattered keys.
+/// The number of changes that are applied one by one before looking for another run of adjacent keys. For scattered
+/// keys, single inserts are faster than a cursor.
 const SINGLES: usize = 64;
 
 type Bytes = &'static [u8];

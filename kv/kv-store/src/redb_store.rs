@@ -22,11 +22,11 @@ use crate::{
 
 pub(crate) const TABLE: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("kv");
 
-/// Bytes of a whole state that are written in one transaction.
+/// The number of bytes of an incoming snapshot that are written in one transaction.
 const INCOMING_BATCH: usize = 4 << 20;
 
-/// The free space above which the measurement is cached, since every write checks it. This much cannot be used up
-/// before the cached value expires.
+/// The amount of free space above which the free-space measurement is cached. The cache is needed because every write
+/// checks the free space. This much space cannot be used up before the cached value expires.
 const PLENTY: u64 = 1 << 30;
 const PLENTY_LASTS: Duration = Duration::from_millis(20);
 
@@ -48,7 +48,7 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// Returns whether the file's content is at fault, not the system.
+    /// Returns whether the error is caused by damaged file contents rather than by the system.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         use redb::{DatabaseError, StorageError};
@@ -67,7 +67,7 @@ pub struct RedbStore {
     cache_bytes: usize,
     open: Mutex<Open>,
     incoming: AtomicU64,
-    /// When the disk was last found to have plenty of room, and how much.
+    /// The time and result of the last measurement that found plenty of free space.
     plenty: Mutex<Option<(Instant, u64)>>,
 }
 
@@ -92,7 +92,7 @@ impl Open {
 }
 
 impl RedbStore {
-    /// Opens the state of a directory, a new one when there is none. `cache_bytes` bounds what is kept in memory.
+    /// Opens the state in `dir`, or creates a new state if there is none. `cache_bytes` limits the in-memory cache.
     ///
     /// # Errors
     /// Fails if the file cannot be opened, is damaged, or is not ours.

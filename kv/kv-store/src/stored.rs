@@ -33,8 +33,8 @@ impl Stored {
         Ok(Self { contents: RwLock::new(contents), database: database.clone() })
     }
 
-    /// Moves pages to the start of the file and truncates it. `self` must be the newest flush, and its readers wait
-    /// meanwhile. Returns false if a scan or a reader of an older flush blocks it.
+    /// Moves pages to the start of the file and truncates it. `self` must be the view of the newest flush, and its
+    /// readers wait meanwhile. Returns false if a scan or a reader of an older flush blocks the compaction.
     pub(crate) fn compact(&self) -> io::Result<bool> {
         let mut held = self.contents.write().unwrap_or_else(PoisonError::into_inner);
         let mut database = self.database.write().unwrap_or_else(PoisonError::into_inner);

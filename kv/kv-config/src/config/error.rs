@@ -97,7 +97,8 @@ impl ConfigError {
 }
 
 impl ConfigError {
-    /// Creates the error for a member that advertises `ours` while `--initial-cluster` lists `named` for it.
+    /// Creates the error for a member that advertises the URLs `ours`, while `--initial-cluster` lists the URLs `named`
+    /// for that member.
     pub fn urls_differ(name: &str, named: &[String], ours: &[String]) -> Self {
         let listed = named.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",");
         Self::UrlsDiffer { listed, ours: ours.join(","), named: named.join(",") }

@@ -32,8 +32,8 @@ impl Environment {
         self.variables.get(name).map(String::as_str)
     }
 
-    /// Converts the variables to flags, and also returns the variables that match no `known` flag. Fails if the command
-    /// line sets one of the same flags, because one of the two settings is a mistake.
+    /// Converts the variables to flags, and also returns the variables that match no `known` flag. Fails if a flag is
+    /// set both by a variable and on the command line, because one of the two settings is a mistake.
     pub(super) fn flags(
         &self,
         known: &BTreeSet<String>,

@@ -59,7 +59,7 @@ pub enum ProtocolError {
     NoSuite(String, String),
 }
 
-/// Versions and cipher suites on offer.
+/// The TLS versions and cipher suites to offer.
 #[derive(Debug, Clone)]
 pub struct Protocol {
     versions: Vec<&'static SupportedProtocolVersion>,

@@ -31,8 +31,8 @@ impl PeerAddressCheck {
         }
     }
 
-    /// Checks a peer's address against its certificate. A wildcard name represents the hosts in `peer_urls` that it
-    /// matches.
+    /// Checks a peer's address against its certificate. A wildcard name in the certificate stands for the hosts in
+    /// `peer_urls` that match the wildcard.
     pub async fn admits(
         &self,
         certificate: &CertificateDer<'_>,

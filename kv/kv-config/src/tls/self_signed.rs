@@ -47,7 +47,7 @@ impl SelfSigned {
         Ok(())
     }
 
-    /// Returns whether both files are there and last at least another day.
+    /// Returns whether the certificate and key files exist and stay valid for at least another day.
     fn is_good(&self) -> bool {
         let ends = certificates(&self.cert()).ok().and_then(|chain| {
             let (_, parsed) = x509_parser::parse_x509_certificate(&chain[0]).ok()?;

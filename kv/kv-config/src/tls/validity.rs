@@ -21,7 +21,7 @@ fn problem(files: &TlsFiles) -> Option<String> {
     own.find_map(|path| invalid(path, 1)).or_else(|| invalid(files.ca.as_ref()?, usize::MAX))
 }
 
-/// Returns why none of the first `count` certificates of a file is valid now.
+/// Returns a description of the problem if none of the first `count` certificates in a file is valid now.
 fn invalid(path: &Path, count: usize) -> Option<String> {
     let mut problem = None;
     for certificate in certificates(path).ok()?.iter().take(count) {

@@ -18,7 +18,7 @@ pub struct Watching {
 }
 
 impl Watching {
-    /// Returns a watch of a path that begins when the newest revision is `since`.
+    /// Creates a watch on `path`. `since` is the newest revision at the time when the watch begins.
     #[must_use]
     pub fn new(path: &str, recursive: bool, since: i64) -> Self {
         Self { path: clean(path), recursive, since }

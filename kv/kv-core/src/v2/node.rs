@@ -31,7 +31,7 @@ pub(crate) enum Operation {
     Delete = 4,
     CompareAndDelete = 5,
     Expire = 6,
-    /// An update of nothing but the time to live: watchers are not notified.
+    /// An update of only the time to live. Watchers are not notified of it.
     Refresh = 7,
 }
 

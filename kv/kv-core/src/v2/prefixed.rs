@@ -29,7 +29,7 @@ use super::{
 };
 use crate::{Change, Space, View};
 
-/// A tree in v3 keys.
+/// A v2 tree that is stored in v3 keys below a prefix.
 #[derive(Debug, Clone)]
 pub struct Prefixed {
     prefix: String,
@@ -87,6 +87,8 @@ impl Prefixed {
         Ok(listing::answer(&node, &below, recursive, 0))
     }
 
+    /// Plans a change as a v3 transaction, without applying it.
+    ///
     /// # Errors
     /// Fails if the tree refuses the change, or the storage fails.
     pub fn plan(&self, view: &View, request: &V2Request) -> Result<Plan, Error> {

@@ -10,7 +10,8 @@ use http::uri::Authority;
 /// The index of `:authority` in HPACK's static table.
 const AUTHORITY_INDEX: usize = 1;
 const HUFFMAN: u8 = 0x80;
-/// The Huffman code is canonical: these are its symbols with 1 to 15 bits, in order.
+/// The symbols of HPACK's Huffman code, grouped by code length from 1 to 15 bits. The code is canonical, so their order
+/// determines their codes.
 const SYMBOLS: [&[u8]; 15] = [
     b"",
     b"",

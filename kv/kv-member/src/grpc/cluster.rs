@@ -24,7 +24,7 @@ use crate::{Core, callers::Credentials, metrics::Peers};
 
 /// The interval between checks of whether unresponsive members have recovered.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// How long a member waits to apply a change that was requested through it.
+/// How long a member that received a membership change request waits until it has applied that change itself.
 const HEARD_WITHIN: Duration = Duration::from_secs(1);
 
 pub struct Members(pub Arc<Core>);
@@ -43,7 +43,7 @@ impl Members {
         self.core().node.view().members().map_err(storage)
     }
 
-    /// Lists the members after waiting for this member to apply a change that was requested through it.
+    /// Lists the members, after waiting until this member has applied the membership change that it was asked to make.
     async fn list_after(&self) -> Result<Vec<Member>, Status> {
         // Without a quorum it hears nothing more: what it knows is an answer, too.
         let _ = tokio::time::timeout(HEARD_WITHIN, self.core().view(false)).await;
@@ -67,9 +67,9 @@ impl Members {
         }
     }
 
-    /// Checks that the cluster can take another voter that has not started. The started voters must remain a quorum,
-    /// and the leader must reach them all. As an exception, a single member may add a second, so that a cluster can
-    /// grow or be restored.
+    /// Checks that the cluster can safely add a voter that has not started yet. The started voters must remain a
+    /// quorum, and the leader must reach them all. As an exception, a cluster of one member may add a second member, so
+    /// that it can grow or be restored.
     async fn check_addition(&self, before: &[Member]) -> Result<(), Status> {
         if !self.core().config.strict_reconfig {
             return Ok(());

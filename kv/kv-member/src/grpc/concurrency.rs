@@ -120,7 +120,7 @@ impl Concurrency {
         }
     }
 
-    /// Puts the key that stands for the client in the queue.
+    /// Adds the client to the queue by writing its key.
     async fn queue(
         &self,
         credentials: &Credentials,
@@ -194,7 +194,8 @@ impl Concurrency {
         }
     }
 
-    /// Deletes the key, unless another call may have reported to the client that it is the owner.
+    /// Deletes the client's key from the queue, unless another call may already have told the client that it owns the
+    /// lock.
     async fn try_to_withdraw(&self, name: &Bytes, queue_entry: &QueueEntry) -> Result<(), Status> {
         let QueueEntry { key, written, .. } = queue_entry;
         let mut compare = vec![Compare {
@@ -241,7 +242,8 @@ impl Concurrency {
     }
 }
 
-/// Drops an error's code as etcd's service does, which calls the store as an ordinary client.
+/// Changes the code of a "lease not found" error to `Unknown`. etcd's service loses that code too, because it calls the
+/// store as an ordinary client.
 fn client_error(status: Status) -> Status {
     match ErrorKind::of(&status) {
         Some(kind @ ErrorKind::LeaseNotFound) => Status::unknown(kind.text()),

@@ -1,5 +1,5 @@
-//! Checks that every call passes before it reaches a service. A learner serves only a few calls. A client may require a
-//! leader, and its streams then end when the member has had no leader for long.
+//! The checks that every call must pass before it reaches a service. A learner serves only a few calls. A client may
+//! require a leader, and its streams then end when the member has been without a leader for too long.
 
 use std::{
     future::Future,
@@ -23,7 +23,8 @@ const REQUIRES: &str = "hasleader";
 /// The methods that a learner serves. Range requests must be serializable.
 const FOR_LEARNERS: [&str; 3] =
     ["/etcdserverpb.Maintenance/Status", "/etcdserverpb.Maintenance/Snapshot", "/etcdserverpb.KV/Range"];
-/// The number of election timeouts without a leader after which streams end. Streams are expensive to reopen.
+/// The number of election timeouts without a leader after which streams end. Streams do not end at once, because they
+/// are expensive to reopen.
 const MAX_ELECTIONS: u32 = 3;
 /// The number of election timeouts after startup during which a login waits for a leader.
 const FIRST_ELECTIONS: u32 = 10;
@@ -31,7 +32,7 @@ const FIRST_ELECTIONS: u32 = 10;
 /// Signals when the member has been without a leader for too long.
 pub(crate) struct Leaderless {
     times: watch::Sender<u64>,
-    /// The number of times that a full disk has stalled this member for long.
+    /// The number of times that a full disk has stalled this member for too long.
     stalls: watch::Sender<u64>,
     started: Instant,
 }
@@ -43,13 +44,13 @@ impl Default for Leaderless {
 }
 
 impl Leaderless {
-    /// Wraps a body so that it ends when the member has had no leader for long.
+    /// Wraps a body so that it ends when the member has been without a leader for too long.
     pub(super) fn bind_to_leader<B>(&self, body: B) -> LeaderBound<B> {
         LeaderBound::new(body, self.times.subscribe(), ErrorKind::NoLeader)
     }
 
-    /// Wraps a body so that it ends when a full disk has stalled this member for long. etcd exits in that case, so its
-    /// clients fail over.
+    /// Wraps a body so that it ends when a full disk has stalled this member for too long. Clients then fail over, as
+    /// they do with etcd, which exits in that case.
     pub(super) fn bind_to_disk<B>(&self, body: B) -> LeaderBound<B> {
         LeaderBound::new(body, self.stalls.subscribe(), ErrorKind::Unhealthy)
     }
@@ -91,13 +92,13 @@ pub(super) fn check(core: &Core, path: &str, headers: &HeaderMap) -> Result<bool
     if wants && !follows_leader(core) { Err(ErrorKind::NoLeader) } else { Ok(wants) }
 }
 
-/// Returns whether the caller is etcd's own client, before 3.6.
+/// Returns whether the caller is etcd's own client in version 3.4 or 3.5, which expects the status codes of etcd 3.5.
 pub(super) fn has_codes_of_3_5(request: &HeaderMap) -> bool {
     request.get("client-api-version").is_some_and(|version| version == "3.4" || version == "3.5")
 }
 
-/// Gives a learner's rejection the status code of etcd 3.5. etcd's client fails over only on the code of its own
-/// release.
+/// Changes the status code of a learner's rejection to the code that etcd 3.5 uses. etcd's client fails over only on
+/// the code that its own release uses.
 pub(super) fn refuse_as_learner_of_3_5(response: &mut HeaderMap) {
     if Status::from_header_map(response)
         .is_some_and(|it| ErrorKind::of(&it) == Some(ErrorKind::NotSupportedForLearner))
@@ -112,7 +113,8 @@ fn follows_leader(core: &Core) -> bool {
     core.node.has_leader() && !core.node.is_stalled()
 }
 
-/// Looks for the leader as long as the member runs, and logs when writes stop reaching the disk.
+/// Checks periodically that the member has a leader, for as long as the member runs. Also logs when writes stop
+/// reaching the disk.
 pub(crate) async fn watch_leader(core: Arc<Core>) {
     let mut pace = kv_raft::Pace::new(&core.node);
     let mut without = 0;

@@ -1,7 +1,7 @@
 //! The KV service. It serves reads from a view of the state and sends writes through the replicated log.
 //!
-//! A read of a few keys runs on the worker that received it. Only a larger one hands the worker's tasks to another
-//! thread.
+//! A read of a few keys runs directly on the worker thread that received it. A larger read first moves that worker's
+//! other tasks to another thread.
 
 use std::sync::{Arc, atomic::Ordering};
 

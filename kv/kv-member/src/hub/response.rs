@@ -10,7 +10,7 @@ use kv_api::{
 use kv_core::{Change, View};
 use prost::Message as _;
 
-/// Pairs as they were before a change, shared between the watches that want them.
+/// A cache of key-value pairs as they were before a change, shared between the watches that requested `prev_kv`.
 pub(super) type Before = HashMap<(Bytes, i64), Arc<Option<KeyValue>>>;
 
 pub(super) fn events(changes: &[&Change], prev_kv: bool, view: &View, before: &mut Before) -> Vec<Event> {

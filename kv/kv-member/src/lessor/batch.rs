@@ -60,7 +60,7 @@ impl Batcher {
     }
 }
 
-/// Returns the leases of a request, if it is a batch.
+/// Returns the lease IDs in a request, or `None` if the request is not a batch.
 pub(super) fn ids(request: &[u8]) -> Option<Vec<i64>> {
     request.strip_prefix(&[MARK])?.chunks(8).map(number).collect()
 }

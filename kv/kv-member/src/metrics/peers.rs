@@ -21,7 +21,8 @@ const BOUNDS: [f64; 16] = [
 ];
 /// The silence after which a member counts as inactive. Followers hear from the leader with every heartbeat.
 const SILENT: Duration = Duration::from_secs(5);
-/// The number of consecutive calls to a member that may fail without a warning while messages still arrive from it.
+/// The number of consecutive failed calls to a member after which a warning is logged, even though messages still
+/// arrive from that member.
 const ONE_WAY_FAILURES: u64 = 30;
 
 /// The counters of traffic with one other member.
@@ -35,7 +36,8 @@ pub(crate) struct Traffic {
     snapshots: [AtomicU64; 2],
     trips: Timing,
     appends: Appends,
-    /// The time of the last message from the member, in milliseconds since `epoch` plus one. 0 means never.
+    /// The time of the last message from the member, as milliseconds since `epoch`, plus one. 0 means that no message
+    /// has arrived.
     heard: AtomicU64,
     /// Whether the member's silence has been logged.
     is_missed: AtomicBool,
@@ -109,8 +111,8 @@ impl Traffic {
         self.is_missed.store(false, Ordering::Relaxed);
     }
 
-    /// Counts a failed call and returns whether to log it. It is logged once each time that the member falls silent, or
-    /// can call but cannot be called.
+    /// Counts a failed call, and returns whether to log it. A failure is logged once each time that the member falls
+    /// silent, and once each time that calls to it keep failing while its own messages still arrive.
     pub(crate) fn not_sent(&self) -> bool {
         self.send_failures.fetch_add(1, Ordering::Relaxed);
         let is_lost = !self.is_active() && !self.is_missed.swap(true, Ordering::Relaxed);

@@ -1,4 +1,5 @@
-//! The metrics of keys, leases, watches and the disk. Where etcd 3.4 and 3.5 name one differently, it has both names.
+//! The metrics of keys, leases, watches and the disk. A metric that etcd 3.4 and 3.5 name differently is exported under
+//! both names.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,8 +1,8 @@
-//! Reads additional peer URLs from a file that another program writes. The file is a JSON object that maps member IDs
-//! to peer URLs.
+//! Reads additional peer URLs (hints) from a file that another program writes. The file is a JSON object that maps
+//! member IDs to peer URLs.
 //!
-//! The members' table changes only with a quorum, which is gone once most members have new addresses. A hint is tried
-//! beside the table's URLs, and passes the same checks of the certificate and the ids.
+//! Changing the members' table needs a quorum, and there is no quorum once most members have new addresses. A hint is
+//! tried in addition to the table's URLs, and the certificate and IDs are checked in the same way.
 
 use std::{
     collections::HashMap,

@@ -30,7 +30,7 @@ use tokio::{
 
 use super::{MAX_MESSAGE, PeerService, call_error};
 
-/// The maximum number of idle lines to one member.
+/// The maximum number of idle lines (framed connections between members) to one member.
 const MAX_IDLE: usize = 8;
 /// The maximum number of lines being opened to one member. Further calls fail at once.
 const MAX_OPENING: usize = 4;
@@ -46,7 +46,8 @@ const GOOD: u8 = 0;
 const REFUSED: u8 = 1;
 const CLOSED: u8 = 2;
 
-/// Returns whether this kind of call uses lines, which suit frequent calls with little concurrency.
+/// Returns whether this kind of call is sent over lines instead of gRPC. Lines suit frequent calls with little
+/// concurrency.
 pub(super) fn takes(kind: Kind) -> bool {
     match kind {
         Kind::Append | Kind::Vote | Kind::PreVote | Kind::ReadIndex | Kind::Propose => true,
@@ -201,7 +202,7 @@ async fn write(wire: &mut (impl AsyncWrite + Unpin), mark: u8, payload: &[u8]) -
     wire.flush().await
 }
 
-/// Reads what has arrived; 0 when the other side has closed.
+/// Reads the available bytes into `buffer`, and returns their number. Returns 0 if the peer has closed the connection.
 async fn fill(
     wire: &mut (impl AsyncRead + Unpin),
     buffer: &mut BytesMut,

@@ -93,7 +93,7 @@ impl Members {
         self.is_lost.store(true, Ordering::Relaxed);
     }
 
-    /// Keeps the endpoints equal to the client URLs of the cluster's voters.
+    /// Refreshes the endpoints at each `interval`, so that they match the client URLs of the cluster's voters.
     pub(super) async fn follow(&self, interval: Duration) {
         loop {
             tokio::time::sleep(interval).await;

@@ -40,8 +40,8 @@ pub(super) fn limited(edit: Option<Edit>, max: usize, doing: &'static str) -> Op
     }))
 }
 
-/// Applies an edit to a request body. An error only cancels the call at the member, so it is saved in `refusal` for the
-/// client.
+/// Applies an edit to a request body. If the edit fails, the member only sees a cancelled call, so the error is saved
+/// in `refusal` to be returned to the client.
 pub(super) fn request(
     body: hyper::body::Incoming,
     edit: Option<Edit>,

@@ -1,7 +1,8 @@
 //! Advertises proxies instead of members, so that clients that refresh their endpoints from `member list` do not bypass
 //! the proxy.
 //!
-//! With `--resolver-prefix` each proxy keeps a leased key in the format of etcd's gRPC resolver, and lists all others.
+//! With `--resolver-prefix`, each proxy registers under a leased key in the format of etcd's gRPC resolver, and also
+//! lists all other registered proxies.
 
 use std::{sync::Arc, time::Duration};
 

@@ -8,11 +8,12 @@ use crate::{Options, tuning::Tuning};
 
 /// The minimum number of stored entries that a purge by size leaves in the log.
 const MIN_KEPT: u64 = 100;
-/// The size of unstored changes that triggers a store, regardless of their age and number.
+/// The size of unstored changes at which the state is stored, regardless of their age and number.
 const MAX_UNSTORED_BYTES: u64 = 64 << 20;
 /// The number of unstored records that counts as a burst. The heap is trimmed when the number falls below a tenth.
 const BURST: usize = 1_000;
-/// Changes below this total size wait for the quiet interval, because they are not worth the syncs of a store.
+/// The total size below which changes wait for the quiet interval before they are stored. Such small changes are not
+/// worth the syncs that storing takes.
 const QUIET_BYTES: u64 = 32 << 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -24,7 +25,8 @@ pub(super) struct Schedule {
     interval: Duration,
     stored_index: u64,
     purged_index: u64,
-    /// The number of applied entries at the last store, or `None` if a sweep has changed the state since.
+    /// The number of entries that had been applied when the state was last stored, or `None` if a sweep has changed the
+    /// state since.
     applied_at_store: Option<u64>,
     in_burst: bool,
     /// The compacted revision that the last complete sweep reached.
@@ -154,7 +156,8 @@ impl Schedule {
         self.stored_index > 0 && !is_first_entry_purged
     }
 
-    /// Restarts the interval, even if the store then fails for lack of space.
+    /// Records an attempt to store the state. This restarts the interval, even if the attempt then fails for lack of
+    /// space.
     pub(super) fn begin_store(&mut self, now: Instant) {
         self.stored_at = now;
     }

@@ -161,7 +161,7 @@ struct World {
     stored: BTreeMap<u64, Stored>,
     nodes: Mutex<BTreeMap<u64, Node>>,
     records: Mutex<Vec<Record>>,
-    /// Changes of the membership, proposed by whichever member comes first.
+    /// The pending membership changes. Each is proposed by whichever member takes it first.
     pending_changes: Mutex<VecDeque<Op>>,
     calm: Mutex<bool>,
     counts: Mutex<Counts>,
@@ -257,7 +257,7 @@ async fn live(world: Arc<World>, id: u64) -> Result<(), Box<dyn std::error::Erro
     }
 }
 
-/// Writes and reads a few keys through one member, and passes on requests.
+/// Writes and reads a few keys through one member, and proposes pending membership changes through it.
 async fn client_of(world: Arc<World>, node: Node, mut rng: Rng) {
     for number in 0.. {
         sleep(Duration::from_millis(10 + rng.roll(60))).await;

@@ -57,7 +57,8 @@ struct Network {
     votes: Votes,
 }
 
-/// The votes that members were seen to give. A vote for (term, candidate) rules out every smaller one.
+/// The votes that members were observed to grant. After a member votes for a (term, candidate) pair, it must never vote
+/// for a smaller pair.
 #[derive(Default)]
 pub(crate) struct Votes {
     given: BTreeMap<u64, (u64, u64)>,
@@ -245,7 +246,7 @@ impl Cluster {
         }
     }
 
-    /// From now on a member's log takes this long to sync.
+    /// Sets how long each sync of a member's log takes from now on.
     pub(crate) fn slow_down(&self, id: u64, sync: Duration) {
         self.stored[&id].sync_micros.store(sync.as_micros() as u64, Ordering::Relaxed);
     }

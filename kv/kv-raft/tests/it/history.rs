@@ -47,7 +47,7 @@ pub(crate) fn check(records: &[Record], writes: &Writes) -> Result<(), String> {
     in_real_time(records)
 }
 
-/// No operation may see an earlier revision than one that was seen before it began.
+/// Checks that no operation saw an earlier revision than one that was seen before the operation began.
 fn in_real_time(records: &[Record]) -> Result<(), String> {
     let mut by_end: Vec<&Record> = records.iter().collect();
     by_end.sort_by_key(|record| record.ended);

@@ -233,8 +233,8 @@ pub(crate) async fn ready(cluster: &Cluster) -> Node {
     }
 }
 
-/// etcd's followers wait one to two election timeouts for a silent leader. Ours wait at most one and a half, and the
-/// test allows more for a split vote.
+/// Checks that a lost leader is replaced sooner than in etcd, whose followers wait one to two election timeouts for a
+/// silent leader. Our followers wait at most one and a half, and the test allows extra time for a split vote.
 #[test]
 fn a_lost_leader_is_replaced_sooner_than_etcds() {
     let mut took = Vec::new();

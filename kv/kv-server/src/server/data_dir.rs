@@ -72,8 +72,8 @@ fn is_etcds(member_dir: &Path) -> bool {
     member_dir.join("snap").join("db").exists() || has_its_log(member_dir.join("wal"))
 }
 
-/// Warns if other users can access the data directory. It may be shared, so its mode is kept and only `member` is made
-/// private.
+/// Warns if other users can access the data directory. The directory may be shared, so its mode is left unchanged and
+/// only `member` is made private.
 fn warn_of_others(data_dir: &Path, mode: u32) {
     if mode & 0o077 != 0 {
         tracing::warn!(

@@ -12,8 +12,8 @@ use super::{ServerError, retained::Retaining, unsynced::Unsynced};
 
 /// The maximum size of the state file's cache. It holds the tree's inner pages, and the kernel caches the rest.
 const CACHE_BYTES: usize = 24 << 20;
-/// The interval between stores of a nearly idle cluster. Such a cluster writes about once a second, and a store costs
-/// more than the write.
+/// The interval between flushes of the state in a nearly idle cluster. Such a cluster writes about once a second, and a
+/// flush costs more than the write.
 const QUIET_INTERVAL: Duration = Duration::from_secs(5);
 /// The minimum number of retained log entries, which protects the entries being applied from a purge.
 const MIN_KEPT_ENTRIES: u64 = 100;
@@ -57,7 +57,8 @@ pub(super) fn open_state(dir: &Path, log: &LogStore) -> Result<(Arc<RedbStore>, 
     Ok((store, machine))
 }
 
-/// Fails if a member with an empty log has lost that log. If the member has peers, they reject it instead.
+/// Checks a member whose log is empty, and fails if its state shows that it ran before as the cluster's only member and
+/// so has lost its log. A member that has peers passes, because its peers reject it instead.
 pub(super) fn refuse_lost_log(view: &View, wal_dir: &Path) -> Result<(), ServerError> {
     if view.members().map_err(ServerError::StateContent)?.len() != 1 {
         return Ok(());
