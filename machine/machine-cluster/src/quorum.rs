@@ -37,9 +37,9 @@ impl Observation {
         voters.map(|(name, status)| (name, status.revision)).max_by_key(|(_, revision)| *revision)
     }
 
-    /// Returns the id of the member that both itself and a majority report as the leader. Neither report is enough
-    /// alone: followers keep naming a dead leader until the next election, and a partitioned leader keeps naming
-    /// itself.
+    /// Returns the id of the leader, if that member and a majority of the members agree that it leads. Neither report
+    /// is enough alone: followers keep naming a dead leader until the next election, and a partitioned leader keeps
+    /// naming itself.
     pub fn leader(&self) -> Option<u64> {
         let is_voter = |id| self.members.iter().any(|member| member.id == id && !member.is_learner);
         let votes = |id| self.statuses.values().filter(|it| it.leader == id && is_voter(it.id)).count();

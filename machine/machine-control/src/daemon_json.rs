@@ -1,5 +1,5 @@
-//! Extracts `/etc/docker/daemon.json` from a user's Ignition config. The machine's own config has the same file, and
-//! only one can be written, so the user's settings are merged into ours.
+//! Extracts `/etc/docker/daemon.json` from a user's Ignition config. The config that rmachine generates has the same
+//! file, and only one version can be written, so the user's settings are merged into the generated file.
 
 use std::path::Path;
 
@@ -28,8 +28,9 @@ pub fn take_out(config: &Config) -> Result<(Config, Map<String, Value>), Failure
     Ok((rest, settings))
 }
 
-/// Returns the user's config as it is merged over the machine's config. If the user's config may still supply
-/// `daemon.json`, the machine gets a copy of its own `settings` to merge with that file.
+/// Returns the user's config in the form that is merged over the machine's config. If the user's config may still
+/// supply a `daemon.json` at boot, the result also includes the machine's own `settings`, so that the machine can merge
+/// the two.
 pub(crate) fn overlay(config: &Config, settings: &str) -> Result<Config, Failure> {
     let (mut rest, _) = take_out(config)?;
     if !rest.ignition.config.merge.is_empty() || has_entry(&rest) {

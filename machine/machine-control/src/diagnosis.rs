@@ -14,7 +14,8 @@ use crate::machine::Machine;
 use crate::ssh::output_as_root;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The machine's own threshold for a full disk: the free space is below both this size and a twentieth of the disk.
+/// The threshold, in KiB, that the machine itself uses for a full disk. A disk is full if its free space is below both
+/// this size and a twentieth of the disk.
 const FULL_KIB: u64 = 256 << 10;
 
 /// Returns the machine's problem, if it has one, together with the remedy.
@@ -118,7 +119,8 @@ fn full_disk(machine: &Machine) -> Option<(String, String)> {
 
 /// Detects a machine that still runs on its deleted disk, as after the store was replaced by a copy.
 fn orphan(machine: &Machine) -> Option<(String, String)> {
-    /// The deleted files that are open in processes started with a disk. They are read once for all machines.
+    /// The deleted files that are still open in processes whose command line names a machine's disk. The list is read
+    /// once for all machines.
     static DELETED: LazyLock<Vec<(i32, PathBuf)>> =
         LazyLock::new(|| workstation_os::deleted_open_files(files::DISK.as_bytes()));
     let disk = machine.place.dir.canonicalize().ok()?.join(files::DISK);

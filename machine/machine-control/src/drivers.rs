@@ -35,7 +35,8 @@ pub fn all() -> Vec<&'static dyn DriverKind> {
     BUILT_IN.iter().copied().chain(external).collect()
 }
 
-/// Returns the driver of a stored machine. Those of machines that joined by themselves are not values of `--driver`.
+/// Returns the driver of a stored machine. This includes the drivers of machines that joined by themselves, which
+/// `--driver` does not offer.
 pub(crate) fn of(record: &Record) -> Result<&'static dyn DriverKind, Failure> {
     match joined::KINDS.into_iter().find(|kind| kind.info().name == record.driver_name) {
         Some(kind) if Membership::of(record).is_some() => Ok(kind),
@@ -55,8 +56,8 @@ pub fn find(name: &str) -> Result<&'static dyn DriverKind, Failure> {
     })
 }
 
-/// Returns the socket of the serial console in a machine's directory, or else where the driver's machines have their
-/// console.
+/// Returns the name of the serial console's socket in a machine's directory. If the driver has no such socket, the
+/// error tells the user where to find the console.
 pub fn console(driver: &str) -> Result<&'static str, &'static str> {
     match driver {
         machine_driver_qemu::NAME => Ok(machine_driver_qemu::files::CONSOLE),

@@ -120,8 +120,7 @@ pub fn wait_until_reachable(context: &Context, machine: &Machine) -> Result<(), 
     wait_for_answer(context, machine, scaled(READY_LIMIT))
 }
 
-/// Waits until the engine answers over TLS. An engine that has accepted the connection and is only slow gets all of
-/// `limit`.
+/// Waits until the engine responds over TLS. A slow engine that has accepted the connection may take the whole `limit`.
 pub fn wait_for_answer(context: &Context, machine: &Machine, limit: Duration) -> Result<(), Failure> {
     if machine.driver.has_own_engine() {
         return Ok(());
@@ -146,7 +145,8 @@ pub fn wait_for_answer(context: &Context, machine: &Machine, limit: Duration) ->
     }
 }
 
-/// Distinguishes a busy engine from a firewall that drops packets.
+/// Returns whether the engine's port accepts connections, which distinguishes a busy engine from a firewall that drops
+/// packets.
 fn accepts_connections(url: &str) -> bool {
     let Some((host, port)) = host_and_port(url) else { return false };
     TcpConnection::connect(host.trim_matches(['[', ']']), port, Instant::now() + ANSWER_LIMIT / 2).is_ok()

@@ -18,7 +18,7 @@ pub struct Failure {
     /// Whether the message is docker-machine's own line. Scripts compare the whole line, so it gets no prefix.
     verbatim: bool,
     kind: FailureKind,
-    /// The wrapper keeps `Failure` unwind safe, which is sound because the source is only read.
+    /// The underlying error. The wrapper keeps `Failure` unwind safe, which is sound because the source is only read.
     source: Option<AssertUnwindSafe<Box<dyn Error + Send + Sync>>>,
 }
 
@@ -91,7 +91,7 @@ impl Failure {
         self
     }
 
-    /// Sets the category by which callers decide.
+    /// Sets the failure's category, which callers use to decide how to handle it.
     pub fn with_kind(mut self, kind: FailureKind) -> Self {
         self.kind = kind;
         self

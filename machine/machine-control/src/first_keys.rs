@@ -1,7 +1,8 @@
-//! Keys for the first boot of a server that gets its config as user data, which its provider keeps and containers can read.
+//! Temporary keys for the first boot of a server that gets its config as user data. The provider stores user data, and
+//! containers can read it.
 //!
-//! The engine starts with a certificate that no client trusts. The ssh host key is trusted for one purpose: to send the
-//! permanent host key, which is pinned from the beginning.
+//! The engine starts with a certificate that no client trusts. The temporary ssh host key is trusted only for sending
+//! the permanent host key, which is pinned from the beginning.
 
 use std::time::{Duration, Instant};
 
@@ -24,13 +25,14 @@ use crate::{certificate, ssh};
 const FIRST_HOST_KEY: &str = "first_host_key";
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Returns whether the machine's config leaves this workstation in another way than by ssh.
+/// Returns whether the machine needs temporary keys, which is the case if its config leaves this workstation by any
+/// route other than ssh.
 #[must_use]
 pub fn are_needed(machine: &Machine) -> bool {
     !machine.driver.has_own_ssh() && machine.kind.hypervisor().is_none()
 }
 
-/// Returns the machine's keys, with temporary ones in place of those that are private.
+/// Returns the machine's keys, with each private key replaced by a temporary key.
 pub fn instead_of(lasting: &MachineKeys, machine: &Machine) -> Result<MachineKeys, Failure> {
     let now = OffsetDateTime::now_utc();
     let untrusted =

@@ -15,7 +15,8 @@ use crate::ignition;
 use crate::keys::own_keys;
 use crate::machine::Machine;
 
-/// Files of a machine's config that hold its identity. All others may have been changed on the machine since.
+/// The files of a machine's config that hold its identity. All other files may have been changed on the machine since
+/// its first boot.
 const OWN: [&str; 6] = [
     "/etc/hostname",
     "/etc/machine-id",

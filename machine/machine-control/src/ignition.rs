@@ -14,9 +14,10 @@ use crate::failure::Failure;
 use crate::keys::MachineKeys;
 use crate::machine::Machine;
 
-/// The part of a machine's Ignition config that makes it a member, in its directory.
+/// The file in a machine's directory with the part of its Ignition config that makes it a cluster member.
 pub const MEMBER_CONFIG: &str = "cluster.ign";
-/// The user's Ignition config, kept in the machine's directory for when keys change.
+/// The file with the user's Ignition config. It is kept in the machine's directory so that the whole config can be
+/// rendered again when keys change.
 pub const EXTRA: &str = "extra.ign";
 
 /// Reads and validates a user's config.
@@ -48,7 +49,7 @@ pub(crate) fn engine_settings(machine: &Machine, extra: Option<&Config>) -> Resu
     engine_settings_with(machine, &machine.record.host_options.engine_options, extra)
 }
 
-/// Returns the engine's configuration file for other options than those in the machine's record.
+/// Returns the engine's configuration file for the given options, instead of the options in the machine's record.
 pub fn engine_settings_with(
     machine: &Machine,
     options: &machine_types::EngineOptions,

@@ -116,10 +116,10 @@ pub fn renew_client_copy(context: &Context, dir: &Path) {
     }
 }
 
-/// Returns a machine's own keys in its directory, and copies of what a client of it needs. Missing ones are created.
-/// The caller ensures that they reach the disk before the machine counts as created.
+/// Returns a machine's own keys from its directory, and copies the files that its clients need there. Missing keys are
+/// created. The caller ensures that the files reach the disk before the machine counts as created.
 ///
-/// A machine that had an ssh server before us gets no host key, and the key to log in with is in the directory already.
+/// A machine that came with its own ssh server gets no host key, and its login key is already in the directory.
 pub fn own_keys(context: &Context, machine: &Machine) -> Result<MachineKeys, Failure> {
     let place = &machine.place;
     let (ca, user) = store_keys(context)?;
@@ -199,8 +199,8 @@ pub(crate) fn ssh_pair(dir: &Path, name: &str, comment: &str) -> Result<KeyPair,
     Ok(pair)
 }
 
-/// Returns whether a file exists and is not empty, as a crash may leave it. A file that this user cannot access counts
-/// as existing, so that reading it reports the error.
+/// Returns whether a file exists and is not empty. A crash may leave an empty file behind. A file that this user cannot
+/// access counts as existing, so that reading it reports the error.
 fn is_there(path: &Path) -> bool {
     match std::fs::metadata(path) {
         Ok(metadata) => metadata.len() > 0,

@@ -155,7 +155,7 @@ impl Machine {
     }
 }
 
-/// Returns where a machine of this name and id is stored.
+/// Returns the storage location of the machine with this name and id.
 pub fn directory(store: &Store, name: &MachineName, id: Uuid) -> MachineDir {
     MachineDir { store: store.root().to_owned(), dir: store.machine(name), name: name.clone(), id }
 }

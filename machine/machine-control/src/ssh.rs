@@ -59,7 +59,7 @@ pub fn target(machine: &Machine) -> Result<Target, Failure> {
     Ok(target)
 }
 
-/// Returns where a machine's ssh server is, or was when it last ran.
+/// Returns the endpoint of a machine's ssh server. For a stopped machine, this is the endpoint of its last run.
 pub fn endpoint(machine: &Machine) -> Result<SshEndpoint, Failure> {
     let name = &machine.record.name;
     let unknown = || Failure::new(format!("machine `{name}` has no ssh server that rmachine knows of"));
@@ -71,8 +71,8 @@ pub fn key_path(machine: &Machine) -> Result<PathBuf, Failure> {
     Ok(foreign_key(machine)?.unwrap_or_else(|| machine.place.dir.join("id_ed25519")))
 }
 
-/// Returns the login key's file for use by another program. On a workstation that has logged in to the machine's
-/// cluster, that file gets the user's key.
+/// Returns the login key's file for use by another program. If this workstation has logged in to the machine's cluster,
+/// the user's key is first copied into that file.
 pub fn current_key_path(machine: &Machine) -> Result<PathBuf, Failure> {
     joined::login::use_personal_key(machine)?;
     key_path(machine)
@@ -154,8 +154,8 @@ pub fn ssh_failure(error: &SshError) -> Failure {
     Failure::because("ssh failed", error).hint(hint).code(255)
 }
 
-/// Opens a session that can run commands as root: by `sudo` on other systems, by root's login on ours if that is
-/// allowed. It is refused if another machine has taken the host over.
+/// Opens a session that can run commands as root. On our image it logs in as root if that is allowed, and on other
+/// systems it uses `sudo`. Fails if another machine has taken the host over.
 pub fn shell(machine: &Machine) -> Result<Shell, Failure> {
     let target = target(machine)?;
     let connect = |user| Shell::connect(&machine.place, target.address, user);

@@ -1,6 +1,7 @@
 //! Finds the bind mounts in Docker API requests, and determines which shares are still needed.
 //!
-//! [`place`] decides what a bind's source means. A body that is malformed has no binds here; the engine rejects it.
+//! [`place`] decides what a bind's source refers to. A malformed body is treated as having no binds, and is left for
+//! the engine to reject.
 
 pub mod place;
 
@@ -33,7 +34,7 @@ pub enum IfMissing {
     Create,
     /// The request fails, as for `--mount`.
     Fail,
-    /// The request stays as it is: a service may mean a path of the nodes.
+    /// The request is passed on unchanged, because a service's bind may refer to a path on the nodes.
     Keep,
 }
 

@@ -2,7 +2,8 @@
 //!
 //! A machine **bootstraps** the cluster if no kv member has ever served. A later machine **joins**: it is announced to
 //! the members, catches up as a learner, and then votes. A member that returns with an empty disk joins as a new member
-//! after its old id is removed, because an id that kv has seen must never return without its log.
+//! after its old id is removed, because a member id that kv already knows must never be used again without that
+//! member's log.
 //!
 //! rmachine chooses the addresses and gives them to the switch as reserved leases, so that the initial members know
 //! each other before they boot.
@@ -26,7 +27,7 @@ const HOSTS: std::ops::RangeInclusive<u8> = 10..=250;
 /// The contents of `cluster.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
-    /// [`CLUSTER_VERSION`] of the writer.
+    /// The [`CLUSTER_VERSION`] of the release that wrote the record.
     pub version: u32,
     /// The cluster's name.
     pub name: MachineName,
@@ -172,9 +173,9 @@ impl Cluster {
         Ok(if bootstrapped { Entry::Join } else { Entry::Found })
     }
 
-    /// Adds a machine that is created as a worker. It is never an initial member of the store, even if it boots
-    /// together with the initial members, which must be admitted first. Without an `address` of its own it gets one on
-    /// the switch, from `listed` if one is left there.
+    /// Adds a machine that is created as a worker. A worker is never an initial member of the store, even if it boots
+    /// together with the initial members, which must be admitted first. Without an `address`, the worker gets an
+    /// address on the switch, taken from `listed` if that has a free address.
     ///
     /// The worker is recorded like a demoted manager, because the store decides which role a member currently has.
     ///
@@ -209,8 +210,8 @@ impl Cluster {
         self.network.is_unspecified()
     }
 
-    /// Adds a machine that has an address already, which makes the cluster a routed one. Such machines join one at a
-    /// time, so the first bootstraps the store alone.
+    /// Adds a machine that already has an address, which makes the cluster routed. Such machines join one at a time, so
+    /// the first machine bootstraps the store alone.
     ///
     /// # Errors
     /// The cluster is full.
@@ -286,8 +287,9 @@ impl Cluster {
         self.members.iter().filter(move |(name, member)| *name != except && member.complete)
     }
 
-    /// Returns the name and address of each initial member. Addresses of `listed` that are still free stand for
-    /// machines that are still to come; a member's id follows from its address, so their names do not matter.
+    /// Returns the name and address of each initial member. Each address of `listed` that is still free is included
+    /// with a placeholder name, for a machine that is not created yet. The name does not matter, because a member's id
+    /// is derived from its address.
     #[must_use]
     pub fn initial_members(&self, listed: &[Ipv4Addr]) -> Vec<(String, Ipv4Addr)> {
         let mut initial_members: Vec<(String, Ipv4Addr)> = self

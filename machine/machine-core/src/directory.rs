@@ -19,7 +19,7 @@ pub const FIRST_ON_DEMAND: u32 = 1_000_000;
 /// The directory in which a machine mounts shares that cannot keep their workstation path.
 const PREFIX: &str = "/mnt/workstation";
 
-/// The directories in which a machine can create mount points and has no files of its own.
+/// The directories in which a machine has no files of its own and can create mount points.
 const FREE: &[&str] =
     &["/data", "/home", "/media", "/mnt", "/opt", "/root", "/srv", "/tmp", "/work", "/workspace"];
 
@@ -45,8 +45,8 @@ impl Directory {
         self.number >= FIRST_ON_DEMAND
     }
 
-    /// Returns the path at which the machine sees `source` through this share. No share leads into a `closed` directory
-    /// from outside.
+    /// Returns the path at which the machine sees `source` through this share. Returns `None` if `source` is outside
+    /// the share, or is in a `closed` directory that the share itself is not in.
     fn path_of(&self, source: &Path, closed: &[PathBuf]) -> Option<PathBuf> {
         let inside = source.strip_prefix(&self.source).ok()?;
         let is_closed = closed.iter().any(|dir| source.starts_with(dir) && !self.source.starts_with(dir));
@@ -61,7 +61,7 @@ impl Directory {
     }
 
     /// Returns whether the innermost enclosing share in `all` already shows the same files, so that this share needs no
-    /// mount of its own. Such a mount would only keep containers from renaming and removing it.
+    /// mount of its own. A separate mount would only prevent containers from renaming or removing the directory.
     #[must_use]
     pub fn is_redundant(&self, all: &[Self], closed: &[PathBuf]) -> bool {
         let around = Path::new(&self.target).parent().and_then(|parent| innermost(all, parent));
@@ -93,9 +93,9 @@ pub fn locate<'a>(
     found.filter(|(share, path)| innermost(all, path) == Some(*share)).min_by_key(|(_, path)| path != source)
 }
 
-/// Creates a new share for `source`, an absolute path. It is at the same path if it can be, and otherwise below
-/// `/mnt/workstation`. It overlaps none of `all`, except those that it `replaces`: binds are recursive, so a container
-/// would get the nested share too, with that share's rights.
+/// Creates a new share for `source`, an absolute path. The share gets the same path on the machine if possible, and
+/// otherwise a path below `/mnt/workstation`. It overlaps no share in `all`, except the shares that it `replaces`.
+/// Binds are recursive, so with an overlap a container would get the nested share too, with that share's rights.
 #[must_use]
 pub fn on_demand(
     all: &[Directory],

@@ -233,9 +233,9 @@ pub trait Driver: Send {
         Err(DriverError::unsupported(self.name(), "directories of this workstation"))
     }
 
-    /// Names the command that serves all directories of the machine. A driver that can use such a file server
-    /// starts it with the machine: in the machine's directory, and with a socket that listens on
-    /// [`crate::directory::SERVER_SOCKET`] as its standard input.
+    /// Sets the command of the file server for all of the machine's directories. A driver that supports such a server
+    /// starts it together with the machine. The server runs in the machine's directory, and its standard input is a
+    /// socket that listens on [`crate::directory::SERVER_SOCKET`].
     fn set_file_server(&mut self, _command: Vec<OsString>) {}
 
     /// Returns whether the machine uses the file server of [`Self::set_file_server`], or will at its next start.
@@ -304,7 +304,7 @@ pub struct MachineDir {
     pub dir: PathBuf,
     /// The machine's name.
     pub name: MachineName,
-    /// The machine's id, which outlives every name and process.
+    /// The machine's id, which stays the same across renames and restarts.
     pub id: Uuid,
 }
 

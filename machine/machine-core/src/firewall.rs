@@ -124,8 +124,8 @@ pub fn admitting(ports: &[Ports], sources: &[Source]) -> Rules {
     ports.iter().flat_map(|ports| sources.iter().map(|source| (*ports, *source))).collect()
 }
 
-/// Returns the sources that reach all of these ports. A wider rule for every port of one host does not count, since it
-/// admits a member.
+/// Returns the sources that can reach all of these ports. A rule that opens every port to a single host admits a
+/// cluster member, not a client, and counts only if `wanted` is that same range.
 #[must_use]
 pub fn clients(rules: &Rules, wanted: Ports) -> BTreeSet<Source> {
     let covering = rules.iter().filter(|(ports, source)| {
@@ -153,7 +153,7 @@ fn admits_member((ports, Source { network }): &(Ports, Source)) -> bool {
 }
 
 /// Returns the rules that a cluster needs for its members and its workstation. `admitted` holds the rules that were
-/// added for them earlier. The workstation's earlier rules stay while its address is unknown.
+/// added for them earlier. If the workstation's current address is unknown, its earlier rules are kept.
 #[must_use]
 pub fn of_cluster(
     members: &[IpAddr],
@@ -175,8 +175,8 @@ pub fn of_cluster(
     rules
 }
 
-/// Returns the rules to remove so that `ports` are closed to `sources`, or to all sources if none is given. The error
-/// is a port of `needed` that no client would reach any more.
+/// Returns the rules to remove so that `ports` are closed to `sources`, or to all sources if none is given. If the
+/// removal would close a port of `needed` to all clients, returns that port as the error.
 pub fn closing(rules: &Rules, ports: &[Ports], sources: &[Source], needed: &[Ports]) -> Result<Rules, Ports> {
     let is_meant = |rule: &&(Ports, Source)| match sources {
         [] => !admits_member(rule),

@@ -1,7 +1,7 @@
-//! A new machine's configuration: its Ignition config, built from keys and options.
+//! Builds a new machine's Ignition config from its keys and options.
 //!
-//! The config is plain JSON of spec 3.3.0, the only thing that machine and workstation agree on.
-//! Merging a user's config into it is `hostos-config`'s work.
+//! The config is plain JSON of spec 3.3.0, and that format is the only contract between the machine and the
+//! workstation. `hostos-config` merges a user's config into it.
 
 use engine_options::Kind;
 use machine_types::{EngineOptions, MachineName};
@@ -163,8 +163,8 @@ pub fn set_contents(config: &mut Value, path: &str, contents: &str) {
     }
 }
 
-/// Adds `flag=value` or `--flag=value` in daemon.json's spelling. Unknown flags are left for the engine to reject,
-/// because rmachine checks flags when it creates a machine, and records may be older than that check.
+/// Adds `flag=value` or `--flag=value` in daemon.json's spelling. Unknown flags are passed on for the engine to reject.
+/// rmachine checks flags when it creates a machine, but a record may be older than that check.
 fn add_flag(config: &mut Map<String, Value>, text: &str) {
     let text = text.trim_start_matches("--");
     let (name, value) = text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
@@ -192,7 +192,7 @@ fn add_flag(config: &mut Map<String, Value>, text: &str) {
     }
 }
 
-/// Returns the mode for a file of engine settings: only root may read one that may hold a URL with a password.
+/// Returns the mode for a file of engine settings. A file that may hold a URL with a password is readable only by root.
 #[must_use]
 pub fn settings_mode(contents: &str) -> u32 {
     if contents.contains('@') { 0o600 } else { 0o644 }

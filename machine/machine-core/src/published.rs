@@ -108,8 +108,8 @@ pub fn of_request(container: &Value) -> PublishedPorts {
     by_port(bindings_of_request(container))
 }
 
-/// Returns the ports that the container of `GET /containers/ID/json` is about to publish, as far as its numbers are
-/// known before it runs.
+/// Returns the ports that the container of `GET /containers/ID/json` is about to publish. Ports whose numbers the
+/// engine chooses at the start are omitted.
 #[must_use]
 pub fn bindings_of_request(container: &Value) -> Bindings {
     let mut all = Bindings::new();
@@ -172,7 +172,7 @@ fn add(all: &mut Bindings, protocol: &str, port: u16, address: &str, container: 
     all.entry((port, only_at)).or_insert_with(|| container.to_owned());
 }
 
-/// Keeps one binding for each port: the one whose address is easiest to reach.
+/// Keeps only one binding for each port, choosing the address that is easiest to reach.
 fn by_port(bindings: Bindings) -> PublishedPorts {
     let effort = |only_at: Option<IpAddr>| only_at.map(|at| (at.is_ipv6(), !at.is_loopback()));
     let mut all = PublishedPorts::new();

@@ -1,5 +1,6 @@
-//! Whether the key-value store of a cluster has a quorum: how many of its voters serve, how many must, and what is left
-//! after machines are stopped or removed. The callers find out who votes; the majority rule is `cluster_core`'s.
+//! Determines whether the key-value store of a cluster has a quorum: how many of its voters serve, how many must serve,
+//! and how many remain after machines are stopped or removed. Callers supply the voters, and `cluster_core` defines the
+//! majority rule.
 
 use std::fmt;
 
@@ -37,8 +38,8 @@ impl Quorum {
         majority(self.voters.len())
     }
 
-    /// Returns whether a majority of the voters serves. A store without voters counts as having one, because it has yet
-    /// to be started.
+    /// Returns whether a majority of the voters serves. A store without voters counts as having a majority, because it
+    /// has yet to be started.
     #[must_use]
     pub fn has_majority(&self) -> bool {
         self.voters.is_empty() || self.serving() >= self.needed()

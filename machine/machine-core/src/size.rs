@@ -8,7 +8,8 @@ pub fn mebibytes(text: &str) -> Result<u32, String> {
     u32::try_from(bytes >> 20).map_err(|_| "that is more than any machine has".to_owned())
 }
 
-/// Parses a disk size into MB: `20000`, `20G`, `20GB`; `20GiB` is 21475. Disks are sold in powers of ten.
+/// Parses a disk size into MB: `20000`, `20G` or `20GB`. These suffixes are powers of ten, as is usual for disks,
+/// whereas `20GiB` is 21475 MB.
 pub fn megabytes(text: &str) -> Result<u64, String> {
     let bytes = bytes(text, 1_000_000, 1000).ok_or("write it as 20000, 20G or 20GiB")?;
     Ok(bytes.div_ceil(1_000_000))

@@ -14,9 +14,9 @@ pub(crate) struct Export {
     /// through another share.
     pub(crate) source: PathBuf,
     pub(crate) is_read_only: bool,
-    /// The hidden directories by path, since one may be created while the machine runs.
+    /// The paths of the hidden directories. Paths also cover a directory that is created while the machine runs.
     hidden_paths: Vec<PathBuf>,
-    /// The hidden directories by identity, since one may be moved or mounted elsewhere.
+    /// The identities of the hidden directories. Identities also cover a directory that is moved or mounted elsewhere.
     hidden: Vec<Identity>,
 }
 
@@ -42,12 +42,13 @@ impl Export {
         self.hidden.contains(&identity)
     }
 
-    /// Whether the way to a hidden directory leads through this path. Moving or replacing it would expose that directory.
+    /// Returns whether this path is on the way to a hidden directory. Moving or replacing such a path would expose the
+    /// hidden directory.
     pub(crate) fn leads_to_hidden(&self, path: &Path) -> bool {
         self.hidden_paths.iter().any(|hidden| hidden.starts_with(path))
     }
 
-    /// Opens a source or its directory, following no symbolic link.
+    /// Opens a share's source or its parent directory, without following any symbolic link.
     pub(crate) fn open(path: &Path) -> rustix::io::Result<OwnedFd> {
         openat2(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::NO_SYMLINKS)
     }

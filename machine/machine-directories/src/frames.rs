@@ -1,11 +1,11 @@
-//! Splits the stream from the machine into sessions and messages. A message that was cut off by a power-off is never
-//! mistaken for a whole one.
+//! Splits the stream from the machine into sessions and messages. A message that was truncated by a power-off is never
+//! mistaken for a complete message.
 
 use std::io::{self, ErrorKind, Read};
 
 use hostos_api::directories::{END, LARGEST_MESSAGE, MAGIC, PADDING};
 
-/// FUSE's header before each message.
+/// The size of the FUSE header that begins each message.
 pub(crate) const HEADER: usize = 40;
 
 /// What the machine sent.
@@ -13,7 +13,7 @@ pub(crate) const HEADER: usize = 40;
 pub(crate) enum Frame {
     /// The start of a session with this id.
     Hello([u8; 16]),
-    /// A message; its bytes are in the buffer that was handed over.
+    /// A message. Its bytes are in the buffer that the caller passed in.
     Message,
     /// Messages that belong to a session that this server did not start.
     Unknown,
@@ -41,7 +41,7 @@ impl<R: Read> Frames<R> {
         &self.buffer[self.start..self.end]
     }
 
-    /// The next frame, or nothing at the end of the stream.
+    /// Reads the next frame, or returns `None` at the end of the stream.
     pub(crate) fn next(&mut self, message: &mut Vec<u8>) -> io::Result<Option<Frame>> {
         loop {
             if self.in_session {

@@ -1,6 +1,6 @@
 //! Serves files of the workstation to a machine. The machine's kernel is the FUSE client, so a program there sees an
-//! ordinary filesystem. [`Server`] answers requests however they arrive, and holds any number of shares; [`serve`]
-//! carries one share over a byte stream, as `hostos_api::directories` describes it.
+//! ordinary filesystem. [`Server`] answers requests from any transport, and holds any number of shares. [`serve`]
+//! serves one share over a byte stream, as `hostos_api::directories` describes.
 //!
 //! The server runs as an ordinary user. It mirrors the names that the machine's kernel has cached (`nodes`), finds the
 //! files behind them (`tree`), and turns inotify's events into changes that the machine replays (`session::changes`).
@@ -8,8 +8,9 @@
 //! The caller sets up connections, decides what may be shared, and starts and stops the server.
 //!
 //! A round trip costs far more than the work it requests, so a machine caches names and attributes until inotify
-//! invalidates them. Every `open` still comes here, so content is never stale. virtiofs has no notifications: the
-//! machine replays each change through its own VFS, and the server answers that thread without touching a file.
+//! invalidates them. Every `open` still reaches the server, so content is never stale. virtiofs has no notifications.
+//! Instead, a thread on the machine replays each change through the machine's own VFS, and the server answers that
+//! thread's requests without touching a file.
 
 mod export;
 mod frames;

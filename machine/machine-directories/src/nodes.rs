@@ -29,7 +29,7 @@ pub(crate) enum Scope {
 pub(crate) enum Role {
     #[default]
     File,
-    /// The root of a share. It refers to a path, even if the file at that path is replaced.
+    /// The root of a share. It is bound to a path, and so survives the replacement of the file at that path.
     Source,
     /// The root above the shares, or the file from which the machine reads changes.
     Virtual,
@@ -46,7 +46,7 @@ pub(crate) struct Node {
     /// The kernel's reference count: lookups of this node minus forgets.
     pub(crate) lookups: u64,
     pub(crate) names: Vec<Name>,
-    /// The last name that the file lost on the workstation.
+    /// The name that was most recently removed from the file on the workstation.
     pub(crate) former: Option<Name>,
     pub(crate) children: HashMap<OsString, u64>,
     /// The names in this directory that the kernel caches as missing, with a long timeout.
@@ -56,7 +56,7 @@ pub(crate) struct Node {
     pub(crate) was_opened: bool,
     pub(crate) handles: Vec<u64>,
     pub(crate) watched: Option<Watched>,
-    /// A directory's descriptor, which follows it when it is moved.
+    /// A directory's descriptor, which finds the directory even after it is moved.
     pub(crate) locator: Option<Arc<OwnedFd>>,
     pub(crate) key: Option<(Scope, Identity)>,
 }
@@ -134,7 +134,7 @@ impl Nodes {
         (top == ROOT).then(|| names.iter().rev().map(|(_, name)| name).collect())
     }
 
-    /// Gives a name to a node. False if that would put a directory inside itself.
+    /// Gives a name to a node. Returns false if that would put a directory inside itself.
     pub(crate) fn bind(&mut self, name: &Name, id: u64) -> bool {
         if self.find(name) == Some(id) {
             return true;
@@ -207,8 +207,8 @@ impl Nodes {
         }
     }
 
-    /// Drops an unreferenced node, and the directories that only this node kept alive. A directory outlives its own
-    /// lookups while the kernel holds a file below it, as it does for an inotify watch.
+    /// Drops an unreferenced node, and the directories that only this node kept alive. A directory's node stays after
+    /// its own lookup count reaches zero as long as the kernel holds a file below it, for example for an inotify watch.
     pub(crate) fn collect(&mut self, id: u64) {
         let is_unused = |node: &Node| {
             matches!(node.role, Role::File | Role::Phantom)

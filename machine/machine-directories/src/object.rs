@@ -14,7 +14,7 @@ use crate::export::Export;
 /// A timestamp as seconds and nanoseconds.
 pub(crate) type Time = (i64, u32);
 
-/// A file's unique identity, which differs even from that of a later file with the same inode number.
+/// A file's unique identity, which also distinguishes it from a later file that reuses its inode number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Identity {
     pub(crate) device: (u32, u32),
@@ -103,7 +103,7 @@ impl Object {
         Ok(Self { stat: Stat::of(&fd)?, fd, export: Arc::clone(export), path, parent: None })
     }
 
-    /// The path of a name in this directory, unless it is hidden.
+    /// Returns the path of an entry of this directory. Fails if that path is hidden.
     pub(crate) fn path_of(&self, name: &OsStr) -> Result<PathBuf> {
         let path = self.path.join(name);
         if self.export.hides_path(&path) { Err(Errno::ACCESS) } else { Ok(path) }
@@ -164,8 +164,9 @@ pub(crate) fn link(fd: &OwnedFd) -> String {
     format!("/proc/self/fd/{}", fd.as_raw_fd())
 }
 
-/// Makes a call as root would, whatever the modes of `objects` are. The machine's kernel has checked the caller's rights;
-/// the server has only the owner's, but an owner may widen a mode for the time of a call.
+/// Runs `call` with root-like access, whatever the modes of `objects` are. The machine's kernel has already checked the
+/// caller's rights. The server has only the owner's rights, so if access is denied, it widens the modes for the
+/// duration of a second attempt.
 pub(crate) fn overriding<T>(objects: &[&Object], mut call: impl FnMut() -> Result<T>) -> Result<T> {
     match call() {
         Err(Errno::ACCESS) => {}

@@ -2,8 +2,8 @@
 //! server, cannot be given another owner, and must not become set-uid. Any other owner or mode that a container sets is
 //! recorded in an extended attribute, so that a database, for example, finds its directory unchanged.
 //!
-//! Symbolic links, sockets and pipes cannot have such attributes; their directory lists their owners. Where neither
-//! works, a record lasts as long as the server.
+//! Symbolic links, sockets and pipes cannot have such attributes, so their owners are listed in an attribute of their
+//! directory. Where neither attribute can be set, the record is kept in memory until the server exits.
 
 use std::collections::HashMap;
 
@@ -55,8 +55,8 @@ impl Record {
     }
 }
 
-/// The mode that a file gets on the workstation: never set-uid or set-gid, and readable by its owner, who could not read
-/// its record otherwise.
+/// Returns the mode that a file gets on the workstation. It is never set-uid or set-gid, and always lets the owner
+/// read, because the server could not read the file's record otherwise.
 pub(crate) fn real_mode(kind: FileType, mode: u32) -> u32 {
     let readable = match kind {
         FileType::Directory => 0o500,

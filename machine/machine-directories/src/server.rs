@@ -16,7 +16,7 @@ use crate::session::{Data, Done, LARGEST_TRANSFER, PAUSE, Session};
 use crate::tree::Transport;
 use crate::wire::{Reply, Request, opcode};
 
-/// Bytes of a `WRITE` before its data.
+/// The number of bytes in a `WRITE` request before its data.
 const WRITE_HEADER: usize = HEADER + 40;
 /// The interval for checking that sources are still at their paths, and for repeating an unanswered notification.
 const TICK_MILLISECONDS: u16 = 1000;
@@ -106,7 +106,7 @@ impl Server {
         Handled::Done(head.as_slice().read_vectored(reply).unwrap_or(0) + rest)
     }
 
-    /// Waits until the machine has replayed every change made so far. False if that takes longer than `limit`.
+    /// Waits until the machine has replayed every change made so far. Returns false if that takes longer than `limit`.
     #[must_use]
     pub fn settle(&self, limit: Duration) -> bool {
         self.session().follow_sources();

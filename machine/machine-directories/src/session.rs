@@ -1,7 +1,8 @@
-//! Answers the requests of the machine's kernel, one function for each, and decides how long it may cache the answers.
+//! Answers the requests of the machine's kernel, with one function for each kind of request, and decides how long the
+//! kernel may cache the replies.
 //!
-//! A round trip costs far more than the work it requests. So where inotify sees every change, the kernel keeps what it
-//! knows for minutes, and changes invalidate it. Everywhere else it asks again after a second.
+//! A round trip costs far more than the work it requests. So where inotify sees every change, the kernel caches replies
+//! for minutes, and changes invalidate them. Everywhere else the cache expires after a second.
 
 mod attributes;
 mod changes;
@@ -32,7 +33,7 @@ use crate::object::Stat;
 use crate::tree::{Transport, Tree};
 use crate::wire::{Fields, Notices, REPLY_HEADER, Reply, Request, Validity, ability, opcode};
 
-/// Bytes that one read or write carries over virtiofs.
+/// The maximum number of bytes in one read or write over virtiofs.
 pub(crate) const LARGEST_TRANSFER: u32 = 1 << 20;
 
 /// The seconds for which the kernel may cache a reply if it will not be notified of changes.
@@ -74,7 +75,8 @@ pub(crate) struct Session {
     can_invalidate: bool,
     /// The notifications to send over the serial port before the next reply.
     pub(crate) notices: Notices,
-    /// Threads whose `open` was sent back to look its path up again.
+    /// The threads whose `open` was rejected as stale so that the kernel looks the path up again, with the time of the
+    /// rejection.
     retrying: HashMap<u32, Instant>,
     /// The sender of the current request.
     caller: Caller,

@@ -20,7 +20,7 @@ use crate::watch::{Watched, Watcher};
 /// The node of `hostos_api::changes::FILE`.
 pub(crate) const CHANGES: u64 = 2;
 
-/// The longest path of a watched directory. Changes below a longer path could not be replayed.
+/// The maximum path length of a watched directory. Changes below a longer path could not be replayed.
 const LONGEST_WATCHED_PATH: usize = 3500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

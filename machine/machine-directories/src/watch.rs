@@ -21,7 +21,7 @@ const BATCH: usize = 32 * 1024;
 const LOCAL: [u32; 7] =
     [0xef53, 0x5846_5342, 0x9123_683e, 0x2fc1_2fc1, 0xf2f5_2010, 0x0102_1994, 0x794c_7630];
 
-/// On whose behalf a directory is watched.
+/// The node or share on whose behalf a directory is watched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Watcher {
     /// The directory's own node.
@@ -48,7 +48,8 @@ pub(crate) struct Event {
 
 #[derive(Debug)]
 pub(crate) struct Watch {
-    /// The inotify instance, or `None` if the user has none left. Files are then served with short cache timeouts.
+    /// The inotify instance, or `None` if the user's limit of instances is reached. Files are then served with short
+    /// cache timeouts.
     pub(crate) events: Option<Arc<OwnedFd>>,
     watchers: HashMap<i32, Vec<Watcher>>,
 }

@@ -291,7 +291,8 @@ impl Reply {
     }
 }
 
-/// Bytes of [`Reply::directory_entry`], and of [`Reply::entry`] before it.
+/// Returns the size in bytes of a [`Reply::directory_entry`] with this name. A preceding [`Reply::entry`] adds
+/// `ENTRY_SIZE` bytes.
 pub(crate) fn directory_entry_size(name: &OsStr) -> usize {
     24 + name.len() + padding(name)
 }
@@ -318,7 +319,8 @@ impl Notices {
     const INVALID_INODE: i32 = 2;
     const STORE: i32 = 4;
 
-    /// Invalidates a node's attributes. The offset -1 leaves cached content alone, so the kernel waits for no page.
+    /// Invalidates a node's attributes. The notification has the offset -1, which keeps cached content, so the kernel
+    /// need not wait for any page.
     pub(crate) fn invalidate_attributes(&mut self, node: u64) {
         self.add(Self::INVALID_INODE, &[node, u64::MAX, 0], &[]);
     }

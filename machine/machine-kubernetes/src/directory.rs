@@ -31,7 +31,7 @@ const CA: &str = "ca.pem";
 const ADMIN: &str = "admin.pem";
 const ADMIN_USER: &str = "rmachine-admin";
 
-/// The files of one cluster's Kubernetes. They need not exist.
+/// The directory with the files of one cluster's Kubernetes. The files need not exist.
 #[derive(Clone, Debug)]
 pub struct Directory {
     path: PathBuf,
@@ -44,7 +44,7 @@ pub struct Directory {
 pub struct Record {
     /// The settings that were last requested.
     pub settings: Settings,
-    /// Whether a manager has accepted the settings. Until then all of them may change.
+    /// Whether a manager has accepted the settings. Until then, every setting may still be changed.
     pub installed: bool,
     /// The port on 127.0.0.1 that leads to the API servers, or 0 before one is chosen.
     pub port: u16,
@@ -52,7 +52,8 @@ pub struct Record {
     pub kubeconfigs: BTreeSet<PathBuf>,
 }
 
-/// Generates new keys for a rotation. `label` goes into the CAs' subjects, which must differ from all earlier ones.
+/// Generates new keys for a rotation. `label` is put into the CAs' subjects, which must differ from the subjects of all
+/// earlier CAs.
 pub fn next_secrets(label: &str) -> Result<Secrets> {
     kube_pki::create_secrets(label)
         .map_err(|error| DriverError::failed("could not create Kubernetes' new keys").source(error))
@@ -118,7 +119,7 @@ impl Directory {
         })
     }
 
-    /// Replaces the secrets, and the certificates that follow from them.
+    /// Replaces the secrets, and the certificates that are derived from them.
     pub fn set_secrets(&self, secrets: &Secrets) -> Result<()> {
         self.write(SECRETS, &serde_json::to_vec_pretty(secrets).expect("secrets are plain JSON"))?;
         self.issue_admin(secrets, OffsetDateTime::now_utc())?;

@@ -110,7 +110,8 @@ mod tests {
         Client::new(&format!("http://{address}"), None, None)
     }
 
-    /// Starts a server that answers with its name and this status; with 0 it accepts and stays silent.
+    /// Starts a server that responds with its name and this status. If the status is 0, it accepts connections but
+    /// never responds.
     async fn server(name: char, status: &'static AtomicU16) -> (SocketAddr, Client) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

@@ -1,5 +1,5 @@
-//! The nodes and pods that need attention, each with its reason. Those that are merely starting or stopping are not
-//! reported yet.
+//! Finds the nodes and pods that need attention, each with its reason. Nodes and pods that are merely starting or
+//! stopping are not reported yet.
 
 use std::time::Duration;
 
@@ -103,7 +103,7 @@ fn unenforced(nodes: &[Node]) -> Option<String> {
     })
 }
 
-/// Returns what a node's kubed reports of its network.
+/// Returns the state and reason of a node's network problem, if its kubed reports a problem.
 fn of_network(node: &Node, others_encrypt: bool) -> Option<(&'static str, &str)> {
     let [error, policy, key] = [NETWORK_ERROR, POLICY, PUBLIC_KEY].map(|name| node.metadata.annotation(name));
     if !error.is_empty() {

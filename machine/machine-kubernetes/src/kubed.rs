@@ -24,8 +24,8 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 const INSTALL_ATTEMPTS: usize = 3;
 /// The time allowed from the last progress of an upload until the machine has stored the file.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
-/// The script that prints the architecture, the memory, and a word for each thing that the machine has. A worker has no
-/// store that could lack the rules.
+/// The script that prints the architecture, the memory, `kubed` if kubed is installed, and `rules` if kv's access rules
+/// protect Kubernetes' keys. A worker has no store to protect, so it prints `rules` too.
 const INSPECT: &str = "uname -m; grep MemTotal /proc/meminfo; command -v kubed >/dev/null && echo kubed; \
     test -e /etc/kv.env || test -e /var/lib/kv || echo rules; \
     rules=$(grep ^ETCD_CLIENT_CERT_RULES_FILE= /etc/kv.env | tail -n 1 | cut -d= -f2); \
@@ -49,7 +49,7 @@ pub(crate) struct Facts {
     /// The memory that the machine's kernel leaves available, in MiB.
     pub(crate) memory: u32,
     pub(crate) has_kubed: bool,
-    /// Whether the machine's kv closes Kubernetes' keys to workers and readers.
+    /// Whether the machine's kv denies workers and readers access to Kubernetes' keys.
     pub(crate) has_rules: bool,
 }
 
@@ -95,7 +95,7 @@ impl Kubed<'_> {
         Ok(self.run("look for Kubernetes", &command).await?.trim() == "yes")
     }
 
-    /// Uploads the programs. The version's directory appears only when it is whole and on the disk.
+    /// Uploads the programs. The version's directory appears only when it is complete and synced to disk.
     pub(crate) async fn upload(&self, programs: &Programs, version: Version) -> Result<()> {
         let directory = layout::programs(version);
         let part = format!("{directory}.upload");
@@ -127,7 +127,7 @@ impl Kubed<'_> {
         self.run_with(STORE, &command, &mut file, UPLOAD_TIMEOUT).await.map(drop)
     }
 
-    /// Lets a local machine download a file, and then run `finish`.
+    /// Makes a local machine download a file from the workstation, and then run the command `finish`.
     async fn fetch(&self, path: &Path, to: &str, finish: &str) -> Result<()> {
         let failed = could_not("offer", path);
         let offer = Offer::open().await.map_err(&failed)?;
@@ -155,7 +155,7 @@ impl Kubed<'_> {
         install().await.map(drop)
     }
 
-    /// Returns the last lines that a part of [`Status::problems`] logged, and its unit.
+    /// Returns the systemd unit of a component that [`Status::problems`] names, and the last lines of that unit's log.
     pub(crate) async fn log(&self, part: &str) -> (String, Vec<String>) {
         let program = layout::Program::ALL.into_iter().find(|program| program.name() == part);
         let program = program.or((part == "node").then_some(layout::Program::Kubelet));

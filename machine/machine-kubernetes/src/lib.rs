@@ -1,10 +1,12 @@
 //! The workstation's side of Kubernetes. The caller chooses the machines, and passes them as ssh targets and addresses.
 //!
-//! A [`Request`] finds or downloads the [`Programs`], and [`setup`] hands them to the managers' kubed, together with the
-//! secrets in the cluster's [`Directory`]. From then on [`kubeconfig`] points kubectl to the port of [`forward`], which
-//! leads to an API server that is ready. [`ports`] opens Services here, and [`health`] reports what needs attention.
+//! A [`Request`] finds or downloads the [`Programs`], and [`setup`] hands them to the managers' kubed, together with
+//! the secrets in the cluster's [`Directory`]. From then on [`kubeconfig`] points kubectl to the port of [`forward`],
+//! which leads to an API server that is ready. [`ports`] opens the Services' ports on the workstation, and [`health`]
+//! reports what needs attention.
 //!
-//! Calls block, unless they are `async`. Errors are those of drivers, which carry a hint and evidence.
+//! Calls block, unless they are `async`. Errors have the drivers' error type, which carries a hint and diagnostic
+//! lines.
 
 mod directory;
 pub mod encryption;

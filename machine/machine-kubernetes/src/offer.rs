@@ -32,8 +32,8 @@ impl Offer {
         Ok(format!("http://{address}:{}/{}", self.listener.local_addr()?.port(), self.secret))
     }
 
-    /// Serves the file once. Success shows that the client has its file from here, and not from another host at that
-    /// address.
+    /// Serves the file once. Success proves that the client got the file from this server, and not from another host at
+    /// the same address.
     pub(crate) async fn serve(self, path: &Path, stall: &StallTimeout) -> io::Result<()> {
         let mut client = timeout(TIMEOUT, self.client()).await??;
         let file = tokio::fs::File::open(path).await?;

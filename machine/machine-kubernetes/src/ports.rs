@@ -23,7 +23,8 @@ const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of pings that may go unanswered, since Services keep working while an API server restarts.
 const MISSED_PINGS: u32 = 3;
 
-/// Keeps `ports` up to date with the Services, while this machine is the one that serves them. Never returns.
+/// Keeps `ports` up to date with the Services, as long as this machine is responsible for forwarding their ports. Never
+/// returns.
 ///
 /// `server` is the machine's own API server.
 pub async fn follow(directory: &Directory, server: SocketAddr, ports: &watch::Sender<Bindings>) {

@@ -1,14 +1,15 @@
 //! Decides whether starting nodes are still making progress, and which progress to show.
 //!
-//! Nodes wait for each other, so the progress of one counts for all. A state counts only the first time, so a program
-//! that keeps crashing does not prolong the wait.
+//! Nodes wait for each other, so progress on any node counts for all nodes. A state counts as progress only the first
+//! time it is reported, so a program that keeps crashing does not prolong the wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kube_core::Problem;
 
-/// How long a failure is tolerated. A part that has failed is retried, and may only have waited for another.
+/// How long a failure is tolerated. A failed component is retried, and may have failed only because another component
+/// was not ready yet.
 const FAILURE_GRACE: Duration = Duration::from_secs(150);
 /// The interval between two lines about the same part.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(45);
@@ -75,8 +76,8 @@ impl Progress {
 mod tests {
     use super::*;
 
-    /// Returns the minute in which the wait for `b`, which never changes, ends while `a` reports these reasons and
-    /// bytes.
+    /// Returns the minute in which the wait for node `b` is given up. `b` never makes progress, and `report` gives the
+    /// reason and byte count that node `a` reports in each minute.
     fn end(has_failed: bool, report: impl Fn(u64) -> (String, u64)) -> Option<u64> {
         let mut progress = Progress::default();
         let problem = |reason, failed| Problem { part: "kubed".into(), reason, failed };

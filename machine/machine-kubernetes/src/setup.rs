@@ -25,8 +25,8 @@ use crate::{Manager, Programs, Result, block_on};
 pub const DEFAULT_MEMORY: u32 = 2048;
 /// A machine's minimum memory, in MiB. kubelet reserves 700 MiB for a manager's own programs.
 const MIN_MEMORY: u32 = 1536;
-/// The minimum disk size, in MB. It fits two versions of the programs, some images, and the tenth that kubelet keeps
-/// free.
+/// The minimum disk size, in MB. It fits two versions of the programs, some images, and the 10 % of the disk that
+/// kubelet keeps free.
 const MIN_DISK: u64 = 4000;
 /// The MiB that a kernel reserves before it reports the total memory.
 const KERNEL_MEMORY: u32 = 200;
@@ -41,7 +41,7 @@ const API_SILENCE: Duration = Duration::from_secs(20);
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Survey {
-    /// The architectures of the managers that lack the programs of the version.
+    /// The architectures of the managers that do not have this version's programs yet.
     pub lacking: BTreeSet<Arch>,
     /// Whether Kubernetes is installed on any manager.
     pub is_installed: bool,
@@ -138,8 +138,8 @@ pub fn install(managers: &[Manager], installation: &Installation, cancel: &Cance
     })
 }
 
-/// Waits until these managers are Ready with these settings, or lack only the CNI plugin that the user is to install.
-/// `limit` begins again whenever any of them makes progress.
+/// Waits until each of these managers is Ready with these settings, or lacks only the CNI plugin that the user must
+/// install. The timeout `limit` restarts whenever any manager makes progress.
 pub fn wait_for_nodes(
     managers: &[Manager],
     settings: &Settings,
@@ -258,9 +258,10 @@ pub fn problems(managers: &[Manager], limit: Duration) -> Vec<String> {
     all.unwrap_or_default().concat()
 }
 
-/// Waits until a node that is being drained runs only the pods that stay: those of DaemonSets, and static ones.
+/// Waits until a node that is being drained runs only DaemonSet pods and static pods.
 ///
-/// kubed leaves pods without a controller alone, since nothing replaces them. They are evicted here, after all others.
+/// kubed does not evict pods without a controller, since nothing would replace them. This function evicts them after
+/// all other pods.
 pub fn wait_until_drained(client: &Client, node: &str, limit: Duration, cancel: &Cancel) -> Result<()> {
     let path = format!("{}?fieldSelector={}", Pod::PATH, escape(&format!("spec.nodeName={node}")));
     let must_leave = |pod: &&Pod| {
@@ -317,7 +318,7 @@ pub fn wait_until_drained(client: &Client, node: &str, limit: Duration, cancel: 
     })
 }
 
-/// Stops Kubernetes on a machine, and deletes its secrets and programs there. Ctrl-C does not end it.
+/// Stops Kubernetes on a machine, and deletes its secrets and programs there. Ctrl-C does not interrupt this call.
 pub fn uninstall(manager: &Manager) -> Result<()> {
     let remove = async { manager.connect().await?.run("remove Kubernetes", "kubed remove").await };
     block_on(&Cancel::default(), remove).map(drop)

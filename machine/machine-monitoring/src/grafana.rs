@@ -1,4 +1,4 @@
-//! The Grafana dashboard: one row of [`PANELS`] for each graph.
+//! Generates the Grafana dashboard, with one graph for each entry of [`PANELS`].
 
 use serde_json::{Value, json};
 

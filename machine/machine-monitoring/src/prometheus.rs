@@ -10,7 +10,7 @@ pub struct Target {
     pub machine: String,
     /// The address to scrape, as `HOST:PORT`.
     pub address: String,
-    /// The id or host name of the machine, if the address is that of a member which forwards to it.
+    /// The id or host name of the machine to scrape, if `address` belongs to another member that forwards the request.
     pub forward_to: Option<String>,
 }
 

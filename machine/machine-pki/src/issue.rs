@@ -81,8 +81,8 @@ pub fn server(
     sign(authority, server_params(organization, names, now)?)
 }
 
-/// Issues a certificate for a classic swarm's master that docker-machine created. Its manager presents the machine's
-/// certificate to the other engines, so this one is also a client's.
+/// Issues a certificate for a classic swarm's master that docker-machine created. The swarm manager presents the
+/// machine's certificate to the other engines, so this certificate is also valid for client authentication.
 pub fn swarm_master(
     authority: &Pair,
     organization: &str,

@@ -15,7 +15,7 @@ const WAIT: Duration = Duration::from_secs(5);
 const NEVER_RAN: &str = "cloud-init status 2>&1 | grep -Eq 'not (run|started)' \
     && systemctl is-system-running | grep -Eqx 'running|degraded'";
 
-/// Returns when cloud-init has finished, at once if the host has none.
+/// Waits until cloud-init has finished. Returns at once if the host does not have cloud-init.
 pub fn wait(shell: &Shell, session: &Session<'_>) -> Result<(), DriverError> {
     // Login scripts may print before the command.
     if !shell.root("command -v cloud-init || true")?.ends_with("cloud-init") {
@@ -85,7 +85,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// Polls a host with this script as its cloud-init, and systemd in this state.
+    /// Polls a fake host whose `cloud-init` command is this script, and whose systemd reports this state.
     fn poll_host(cloud_init: &str, system: &str, timeout: Duration) -> Status {
         let bin = tempfile::tempdir().unwrap();
         for (name, script) in [("cloud-init", cloud_init), ("systemctl", &format!("echo {system}"))] {

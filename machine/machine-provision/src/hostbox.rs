@@ -24,7 +24,8 @@ pub fn find_hostbox() -> Option<PathBuf> {
     names.flat_map(|name| dirs.clone().map(|dir| dir.join(&name))).find(|path| path.is_file())
 }
 
-/// Fails if there is nothing to install, so that no server is paid for in vain.
+/// Fails if no `hostbox` is available to install. Checking this first avoids paying for a server that cannot be
+/// provisioned.
 pub fn require_hostbox(hostbox: Option<&Path>) -> Result<(), DriverError> {
     if hostbox.is_some_and(Path::is_file) {
         return Ok(());
@@ -34,8 +35,8 @@ pub fn require_hostbox(hostbox: Option<&Path>) -> Result<(), DriverError> {
     ))
 }
 
-/// Returns `hostbox` if it is for this architecture; otherwise the matching program beside it, or in the checkout that
-/// built it.
+/// Returns `hostbox` if it is built for this architecture. Otherwise looks for the matching program beside `hostbox`,
+/// or in the checkout that built it.
 pub fn hostbox_for(hostbox: Option<&Path>, arch: Arch) -> Result<PathBuf, DriverError> {
     require_hostbox(hostbox)?;
     let given = hostbox.unwrap_or(Path::new(""));

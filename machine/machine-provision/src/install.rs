@@ -16,8 +16,8 @@ use crate::{Shell, cloud_init, host, our_image, settings};
 pub(crate) const BIN: &str = "/opt/rmachine/bin";
 pub(crate) const UNIT: &str = "rmachine-engine.service";
 pub(crate) const DROP_INS: &str = "/etc/systemd/system/docker.service.d/";
-/// The maximum number of attempts to provision a host. A host that shuts down may admit several logins before it is
-/// gone.
+/// The maximum number of attempts to provision a host. A host that is shutting down may accept several more logins
+/// before it goes down.
 const ATTEMPTS: u32 = 20;
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 

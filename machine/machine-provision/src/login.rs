@@ -47,7 +47,7 @@ pub fn generate_login_key(machine: &MachineDir) -> Result<String, DriverError> {
     Ok(line)
 }
 
-/// Makes this private key the one to log in with.
+/// Replaces the machine's login key with this private key.
 pub fn replace_login_key(machine: &MachineDir, key: &[u8]) -> Result<(), DriverError> {
     // It may be missing.
     let _ = std::fs::remove_file(machine.dir.join(LOGIN_PUBLIC_KEY));

@@ -282,8 +282,8 @@ fn from_failure(failure: Failure) -> DriverError {
     DriverError::failed(failure.message).hint(failure.hint)
 }
 
-/// Runs `work` on a thread of its own, because the caller's may have a runtime. It does not wait for abandoned blocking
-/// calls.
+/// Runs `work` on a new thread, because the calling thread may already have a runtime. Blocking calls that `work` has
+/// abandoned are not waited for.
 pub(super) fn block_on<T: Send>(work: impl Future<Output = T> + Send) -> Result<T, DriverError> {
     let run = || {
         let runtime = tasks::runtime().map_err(from_failure)?;

@@ -1,7 +1,7 @@
 //! Connects to any port of a cluster member, or to the member's engine through its fleetd.
 //!
-//! Addresses change hands, and every member's certificate is signed by the same CA. Only the id in the certificate
-//! proves which machine has answered.
+//! Addresses get reassigned, and every member's certificate is signed by the same CA. Only the id in the certificate
+//! proves which machine has responded.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -55,7 +55,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Opens a connection to a port at the member's address. It does not prove who answers.
+    /// Opens a connection to a port at the member's address, without verifying which machine responds.
     pub(super) async fn dial(&self, port: u16) -> Result<Stream, LinkError> {
         let gateway = if self.member.on_switch { Some(self.gateway().await?) } else { None };
         let host = self.member.host();
@@ -146,7 +146,7 @@ impl Link {
         Err(LinkError::NoGateway)
     }
 
-    /// Returns the logins of the running machines of this workstation that are on the member's switch.
+    /// Returns the ssh targets of this workstation's running machines that are on the member's switch.
     fn gateways(&self) -> Vec<Target> {
         let Ok(store) = Store::at(&self.store) else { return Vec::new() };
         let cluster = Some(&self.member.cluster);

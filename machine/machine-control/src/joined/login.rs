@@ -1,9 +1,9 @@
-//! Makes ssh to a member possible without trusting the first key that answers.
+//! Sets up ssh access to a member without trusting the first host key that is presented.
 //!
 //! When a login fails, a short-lived container on the member's engine reads the public host key and authorises our
-//! login key. That connection is authenticated by the member's certificate. The container runs the machine's own
-//! shell, so no registry is needed. The key of a user who has logged in is never authorised here: fleetd does that,
-//! and removes it with the user.
+//! login key. The connection to the engine is authenticated by the member's certificate. The container runs the
+//! machine's own shell, so no registry is needed. The key of a user who has logged in to the cluster is never
+//! authorised here: fleetd authorises that key, and removes it together with the user.
 
 use std::io;
 use std::path::Path;
@@ -25,8 +25,8 @@ use crate::ssh::ssh_failure;
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The script that the container runs. Its arguments are the login key, which may be empty, and a user. A host key from
-/// Ignition has no `.pub` file, but OpenSSH's format of the private key holds the 51 bytes of the public key at a fixed
-/// place.
+/// Ignition has no `.pub` file, so the script extracts the 51 bytes of the public key from their fixed offset in the
+/// OpenSSH private key file.
 const SCRIPT: &str = r#"
 umask 077
 for user in root "$2"; do

@@ -60,7 +60,7 @@ pub struct Membership {
 pub struct Origin {
     /// The driver that created the machine.
     pub driver: String,
-    /// The machine's host name or address, if that is not the one at which the members reach it.
+    /// The machine's host name or address, if it differs from the address at which the members reach the machine.
     pub host: Option<String>,
     pub ssh_user: String,
     pub ssh_port: Option<u16>,

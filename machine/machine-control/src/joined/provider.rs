@@ -1,7 +1,7 @@
-//! Lets a workstation remove, and change the firewall of, a cloud server that another workstation created.
+//! Lets a workstation remove a cloud server that another workstation created, and change that server's firewall.
 //!
-//! The driver's data travels through the cluster, and the provider's credentials are this workstation's own. Since a manager could
-//! change that data, it may not decide where the credentials are sent.
+//! The driver's data is shared through the cluster, but the provider's credentials are this workstation's own. A
+//! manager could tamper with the shared data, so that data is not allowed to decide where the credentials are sent.
 
 use machine_types::Record;
 use serde_json::Value;
@@ -72,7 +72,7 @@ pub fn view(machine: Machine) -> Result<Machine, Failure> {
     ))
 }
 
-/// Returns a setting that would send requests elsewhere than to the provider or to an `allowed` endpoint.
+/// Returns a setting that would send requests to an endpoint that is neither the provider's nor in `allowed`.
 fn other_destination<'a>(data: &'a Value, allowed: &[String]) -> Option<&'a Value> {
     let is_other = |(key, value): &(&String, &Value)| {
         let text = value.as_str().unwrap_or_default();

@@ -1,9 +1,9 @@
 //! Relays loopback ports to the members' engines, and to the ssh servers of members on a switch.
 //!
-//! A Docker client can neither check a member's id nor ask fleetd for a tunnel. It therefore talks to this relay, with
-//! the same files as to any other machine. One process serves a whole storage path. A command sends a machine's name
-//! to its socket; the answer is an empty line once the ports are open, or else an error. The process ends when the last
-//! of its machines is removed.
+//! A Docker client can neither check a member's id nor request a tunnel from fleetd. It therefore connects to this
+//! relay, with the same certificate files as for any other machine. One relay process serves a whole storage path. A
+//! command sends a machine's name to the relay's socket, and receives an empty line once the ports are open, or else an
+//! error. The process exits when the last of its machines is removed.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
@@ -51,7 +51,7 @@ const LONGEST_LINE: u64 = 1024;
 /// The maximum number of connections for each port.
 const CONNECTIONS: usize = 1024;
 
-/// A machine's ports. The next relay opens the same ones if they are free.
+/// A machine's relay ports. A restarted relay opens the same ports if they are free.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Ports {
     pub(super) engine: u16,
@@ -178,7 +178,7 @@ async fn listen(store: &Store, name: &MachineName, preferred: Ports) -> io::Resu
 }
 
 impl Listeners {
-    /// Opens this port, or any if it is taken, and returns its number.
+    /// Opens this port, or any free port if it is taken, and returns the number of the opened port.
     async fn add<F>(&mut self, port: u16, route: Route, carry: fn(Route, TcpStream) -> F) -> io::Result<u16>
     where
         F: Future<Output = io::Result<()>> + Send + 'static,

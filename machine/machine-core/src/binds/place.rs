@@ -1,7 +1,7 @@
 //! Decides whether the source of a bind mount is a path on the machine or a workstation path that must be shared.
 //!
-//! Symbolic links are resolved here, because a container can create them in any directory that it could once write to.
-//! Such a link is followed only to what the machine could reach already.
+//! Symbolic links are resolved here, because a container can create links in any directory that it has ever had write
+//! access to. Such a link is followed only if the machine could already reach its target.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -15,7 +15,7 @@ const ENGINE_SOCKET: &str = "/var/run/docker.sock";
 /// The maximum number of symbolic links to follow, as in Linux.
 const MAX_LINKS: usize = 40;
 
-/// Paths that describe the system that runs the containers, with everything below them.
+/// The paths that, with everything below them, belong to the system that runs the containers.
 const MACHINE_TREES: &[&str] = &[
     "/boot",
     "/dev",
@@ -90,7 +90,7 @@ pub struct Workstation<'a> {
     pub exposed: &'a Exposed,
     /// The shares that the user set up.
     pub permanent: &'a [Directory],
-    /// The shares that earlier binds caused.
+    /// The shares that were created for earlier binds.
     pub on_demand: &'a [Directory],
 }
 
@@ -175,7 +175,7 @@ impl Workstation<'_> {
         }
     }
 
-    /// Returns whether the nearest directory that exists above a missing path is the user's, as `/var/www/shop` may be.
+    /// Returns whether the nearest existing ancestor of a missing path belongs to the user, as `/var/www/shop` may.
     fn is_in_project(&self, path: &Path) -> bool {
         let nearest = path.ancestors().find(|dir| self.files.entry(dir) != Ok(Entry::Missing));
         nearest.is_some_and(|dir| !is_of_the_machine(dir) && self.files.is_own(dir))
@@ -213,8 +213,9 @@ impl Workstation<'_> {
         }
     }
 
-    /// Returns the ways in which a container may have created a link. A link is the user's if it, and the directories
-    /// that could have been moved with it, are older than the share.
+    /// Returns each shared directory through which a container may have created this link. A link counts as the user's
+    /// own if it is older than the share, and so are the directories between the share and the link, which could have
+    /// been moved into place.
     fn suspects(&self, link: &Path) -> Vec<Suspect<'_>> {
         let around = link.ancestors().skip(1).filter_map(|dir| self.exposed.get_key_value(dir));
         let is_newer = |(dir, since): &(&PathBuf, &SystemTime)| {

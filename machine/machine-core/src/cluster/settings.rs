@@ -15,7 +15,7 @@ pub enum Bootstrap {
     Founders(Vec<(String, Ipv4Addr)>),
     /// A discovery service lists the initial members.
     Discovery(String),
-    /// The existing members, which already know of the machine.
+    /// The existing members, to which the machine has already been announced.
     Existing(Vec<(String, Ipv4Addr)>),
 }
 
@@ -77,7 +77,8 @@ pub fn config(part: &Part<'_>) -> Value {
     config_with(part, "etcd_request_timeout = 5")
 }
 
-/// Returns the member config for a machine that often waits seconds for a CPU, and must not count as lost for that.
+/// Returns the member config with longer timeouts, for a machine that often waits seconds for a CPU and must not count
+/// as lost because of that.
 #[must_use]
 pub fn slow_config(part: &Part<'_>) -> Value {
     config_with(part, "etcd_request_timeout = 15\nagent_ttl = 30s")
@@ -128,7 +129,7 @@ fn config_with(part: &Part<'_>, timeouts: &str) -> Value {
     })
 }
 
-/// Removes the member's private keys and the CA's from an Ignition config, and returns whether it had any.
+/// Removes the member's and the CA's private keys from an Ignition config, and returns whether the config had any.
 pub fn remove_private_keys(config: &mut Value) -> bool {
     let Some(files) = config.pointer_mut("/storage/files").and_then(Value::as_array_mut) else {
         return false;
@@ -144,7 +145,7 @@ pub fn remove_private_keys(config: &mut Value) -> bool {
 const STORE_RULES: &str = include_str!("../store-rules.json");
 const STORE_RULES_FILE: &str = "/etc/kv-client-cert-rules.json";
 
-/// Where an invited machine finds its token, until it has used it.
+/// The file that holds an invited machine's join token until the token is used.
 const INVITATION: &str = "/etc/fleet/invitation.env";
 /// The unit that fetches an invited machine's certificate. Units that need the certificate are ordered after it.
 pub const JOIN_UNIT: &str = "fleet-join.service";

@@ -16,17 +16,18 @@ use crate::watch::{Event, Watcher};
 
 /// How long a change waits for related events: the other half of a rename, more writes, or the close.
 pub(crate) const PAUSE: Duration = Duration::from_millis(3);
-/// The maximum number of queued changes. Each takes a few round trips, so more would keep the cache outdated for many
-/// seconds.
+/// The maximum number of queued changes. Each change takes a few round trips, so a longer queue would leave the cache
+/// outdated for many seconds.
 const MAX_WAITING: usize = 2048;
-/// The number of recent changes that are searched for one to merge a new change into.
+/// The number of recent changes that are searched when a new change may be merged into an earlier change.
 const NEARBY: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum What {
     Create,
     Remove,
-    /// The name is gone, but the file may be elsewhere. The number pairs it with the new name.
+    /// The name was moved away, and the file may now have another name. The number pairs this change with the event for
+    /// the new name.
     MoveAway(u32),
     Rename(Name),
     Modify,
@@ -71,7 +72,7 @@ pub(super) struct Queue {
     pub(super) waiting: VecDeque<Pending>,
     /// The time since which the queue has been losing changes.
     lost: Option<Instant>,
-    /// The machine was notified and has not fetched everything yet.
+    /// Whether the machine has been notified and has not yet fetched all changes.
     pub(super) has_rung: bool,
     waker: UnixStream,
 }
@@ -120,8 +121,8 @@ impl Queue {
         self.waiting.push_back(Pending { what, name, is_dir, since: Instant::now() });
     }
 
-    /// Returns whether a queued change to the same file already covers this change. The search stops at a change to
-    /// file names.
+    /// Merges a change into a queued change to the same file, and returns whether that was possible. The search does
+    /// not go past a change that creates, removes or renames a file.
     fn merge(&mut self, what: &What, name: &Name) -> bool {
         let keeps_names =
             |what: &What| !matches!(what, What::Create | What::Remove | What::MoveAway(_) | What::Rename(_));
@@ -275,7 +276,8 @@ impl Session {
         }
     }
 
-    /// Checks each source against its path, because inotify does not report that a directory further up was replaced.
+    /// Checks whether each share's source path still leads to the same file, because inotify does not report that an
+    /// ancestor directory was replaced.
     pub(crate) fn follow_sources(&mut self) {
         self.read_events();
         for number in self.tree.sources.keys().copied().collect::<Vec<_>>() {
@@ -299,7 +301,7 @@ impl Session {
         self.queue.wake();
     }
 
-    /// Whether the machine is to be notified that changes wait.
+    /// Returns whether the machine must be notified that changes are waiting.
     pub(crate) fn must_ring(&mut self, is_tick: bool) -> bool {
         self.read_events();
         if is_tick {
@@ -333,7 +335,8 @@ impl Session {
         self.queue.waiting.front()
     }
 
-    /// Compares a directory of the mirror with the files. Its size is bounded by the kernel's cache.
+    /// Returns the differences between a directory of the mirror and the real files. Only names that the kernel has
+    /// cached are compared, which bounds the work.
     fn differences(&self, id: u64) -> Vec<(What, Name, bool)> {
         let mut found = Vec::new();
         let dir = self.tree.dir(id);

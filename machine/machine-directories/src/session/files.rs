@@ -316,8 +316,9 @@ impl Window {
     }
 }
 
-/// Translates the machine's open flags; the result is empty for reading. Appending is decided for each write, and the
-/// kernel follows synchronous writes with an `FSYNC`.
+/// Translates the machine's open flags. The result is empty for a read-only open. `O_APPEND` is dropped because each
+/// write says whether it appends, and the sync flags are dropped because the kernel sends an `FSYNC` after each
+/// synchronous write.
 ///
 /// The machine may have another architecture. The flags used here, `O_EXCL` and `O_APPEND` have the same values on
 /// amd64 and arm64. `O_DIRECTORY`, `O_NOFOLLOW`, `O_DIRECT` and `O_LARGEFILE` do not, and must not be passed on.

@@ -1,9 +1,10 @@
-//! Lets a container use the user's files whatever its uid is.
+//! Lets a container use the user's files, whichever uid it runs as.
 //!
 //! The machine's kernel checks permissions against one cached owner and mode for each file, and refetches them before
-//! it denies access. So another uid (neither root nor the user) is shown as the file's temporary owner; this module
-//! calls that a loan. The kernel may apply another thread's reply between the fetch and the check, so replies that can
-//! arrive at that moment grant the other uid access too. Those replies are not cached, so `stat` does not show them.
+//! it denies access. When a caller with another uid (neither root nor the user) fetches them, the server reports that
+//! uid as the file's temporary owner. This module calls that a loan. The kernel may apply another thread's reply
+//! between the fetch and the check, so replies that can arrive at that moment grant the other uid access too. Those
+//! replies are not cached, so `stat` does not show their attributes.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 use crate::object::Stat;
 use crate::wire::Validity;
 
-/// How long a uid stays a file's temporary owner after it last needed to be.
+/// How long a uid remains a file's temporary owner after it last needed the owner's rights.
 const TERM: Duration = Duration::from_secs(2);
 
 /// Who sent a request.
@@ -28,7 +29,8 @@ struct Loan {
     uid: u32,
     /// When the temporary owner last did something that the mode allows only to the owner.
     needed: Option<Instant>,
-    /// The next reply to the replaying thread puts the true attributes back into the cache.
+    /// Whether the loan has expired, so that the next reply to the replaying thread puts the true attributes back into
+    /// the cache.
     is_due: bool,
 }
 

@@ -22,7 +22,7 @@ use crate::wire::{ENTRY_SIZE, REPLY_HEADER, Reply, Request, Validity, directory_
 
 /// The maximum number of missing names per directory that the kernel may cache with a long timeout.
 const MAX_ABSENT: usize = 1024;
-/// The largest removed file whose close is deferred.
+/// The maximum size of a removed file whose close is deferred.
 const MAX_KEPT_BYTES: u64 = 64 << 10;
 const MAX_KEPT_FILES: usize = 64;
 const SET_GID: u32 = 0o2000;
@@ -56,7 +56,7 @@ impl Session {
         Ok(Done::Answered)
     }
 
-    /// Seconds for which the kernel may cache that a name is missing.
+    /// Returns the number of seconds for which the kernel may cache this name as missing.
     fn absence(&mut self, (parent, name): &Name) -> u64 {
         let is_replayed = self.replayer.is_some();
         // The replay of a removal has to find the name.
@@ -204,8 +204,9 @@ impl Session {
         Ok(Done::Answered)
     }
 
-    /// Defers closing a removed file, since the last close frees it and takes longer than the removal. A large file is
-    /// closed at once, since the next request may need its space. So is a file on NFS, where it would keep a name.
+    /// Defers closing a removed file, since the last close frees the file and takes longer than the removal. A large
+    /// file is closed at once, since the next request may need its space. A file on NFS is also closed at once, since
+    /// NFS keeps a temporary name for a removed file that is still open.
     fn close_later(&mut self, parent: u64, object: Object) {
         let is_small = object.stat.is_file() && object.stat.size <= MAX_KEPT_BYTES;
         if is_small

@@ -1,5 +1,5 @@
-//! Passes changes on over a serial port: FUSE's notifications invalidate the caches, and the machine touches each
-//! changed file, which its watchers see as `IN_MODIFY`.
+//! Reports changes over a serial port. FUSE's notifications invalidate the caches, and the machine touches each changed
+//! file, so that inotify watchers there see `IN_MODIFY`.
 
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
@@ -57,7 +57,7 @@ impl Session {
         Some(if self.tree.at(name).is_ok() { dir.join(&name.1) } else { dir })
     }
 
-    /// Answers the machine's touch without changing anything.
+    /// Answers the request with which the machine touches a changed file. The real file is not modified.
     pub(super) fn noticed(&mut self, id: u64, reply: &mut Reply) -> Outcome {
         let (mut stat, mut validity) = self.current(id, self.tree.resolve(id).ok().as_ref())?;
         // Only a new size makes the kernel drop mapped pages here. It is not cached, so the next call corrects it.

@@ -35,7 +35,7 @@ impl Replayer {
 #[derive(Debug)]
 struct Step {
     pending: Pending,
-    /// Whether the step only looks up the path that a directory has moved to.
+    /// Whether the step only looks up the new path of a directory that has moved.
     is_search: bool,
     has_happened: bool,
 }
@@ -120,7 +120,8 @@ impl Session {
         Ok(Done::Answered)
     }
 
-    /// Plans the system call that replays a change. There is none if the machine has no path to the change's directory.
+    /// Plans the system call that replays a change. No call is planned if the machine has no path to the change's
+    /// directory.
     fn plan(&mut self, mut pending: Pending) -> (Option<Change>, Step) {
         let known = if pending.what == What::Create { None } else { self.tree.nodes.at(&pending.name) };
         pending.is_dir = known.map_or(pending.is_dir, |(_, node)| node.shown.is_dir());
@@ -224,8 +225,8 @@ impl Session {
         self.tree.nodes.at(name).is_some_and(|(_, node)| node.shown.is_dir()) && self.tree.is_current(name)
     }
 
-    /// Replies with the real file, which the kernel may know by another name, or else with a phantom. A directory gets
-    /// a phantom, to avoid a useless watch.
+    /// Replies with the real file, which the kernel may know by another name, or else with a phantom node. A directory
+    /// always gets a phantom, so that no inotify watch is created for it needlessly.
     fn file_or_phantom(&mut self, name: &Name, is_dir: bool, reply: &mut Reply) -> Outcome {
         match self.tree.at(name) {
             Ok(object) if object.stat.is_file() && !is_dir => {

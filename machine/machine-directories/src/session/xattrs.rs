@@ -1,7 +1,8 @@
-//! Extended attributes. ACLs and `user.` attributes are those of the workstation's file: its kernel handles inheritance
-//! and keeps ACL and mode in step, and the machine's kernel enforces them.
+//! Handles extended attributes. ACLs and `user.` attributes are stored on the workstation's file. The workstation's
+//! kernel handles inheritance and keeps the ACL and the mode consistent, and the machine's kernel enforces them.
 //!
-//! Other namespaces could give a file privileges on the workstation, and the records of `owner` are the server's own.
+//! Other namespaces are not passed through, because they could give a file privileges on the workstation. The
+//! attributes of the `owner` module are private to the server.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;

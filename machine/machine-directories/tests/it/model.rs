@@ -181,7 +181,8 @@ fn a_share_behaves_like_a_local_directory() {
     }
 }
 
-/// The machine does not wait for replays here, so its calls may fail or meet other files. The cache must end up right.
+/// The machine does not wait for replays in this test, so its calls may fail or act on other files than intended. The
+/// cache must still be correct in the end.
 #[test]
 fn the_cache_is_right_after_both_sides_raced() {
     let Some(dir) = Mounted::virtiofs() else { return };

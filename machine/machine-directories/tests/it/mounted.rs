@@ -1,7 +1,8 @@
 //! A test fixture that serves a directory as an ordinary user and mounts it locally. A small loop passes the messages
 //! in place of the real transports, and the machine's real code replays the changes.
 //!
-//! Credentials are per thread. After the mount a test runs as that user too, until it asks for another.
+//! Credentials are per thread. After the mount, a test also runs as that ordinary user, until it switches to another
+//! uid.
 
 use std::fs::{File, OpenOptions};
 use std::io::{IoSlice, IoSliceMut, Read as _, Write as _};
@@ -186,7 +187,7 @@ pub(crate) fn sh(dir: &Path, script: &str) -> String {
     text
 }
 
-/// Splits requests and replies at odd places, as a virtqueue may.
+/// Passes messages between the kernel and the server, splitting requests and replies at odd offsets as a virtqueue may.
 fn pass(mut fuse: &File, server: &Server, round_trips: &AtomicUsize, on_read: impl Fn()) {
     let mut request = vec![0; 2 << 20];
     let mut reply = vec![0; 2 << 20];

@@ -71,7 +71,7 @@ fn npm_ci_works() {
     succeeds(script, "ran\n");
 }
 
-/// Lays the unpacked PostgreSQL and its libraries over `/usr`, for this test alone.
+/// Mounts the unpacked PostgreSQL and its libraries as an overlay on `/usr`, visible only to this test.
 fn mount_postgresql() {
     let initdb = test_kit::installed("initdb-17").expect("xtask has unpacked PostgreSQL");
     let initdb = initdb.canonicalize().expect("the link leads to it");

@@ -43,12 +43,12 @@ pub struct Entry<'a> {
     pub port: u16,
     /// The CA's certificate, in PEM.
     pub ca: &'a str,
-    /// The cluster's [`Directory`](crate::Directory), which tells it from a cluster of the same name in another storage
-    /// path.
+    /// The cluster's [`Directory`](crate::Directory), which distinguishes it from a cluster of the same name in another
+    /// storage path.
     pub directory: &'a Path,
 }
 
-/// A server that takes the place of an [`Entry`]'s port.
+/// A remote API server that is used instead of an [`Entry`]'s local port.
 pub struct Remote {
     url: String,
     namespace: Option<String>,
@@ -114,7 +114,8 @@ pub fn standalone_at(entry: &Entry<'_>, remote: &Remote, cert: &str, key: &str) 
 
 /// Writes the context and selects it. `plugin` is the command that prints its credential. Returns the changed files.
 ///
-/// Of several files, kubectl uses the first that has a name or a selection, and adds to the first that exists.
+/// With several files, kubectl takes each named entry, and the selected context, from the first file that defines it.
+/// It adds new entries to the first file that exists.
 pub fn select(files: &[PathBuf], entry: &Entry<'_>, plugin: &[String]) -> Result<Vec<PathBuf>> {
     select_at(files, entry, &Remote::forwarder(entry), plugin)
 }
@@ -170,7 +171,7 @@ pub fn unselect(files: &[PathBuf]) -> Result<Option<String>> {
     Ok(Some(previous.to_owned()))
 }
 
-/// Removes a cluster's entries from a file, unless they are the user's or another storage path's by now.
+/// Removes a cluster's entries from a file, unless they now belong to the user or to another storage path.
 pub fn remove(file: &Path, cluster: &str, directory: &Path) -> Result<()> {
     let name = context_name(cluster);
     if !file.exists() {
@@ -283,7 +284,8 @@ fn read(file: &Path) -> Result<Node> {
     }
 }
 
-/// Replaces a file atomically, under kubectl's lock. It keeps its owner, and a link to it stays a link.
+/// Replaces a kubeconfig atomically, under kubectl's lock. The file keeps its owner, and a symbolic link to it stays a
+/// link.
 fn change(file: &Path, edit: &dyn Fn(&mut Node)) -> Result<()> {
     let parent = file.parent().unwrap_or(file);
     DirBuilder::new().recursive(true).mode(0o700).create(parent).map_err(could_not("create", parent))?;

@@ -1,8 +1,8 @@
 //! Downloads Kubernetes' server archive, checks it, and unpacks the programs into the storage path's cache.
 //!
-//! The archive is about as large as the bare programs, and only its hash is in Kubernetes' release notes. The default
-//! version must match that hash, whichever server it comes from. Other versions must match the hash that their server
-//! publishes.
+//! The archive is about as large as the programs on their own, and Kubernetes' release notes list a hash only for the
+//! archive. The default version must match that hash, whichever server it comes from. Other versions must match the
+//! hash that their server publishes.
 
 use std::fs::{self, File};
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
@@ -42,7 +42,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(3600);
 const BAR_WIDTH: u64 = 30;
 const OFFLINE: &str = "without internet, name a directory with the programs: `--kubernetes-dir DIR`";
 
-/// Returns the directory of a version's programs, which exists only once it is whole.
+/// Returns the cache directory of a version's programs. The directory exists only once the download is complete.
 pub(super) fn cached(
     mirror: Option<&str>,
     version: Version,

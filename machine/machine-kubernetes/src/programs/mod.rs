@@ -26,7 +26,7 @@ use sha2::{Digest, Sha256};
 
 use crate::{Result, could_not};
 
-/// Where distributions have libraries, if not beside their loader.
+/// The directories in which distributions keep libraries that are not beside the loader.
 const LIBRARY_DIRECTORIES: [&str; 4] = ["/lib64", "/usr/lib64", "/lib", "/usr/lib"];
 const VERSION_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -36,8 +36,8 @@ pub struct Request {
     /// The requested version. It defaults to the version in `directory`, then to the cluster's current version, then to
     /// the built-in default.
     pub version: Option<Version>,
-    /// A directory that has the programs, so that nothing is downloaded. Those of another architecture are in `amd64/`
-    /// or `arm64/` there.
+    /// A directory that has the programs, so that nothing is downloaded. Programs for another architecture are in its
+    /// subdirectory `amd64/` or `arm64/`.
     pub directory: Option<PathBuf>,
     /// The URL that replaces `https://dl.k8s.io`.
     pub mirror: Option<String>,
@@ -207,7 +207,8 @@ fn read_program(directory: &Path, program: Program) -> Result<Elf> {
     })
 }
 
-/// Returns the version that the programs report. Where they do not run on this workstation, the user must name it.
+/// Returns the version that the programs report. If they cannot run on this workstation, the user must specify the
+/// version.
 fn version_in(directory: &Path, requested: Option<Version>) -> Result<Version> {
     let mut known = requested.map(|version| (version, "the requested version".to_owned()));
     for program in Program::ALL {

@@ -76,7 +76,8 @@ fn a_directory_is_refused_for_what_is_wrong_with_it() {
     assert!(refusal(check()).contains("is not a whole Linux program"));
 }
 
-/// Serves the archive of every patch version up to 3, and counts the requests. The archive of patch 2 has a wrong hash.
+/// Starts a mirror that serves the archive of each 1.34 patch version, and counts the requests. Patch 2 has a wrong
+/// hash, and patch 9 does not exist.
 fn mirror() -> (String, Arc<AtomicUsize>) {
     let mut tar = tar::Builder::new(flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast()));
     for name in Program::ALL.map(Program::name).into_iter().chain(["kubectl", "kubeadm"]) {

@@ -1,13 +1,14 @@
-//! Where Debian's packages are downloaded from.
+//! The URLs from which Debian's packages are downloaded.
 //!
-//! The crate `images` includes this file by its path: with a dependency, every first build would wait for an ssh client.
+//! The crate `images` includes this file by its path. If it depended on this crate instead, every first build would
+//! have to compile an ssh client.
 
 const MIRROR: &str = "https://deb.debian.org/debian";
 pub(super) const MIRROR_VARIABLE: &str = "RMACHINE_DEBIAN_MIRROR";
 /// Debian's snapshot archive, which has each file under its SHA-1.
 const SNAPSHOTS: &str = "https://snapshot.debian.org/file";
 
-/// Returns the archive that the user has named, or the default.
+/// Returns the URL of the Debian mirror that the user has configured, or of the default mirror.
 pub(super) fn mirror() -> String {
     std::env::var(MIRROR_VARIABLE).ok().filter(|it| !it.is_empty()).unwrap_or_else(|| MIRROR.to_owned())
 }
@@ -18,7 +19,7 @@ pub(super) fn security_archive() -> String {
     format!("{MIRROR}-security")
 }
 
-/// Returns the URL of a file that mirrors may have dropped.
+/// Returns the snapshot archive's URL for a file, which still works after mirrors have dropped the file.
 #[allow(dead_code, reason = "`images` does not use it")]
 pub(super) fn snapshot(sha1: &str) -> String {
     format!("{SNAPSHOTS}/{sha1}")

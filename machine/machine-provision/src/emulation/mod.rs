@@ -40,15 +40,15 @@ fn guests(host: Arch) -> [Guest; 2] {
 }
 
 impl Guest {
-    /// Returns the emulator's path on the host. Debian's QEMU knows by this name that the kernel passes `argv[0]` on,
-    /// whichever kernel it is.
+    /// Returns the emulator's path on the host. The suffix `-binfmt-P` tells Debian's QEMU that the kernel passes
+    /// `argv[0]` on, and works with any kernel version.
     fn path(&self) -> String {
         format!("{DIRECTORY}/{}-binfmt-P", self.name)
     }
 
-    /// Returns the binfmt_misc rule, which matches little-endian executables and shared objects of any OS ABI. With `F`
-    /// the kernel keeps the emulator open, so containers need no copy. Without `C`, set-uid programs gain nothing: the
-    /// caller's environment controls QEMU.
+    /// Returns the binfmt_misc rule, which matches little-endian executables and shared objects of any OS ABI. With the
+    /// flag `F`, the kernel keeps the emulator open, so containers need no copy of it. The flag `C` is omitted so that
+    /// set-uid programs gain no privileges, because the caller's environment controls QEMU.
     fn rule(&self) -> String {
         let escaped = |bytes: [u8; 20]| bytes.map(|byte| format!("\\x{byte:02x}")).concat();
         let mut magic = [0; 20];
@@ -70,8 +70,8 @@ pub struct Emulators {
 }
 
 impl Emulators {
-    /// Finds the emulators in `RMACHINE_EMULATORS`, or else among the installed programs. If neither suits, downloads
-    /// Debian's once.
+    /// Finds the emulators in `RMACHINE_EMULATORS`, or else among the installed programs. If neither has suitable
+    /// emulators, downloads Debian's package once.
     pub fn find(host: Arch, store: &Store, cancel: &Cancel) -> Result<Self, DriverError> {
         let directory = match std::env::var_os(VARIABLE).filter(|it| !it.is_empty()) {
             Some(directory) => PathBuf::from(directory),
@@ -152,7 +152,8 @@ fn script(guests: &[Guest]) -> String {
     script
 }
 
-/// Returns the unit that registers the emulators. systemd-binfmt begins by removing all handlers.
+/// Returns the unit that registers the emulators. It is ordered after systemd-binfmt, which removes all handlers when
+/// it starts.
 fn unit() -> String {
     format!(
         "[Unit]\nDescription=Emulators for programs of other architectures\n\
@@ -162,7 +163,7 @@ fn unit() -> String {
     )
 }
 
-/// Returns whether this is a program for `arch` that needs no loader; `None` if it is too short to tell.
+/// Returns whether this is a statically linked program for `arch`, or `None` if the file is too short to tell.
 fn is_static(path: &Path, arch: Arch) -> Option<bool> {
     use std::os::unix::fs::FileExt as _;
     const PT_INTERP: u64 = 3;

@@ -1,7 +1,7 @@
 //! Downloads Debian's package of static emulators, and unpacks two of them into the storage path's cache.
 //!
 //! The package's hash is pinned, so the workstation needs neither apt nor Debian's keys, and any mirror will do.
-//! Mirrors drop a package when it has a successor; Debian's snapshot archive keeps it.
+//! Mirrors drop a package once a newer version replaces it, but Debian's snapshot archive keeps it.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write as _};
@@ -39,7 +39,7 @@ fn pinned(host: Arch) -> (u64, &'static str, &'static str) {
     }
 }
 
-/// Returns the directory of the emulators for `host`, which exists only once it is whole.
+/// Returns the cache directory of the emulators for `host`. The directory exists only once the download is complete.
 pub(super) fn cached(host: Arch, store: &Store, cancel: &Cancel) -> Result<PathBuf, DriverError> {
     let cache = store.cache().join("emulators");
     let [directory, package, part] =
@@ -127,7 +127,7 @@ fn unpack(package: &Path, host: Arch, directory: &Path, cancel: &Cancel) -> io::
     Err(io::Error::other(format!("the package has no {}", wanted.join(" or "))))
 }
 
-/// Opens one file of an `ar` archive, which is what a Debian package is.
+/// Opens one member of an `ar` archive, such as a Debian package.
 fn member<R: Read>(mut archive: R, name: &str) -> io::Result<io::Take<R>> {
     archive.read_exact(&mut [0; 8])?;
     loop {
