@@ -1,7 +1,8 @@
 //! Decides which tracked UDP flows must be deleted. This module does no I/O.
 //!
-//! A flow keeps its translation while packets come. So a client that keeps sending would stay with an endpoint that is
-//! gone, or with the node itself if it began before the Service. A TCP client gets an error and connects again.
+//! A flow keeps its NAT translation for as long as packets arrive. So a client that keeps sending would stay stuck on
+//! an endpoint that is gone, or on the node itself if the flow began before the Service existed. TCP needs no such
+//! cleanup, because its clients get an error and connect again.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
@@ -11,7 +12,7 @@ use engine_net::dual_stack::model::Protocol;
 
 use crate::services::{Frontend, Proxy};
 
-/// For each UDP frontend, the endpoints that flows may stay with.
+/// For each UDP frontend, the endpoints that existing flows may keep using.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct UdpTargets {
     by_frontend: BTreeMap<Frontend, Vec<SocketAddrV4>>,
@@ -26,8 +27,8 @@ impl UdpTargets {
         Self { by_frontend: all }
     }
 
-    /// Whether a flow's conntrack entry is outdated. `before` has the frontends that were removed, and `is_local`
-    /// recognises the node's addresses.
+    /// Returns whether a flow's conntrack entry is outdated. `before` holds the previous targets, which reveal the
+    /// frontends that were removed, and `is_local` recognises the node's addresses.
     pub(crate) fn is_stale(
         &self,
         before: &Self,

@@ -53,7 +53,8 @@ impl Kernel {
         }
     }
 
-    /// Applies routes and Services, which fail independently. Returns the results for the health checks.
+    /// Applies routes and Services. A failure of one does not prevent the other. Returns the values that the health
+    /// check ports must report.
     pub(crate) fn update(&mut self, objects: &Objects) -> Checks {
         let mut problems = BTreeSet::new();
         let listener = |protocol, port| self.listener(protocol, port);
@@ -70,7 +71,8 @@ impl Kernel {
         proxy.checks
     }
 
-    /// Where a port of the node leads if it is in use: to a pod that has it as its `hostPort`, or to the node itself.
+    /// Returns the listener of a node port that is in use: either a pod that has the port as its `hostPort`, or the
+    /// node itself.
     fn listener(&self, protocol: Protocol, port: u16) -> Option<SocketAddrV4> {
         let own = SocketAddrV4::new(self.settings.node_address, port);
         let bound = match protocol {

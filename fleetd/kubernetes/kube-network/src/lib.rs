@@ -39,7 +39,7 @@ pub use engine_net::dual_stack::Subnet;
 
 /// The interval between checks for lost routes, earlier failures, and ports that other programs took or freed.
 const RECHECK: Duration = Duration::from_secs(10);
-/// Changes within this time of an update are applied together.
+/// The pause after an update. Changes that arrive during the pause are applied together.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The fixed network settings of a node.

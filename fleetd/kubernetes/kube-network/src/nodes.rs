@@ -1,7 +1,8 @@
-//! The routes to other nodes' pods, and the rules on who may reach this node's pods. Pure.
+//! Computes the routes to other nodes' pods, and the rules on who may reach this node's pods. This module does no I/O.
 //!
-//! Pods and cluster IPs are closed to hosts outside the cluster, as containers without published ports are. VXLAN has no
-//! authentication, so only nodes may send it, and nothing that a node forwards counts as sent by that node.
+//! Hosts outside the cluster cannot reach pods or cluster IPs, just as they cannot reach containers without published
+//! ports. VXLAN has no authentication, so VXLAN packets are accepted only from nodes, and a packet that a node merely
+//! forwards does not count as sent by that node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -33,7 +34,7 @@ pub(crate) fn addresses(nodes: &Snapshot<Node>) -> BTreeSet<Ipv4Addr> {
     nodes.iter().flat_map(|node| &node.status.addresses).filter_map(|it| it.address.parse().ok()).collect()
 }
 
-/// The node's routes. `link` is the subnet of its address.
+/// Returns the node's routes. `link` is the subnet of the node's address.
 pub(crate) fn ways(
     settings: &Settings,
     link: Subnet,
@@ -101,7 +102,7 @@ pub(crate) fn diverted(mut ways: Vec<(Subnet, Way)>, entrance: Way) -> Vec<(Subn
     ways
 }
 
-/// The table `kube-nodes`.
+/// Builds the nftables table `kube-nodes`, which limits who may reach this node's pods.
 pub(crate) fn guard(settings: &Settings, nodes: &Snapshot<Node>, encrypt: bool) -> Table {
     let mut table = Table::default();
     let own = DestinationIn(Subnet::new(settings.node_address, 32), true);

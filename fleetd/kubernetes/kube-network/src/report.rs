@@ -1,4 +1,5 @@
-//! Keeps the [annotations](kube_core::annotations) of this node's Node, also after it has registered again.
+//! Keeps the [annotations](kube_core::annotations) of this node's Node object up to date, and restores them if the node
+//! registers again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,10 +9,11 @@ use kube_client::{Cache, Client};
 use serde_json::{Map, json};
 use tokio::sync::watch;
 
-/// The minimum time between two writes, after which the cache usually shows the earlier write.
+/// The minimum time between two writes. By then, the cache usually reflects the earlier write.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The desired annotations. Those that were not set yet stay as an earlier process left them.
+/// The desired annotations. An annotation that this process has not set yet keeps the value that an earlier process
+/// left.
 #[derive(Clone, Default)]
 pub(crate) struct Report {
     annotations: watch::Sender<BTreeMap<&'static str, String>>,

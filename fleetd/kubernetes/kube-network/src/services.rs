@@ -26,7 +26,8 @@ pub(crate) struct Proxy {
     /// The range of the node's bridge, if it has one.
     pub(crate) own_range: Option<Subnet>,
     pub(crate) checks: Checks,
-    /// The ports of LoadBalancers that another program has taken here, whether they were granted or not.
+    /// The ids of the LoadBalancer ports that another program occupies on this node, whether or not the Service was
+    /// granted the port.
     pub(crate) blocked: Vec<String>,
 }
 
@@ -73,7 +74,7 @@ pub(crate) struct Target {
     pub(crate) is_local: bool,
 }
 
-/// Where a port of this node leads, if a program or a pod has taken it.
+/// A function that returns the address of the program or pod that has taken a port of this node, if there is one.
 type Listener<'a> = &'a dyn Fn(Protocol, u16) -> Option<SocketAddrV4>;
 
 /// Computes what this node proxies. Anything that cannot be served is reported in `problems`.
@@ -128,7 +129,8 @@ pub(crate) fn proxy(
     proxy
 }
 
-/// The endpoints of a port by their address. A pod can be in two slices for a moment; then the ready one counts.
+/// Returns the endpoints of a port by their address. If a pod is briefly listed in two slices, the entry that is ready
+/// is used.
 fn endpoints<'a>(slices: &[&'a EndpointSlice], port: &ServicePort) -> BTreeMap<SocketAddrV4, &'a Endpoint> {
     let mut all = BTreeMap::new();
     for slice in slices.iter().filter(|slice| slice.address_type == "IPv4") {
@@ -147,7 +149,7 @@ fn endpoints<'a>(slices: &[&'a EndpointSlice], port: &ServicePort) -> BTreeMap<S
     all
 }
 
-/// A port without its frontends.
+/// Builds the [`Port`] for a port of a Service, leaving its frontends empty.
 fn describe(
     settings: &Settings,
     zone: &str,

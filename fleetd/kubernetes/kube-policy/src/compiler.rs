@@ -150,7 +150,8 @@ impl<'a> Compiler<'a> {
         name
     }
 
-    /// The verdict for a packet to one of the rule's ports.
+    /// Returns the verdict for a packet that matches one of the rule's ports. If the rule names peers, the verdict
+    /// jumps to a new chain that accepts only those peers.
     fn check_peers(&mut self, chain: String, policy: &'a Policy, rule: &'a PolicyRule, end: End) -> Verdict {
         if rule.peers.is_empty() {
             return Verdict::Accept;
@@ -168,7 +169,7 @@ impl<'a> Compiler<'a> {
         Verdict::Jump(chain)
     }
 
-    /// The set of the pods that a peer selects. It gets `name` if it is new.
+    /// Returns the name of the set of pods that a peer selects. If no such set exists yet, creates it under `name`.
     fn peer_set(&mut self, name: String, policy: &'a Policy, peer: &'a Peer) -> String {
         let key = (peer.namespace_selector.is_none().then_some(policy.metadata.namespace.as_str()), peer);
         if let Some(known) = self.peer_sets.get(&key) {

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 
-/// A node's filter. A packet must pass both `egress` and `ingress`, and passes where its address is not listed.
+/// A node's filter. A packet must pass both `egress` and `ingress`. It passes a direction unchecked if that map does
+/// not list its address.
 #[derive(Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Filter {
@@ -19,7 +20,7 @@ pub struct Filter {
     pub unknown: BTreeSet<Ipv4Addr>,
 }
 
-/// The verdict applies if all conditions hold.
+/// A list of conditions, and the verdict that applies if all of them hold.
 pub type Rule = (Vec<Condition>, Verdict);
 
 /// A test of a packet.

@@ -1,4 +1,5 @@
-//! The API's objects, with only the fields that policies depend on: a change of any other leaves them equal.
+//! The API's objects, with only the fields that policies depend on. Objects that differ only in other fields compare
+//! equal.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -30,7 +30,8 @@ const OF_WORKERS: [&str; 7] = [
     "running.json",
 ];
 
-/// The certificate of the CA that signs. During a rotation `ca.crt` has several, which the controller manager cannot sign with.
+/// The file with the certificate of the CA that currently signs. During a rotation `ca.crt` holds several certificates,
+/// and the controller manager cannot sign with such a file.
 pub(crate) const SIGNER: &str = "signer.crt";
 
 pub(crate) fn public_halves(secrets: &Secrets) -> Result<Trusted> {
@@ -38,8 +39,8 @@ pub(crate) fn public_halves(secrets: &Secrets) -> Result<Trusted> {
     Ok(Trusted::new(secrets.ca.clone(), secrets.front_proxy_ca.clone(), service_account))
 }
 
-/// A text that changes with each stage of a rotation, for programs that read keys only when they start. It is empty until the
-/// first rotation, so that an upgrade of kubed restarts nothing.
+/// Returns a text that changes with each stage of a key rotation, so that programs which read keys only at startup are
+/// restarted. The text is empty until the first rotation, so that an upgrade of kubed restarts nothing.
 pub(crate) fn generation() -> Result<String> {
     if !files::load_cluster()?.is_some_and(|cluster| cluster.has_rotated()) {
         return Ok(String::new());
@@ -144,7 +145,7 @@ pub(crate) fn are_current(node: &Node, cluster: &Cluster) -> bool {
             .all(|(name, subject)| is_current(name, subject, settings, &cluster.ca))
 }
 
-/// Gets a worker new certificates, for keys that never leave it.
+/// Requests new certificates for a worker from a manager. The private keys never leave the worker.
 pub(crate) async fn request(node: &Node, cluster: &Cluster, managers: &[Ipv4Addr]) -> Result<()> {
     let create = || SigningRequest::create(&node.name);
     let keys = [create()?, create()?, create()?];

@@ -1,7 +1,8 @@
-//! The port on loopback by which a node's programs reach an API server that is ready.
+//! The loopback port through which a node's programs reach an API server that is ready.
 //!
-//! All connections go to one server, and only that one is probed. When it fails or is slow and another is ready, the
-//! connections are closed, since a server that lost power would leave watches hanging. While no other is ready they stay.
+//! All connections go to one server, and only that server is probed. When it fails or is slow and another server is
+//! ready, the connections are closed, since a server that lost power would leave watches hanging. While no other server
+//! is ready, the connections stay open.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -57,7 +58,8 @@ impl Forwarder {
         self.route.send_modify(|_| ());
     }
 
-    /// Changes to a server that is ready. Managers start in turn, and would otherwise all stay with the first.
+    /// Switches to `server`, which must be ready. Managers start their API servers one after another, so without this
+    /// switch they would all keep using the first server.
     pub(crate) fn choose(&self, server: Ipv4Addr) {
         self.route.send_if_modified(|route| route.replace(server) != Some(server));
         self.ready.send_if_modified(|ready| !std::mem::replace(ready, true));

@@ -1,8 +1,9 @@
-//! Brings an image that was built or loaded on a manager to the node whose kubelet pulls it.
+//! Copies an image that was built or loaded on a manager to the node whose kubelet pulls it.
 //!
-//! Before each pull by tag, the engine writes the name to a socket and waits. Of the images that this node and the
-//! managers have under that name, the one that was tagged last counts. A copy keeps the time of its original, so it never
-//! outdates a newer build. An image that is in its registry is not passed on: pods get it there, with their credentials.
+//! Before each pull by tag, the engine writes the name to a socket and waits. Among the images that this node and the
+//! managers have under that name, the most recently tagged one is used. A copy keeps the tag time of its original, so
+//! it never takes precedence over a newer build. An image that is also in its registry is not copied: pods pull it from
+//! there, with their own credentials.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -33,7 +34,8 @@ const SOCKET: &str = "/run/docker/cri-images.sock";
 const ENGINE: &str = "/run/docker.sock";
 /// The timeout for querying a manager. An unreachable manager delays each pull by this much.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(8);
-/// A copy ends when no byte has moved for this long. It covers the time in which an engine packs or unpacks the image.
+/// How long a copy may go without transferring a byte before it is aborted. This allows for the time in which an engine
+/// packs or unpacks the image.
 const STALL_TIMEOUT: Duration = Duration::from_secs(600);
 /// The interval between heartbeats to the engine, which waits for as long as it receives something.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(20);
@@ -76,7 +78,7 @@ pub(crate) fn listen(own: Ipv4Addr) -> Result<BoxFuture<'static, ()>> {
     }))
 }
 
-/// Runs a copy for as long as it makes progress, and keeps the engine waiting.
+/// Runs an image copy for as long as it makes progress, and sends the engine heartbeats so that it keeps waiting.
 async fn supervise(
     copy: impl Future<Output = Result<()>>,
     stall: &StallTimeout,

@@ -54,7 +54,7 @@ pub(crate) async fn install() -> Result<()> {
     join().await
 }
 
-/// Checks that `next` may follow `current`, and assigns its serial number.
+/// Checks that the settings may change from `current` to `next`, and returns `next` with its serial number assigned.
 fn succeed(current: Option<&Settings>, mut next: Settings, view: &View) -> Result<Settings, String> {
     next.serial = current.map_or(0, |current| current.serial);
     if current == Some(&next) {

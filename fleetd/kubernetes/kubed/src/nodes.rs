@@ -144,7 +144,8 @@ fn change(node: &Node, is_draining: bool, is_manager: bool) -> Option<Value> {
     }
 }
 
-/// The patch that lists the floating addresses which a Node may hold, unless it has them.
+/// Returns the patch that annotates a Node with the floating addresses it may hold, or `None` if the annotation is
+/// already correct.
 fn annotate(node: &Node, addresses: &str) -> Option<Value> {
     let value = (!addresses.is_empty()).then_some(addresses);
     (node.metadata.annotation(FLOATING_ADDRESSES) != addresses)

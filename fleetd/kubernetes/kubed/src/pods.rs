@@ -14,7 +14,8 @@ use crate::files;
 const KUBELET: &str = "/var/lib/kubelet";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A sandbox. The same message is the request to stop or remove a sandbox and, when empty, to list all sandboxes.
+/// A CRI message that identifies a sandbox. It also serves as the request to stop or remove a sandbox and, when empty,
+/// as the request to list all sandboxes.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Sandbox {
     #[prost(string, tag = "1")]

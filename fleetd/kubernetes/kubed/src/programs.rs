@@ -41,14 +41,14 @@ pub(crate) fn present() -> Vec<(Version, Program)> {
         .collect()
 }
 
-/// The bytes of a version's programs, including one that is still arriving.
+/// Returns the total size in bytes of a version's programs, including a program that is still being copied.
 pub(crate) fn size(version: Version) -> u64 {
     let entries = std::fs::read_dir(layout::programs(version)).into_iter().flatten().flatten();
     entries.filter_map(|entry| Some(entry.metadata().ok()?.len())).sum()
 }
 
-/// The names and sizes of the files that a node needs for `programs`. Libraries come first, so that a node that has a
-/// program has those too.
+/// Returns the names and sizes of the files that a node needs for `programs`. Libraries come first, so that a node
+/// never has a program without its libraries.
 pub(crate) fn list(version: Version, programs: &[String]) -> Result<Vec<(String, u64)>> {
     let directory = layout::programs(version);
     ensure!(programs.iter().all(|name| is_program(name)), "only Kubernetes' programs can be requested");

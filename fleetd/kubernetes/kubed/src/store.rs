@@ -92,12 +92,12 @@ impl Store {
             .collect())
     }
 
-    /// Returns when the keys of a [`View`] have changed since `revision`.
+    /// Waits until one of the keys of a [`View`] has changed since `revision`.
     pub(crate) async fn view_changed(&self, revision: i64) {
         self.changed(PUBLIC, revision).await;
     }
 
-    /// Returns when a key below `prefix` has changed since `revision`. Never returns if the watch fails.
+    /// Waits until a key below `prefix` has changed since `revision`. Never returns if the watch fails.
     pub(crate) async fn changed(&self, prefix: &str, revision: i64) {
         let options = WatchOptions::prefix(prefix.to_owned()).from_revision(revision + 1);
         if let Ok(mut watcher) = self.client().watch(options).await
@@ -140,13 +140,13 @@ impl Store {
         Ok(())
     }
 
-    /// The lease of the turn, if this manager has it.
+    /// Returns the lease of the turn, the lock for starting an API server, if this manager holds that lock.
     pub(crate) async fn turn_of(&self, manager: Ipv4Addr) -> Result<Option<i64>> {
         let turn = self.client().get(RESTART).await.context("kv does not answer")?;
         Ok(turn.filter(|pair| pair.value == manager.to_string().as_bytes()).map(|pair| pair.lease))
     }
 
-    /// Renews the turn's lease, and returns whether the manager still has the turn.
+    /// Renews the lease of the lock for starting an API server, and returns whether the manager still holds the lock.
     pub(crate) async fn keep_turn(&self, manager: Ipv4Addr) -> Result<bool> {
         let Some(lease) = self.turn_of(manager).await? else { return Ok(false) };
         Ok(self.client().lease_keep_alive_once(lease).await? > 0)
@@ -157,7 +157,7 @@ impl Store {
         Ok(self.client().lease_revoke(lease).await?)
     }
 
-    /// Tries to take the turn, and returns whether it was free.
+    /// Tries to acquire the lock for starting an API server, and returns whether the lock was free.
     pub(crate) async fn take_turn(&self, manager: Ipv4Addr) -> Result<bool> {
         if self.client().get(RESTART).await?.is_some() {
             return Ok(false);
@@ -171,8 +171,8 @@ impl Store {
         Ok(self.client().txn(txn).await?.succeeded)
     }
 
-    /// Makes `name` the one node of the machine `id`. A worker cannot take the name of another member, even of one that
-    /// is down: that would give it the Secrets of that node's pods.
+    /// Registers `name` as the only node name of the machine `id`. A worker cannot take the name of another member,
+    /// even of one that is down, because that would give the worker the Secrets of that node's pods.
     pub(crate) async fn bind(&self, name: &str, id: &str, is_manager: bool) -> Result<()> {
         let key = format!("{NODES}{name}");
         let all = self.client().get_prefix(NODES).await?.kvs;

@@ -15,7 +15,7 @@ use crate::nodes::Nodes;
 use crate::store::Store;
 use crate::{certificates, peer};
 
-/// The tasks of this node, none of which ends. Only the network follows a change of the settings.
+/// Starts this node's tasks, which run forever. Only the network task reacts to a change of the settings.
 pub(crate) async fn start(
     member: &Member,
     settings: &Settings,

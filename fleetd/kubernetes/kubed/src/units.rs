@@ -1,8 +1,8 @@
 //! Manages the units of the Kubernetes programs through `systemctl`, which both our supervisor and systemd provide.
 //!
-//! The units are below `/run`, so nothing starts at boot before kubed has checked its certificates. A file in [`RUN`]
-//! records what each unit was started with, so restarting kubed does not restart them. The exception is a worker's
-//! kubelet, which then gets a new certificate.
+//! The units are below `/run`, so no program starts at boot before kubed has checked its certificates. A file in
+//! [`RUN`] records what each unit was started with, so restarting kubed does not restart the units. The exception is a
+//! worker's kubelet, which gets a new certificate when kubed restarts.
 
 use std::path::Path;
 use std::time::Duration;
@@ -19,7 +19,8 @@ use crate::member::Member;
 use crate::{certificates, emulation, programs};
 
 const TIMEOUT: Duration = Duration::from_secs(100);
-/// Where systemd-resolved lists the real name servers; its own address is of no use in a pod.
+/// The file in which systemd-resolved lists the real name servers. The address of its local stub resolver is of no use
+/// in a pod.
 const RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
 
 /// The configuration that a program reads only at startup.
@@ -104,7 +105,7 @@ impl Unit {
     }
 }
 
-/// The time since the API server was started, until [`finish_start`].
+/// Returns the time since the API server was started, or `None` once [`finish_start`] has been called.
 pub(crate) fn starting_for() -> Option<Duration> {
     let since = std::fs::read_to_string(start_marker()).ok()?.parse().ok()?;
     Some(uptime().ok()?.saturating_sub(Duration::from_secs(since)))

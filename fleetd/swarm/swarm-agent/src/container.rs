@@ -63,7 +63,7 @@ impl Container {
 }
 
 impl Engine {
-    /// Container ids by task id, of one task or of all.
+    /// Returns container ids by task id, for the given task or, with `None`, for all tasks.
     pub(crate) async fn task_containers(&self, task: Option<&str>) -> Result<BTreeMap<String, String>> {
         let label = task.map_or_else(|| TASK_LABEL.to_owned(), |task| format!("{TASK_LABEL}={task}"));
         let request = Request::get("/containers/json").with("all", "1");

@@ -1,8 +1,8 @@
 //! Prevents a task from running twice when its agent shuts down cleanly. Call these functions after [`run`](crate::run)
 //! was dropped. If the store is unreachable, they do as much as they can.
 //!
-//! A stopped engine stops its tasks, and a restarted one keeps them. fleetd queries the service manager to tell
-//! which it is.
+//! When the engine is stopped, its tasks are stopped too. When the engine is restarted, they keep running. fleetd
+//! queries the service manager to tell the two cases apart.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -26,8 +26,9 @@ const ENGINE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The extra lease time for the drain, and for killing tasks after their grace period.
 const LEASE_MARGIN: Duration = Duration::from_secs(30);
 
-/// Stops the machine's tasks, each with its own signal and grace period, and reports each as it ends, so that its
-/// replacement starts then and no sooner. The node does not count as lost meanwhile, even if this process is killed.
+/// Stops the machine's tasks, each with its own signal and grace period. Each task is reported as soon as it ends, so
+/// that its replacement starts then and no sooner. The node does not count as lost meanwhile, even if this process is
+/// killed.
 ///
 /// # Errors
 /// After an error, some tasks may still be running.

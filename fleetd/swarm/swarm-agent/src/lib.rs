@@ -127,7 +127,7 @@ pub async fn is_registered(machine: &str, client: &kv_client::Client) -> kv_clie
 }
 
 /// Removes the containers of all tasks and all swarm networks from the engine. Call it after [`run`] was dropped.
-/// It goes on past a failure and returns the first.
+/// Continues after a failure, and returns the first error.
 pub async fn leave(engine_socket: &Path) -> Result<(), EngineError> {
     /// The stop timeout. It is short because any task that still runs has already been replaced.
     const GRACE_SECONDS: u64 = 2;

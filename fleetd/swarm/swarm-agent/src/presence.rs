@@ -1,8 +1,8 @@
 //! Publishes the node's description to the cluster, under the lease that marks the node as ready.
 //!
-//! The lease does not depend on the engine: containers run on without it and must not be replaced. What `docker info`
-//! reports as wrong with the node is published beside the description, for `docker node inspect`, and so is what
-//! plain containers reserve, for the schedulers.
+//! The lease does not depend on the engine, because containers keep running without the engine and must not be
+//! replaced. Two more records are published beside the description: the node's problems from `docker info`, for `docker
+//! node inspect`, and the reservations of plain containers, for the schedulers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -36,7 +36,8 @@ struct Limits {
     memory_reservation: i64,
 }
 
-/// Keeps `total` up to date. While the engine is down it stays as it is, since containers run on. Never returns.
+/// Keeps `total` up to date. While the engine is down, `total` stays unchanged, since the containers keep running.
+/// Never returns.
 pub(crate) async fn follow(agent: &Agent, total: watch::Sender<Reservation>) {
     loop {
         agent.placed_changed.notified().await;

@@ -19,7 +19,7 @@ pub struct Presence {
     pub engine_down: bool,
 }
 
-/// All that a machine needs to run a task. Only `desired` ever changes. When the assignment is deleted, the
+/// Everything that a machine needs to run a task. Only `desired` ever changes. When the assignment is deleted, the
 /// machine stops and removes the container.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

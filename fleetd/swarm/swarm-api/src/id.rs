@@ -12,7 +12,8 @@ pub struct Version {
     pub index: u64,
 }
 
-/// 128 bits as 25 characters of base 36, least significant first so that every prefix is equally likely.
+/// Formats 128 bits as 25 base-36 digits. The least significant digit comes first, so that every prefix is equally
+/// likely.
 pub fn format_id(mut bits: u128) -> String {
     let digit = |_| {
         let digit = b"0123456789abcdefghijklmnopqrstuvwxyz"[(bits % 36) as usize];

@@ -21,7 +21,7 @@ pub struct Network {
     pub vni: u32,
     /// The UDP port of VXLAN.
     pub data_path_port: u16,
-    /// Whether this stands for each engine's own `host` or `bridge` network. Such networks are not listed.
+    /// Whether this record represents each engine's own `host` or `bridge` network. Such networks are not listed.
     pub predefined: bool,
 }
 

@@ -53,7 +53,7 @@ pub struct ServiceEndpoint {
     pub virtual_ips: Vec<VirtualIp>,
 }
 
-/// The [`EndpointSpec`] behind an allocation: `{}` when there is nothing to allocate.
+/// The [`EndpointSpec`] from which an allocation was made. It is `{}` when there is nothing to allocate.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AllocatedSpec {

@@ -141,7 +141,7 @@ pub struct NodeStatus {
 }
 
 keyword! {
-    /// See [`NodeStatus`].
+    /// The state in a [`NodeStatus`]: whether the node is in contact with the managers.
     NodeState, "invalid node state: {:?}": Unknown = "unknown", Ready = "ready", Down = "down"
 }
 

@@ -58,8 +58,9 @@ impl Control {
         Some(Replicas { name: service.spec.name.clone(), count, updating, tasks: tasks.collect() })
     }
 
-    /// The transaction that changes the replicas; `None` if the service no longer has these settings and this count.
-    /// It makes no new generation, so `docker service rollback` still undoes the user's last change.
+    /// Returns the transaction that changes the number of replicas, or `None` if the service no longer has these
+    /// settings and this count. The change creates no new generation, so `docker service rollback` still undoes the
+    /// user's last change.
     pub fn rescale(&self, id: &str, settings: &Settings, from: u64, to: u64) -> Option<Txn> {
         let change = |state: &State| {
             let old = state.services.get(id).filter(|service| service.mode() == Mode::Replicated(from))?;

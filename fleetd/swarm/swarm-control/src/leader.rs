@@ -25,15 +25,16 @@ use crate::{Control, Reservations, new_id, now};
 const BYTES_PER_TXN: usize = 512 << 10;
 const CATCH_UP: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(500);
-/// A pass runs at least this often.
+/// The longest time between two passes.
 const LONGEST_SLEEP: Duration = Duration::from_secs(60);
 
-/// One term of leading. Call [`Leader::pass`] and [`Leader::wait`] in turn.
+/// The state of one term as leader. Call [`Leader::pass`] and [`Leader::wait`] alternately.
 pub struct Leader {
     control: Control,
     ownership: Ownership,
     orchestrator: Orchestrator,
-    /// When the term began. Waits count from there, so a step of the wall clock does not affect them.
+    /// When the term began. Waits are measured from this time on the monotonic clock, so a jump of the wall clock does
+    /// not affect them.
     epoch: Timestamp,
     /// The time of `epoch` on the monotonic clock.
     epoch_instant: Instant,
@@ -90,7 +91,7 @@ impl Leader {
         }
     }
 
-    /// Names the machines that fleet drains only for a restart. Call it before the pass that first sees their drain.
+    /// Sets the machines that fleet drains only for a restart. Call this before the pass that first sees their drain.
     pub fn set_restarting(&mut self, machines: BTreeSet<String>) {
         self.orchestrator.set_restarting(machines);
     }
@@ -118,7 +119,7 @@ impl Leader {
         &self.reserved
     }
 
-    /// Returns when a pass is due. Cancel safe.
+    /// Waits until a pass is due. Cancel safe.
     pub async fn wait(&mut self) {
         sleep_until(self.rest_until).await;
         let _ = timeout_at(self.wake_at, self.mirror.changed()).await;

@@ -44,9 +44,9 @@ pub trait Host: Send + Sync {
     fn open(&self, id: &str, sealed: &[u8]) -> Result<Vec<u8>>;
     /// The members of the store. Called for every request about nodes.
     fn managers(&self) -> BoxFuture<'_, BTreeMap<String, ManagerStatus>>;
-    /// May veto a promotion or demotion.
+    /// Called before a promotion or demotion. Returning an error prevents the change.
     fn before_role_change<'a>(&'a self, machine: &'a str, role: NodeRole) -> BoxFuture<'a, Result<()>>;
-    /// Ends a machine's membership, or vetoes that.
+    /// Called before a node is removed. Ends the machine's membership, or returns an error to prevent the removal.
     fn before_removal<'a>(&'a self, machine: &'a str) -> BoxFuture<'a, Result<()>>;
     /// Collects the logs of tasks from their machines. The channel closes when the service or task is gone.
     fn logs(&self, query: &str, tty: bool, tasks: watch::Receiver<Vec<LogSource>>) -> http::Response<Body>;
@@ -85,12 +85,13 @@ impl Control {
         swarm_core::explain::explain(&mirror.state, name, &others, now())
     }
 
-    /// Which replicas have left data behind, wait for it, or would do so after a drain.
+    /// Reports which replicas have left data behind on a node or are waiting for their data, and which would be
+    /// affected in that way by a drain.
     pub async fn volume_report(&self) -> Result<swarm_core::homes::Report> {
         self.read_with_homes(|state, homes| Ok(swarm_core::homes::report(state, homes))).await
     }
 
-    /// Looks at the state as last seen, which needs no quorum.
+    /// Calls `look` with the state as last seen. This needs no quorum.
     pub fn last_seen<T>(&self, look: impl FnOnce(&swarm_core::State) -> T) -> T {
         look(&self.mirror.borrow().state)
     }

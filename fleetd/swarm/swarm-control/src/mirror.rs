@@ -16,7 +16,7 @@ pub(crate) struct Mirror {
     pub(crate) homes: Homes,
     /// The state contains every write up to this revision; 0 until it is loaded.
     pub(crate) revision: i64,
-    /// The revision of [`keys::SERIAL`] in this state.
+    /// The revision of the key [`keys::SERIAL`], which every user's write changes, in this state.
     pub(crate) serial: i64,
     /// What machines report as wrong with themselves.
     pub(crate) problems: BTreeMap<String, String>,
@@ -81,7 +81,8 @@ impl Control {
         mirror.revision = mirror.revision.max(batch.revision);
     }
 
-    /// Waits until the copy is loaded and contains a write below [`keys::STATE`]. Callers set the deadline.
+    /// Waits until the copy is loaded and has reached `revision`, which must be that of a write below [`keys::STATE`].
+    /// Callers set the deadline.
     pub(crate) async fn catch_up(&self, revision: i64) {
         // `self` holds the sender, so the channel cannot close.
         let _ = self.mirror.subscribe().wait_for(|mirror| mirror.revision >= revision.max(1)).await;

@@ -1,5 +1,6 @@
-//! The public keys of nodes for encrypted networks. A worker reads no other node's records, so the leader copies each
-//! key to where all may read it, for as long as its machine is a node.
+//! Distributes the nodes' public keys for encrypted networks. A worker cannot read another node's records, so the
+//! leader copies each key to a place that all nodes may read. The copy is kept for as long as the key's machine is a
+//! node.
 
 use std::collections::BTreeMap;
 

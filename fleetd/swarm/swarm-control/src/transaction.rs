@@ -1,14 +1,15 @@
 //! Reads and writes on behalf of users, serialisable across all managers.
 //!
-//! Each write touches one key, the serial, and succeeds only if that key is as the writer's copy has it. So a check
-//! made in memory (the name is free, the secret is unused) still holds when the write happens. A read fetches the
-//! serial from a quorum and waits until its copy has caught up.
+//! Each write also changes one shared key, the *serial*, and succeeds only if the serial has not changed since the
+//! writer's copy of the state saw it. So a check made in memory (the name is free, the secret is unused) still holds
+//! when the write happens. A read fetches the serial from a quorum and waits until the manager's copy has caught up.
 //!
-//! A store that is full takes deletions only. A removal then deletes the serial instead of writing it.
+//! A store that is full accepts only deletions. A removal then deletes the serial instead of writing it.
 //!
-//! Users write rarely; the writes of the leader and of machines do not touch the serial.
+//! Users write rarely, and the writes of the leader and of machines do not touch the serial.
 //!
-//! Only the removal of a node is more than one transaction. It holds a lock of that node, `lock/M` below the swarm's root.
+//! Only the removal of a node takes more than one transaction. It holds that node's lock, `lock/M` below the swarm's
+//! root.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -26,7 +27,8 @@ use crate::codec::{self, Write};
 use crate::{Control, Result};
 
 const DEADLINE: Duration = Duration::from_secs(20);
-/// How many periods of [`DEADLINE`] a request may take while the store has a leader, and so is only slow.
+/// The maximum duration of a request, in periods of [`DEADLINE`], while the store has a leader and is therefore merely
+/// slow.
 const MAX_PERIODS: u32 = 6;
 const TOO_SLOW: &str = "The swarm's store has a leader, but did not finish the request in two minutes. The managers \
     may be overloaded. A change may still take effect: check that before you repeat the command.";
@@ -42,7 +44,7 @@ pub const NO_SPACE: &str = "The swarm cannot store changes: a manager's disk is 
     \"docker system prune\" still work.";
 
 impl Control {
-    /// Looks at a state that contains every acknowledged request, whichever manager served it.
+    /// Calls `look` with a state that reflects every acknowledged request, whichever manager served it.
     pub async fn read<T>(&self, look: impl FnOnce(&State) -> Result<T>) -> Result<T> {
         self.synchronise(keys::SERIAL).await?;
         look(&self.mirror.borrow().state)
@@ -70,7 +72,8 @@ impl Control {
         }
     }
 
-    /// Reads the state like [`Control::read`], together with the homes of the same revision.
+    /// Reads the state like [`Control::read`], together with the records of where replicas' volumes are (their homes)
+    /// at the same revision.
     pub(crate) async fn read_with_homes<T>(
         &self,
         look: impl FnOnce(&State, &Homes) -> Result<T>,
@@ -143,8 +146,9 @@ impl Control {
         outcome
     }
 
-    /// Makes a change in a full store, if it consists of deletions. The leader cannot write either, so the tasks of a
-    /// removed service lose their assignments here: their machines then remove the containers.
+    /// Applies a change to a full store, provided that the change consists of deletions. The leader cannot write
+    /// either, so this function also deletes the assignments of a removed service's tasks, which makes their machines
+    /// remove the containers.
     async fn delete(&self, decide: &mut (dyn FnMut(&State) -> Result<Vec<Change>> + Send)) -> Result<bool> {
         let (changes, serial, assignments) = {
             let mirror = self.mirror.borrow();
@@ -195,8 +199,9 @@ impl Control {
         }
     }
 
-    /// Returns the error that ends a request. The store's status is checked in the second half of each period, when an
-    /// election that began with the request is over.
+    /// Waits for as long as a slow request may continue, then returns the error with which the request fails. The
+    /// store's status is checked in the second half of each period, by which time an election that began with the
+    /// request is over.
     async fn wait_while_store_has_leader(&self) -> ApiError {
         for _ in 0..MAX_PERIODS {
             let deadline = Instant::now() + DEADLINE;
@@ -252,7 +257,8 @@ fn has_no_new_endpoint(change: &Change, revision: i64) -> Option<Compare> {
     })
 }
 
-/// Repeats a call while the store is slow, and once if it is still electing a leader. The caller sets the deadline.
+/// Repeats a call for as long as the store is slow. If the store is still electing a leader, the call is repeated only
+/// once. The caller sets the deadline.
 async fn until_answered<T, F: Future<Output = kv_client::Result<T>>>(
     call: impl Fn() -> F,
 ) -> kv_client::Result<T> {

@@ -29,7 +29,8 @@ pub(crate) fn admits(state: &State, network: &Network, machine: &str) -> bool {
     !is_encrypted(network.vni) || state.presence(machine).is_some_and(can_encrypt)
 }
 
-/// Whether a new overlay is encrypted. A default is written into its options.
+/// Returns whether a new overlay is encrypted. If the swarm's default decides this, the default is written into the
+/// network's options.
 pub(crate) fn decide(state: &State, spec: &mut NetworkSpec) -> Result<bool> {
     match spec.options.get(OPTION) {
         Some(value) if is_false(value) => Ok(false),
@@ -42,8 +43,8 @@ pub(crate) fn decide(state: &State, spec: &mut NetworkSpec) -> Result<bool> {
     }
 }
 
-/// Returns the default encryption option, which is that of `ingress`. So an upgrade changes nothing in a swarm whose
-/// firewalls may not pass WireGuard yet.
+/// Returns the default encryption option, which is the option of the `ingress` network. An upgrade therefore does not
+/// turn encryption on in an existing swarm, whose firewalls may not pass WireGuard yet.
 fn default(state: &State) -> Option<&str> {
     if let Some(ingress) = state.ingress() {
         return ingress.spec.options.get(OPTION).map(String::as_str);

@@ -2,8 +2,8 @@
 //!
 //! A replica's home is the node on which it last ran with a local volume. Homes are separate records, named after the
 //! slot, because volumes outlive the task history, scaling to zero, and `stack rm`. Homes only record what has
-//! happened: a leader of an older release ignores them, and the next newer leader notices which replicas have moved
-//! meanwhile.
+//! happened. A leader of an older release ignores them, and the next leader that supports them notices which replicas
+//! have moved meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -125,7 +125,7 @@ pub(crate) fn is_still_in_use(state: &State, location: &Location) -> bool {
         .any(|task| Policy::Return.sources(&task.spec).any(|name| location.volumes.contains_key(name)))
 }
 
-/// Returns the writes that move each home to the node where its task runs.
+/// Returns the writes that update each slot's home to the node where its task now runs.
 pub(crate) fn changes(state: &State, homes: &Homes, date: Timestamp) -> HomeChanges {
     let mut tasks: Vec<_> = state.tasks.values().filter(|task| has_mounts(task)).collect();
     tasks.sort_by_key(|task| task.created_at);
@@ -158,7 +158,7 @@ pub(crate) fn changes(state: &State, homes: &Homes, date: Timestamp) -> HomeChan
     changes
 }
 
-/// The home of a task that runs, if that differs from the known one.
+/// Returns the new home of a running task, or `None` if the known home is still correct.
 fn updated(state: &State, known: Option<&Home>, task: &TaskRecord, date: Timestamp) -> Option<Home> {
     let machine = task.machine.as_ref()?;
     let mut former = Vec::new();

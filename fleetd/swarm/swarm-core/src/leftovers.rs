@@ -1,7 +1,8 @@
-//! Tasks that are being removed but may still run, and so still write to the volumes of their successors.
+//! Finds leftover tasks: tasks that are being removed but may still run, and so may still write to the volumes of their
+//! successors.
 //!
-//! A slot's own earlier tasks are not meant here. These are the tasks of a removed service whose name is in use
-//! again, and the replicas that a service gave up before it was scaled up again.
+//! Leftovers are the tasks of a removed service whose name is in use again, and the replicas that a service dropped in
+//! a scale-down before it was scaled up again. A slot's own earlier tasks do not count as leftovers.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,9 @@
 //! Determines which nodes can run a service's image.
 //!
-//! A client that reaches the registry lists the image's platforms in the spec. Otherwise only a node finds out, by
-//! trying, and its failed task is the record of that: it is kept for as long as the service has the same image and
-//! settings. So a node that emulates the image's architecture runs it, and `service update --force` tries all again.
+//! A client that can reach the registry lists the image's platforms in the spec. Otherwise a node finds out only by
+//! trying to run the image. The failed task records the mismatch, and is kept for as long as the service has the same
+//! image and settings. So a node that emulates the image's architecture does run the image, and `service update
+//! --force` tries all nodes again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,13 +76,14 @@ impl<'a> Mismatches<'a> {
         self.tasks.contains(task.id.as_str())
     }
 
-    /// Whether a task failed only because of its node's architecture, and another architecture has not failed yet.
-    /// Otherwise the task counts as a failure, so that an update to an image that runs nowhere pauses or rolls back.
+    /// Returns whether a task failed only because of its node's architecture, while some other architecture has not
+    /// failed yet. Otherwise the task counts as a failure, so that an update to an image that runs nowhere pauses or
+    /// rolls back.
     pub(crate) fn is_misplaced(&self, task: &TaskRecord) -> bool {
         self.contains(task) && self.doubtful_machines(&task.service_id).len() < self.state.nodes.len()
     }
 
-    /// The machines of an architecture on which the service has failed.
+    /// Returns the machines whose architecture is one on which the service has already failed.
     pub(crate) fn doubtful_machines(&self, service: &str) -> Vec<&'a String> {
         let Some(machines) = self.machines.get(service) else { return Vec::new() };
         let state = self.state;

@@ -90,7 +90,8 @@ impl Mode {
     }
 }
 
-/// The rolling update to one generation of a service. Each slot's part in it is the [`Trial`] of its task.
+/// The progress of the rolling update to one generation of a service. The progress of each slot is in the [`Trial`] of
+/// its task.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Progress {
@@ -100,7 +101,7 @@ pub struct Progress {
     pub slots: usize,
 }
 
-/// The place that successive tasks of a service fill.
+/// A position in a service that is filled by one task after another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Slot {
@@ -152,7 +153,7 @@ pub struct TaskRecord {
     pub status: TaskStatus,
     /// The task's machine, which is set once, on assignment.
     pub machine: Option<String>,
-    /// The expanded host name, if the spec sets one: it resolves in the task's networks.
+    /// The expanded host name, if the spec sets one. This name resolves in the task's networks.
     pub hostname: String,
     /// The task's addresses by network id. They are removed when the task has stopped.
     pub addresses: BTreeMap<String, Ipv4Addr>,

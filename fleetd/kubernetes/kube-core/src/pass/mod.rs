@@ -107,8 +107,8 @@ impl Pass {
         Ok(())
     }
 
-    /// Stops the programs whose caches are stale after a restore of kv. The previously saved [`History`], which shows
-    /// that the caches are stale, is kept until the programs have stopped.
+    /// Stops the programs whose caches are stale, because kv was restored or the clock was set back. The previously
+    /// saved [`History`], which shows that the caches are stale, is kept until the programs have stopped.
     fn follow_history(&self) -> Rule {
         let earlier = &self.node.history;
         let data = if self.node.is_manager {

@@ -146,7 +146,7 @@ impl World {
         }
     }
 
-    /// Demotes a manager, unless the cluster would lose its only copy of something.
+    /// Demotes a manager, unless no other running manager has the newest settings, the secrets and the programs.
     pub(super) fn demote(&mut self, at: usize) {
         if (0..self.nodes.len()).any(|other| other != at && self.has_everything(other)) {
             self.disturb(format!("demote {at}"));

@@ -1,7 +1,9 @@
-//! Answers the engine's [gate](engine_net::dual_stack::pods::gate): may this pod be connected?
+//! Answers the requests in which the engine's [gate](engine_net::dual_stack::pods::gate) asks whether a pod may be
+//! connected.
 //!
-//! Watches have no order among each other, so kubelet may know a pod before this process knows an older policy. Each
-//! request therefore lists the policies of the pod's namespace, and waits for the kernel to have exactly those.
+//! Separate watches are not ordered relative to each other, so kubelet may learn of a pod before this process learns of
+//! an older policy. For each request, this module therefore lists the policies of the pod's namespace, and waits until
+//! the kernel has the rules of exactly those policies.
 
 use std::fs::Permissions;
 use std::io;

@@ -1,7 +1,8 @@
-//! Enforces NetworkPolicy: watches the objects, and installs what `kube-policy` compiles of them.
+//! Enforces NetworkPolicy: watches the objects, and installs the rules that `kube-policy` compiles from them.
 //!
 //! A cluster without policies has no rules, and its pods are not watched. A new process changes nothing until it has
-//! all objects, and no pod is connected meanwhile (see [`admission`]), so a restart opens nothing.
+//! all objects, and no pod is connected meanwhile (see [`admission`]), so a restart never lets forbidden traffic
+//! through.
 
 mod admission;
 mod enforcer;

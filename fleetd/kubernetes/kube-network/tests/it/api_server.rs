@@ -45,7 +45,8 @@ impl ApiServer {
         address
     }
 
-    /// Sends the changes in the order of `objects`, after the deletions.
+    /// Replaces all objects of a kind. Watches get the deletions first, then the other changes in the order of
+    /// `objects`.
     pub(crate) fn replace(&self, kind: &'static str, objects: Vec<Value>) {
         self.change(kind, |all| *all = objects);
     }
@@ -79,7 +80,7 @@ impl ApiServer {
         *old = objects;
     }
 
-    /// The present watches of a kind get no more events, and end when the result is dropped.
+    /// Stops sending events to the open watches of a kind. The watches end when the returned streams are dropped.
     pub(crate) fn stall(&self, kind: &'static str) -> Vec<TcpStream> {
         std::mem::take(&mut self.collections.lock().unwrap().entry(kind).or_default().watchers)
     }

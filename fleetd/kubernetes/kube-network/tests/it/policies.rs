@@ -146,7 +146,7 @@ fn a_pod_is_not_connected_while_a_watch_lags() {
     }
 }
 
-/// No node gets a key here, whether the kernel has WireGuard or not.
+/// No node gets a WireGuard key in this test, so the result does not depend on whether the kernel has WireGuard.
 #[test]
 fn a_node_that_must_encrypt_neither_sends_nor_accepts_plain_packets() {
     let Some(mut rig) = Rig::new() else { return };

@@ -128,7 +128,8 @@ impl Rig {
         self.launch(&|node, caches| kube_network::run(node.settings(service_range), caches));
     }
 
-    /// Runs an agent on each node, with the policies of `server`, and with its Nodes if it has any.
+    /// Runs an agent on each node. The agents read their policies from `server`, and also their Nodes if `server` has
+    /// any.
     pub(crate) fn start_agents(&mut self, server: &ApiServer, encrypt: bool) {
         let dir = self.dir.path().to_owned();
         self.launch(&|node, mut caches| {
@@ -148,7 +149,7 @@ impl Rig {
         });
     }
 
-    /// A further pod on node a, in the namespace `default`. Its name is its UID too.
+    /// Adds another pod on node a, in the namespace `default`. The pod's name is also its UID.
     pub(crate) fn add_pod(&self, name: &'static str) -> Host {
         self.nodes[0].pod(self.dir.path(), name)
     }

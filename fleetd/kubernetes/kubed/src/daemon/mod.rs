@@ -27,10 +27,10 @@ use crate::{certificates, emulation, files, history, programs, units};
 /// certificates.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_secs(3);
-/// An error that lasts this long is reported as a failure.
+/// How long an error must last before it is reported as a failure.
 const FAILURE_DELAY: Duration = Duration::from_secs(180);
-/// The backward step of the clock that counts as setting it back. An API server's self-issued certificate is valid from
-/// an hour before its start.
+/// How far the clock must jump backwards to count as set back. An API server's self-issued certificate is valid from
+/// only an hour before the server's start.
 const CLOCK_STEP: Duration = Duration::from_secs(1800);
 
 struct Daemon {

@@ -34,7 +34,7 @@ pub(crate) type Connection = BufReader<net_transport::Stream>;
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Request {
-    /// Signing requests, in the order of [`crate::certificates::of_node`].
+    /// Requests certificates. Holds the signing requests, in the order of [`crate::certificates::of_node`].
     Certificates {
         node: Node,
         requests: Vec<String>,
@@ -68,7 +68,7 @@ pub(crate) enum Reply {
     Error(String),
 }
 
-/// The reply of the first manager that grants the request.
+/// Sends a request to the managers, and returns the reply of the first manager that grants it.
 pub(crate) async fn call(managers: &[Ipv4Addr], request: &Request) -> Result<(Reply, Connection)> {
     let mut failures = Vec::new();
     for manager in managers {

@@ -14,10 +14,10 @@ use super::lines::{Format, SYSTEM_ERROR};
 use super::{Body, NOT_STARTED, PATH};
 use crate::{BoxFuture, RETRY};
 
-/// How many logs are opened at a time, and without `follow` also read.
+/// How many logs are opened at a time. Without `follow`, this also limits how many are read at a time.
 const PARALLEL_READS: usize = 32;
 
-/// Sends a GET, by machine id and path, to that machine's [`serve`](super::serve).
+/// A function that takes a machine id and a path, and sends a GET to that machine's [`serve`](super::serve).
 pub type Fetch = Arc<dyn Fn(String, String) -> BoxFuture<Result<(StatusCode, Body), String>> + Send + Sync>;
 
 struct Collector {

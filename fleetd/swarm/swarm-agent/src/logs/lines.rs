@@ -9,7 +9,7 @@ use swarm_api::agent::LogSource;
 /// The stream on which clients expect an error.
 pub(super) const SYSTEM_ERROR: u8 = 3;
 const HEADER: usize = 8;
-/// A terminal's output without a line break is passed on at this size.
+/// The size at which a terminal's output is passed on even though it has no line break yet.
 const LONGEST_LINE: usize = 1 << 20;
 
 pub(super) struct Format {

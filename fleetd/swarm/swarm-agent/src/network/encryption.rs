@@ -13,7 +13,8 @@ pub fn encrypts_by_default(address: std::net::IpAddr) -> bool {
     is_public(address) && has_wireguard()
 }
 
-/// Whether the kernel has the module `wireguard` or can load it. Loading it here would cost every node its memory.
+/// Returns whether the kernel has the module `wireguard` or can load it. The module is not loaded here, because that
+/// would use memory on every node.
 pub fn has_wireguard() -> bool {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let lists_it = |root: &&str| {
@@ -23,8 +24,8 @@ pub fn has_wireguard() -> bool {
     Path::new("/sys/module/wireguard").exists() || ["/lib/modules", "/usr/lib/modules"].iter().any(lists_it)
 }
 
-/// Returns the other nodes' public keys. If nodes share an address, the one that is up wins, since a node that left
-/// stays listed until `node rm`.
+/// Returns the other nodes' public keys. If several nodes share an address, the key of the node that is up is used,
+/// since a node that left stays listed until `node rm`.
 pub(super) fn public_keys(all: &KeyedMesh, machine: &str) -> PublicKeys {
     let others = all.mesh.endpoints.values().filter(|endpoint| endpoint.machine != machine);
     let mut keyed: Vec<_> = others.filter_map(|it| Some((it, all.public_keys.get(&it.machine)?))).collect();

@@ -1,4 +1,5 @@
-//! Keeps the engine's swarm networks in step with the store, and the store in step with the engine's attachments.
+//! Copies the swarm's networks from the store to the engine, and the engine's network attachments to the store,
+//! whenever they change.
 
 pub(crate) mod encryption;
 mod view;
@@ -18,11 +19,12 @@ use tokio::time::{sleep, timeout};
 use crate::engine::{EngineError, Result, invalid, unavailable};
 use crate::{Agent, RETRY, retry};
 
-/// Changes within this time reach the engine together.
+/// The window in which changes are collected, so that they reach the engine together.
 const BATCH: Duration = Duration::from_millis(20);
 /// The interval at which the engine retries a failed setup, such as a port that another program holds.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a task waits for its networks. The limit does not apply while a network waits for its predecessor to go.
+/// How long a task waits for its networks. The limit does not apply while a new network is waiting for the removal of
+/// the network that it replaces.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The requests for addresses, by the keys of their attachments.
@@ -44,7 +46,7 @@ impl Applied {
         self.errors.get(&interface.network_id).is_some_and(|error| error == NETWORK_PENDING)
     }
 
-    /// The name of a network, once the task can join it.
+    /// Returns the name of an interface's network, or `None` until the task can join that network.
     fn name(&self, task: &str, interface: &Interface) -> Option<Result<String>> {
         let id = &interface.network_id;
         if let Some(name) = self.predefined.get(id) {

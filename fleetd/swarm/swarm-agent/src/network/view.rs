@@ -110,7 +110,8 @@ fn port(port: &PortConfig) -> Option<Port> {
     })
 }
 
-/// The requests for the leader: those that name an attachable overlay.
+/// Returns the address requests to send to the leader, one for each attachment that names an attachable overlay
+/// network.
 pub(super) fn attach_requests(mesh: &Mesh, attachments: &Attachments) -> AttachRequests {
     let request = |(key, attachment): (&String, &Attachment)| {
         let Attachment { network, container_id, name, aliases, address } = attachment.clone();

@@ -18,7 +18,8 @@ use crate::engine::Result;
 use crate::{Agent, RETRY, retry};
 use runner::{Input, Runner};
 
-/// The event actions that change a task or a container's reservation. Event filters cannot match either of two labels.
+/// The event actions that change a task or a container's reservation. Events are filtered by action and not by label,
+/// because a filter cannot select containers that have either one of two labels.
 const ACTIONS: &[&str] = &["create", "start", "update", "health_status", "die", "destroy"];
 
 struct Supervisor<'a> {
@@ -73,7 +74,7 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Passes on the current assignments, and starts runners for them and for `found` tasks.
+    /// Sends each runner its current assignment, and starts runners for new assignments and for the tasks in `found`.
     fn distribute(&mut self, found: Vec<String>) {
         let assignments = self.agent.assignments.borrow();
         let Some(assignments) = assignments.as_ref() else { return };

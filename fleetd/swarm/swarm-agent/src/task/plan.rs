@@ -70,7 +70,7 @@ pub(super) fn exit_error(code: i64) -> String {
     format!("task: non-zero exit ({code})")
 }
 
-/// Docker's message for a state. A failure keeps the message of the state before it.
+/// Returns Docker's status message for a state. A task that fails keeps the message of its previous state.
 fn message(state: TaskState) -> Option<&'static str> {
     match state {
         TaskState::Ready => Some("prepared"),

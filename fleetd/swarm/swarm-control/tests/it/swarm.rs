@@ -49,7 +49,7 @@ impl Swarm {
         Control::new(self.client.clone(), Arc::new(Reversing))
     }
 
-    /// Leads, and goes on trying even after the returned lease is revoked.
+    /// Runs a leader in the background. The leader keeps trying to write even after the returned lease is revoked.
     pub(crate) async fn lead(&mut self, control: &Control) -> kv_client::LeaseKeeper {
         let lease = self.client.lease(LONG).await.unwrap();
         let mut leader =
@@ -113,7 +113,7 @@ pub(crate) fn running(state: &State) -> u64 {
     swarm_core::render::service_statuses(state).values().map(|status| status.running_tasks).sum()
 }
 
-/// Seals by reversing, which is enough to tell sealed content from plain.
+/// A fake `Host` that seals content by reversing it, which is enough to tell sealed content from plain.
 struct Reversing;
 
 impl Host for Reversing {

@@ -11,7 +11,7 @@ mod spec;
 
 use swarm_api::{ApiError, Version};
 
-/// The error carries Docker's status and message.
+/// The result of a check, whose error carries Docker's status and message.
 pub type Result<T> = std::result::Result<T, ApiError>;
 
 /// Checks that an update is based on the present version.

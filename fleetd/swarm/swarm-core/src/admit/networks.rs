@@ -15,7 +15,8 @@ const VNI_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 const FIRST_VNI: u32 = 4096;
 const LAST_VNI: u32 = (1 << 24) - 1;
 
-/// The networks of a new swarm: `ingress`, and those that stand for each engine's `host` and `bridge`.
+/// Returns the networks of a new swarm: `ingress`, and the predefined networks that represent each engine's `host` and
+/// `bridge`.
 pub fn initial(cluster: &Swarm, new_id: &mut dyn FnMut() -> String, now: Timestamp) -> Result<Vec<Change>> {
     initial_with(cluster, false, new_id, now)
 }

@@ -61,7 +61,8 @@ pub fn update(
     complete(state, service)
 }
 
-/// Swaps the spec and the previous spec. The previous one is checked again: its secrets or ports may be gone.
+/// Swaps a service's spec with its previous spec. The previous spec is checked again, since its secrets or ports may no
+/// longer be available.
 pub fn roll_back(
     state: &State,
     old: &ServiceRecord,

@@ -18,8 +18,8 @@ const SILENT_GRACE: Nanos = 60 * SECOND;
 /// The grace period for a node that announced its stop, or whose engine does not answer. A server's firmware alone can
 /// take minutes.
 const STOPPED_GRACE: Nanos = 600 * SECOND;
-/// The initial period of a leader's term. A node that goes missing this early may have stopped with the managers,
-/// unable to announce it.
+/// The length of the initial period of a leader's term. A node that goes missing this early may have stopped together
+/// with the managers, and so could not announce its stop.
 const EARLY: Nanos = 30 * SECOND;
 
 /// The time since which each absent node has been unable to start tasks. It is not stored, so a new leader restarts the
@@ -31,7 +31,8 @@ pub(super) struct Absences {
 }
 
 impl Absences {
-    /// Returns the nodes that are lost, or that an operator drains. A node that holds the restart lock is not lost.
+    /// Returns the nodes for which replicas with data no longer wait: nodes that are lost, and nodes that an operator
+    /// drains. A node that holds the restart lock is not lost.
     pub(super) fn given_up(
         &mut self,
         pass: &mut Pass<'_>,

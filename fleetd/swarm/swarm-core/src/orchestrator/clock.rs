@@ -1,7 +1,7 @@
-//! Keeps stored times from prolonging a wait.
+//! Keeps stored timestamps from making a wait longer than configured.
 //!
-//! A leader measures waits on a steady clock, but the times in tasks may be those of an earlier leader whose clock
-//! was ahead. A wait that would last longer than configured begins again, and is stored so.
+//! A leader measures waits on a monotonic clock, but the times in tasks may have been written by an earlier leader
+//! whose clock was ahead. A wait that would last longer than configured is restarted, and the corrected time is stored.
 
 use swarm_api::TaskState;
 

@@ -83,7 +83,8 @@ pub(super) fn desire(task: &mut Task<'_>, state: TaskState) {
     }
 }
 
-/// The task that stands for a slot: the newest live one, else the last that ended. None in a removed slot.
+/// Returns a slot's current task: the newest live task, or else the last task that ended. Returns `None` for a removed
+/// slot.
 pub(super) fn current<'t>(tasks: &'t [Task<'_>]) -> Option<&'t TaskRecord> {
     let task = tasks.iter().rfind(|task| task.is_live()).or(tasks.last())?;
     (task.desired != TaskState::Remove).then_some(task)

@@ -1,7 +1,8 @@
 //! Moves running replicas off drained nodes, in the order and with the parallelism of their service's updates.
 //!
-//! A slot counts against the parallelism while its task is starting, so the progress of a drain
-//! needs no record. Replicas that wait for their node stop last, because those that move may need them to get healthy.
+//! A slot counts against the parallelism while its task is starting, so the progress of a drain need not be stored.
+//! Replicas that wait for their node to return are stopped last, because the replicas that move may need them in order
+//! to become healthy.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -77,8 +77,9 @@ impl<'a> Mesh<'a> {
         released
     }
 
-    /// Withdraws the ingress balancer of each node that is out of contact, so that other nodes drop what it forwards
-    /// until it is back. Such a node still sends clients to old addresses, which may by now belong to any service.
+    /// Withdraws the ingress balancer of each node that is out of contact, so that other nodes drop that node's
+    /// forwarded traffic until it is back. Such a node still sends clients to old addresses, which may by now belong to
+    /// any service.
     fn fence_stale_balancers(&mut self) {
         let state = self.state;
         let Some(ingress) = state.ingress() else { return };

@@ -7,8 +7,8 @@ use super::{Pass, drain};
 use crate::placement::Constraint;
 use crate::{ServiceRecord, Slot, State, TaskRecord, Trial, defaults, platforms};
 
-/// The minimum time before a task is replaced. It keeps tasks that fail at once, without a restart delay, from flooding
-/// the store.
+/// The minimum time before a task is replaced. Without this minimum, tasks that fail at once and have no restart delay
+/// would flood the store.
 const SHORTEST_LIFE: Nanos = SECOND / 10;
 
 pub(super) fn replace_ended(

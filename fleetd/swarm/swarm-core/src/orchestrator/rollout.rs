@@ -1,4 +1,5 @@
-//! Rolling updates and rollbacks. Their whole progress is in [`Progress`] and in the [`Trial`]s of tasks.
+//! Performs rolling updates and rollbacks. All of their progress is stored in [`Progress`] and in the [`Trial`]s of
+//! tasks.
 
 use swarm_api::{FailureAction, SECOND, TaskState, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};
 
@@ -102,7 +103,7 @@ fn outdated_slots(state: &State, service: &ServiceRecord, slots: &Slots<'_>) -> 
     outdated.into_iter().map(|task| task.slot.clone()).collect()
 }
 
-/// New tasks that are still starting, or settled less than `period` ago.
+/// Counts the new tasks that are still starting, or that were first seen running or ended less than `period` ago.
 fn unfinished_trials(
     pass: &mut Pass<'_>,
     service: &ServiceRecord,

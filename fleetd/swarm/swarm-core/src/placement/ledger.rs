@@ -1,7 +1,8 @@
 //! Tracks how much of each machine's memory and CPU each kind of workload has reserved.
 //!
-//! Three schedulers share the same machines. Each counts what it has placed itself, because it knows that first and
-//! best, and takes the rest from a [`Ledger`]. So nothing is overlooked, and nothing is counted twice.
+//! Three schedulers share the same machines. Each scheduler counts its own placements itself, because it has the
+//! earliest and most accurate knowledge of them, and reads the other schedulers' reservations from a [`Ledger`]. So
+//! nothing is overlooked, and nothing is counted twice.
 
 use std::collections::BTreeMap;
 

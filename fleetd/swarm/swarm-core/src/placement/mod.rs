@@ -1,6 +1,6 @@
-//! Chooses machines for containers. It knows neither services nor tasks: describe the container as a
-//! [`Request`], the machines as [`Candidate`]s, and call [`Search::place`] once for each copy. A container that has
-//! no copies is placed by a [`Strategy`]. The [`Ledger`] says what other schedulers have reserved.
+//! Chooses machines for containers. This module knows neither services nor tasks. Describe the container as a
+//! [`Request`] and the machines as [`Candidate`]s, then call [`Search::place`] once for each copy. A single container
+//! that is not replicated is placed by a [`Strategy`]. The [`Ledger`] says what other schedulers have reserved.
 //!
 //! This is separate from fleet-core's placement because the filters, their order and their messages are Docker's.
 

@@ -6,10 +6,10 @@ use swarm_api::Labels;
 
 use super::Reservation;
 
-/// Marks a container that the cluster endpoint placed with a reservation. Nodes report only these: any other may have
-/// been started by a unit, which reserves for it already.
+/// The label of a container that the cluster endpoint placed with a reservation. Nodes report only containers with this
+/// label, because any other container may have been started by a unit whose reservation already covers it.
 pub const PLACED_LABEL: &str = "org.rmachine.reserves";
-/// The CPUs that `--cpu-shares` reserved; the engine gets a weight instead.
+/// The label that records how many CPUs `--cpu-shares` reserved. The engine itself gets only a CPU weight.
 pub const CPUS_LABEL: &str = "com.docker.swarm.cpus";
 /// The unit of [`Reservation::nano_cpus`].
 pub const NANOS_PER_CPU: u64 = 1_000_000_000;
