@@ -145,7 +145,7 @@ const CONTAINERS: Headers = &[
     ("Names", "NAMES"),
 ];
 const VOLUMES: Headers = &[("Name", "VOLUME NAME"), ("Links", "LINKS"), ("Size", "SIZE")];
-/// The headers of the build cache table. The table stays empty, because the engine stores what it builds as images.
+/// The headers of the build cache table. This client prints the table without any rows.
 const BUILDS: [&str; 7] = ["CACHE ID", "CACHE TYPE", "SIZE", "CREATED", "LAST USED", "USAGE", "SHARED"];
 
 fn one_by_one(used: &Value, format: &str) -> Result<(), CliError> {

@@ -31,9 +31,11 @@ const SHORTEST_GRACE: Duration = Duration::from_secs(2);
 const MARGIN: Duration = Duration::from_secs(20);
 
 impl Cri {
-    /// Stops all containers gracefully if the machine is shutting down. Any that remain end with the machine.
+    /// Stops all containers gracefully if the machine is shutting down. Containers that are still running afterwards
+    /// end when the machine powers off.
     ///
-    /// `is_machine_stopping` is awaited only if containers run. `extend_timeout` gets the longest time this may take.
+    /// `is_machine_stopping` is awaited only if containers are running. `extend_timeout` is called with the longest
+    /// time that stopping may take.
     pub fn wind_down(
         self: &Arc<Self>,
         is_machine_stopping: BoxFuture<'static, bool>,

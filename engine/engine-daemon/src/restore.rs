@@ -74,7 +74,7 @@ impl Daemon {
         order.push(container);
     }
 
-    /// The containers that must run for this one to start.
+    /// Returns the containers that must be running before the container `record` can start.
     pub(super) fn needed_by(&self, record: &Record) -> Vec<Arc<Container>> {
         let host = &record.host;
         let joined = [&host.network_mode, &host.pid_mode, &host.ipc_mode];

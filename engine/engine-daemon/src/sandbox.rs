@@ -42,7 +42,7 @@ impl Sandbox {
         Sandbox { ns, endpoints: Vec::new(), gateways: None, openings: Openings::default(), journal: None }
     }
 
-    /// The first name with this prefix that no endpoint has or requests.
+    /// Returns the first interface name with this prefix that no endpoint uses or requests.
     fn next_interface(&self, record: &Record, prefix: &str) -> String {
         let used = self.endpoints.iter().map(|(_, endpoint)| endpoint.interface.as_str());
         let used: Vec<&str> =
@@ -134,7 +134,7 @@ impl Daemon {
         Ok((joined_network(program.namespace("net")), file_mounts(&files.dir, readonly)))
     }
 
-    /// Follows a chain of `--network container:` to its end.
+    /// Follows a chain of `--network container:` references, and returns the container that owns the network.
     fn network_owner(&self, mut container: Arc<Container>) -> Arc<Container> {
         // None can join one that was made after it, so this comes to an end.
         loop {
@@ -180,7 +180,7 @@ impl Daemon {
         self.publish_names(record)
     }
 
-    /// The name that the options of the endpoint or of the network give an interface.
+    /// Returns the interface name that the endpoint's or the network's options request, if any.
     fn requested_interface(&self, sandbox: &Sandbox, record: &Record, network: &str) -> Option<String> {
         if let Some(name) = record.networks.get(network).and_then(endpoint::interface_name) {
             return Some(name.to_owned());
@@ -204,7 +204,8 @@ impl Daemon {
         gateways
     }
 
-    /// Joins or leaves the gateway bridge as `gateways` require. It is not listed among the container's networks.
+    /// Connects the container to the gateway bridge, or disconnects it, as `gateways` requires. The gateway bridge is
+    /// not listed among the container's networks.
     fn use_gateway_bridge(
         &self,
         sandbox: &mut Sandbox,
@@ -254,7 +255,7 @@ impl Daemon {
         self.open_firewall(record, sandbox)
     }
 
-    /// Chooses the gateways again once networks have come or gone, and updates ports and names.
+    /// Chooses the gateways again after networks were connected or disconnected, and updates ports and names.
     pub(crate) fn choose_gateways(&self, sandbox: &mut Sandbox, record: &mut Record) -> Result<()> {
         let mut joined = record.clone();
         joined.networks.retain(|name, _| sandbox.endpoints.iter().any(|(own, _)| own == name));
@@ -464,8 +465,8 @@ impl Daemon {
     }
 }
 
-/// Returns the namespace setting for joining another container's network. That network may be the host's, whose sysctls
-/// no container may set.
+/// Returns the namespace setting for joining another container's network. If that network is the host's, returns
+/// `Namespace::Host`, because no container may set the host's sysctls.
 fn joined_network(namespace: std::path::PathBuf) -> Namespace {
     match (rustix::fs::stat(&namespace), rustix::fs::stat("/proc/self/ns/net")) {
         (Ok(joined), Ok(own)) if (joined.st_dev, joined.st_ino) == (own.st_dev, own.st_ino) => {

@@ -1,8 +1,8 @@
 //! Completes or undoes a `network connect` or `disconnect` whose result was never saved.
 //!
 //! The kernel's state changes before the record is saved. In between, a [`Journal`] lists the added and deleted
-//! interfaces by name and MAC address. A repair touches only those interfaces. A journal that remains because the
-//! record cannot be written therefore does not affect an interface that the user adds later, even under the same name.
+//! interfaces by name and MAC address. A repair touches only those interfaces. The journal may be left behind if the
+//! record cannot be written, but it never affects an interface that the user adds later, even under the same name.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -96,7 +96,7 @@ impl Daemon {
 }
 
 impl Stored {
-    /// The interfaces that the engine has changed, and on which the record and the namespace disagree.
+    /// Returns the interfaces that the engine has changed and that are in only one of the record and the namespace.
     fn unsaved(&self, recorded: &BTreeSet<Interface>, present: &BTreeSet<Interface>) -> Vec<Interface> {
         let is_changed = |interface: &&Interface| match self {
             Stored::Changed(changed) => changed.contains(*interface),

@@ -33,10 +33,11 @@ pub enum Ending {
 }
 
 impl Daemon {
-    /// Stops the swarm's daemons and the containers that must not keep running. The API must be served meanwhile,
-    /// because the agent needs it, and so do units that stop their own containers.
+    /// Stops the swarm's daemons and the containers that must not keep running. The caller must keep serving the API
+    /// meanwhile, because both the agent and the units that stop their own containers need it.
     ///
-    /// `is_machine_stopping` is awaited only if containers run. `extend_timeout` gets the longest time this may take.
+    /// `is_machine_stopping` is awaited only if containers are running. `extend_timeout` is called with the longest
+    /// time that stopping may take.
     pub fn wind_down(
         self: &Arc<Self>,
         is_machine_stopping: BoxFuture<'static, bool>,
@@ -130,8 +131,8 @@ impl Daemon {
     }
 }
 
-/// Whether a container has no stop timeout of its own and a first process, such as `sleep`, that will never see the
-/// signal.
+/// Whether waiting for a container to stop is pointless. That is the case if it has no stop timeout of its own, and its
+/// first process (such as `sleep`) will never see the stop signal.
 fn would_wait_in_vain(record: &Record) -> bool {
     let number = signal::parse(&record.config.stop_signal).unwrap_or(signal::TERM);
     record.config.stop_timeout.is_none() && cannot_react(record.state.pid(), number)

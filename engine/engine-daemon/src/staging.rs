@@ -1,8 +1,8 @@
 //! Fills a directory so that a failure or a kill never leaves partial content that looks complete.
 //!
-//! The directory cannot be replaced, because containers may have it mounted. So the files are written to a hidden
-//! directory inside it, whose name says whether they are complete, and then moved up. What a container has written
-//! meanwhile is neither replaced nor deleted.
+//! The directory cannot be replaced, because containers may have it mounted. The files are therefore written to a
+//! hidden subdirectory, whose name says whether they are complete, and then moved up. Files that a container has
+//! written meanwhile are neither replaced nor deleted.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};

@@ -1,7 +1,8 @@
 //! Removes connection tracking entries whose destination is no longer valid.
 //!
-//! A client that keeps sending UDP packets would never follow a published port that has moved, so its conntrack entry
-//! is deleted. That takes a few milliseconds, so a background task does it, in one batch for all ports that have moved.
+//! When a published UDP port moves to another container, a client that keeps sending would stay with the old
+//! destination, so its conntrack entry is deleted. That takes a few milliseconds, so a background task does it, in one
+//! batch for all ports that have moved.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, UdpSocket};

@@ -31,7 +31,8 @@ impl Daemon {
         })
     }
 
-    /// Makes the next attempt of a restart policy, unless the container is stopped or started before.
+    /// Schedules the next attempt of a restart policy. The attempt is skipped if the container is stopped or started
+    /// before `delay` has passed.
     pub(super) fn restart_later(self: &Arc<Self>, container: Arc<Container>, delay: Duration, ticket: u64) {
         let daemon = self.clone();
         tokio::spawn(async move {

@@ -14,7 +14,7 @@ use super::{BoxFuture, Daemon};
 const KILL_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Daemon {
-    /// Sends a signal; after SIGKILL it waits for the program's end.
+    /// Sends a signal to a container. If the signal is SIGKILL, also waits for the program to exit.
     pub fn kill<'a>(
         self: &'a Arc<Self>,
         container: &'a Arc<Container>,

@@ -61,7 +61,7 @@ impl Daemon {
         Box::pin(self.swarm.send(request))
     }
 
-    /// Passes on `init`, `join` or `leave`, and starts or stops fleetd for it.
+    /// Forwards a swarm `init`, `join` or `leave` request to fleetd, starting or stopping fleetd as needed.
     pub fn change_swarm_membership(
         &self,
         request: Request<Bytes>,

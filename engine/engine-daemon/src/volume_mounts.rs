@@ -73,8 +73,8 @@ impl Daemon {
         self.volumes.adopt(users);
     }
 
-    /// Moves a container's restart into the background if it needs a file server, or needs a container that waits for
-    /// one. The engine and other containers then do not wait for it.
+    /// Moves a container's restart into the background if the container needs a file server, or depends on a container
+    /// that is waiting for a file server. This keeps the engine and other containers from waiting for the restart.
     pub(super) fn resume_later(self: &Arc<Self>, container: &Arc<Container>, waiting: &mut Waiting) -> bool {
         let record = container.record().clone();
         let mut remote = self.with_filesystem(&record.mounts);

@@ -1,9 +1,10 @@
 //! Coordinates a machine's published ports with the companion process that opens them on the user's workstation.
 //!
-//! If a port is in use on the workstation, its clients would reach the wrong program. While a companion is attached,
-//! every start therefore claims its ports on the workstation first, and fails if a claim is refused. Containers that
-//! started without a companion, as during a boot, are reviewed when one attaches. Swarm tasks are exempt, because
-//! several machines publish the same port.
+//! If a port is already in use on the workstation, clients would reach the wrong program. While a companion is
+//! attached, every container start therefore claims its ports on the workstation first, and fails if a claim is
+//! refused. Containers that started without a companion, as during a boot, are *reviewed* when a companion attaches:
+//! their ports are claimed then. A container with a conflict is restarted, and stays stopped if that start fails. Swarm
+//! tasks are exempt, because several machines publish the same port.
 //!
 //! The companion is also notified of the ports on which containers in the host's network listen.
 
@@ -31,7 +32,8 @@ use tokio::time::timeout;
 use crate::effects::detached;
 use crate::{BoxFuture, Container, Daemon};
 
-/// How long to wait for a companion to attach or answer. After that, containers run until it answers a review.
+/// How long to wait for a companion to attach or answer. After this timeout, containers run with unchecked ports until
+/// a companion answers their review.
 const COMPANION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The state that the engine sends to a companion as JSON after each change.
@@ -89,7 +91,8 @@ pub(crate) struct Link {
     next_claim: AtomicU64,
     /// Signals that a claim got no answer, so that its container needs a review.
     unanswered: Notify,
-    /// The unreported reasons why reviews stopped containers, by container name. The lock is held during a review.
+    /// For each container that a review has stopped, by name, the reason that has not been reported yet. The lock is
+    /// held during a review.
     stopped: Mutex<BTreeMap<String, String>>,
 }
 
@@ -142,8 +145,8 @@ impl Daemon {
         });
     }
 
-    /// Waits until the containers that started with the engine are reviewed. Returns the stopped containers with the
-    /// reasons.
+    /// Waits until the ports of the containers that started with the engine have been reviewed. Returns the containers
+    /// that were stopped, each with the reason.
     pub fn await_review(self: &Arc<Self>) -> BoxFuture<'_, BTreeMap<String, String>> {
         Box::pin(async move {
             if !self.unchecked().is_empty() {
@@ -174,7 +177,7 @@ impl Daemon {
         all
     }
 
-    /// Reviews the containers now, and after each claim that got no answer. Never returns.
+    /// Reviews the containers' unchecked ports now, and again after each claim that got no answer. Never returns.
     async fn keep_reviewing(self: &Arc<Self>) {
         loop {
             self.review_all().await;

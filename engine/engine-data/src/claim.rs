@@ -18,7 +18,7 @@ use engine_options::Config;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 
-/// The format of the records of containers, networks and volumes.
+/// The format version of the records of containers, networks and volumes.
 const DATA_ROOT: Format = Format(1);
 
 /// How long to wait for a recently killed engine to exit.

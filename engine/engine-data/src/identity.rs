@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Context;
 
-/// The engine's id, made once and kept in the data root.
+/// Returns the engine's ID, which is generated once and stored in the data root.
 pub fn engine_id(data_root: &Path) -> anyhow::Result<String> {
     let path = data_root.join("engine-id");
     if let Ok(id) = std::fs::read_to_string(&path)

@@ -1,8 +1,8 @@
-//! Lets the follower of a log sleep until the log changes.
+//! Lets a reader that follows a log sleep until the log changes.
 //!
 //! All log followers in a process share one inotify instance, because the root user's quota of instances is small and
-//! containers use it too. A watch fires once and is renewed after a pause, so watching a busy log barely slows its
-//! writer.
+//! containers count against that quota too. A watch fires once and is renewed after a pause, so watching a busy log
+//! barely slows its writer.
 
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
@@ -34,7 +34,7 @@ impl Waker {
 }
 
 impl LogWatch {
-    /// Watches the log at `path`, through its rotations.
+    /// Watches the log at `path`, including across log rotations.
     pub fn new(path: &Path) -> (LogWatch, Waker) {
         let (sender, wakeups) = sync_channel(1);
         let waker = Waker { sender: Arc::new(sender) };

@@ -1,8 +1,8 @@
 //! Stores a container's record on disk. The file is replaced at each state change, but is rarely synced.
 //!
 //! A file that replaced another without a sync can be empty after a power cut. The last synced version is therefore
-//! kept until the new version is synced, which happens in the background soon after each change. An acknowledged
-//! container always survives, and loses at most its latest state changes.
+//! kept until the new version is synced, which happens in the background soon after each change. A container whose
+//! creation was acknowledged always survives a power cut, and loses at most its latest state changes.
 
 use std::fs::File;
 use std::io;

@@ -110,8 +110,8 @@ impl VolumeMounts {
         }
     }
 
-    /// Removes the mount point of a volume that is being deleted. Fails while anything is mounted there, so that the
-    /// caller cannot go on to delete the files of a server or disk.
+    /// Removes the mount point of a volume that is being deleted. Fails while anything is mounted there, which stops
+    /// the caller from deleting the files on a mounted server or disk.
     pub(crate) fn remove_mount_point(&self, target: &Path) -> io::Result<()> {
         match fs::remove_dir(target) {
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => return Err(error),
@@ -161,7 +161,8 @@ impl Filesystem {
             .0
     }
 
-    /// Mounts or unmounts until the state matches the users, who may come and go during a system call.
+    /// Mounts or unmounts the filesystem until it is mounted exactly if it has users. This may take several rounds,
+    /// because users can be added or removed during a system call.
     fn change(&self) {
         let mut state = self.state();
         while state.error.is_none() && state.is_mounted == state.users.is_empty() {

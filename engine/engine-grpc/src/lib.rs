@@ -22,8 +22,8 @@ pub use stream::{Data, Receiver, Sender, frame, relay};
 const STREAM_WINDOW: u32 = 2 << 20;
 /// The HTTP/2 flow control window that all streams of a connection share.
 const CONNECTION_WINDOW: u32 = 8 << 20;
-/// A frame budget so high that only the flow control windows apply. Clients send one small frame per file, more than
-/// `h2` allows by default.
+/// The data frame budget for `h2`, set so high that only the flow control windows apply. Clients send one small frame
+/// per file, which would exceed the default budget.
 const FRAME_BUDGET: usize = CONNECTION_WINDOW as usize * 256;
 const PING_INTERVAL: Duration = Duration::from_secs(15);
 /// The time after which a silent peer counts as gone.

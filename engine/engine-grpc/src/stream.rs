@@ -24,14 +24,15 @@ pub struct Data {
     pub data: Bytes,
 }
 
-/// Appends a message in its wire form.
+/// Appends a message to `out` in gRPC's length-prefixed encoding.
 pub fn frame(message: &impl Message, out: &mut Vec<u8>) {
     out.push(0);
     out.extend_from_slice(&(message.encoded_len() as u32).to_be_bytes());
     message.encode(out).expect("a Vec grows");
 }
 
-/// Sends the messages of a call. All clones must be used on one task, since `h2` wakes only the last to wait.
+/// Sends the messages of a call. All clones must be used on one task, because `h2` wakes only the task that waited
+/// last.
 #[derive(Clone)]
 pub struct Sender {
     stream: Arc<Mutex<SendStream<Bytes>>>,
@@ -48,7 +49,7 @@ impl Sender {
         self.send_frames(frames).await
     }
 
-    /// Sends what [`frame`] has collected, as fast as the peer reads.
+    /// Sends the messages that [`frame`] has encoded, as fast as the peer reads them.
     pub async fn send_frames(&self, frames: Vec<u8>) -> Result<(), Status> {
         let mut rest = Bytes::from(frames);
         while !rest.is_empty() {

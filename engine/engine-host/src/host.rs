@@ -11,7 +11,7 @@ pub struct OsRelease {
     pub version: String,
 }
 
-/// Reads os-release; without one the name is `Linux`.
+/// Reads the os-release file. If there is none, the name is `Linux`.
 pub fn os_release() -> OsRelease {
     let read = |path| std::fs::read_to_string(path).ok();
     parse_os_release(&read("/etc/os-release").or_else(|| read("/usr/lib/os-release")).unwrap_or_default())
@@ -42,7 +42,7 @@ fn proc_line(path: &str) -> String {
     std::fs::read_to_string(Path::new("/proc").join(path)).unwrap_or_default().trim().to_owned()
 }
 
-/// Whether this file below /proc/sys holds 1.
+/// Whether the sysctl at `path`, relative to /proc/sys, is set to 1.
 pub fn sysctl_on(path: &str) -> bool {
     proc_line(&format!("sys/{path}")) == "1"
 }

@@ -59,7 +59,7 @@ impl Source {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// This many bytes of data follow, then (when chunked) the end of the chunk.
+    /// `left` bytes of data follow. If the body is chunked, the end of the chunk comes after them.
     Data {
         left: u64,
         chunked: bool,
@@ -70,7 +70,7 @@ enum State {
     Done,
 }
 
-/// A request's body. Reading at its end gives end of file; the connection stays usable.
+/// A request's body. A read at the end of the body returns end of file, and the connection stays usable.
 pub struct Body {
     source: Option<Source>,
     state: State,

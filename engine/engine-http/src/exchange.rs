@@ -21,7 +21,8 @@ const WRITE_LIMIT: Duration = Duration::from_secs(300);
 const READ_AHEAD: usize = 64 * 1024;
 /// How long to wait for a client to read the response headers of a hijacked connection before the raw stream begins.
 const HEAD_LIMIT: Duration = Duration::from_millis(500);
-/// The fixed delay after a hijack's head, on transports that cannot tell whether the client has read it.
+/// The fixed delay after sending the response headers of a hijack, on transports that cannot detect whether the client
+/// has read them.
 const HEAD_GRACE: Duration = Duration::from_millis(3);
 
 /// The state of the connection after an exchange.
@@ -65,7 +66,7 @@ impl Hijacked {
 /// Waits until the client has read the response head of a hijack.
 ///
 /// Docker's Python SDK reads the head through a buffer, but reads the stream directly, so it loses data that arrives
-/// with the head. Docker is too slow to trigger this.
+/// together with the head. dockerd is too slow to trigger this bug.
 pub struct HeadRead {
     pending: Option<Option<Drained>>,
 }
@@ -116,7 +117,7 @@ impl Exchange {
         self.outcome != Outcome::Unanswered
     }
 
-    /// Answers with `bytes`. To a HEAD request the headers alone are sent.
+    /// Responds with `bytes` as the body. For a HEAD request, only the headers are sent.
     pub async fn reply(&mut self, status: StatusCode, content_type: &str, bytes: &[u8]) -> io::Result<()> {
         let mut head = self.status_line(status);
         let bodiless = status == StatusCode::NO_CONTENT || status == StatusCode::NOT_MODIFIED;
@@ -174,7 +175,7 @@ impl Exchange {
         self.hand_over(head).await
     }
 
-    /// Takes the connection over for another protocol, with these fields in the answer's head.
+    /// Takes over the connection for another protocol. `fields` are added to the response headers.
     pub async fn upgrade(&mut self, protocol: &str, fields: &[(&str, &str)]) -> io::Result<Hijacked> {
         let mut head = BytesMut::from("HTTP/1.1 101 Switching Protocols\r\n");
         push_field(&mut head, "Upgrade", protocol.as_bytes());

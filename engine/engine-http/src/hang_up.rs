@@ -1,9 +1,9 @@
 //! Detects whether a client that has closed its input is still waiting for output or has disconnected.
 //!
-//! A read cannot detect that a half-closed client is gone, but an empty write can. It fails on a Unix socket that the
-//! peer has closed, and on a TCP connection whose keepalive has failed. TLS swallows empty writes but passes on
-//! flushes. [`Probed`] therefore wraps the socket itself, and turns the flush of an idle connection into an empty
-//! write.
+//! A read cannot detect that a half-closed client is gone, but an empty write can. Such a write fails on a Unix socket
+//! that the peer has closed, and on a TCP connection whose keepalive has failed. The TLS layer discards empty writes
+//! but passes on flushes. [`Probed`] therefore wraps the socket itself, and turns the flush of an idle connection into
+//! an empty write.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -18,7 +18,8 @@ use tokio::time::{Instant, sleep};
 use crate::BoxWrite;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// The idle time before a keepalive. By then, a Linux peer has forgotten a closed connection and rejects the keepalive.
+/// The idle time before a TCP keepalive is sent. After this time, a Linux peer has forgotten a connection that it
+/// closed, and so rejects the keepalive.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// Waits until the client disconnects. This works only if the writer wraps a [`Probed`] socket.

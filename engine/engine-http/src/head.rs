@@ -2,7 +2,7 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
-/// At most this many header fields are read; more is refused with 431.
+/// The maximum number of header fields in a request. A request with more is rejected with status 431.
 const MAX_HEADERS: usize = 100;
 
 /// A parsed request head.
@@ -67,7 +67,8 @@ impl Head {
         self.headers.contains_key(http::header::UPGRADE)
     }
 
-    /// Determines the body's framing. Rejects both framings at once, or a non-numeric size, as request smuggling.
+    /// Determines the body's framing. A request that has both framings, or a non-numeric length, is rejected as request
+    /// smuggling.
     pub(crate) fn framing(&self) -> Result<Framing, HeadError> {
         let coded = self.headers.get_all(http::header::TRANSFER_ENCODING);
         let mut lengths = self.headers.get_all(http::header::CONTENT_LENGTH).iter();

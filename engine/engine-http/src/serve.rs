@@ -27,7 +27,7 @@ const LINGER: Duration = Duration::from_millis(500);
 pub struct Limits {
     /// How long a connection may idle between requests.
     pub idle: Duration,
-    /// How long the head of a request may take from its first byte.
+    /// How long a request's head may take to arrive, counted from its first byte.
     pub head: Duration,
     /// The largest head, in bytes.
     pub head_bytes: usize,
@@ -88,7 +88,8 @@ pub async fn serve_connection<H: Handler>(
     }
 }
 
-/// The two ends of the connection after a reply, if it can carry another request.
+/// Takes back the reading and writing ends of the connection after a reply. Returns `None` if the connection cannot
+/// carry another request.
 async fn reclaim(mut exchange: Exchange) -> io::Result<Option<(Source, BoxWrite)>> {
     if exchange.outcome != Outcome::Answered {
         return Ok(None);
@@ -242,7 +243,8 @@ mod tests {
         assert!(got.ends_with("\r\n\r\nearly"), "{got}");
     }
 
-    /// Uses a real socket, where closing with unread input would discard the response.
+    /// Checks that a client that is still sending can read its response. Uses a real socket, where closing with unread
+    /// input would discard the response.
     #[tokio::test]
     async fn a_client_that_still_sends_reads_its_answer() {
         let (near, far) = tokio::net::UnixStream::pair().unwrap();

@@ -162,7 +162,7 @@ impl<T> Hashing<T> {
         self.count
     }
 
-    /// The inner value, the digest of everything that passed, and its length.
+    /// Returns the inner reader or writer, with the digest and the length of all bytes that passed through.
     pub fn finish(self) -> (T, Digest, u64) {
         (self.inner, self.hasher.finish(), self.count)
     }

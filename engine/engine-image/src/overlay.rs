@@ -59,7 +59,8 @@ pub fn mount_at(lowers: &[PathBuf], upper: Option<Upper<'_>>, mount_point: &Path
     mount_by_options(lowers, upper.as_ref(), mount_point)
 }
 
-/// Whether a kernel release should accept lower directories one at a time. An unrecognised release is assumed to.
+/// Whether this kernel release accepts lower directories one at a time. Assumes that it does if the release cannot be
+/// parsed.
 fn takes_lowers_one_by_one(release: &str) -> bool {
     let mut numbers = release.split(['.', '-']).map_while(|word| word.parse::<u32>().ok());
     numbers.next().zip(numbers.next()).is_none_or(|version| version >= (6, 5))
@@ -95,7 +96,8 @@ fn mount_by_descriptor(lowers: &[PathBuf], upper: Option<&Upper<'_>>) -> rustix:
     fsmount(context.as_fd(), FsMountFlags::FSMOUNT_CLOEXEC, attributes)
 }
 
-/// The options that are disabled regardless of the kernel's defaults, so that layers mean the same on every machine.
+/// The overlayfs options that are disabled regardless of the kernel's defaults, so that a layer is interpreted the same
+/// way on every machine.
 const FIXED_OPTIONS: &[(&str, &str)] = &[("redirect_dir", "off"), ("metacopy", "off"), ("index", "off")];
 
 /// Reopens the `O_PATH` descriptor from `fsmount`, so that the directory can be listed.

@@ -29,8 +29,8 @@ pub fn remove_all(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
     remove_with(parent, name, unlink)
 }
 
-/// Deletes an entry and everything below it, but fails at a mount point. The kernel protects only mount points in the
-/// caller's namespace, and would detach a container's.
+/// Deletes an entry and everything below it, but fails at a mount point. The explicit check is needed because the
+/// kernel protects only mount points in the caller's namespace, and would detach a container's mount.
 pub(crate) fn remove_unless_mounted(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
     remove_with(parent, name, |parent, name| {
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;

@@ -12,8 +12,8 @@ pub const OPTION: &str = "encrypted";
 /// The network plugin that a node reports if it can encrypt.
 pub const PLUGIN: &str = "overlay-encrypted";
 
-/// The bit that marks the stored VNI of an encrypted network. A VNI has 24 bits, so the kernel rejects the tunnel of an
-/// older release that does not know the mark. That release therefore cannot send in the clear.
+/// The bit that marks the stored VNI of an encrypted network. A VNI has only 24 bits, so if an older release that does
+/// not know the mark creates the tunnel, the kernel rejects it. That release therefore cannot send unencrypted traffic.
 pub const MARK: u32 = 1 << 24;
 
 /// The public keys of other nodes in hexadecimal, by their data path addresses.

@@ -67,8 +67,8 @@ pub struct Config {
     pub labels: Vec<String>,
     /// The TLS settings. With `None`, TCP sockets use plain HTTP, which the user must request explicitly.
     pub tls: Option<Tls>,
-    /// The address that dockerd listens on for `--tlsverify` without `-H`. There is no default for `--tls` alone,
-    /// because any local user could connect.
+    /// The default address to listen on for `--tlsverify` without `-H`, as in dockerd. There is no default for `--tls`
+    /// alone, because any local user could connect.
     pub default_tls_address: Option<&'static str>,
     pub bridge: Option<String>,
     pub bip: Option<String>,

@@ -36,7 +36,8 @@ struct Inner {
 }
 
 impl Container {
-    /// Takes over a shim that answers on `control`. The sender is for [`watch_end`].
+    /// Creates the handle for a container whose shim is connected through `control`. Pass the returned sender to
+    /// [`watch_end`].
     pub(crate) fn new(
         state: PathBuf,
         spec: Spec,
@@ -294,7 +295,7 @@ impl std::fmt::Debug for Container {
     }
 }
 
-/// Awaits the container's end on a connection of its own.
+/// Waits for the container to exit, using a dedicated connection to the shim.
 pub(crate) async fn watch_end(mut channel: Channel, state: PathBuf, sender: watch::Sender<Option<Exit>>) {
     let exit = match channel.reply().await {
         Ok(Reply::Exited { exit }) => exit,
@@ -303,7 +304,8 @@ pub(crate) async fn watch_end(mut channel: Channel, state: PathBuf, sender: watc
     sender.send_replace(Some(exit));
 }
 
-/// Returns the exit status of a container whose shim is gone: the status that the shim stored, or else a kill.
+/// Returns the exit status of a container whose shim is gone. This is the status that the shim stored or, if there is
+/// none, the status of a process killed by SIGKILL.
 pub(crate) fn lost(state: &Path) -> Exit {
     if let Some(exit) = read_exit(state) {
         return exit;

@@ -5,9 +5,8 @@ use std::path::PathBuf;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RuntimeError {
-    /// The container or its program could not be set up or executed. The
-    /// message is Docker's inner sentence, e.g.
-    /// `exec: "nosuch": executable file not found in $PATH`.
+    /// The container or its program could not be set up or executed. The message is the innermost part of Docker's
+    /// error message, such as `exec: "nosuch": executable file not found in $PATH`.
     #[error("{message}")]
     Start {
         /// The exit code: 126 or 127 if the program could not be executed, and 128 for any other failure.

@@ -1,7 +1,7 @@
-//! Loads the modules of iptables-legacy for containers that may use it.
+//! Loads the kernel modules of iptables-legacy for containers that may use it.
 //!
 //! The kernel loads tables, matches and targets on demand, but not `ip_tables` and `ip6_tables`. On a host, `iptables`
-//! runs `modprobe` for them, which a container cannot do.
+//! runs `modprobe` to load these two modules, which a container cannot do.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;

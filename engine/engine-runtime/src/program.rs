@@ -18,8 +18,8 @@ const SQUASHFS_MAGIC: i64 = 0x7371_7368;
 /// Where the shim's program comes from.
 #[derive(Debug, Clone, Default)]
 pub enum ShimProgram {
-    /// Uses `engine-shim` in the running program's directory, or above it for test binaries. Otherwise runs the current
-    /// program (hostbox) under that name.
+    /// Uses `engine-shim` from the running program's directory or, for test binaries, from the parent directory. If
+    /// there is none, runs the current program (hostbox) under the name `engine-shim`.
     #[default]
     Sibling,
     File(PathBuf),
@@ -44,7 +44,7 @@ impl SealedProgram {
         Ok(Self { file, memory })
     }
 
-    /// Returns a path to execute, valid in this process and at the exec of its children.
+    /// Returns the path to execute. The path is valid in this process, and in its children until they call exec.
     pub(crate) fn path(&self) -> io::Result<PathBuf> {
         let memory = match self.memory.get() {
             Some(memory) => memory,

@@ -113,7 +113,7 @@ impl Runtime {
         self.prepare_with(spec, secret_env, None).await
     }
 
-    /// [`Runtime::prepare`] for a pod's sandbox or one of its containers.
+    /// Works like [`Runtime::prepare`] for a pod's sandbox or one of the pod's containers.
     pub async fn prepare_in_pod(&self, spec: &Spec, options: &PodOptions) -> Result<Container, RuntimeError> {
         self.prepare_with(spec, &[], Some(options)).await
     }

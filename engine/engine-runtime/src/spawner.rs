@@ -1,8 +1,9 @@
 //! Spawns shims from a thread with a descriptor table of its own.
 //!
-//! A new process copies its parent's descriptors and closes them one by one, and the engine has several for each
-//! container. This thread has four: the socket on which it receives a shim's stdin, the shim's stdout, stderr and the
-//! program. No descriptor of the engine is valid on it, so it runs nothing else and does not log.
+//! A new process copies its parent's descriptors and closes them one by one, and the engine has several descriptors for
+//! each container. The spawner thread has only four: the socket on which it receives a shim's stdin, the shim's stdout,
+//! stderr and the program. None of the engine's descriptors is valid on this thread, so the thread runs nothing else
+//! and does not log.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -18,7 +19,7 @@ use engine_shim::{empty_namespace, sys};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// The program's descriptor on the thread and in its children.
+/// The descriptor number of the shim's executable, on the spawner thread and in its children.
 const PROGRAM: i32 = 3;
 
 /// A handle to the thread that spawns shims. Dropping the handle ends the thread.

@@ -19,10 +19,10 @@ pub(crate) fn fork_into(dir: Option<&Path>, namespaces: i32) -> Result<Option<i3
         .during(|| "clone3".into())
 }
 
-/// Forks into a running container's cgroup, or else into that of its first process.
+/// Forks into a running container's cgroup. If that fails, forks into the cgroup of the container's first process.
 ///
-/// A cgroup cannot accept processes once controllers are enabled for its children. systemd, dockerd and buildkitd
-/// enable them.
+/// The fallback is needed because a cgroup cannot accept processes once controllers are enabled for its children, which
+/// systemd, dockerd and buildkitd do inside a container.
 pub(crate) fn fork_beside(cgroup: &Cgroup, first_process: i32) -> Result<Option<i32>, Failure> {
     fork_into(cgroup.v2.as_deref(), 0).or_else(|failure| {
         let listing = std::fs::read_to_string(format!("/proc/{first_process}/cgroup")).unwrap_or_default();
@@ -30,8 +30,8 @@ pub(crate) fn fork_beside(cgroup: &Cgroup, first_process: i32) -> Result<Option<
     })
 }
 
-/// Joins the v1 cgroups through `tasks`. A single-threaded process thus avoids the kernel's global lock, which costs
-/// ten milliseconds with `cgroup.procs`.
+/// Joins the v1 cgroups through their `tasks` files. For a single-threaded process, this avoids the kernel's global
+/// lock, which makes a write to `cgroup.procs` take ten milliseconds.
 pub(crate) fn join_v1(cgroup: &Cgroup) -> Result<(), Failure> {
     for dir in &cgroup.v1 {
         let file = dir.join("tasks");

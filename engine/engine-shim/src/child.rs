@@ -1,4 +1,4 @@
-//! The container's first process, from the clone to the exec of its program.
+//! The code of the container's first process, from the clone to the exec of its program.
 //!
 //! This code runs in the child and reports to the shim over a packet socket. It first sends [`PREPARED`] with warnings
 //! and the terminal's master. Once the shim lets it start, either exec closes the socket or the child sends [`FAILED`].
@@ -52,7 +52,7 @@ pub(crate) struct Stdio {
     pub stderr: Option<OwnedFd>,
 }
 
-/// Opened namespaces to enter.
+/// The open descriptors of the namespaces that the process will enter.
 pub(crate) struct Joined {
     namespaces: Vec<(OwnedFd, i32)>,
 }
@@ -190,7 +190,7 @@ pub(crate) fn prepare<'a>(
     Ok(Ready { process, user, root, is_in_cwd })
 }
 
-/// A process that has only to drop its privileges and execute its program.
+/// A process whose only remaining steps are to drop its privileges and execute its program.
 pub(crate) struct Ready<'a> {
     pub process: &'a Process,
     pub user: User,

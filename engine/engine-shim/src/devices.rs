@@ -56,7 +56,8 @@ pub(crate) fn bind_console(dev: &OwnedFd, terminal: &OwnedFd) -> io::Result<()> 
     unless_present(bind(dev, "console", &sys::clone_tree(terminal.as_fd(), "", false)?))
 }
 
-/// Mounts the terminal over the console of a bound `/dev`, if there is one and the host would not see the mount.
+/// Mounts the terminal over `/dev/console` in a bind-mounted `/dev`. Does nothing if that file is missing, or if the
+/// mount would propagate to the host.
 pub(crate) fn cover_console(spec: &Spec, root: &SafeRoot, terminal: &OwnedFd) -> io::Result<()> {
     let mut binds = spec.mounts.iter().filter(|mount| lexical(&mount.target) == "/dev");
     let is_shared = binds.any(|mount| propagation_flags(mount.propagation).0 == libc::MS_SHARED);

@@ -19,7 +19,8 @@ use crate::sys;
 
 const NSFS_MAGIC: i64 = 0x6e73_6673;
 
-/// Creates the namespace; `mount_point` is any directory. Fails where containers could not use it.
+/// Creates the empty namespace. `mount_point` may be any directory. Fails on a system where containers could not use
+/// the namespace.
 pub fn create(mount_point: &Path) -> io::Result<OwnedFd> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().spawn_scoped(scope, || move_this_thread(mount_point))?;
@@ -65,10 +66,11 @@ pub(crate) fn suits(spec: &Spec, pod: Option<&PodOptions>) -> bool {
         && !pod.is_some_and(|pod| pod.sandbox)
 }
 
-/// Returns whether a start that failed like this may succeed from a copy of the host's namespace.
+/// Returns whether a start that failed with `failure` may succeed if it is retried from a copy of the host's mount
+/// namespace.
 ///
-/// A bind of `/` or `/run` can include mount namespaces that are pinned to files, such as snapd's. The kernel refuses to
-/// attach those with `ELOOP`, but leaves them out when it copies a namespace.
+/// A bind mount of `/` or `/run` can include mount namespaces that are pinned to files, such as snapd's. The kernel
+/// refuses to attach such mounts with `ELOOP`, but leaves them out when it copies a namespace.
 pub(crate) fn may_have_caused(failure: &Failure) -> bool {
     failure.message.ends_with(&sys::errno_text(&io::Error::from_raw_os_error(libc::ELOOP)))
 }

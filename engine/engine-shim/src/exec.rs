@@ -10,7 +10,7 @@ use crate::rootpath::SafeRoot;
 use crate::spec::{ExecSpec, Namespace, Spec};
 use crate::{cgroup, sys};
 
-/// Starts the session; the program runs when this returns.
+/// Starts an exec session. The session's program is running when this returns.
 pub(crate) fn start(spec: &Spec, container: i32, exec: &ExecSpec) -> Result<(i32, Ends), Failure> {
     let target = sys::pidfd_open(container).during(|| "finding the container's process".into())?;
     let (ends, stdio) = if exec.process.tty {

@@ -16,7 +16,7 @@ pub(crate) fn explain(path: &[u8]) -> Option<String> {
     advice(architecture(&head)?, NATIVE)
 }
 
-/// Reads the start of a file, as far as the kernel examines it for an exec.
+/// Reads as much of the start of a file as the kernel examines for an exec.
 fn head_of(path: &[u8]) -> Option<Vec<u8>> {
     let mut head = Vec::new();
     File::open(OsStr::from_bytes(path)).ok()?.take(256).read_to_end(&mut head).ok()?;

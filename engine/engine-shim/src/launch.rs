@@ -11,7 +11,7 @@ use crate::pod::PodOptions;
 use crate::spec::{Namespace, Spec, Stdin, UserNamespace};
 use crate::{cgroup, empty_namespace, sys};
 
-/// Longest packet from a child: an error message or warnings.
+/// The maximum size of a packet from a child, which holds an error message or warnings.
 const PACKET: usize = 64 * 1024;
 
 /// The shim's ends of a process's streams.
@@ -19,7 +19,7 @@ const PACKET: usize = 64 * 1024;
 pub(crate) struct Ends {
     pub master: Option<OwnedFd>,
     /// The terminal's slave, kept open while the process runs. Otherwise the master would report EOF whenever no
-    /// process has the terminal open, and systemd opens `/dev/console` only to write a line.
+    /// process has the terminal open. That happens with systemd, which opens `/dev/console` only to write a line.
     pub slave: Option<OwnedFd>,
     pub stdin: Option<OwnedFd>,
     pub stdout: Option<OwnedFd>,

@@ -17,10 +17,10 @@ use crate::spec::Log;
 use crate::sys;
 use crate::timestamp::Clock;
 
-/// Longest part of a line written as one entry.
+/// The maximum number of bytes of a line that are written as one entry.
 const LONGEST: usize = 16 * 1024;
-/// Longest line of a pod whose parts are written together. kubelet joins a part with whichever
-/// entry follows it, even if that belongs to the other stream.
+/// The maximum length of a pod's log line whose parts are written consecutively. They are kept together because kubelet
+/// joins a part with whichever entry follows it, even if that entry belongs to the other stream.
 const LONGEST_POD_LINE: usize = 16 * LONGEST;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -13,8 +13,8 @@ use crate::sys;
 /// hold a renamed directory in full, not a redirect to a lower layer.
 const FIXED_OPTIONS: [(&str, &str); 3] = [("redirect_dir", "off"), ("metacopy", "off"), ("index", "off")];
 
-/// Mounts `lower` (topmost first) under `upper`. `volatile` skips every sync, so reuse a volatile layer only if there
-/// was no power loss since, or if losing data is acceptable.
+/// Mounts an overlay with `upper` on top of `lower` (topmost first). `volatile` skips every sync, so reuse a volatile
+/// layer only if there has been no power loss since, or if losing data is acceptable.
 pub fn mount(lower: &[PathBuf], upper: &Path, work: &Path, volatile: bool) -> io::Result<OwnedFd> {
     mount_with(lower, upper, work, volatile, true)
 }

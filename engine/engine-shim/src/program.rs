@@ -16,7 +16,7 @@ use crate::spec::{Process, Rlimit};
 use crate::sys;
 use crate::user::{self, User};
 
-/// Longest passwd or group file that is read.
+/// The maximum size of a passwd or group file that is read.
 const LARGEST_PASSWD: u64 = 16 * 1024 * 1024;
 
 /// Looks the user up in the files of this root.
@@ -30,8 +30,8 @@ pub(crate) fn find_user(root: &SafeRoot, process: &Process) -> Result<User, Fail
         .map_err(|message| Failure::new(crate::failure::SETUP, message))
 }
 
-/// Sets resource limits. Raising a hard limit needs CAP_SYS_RESOURCE; without
-/// it the highest possible value is used, and a warning returned.
+/// Sets resource limits. Raising a hard limit needs CAP_SYS_RESOURCE. Without that capability, the highest possible
+/// value is used and a warning is returned.
 pub(crate) fn set_limits(limits: &[Rlimit]) -> Result<Vec<String>, Failure> {
     let mut warnings = Vec::new();
     for limit in limits {
@@ -95,7 +95,7 @@ pub(crate) fn set_oom_score(score: Option<i32>) -> Option<String> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Then {
     /// The process executes a program. It keeps the container's capabilities until `execve` clears them for non-root
-    /// users. Under `no_new_privs`, a program gets its file capabilities only this way.
+    /// users. This is necessary for a program to get its file capabilities under `no_new_privs`.
     Exec,
     /// The process continues in the shim's code without an exec.
     Stay,
@@ -192,7 +192,7 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    /// Finds the program of `process`, as this user, in this root.
+    /// Finds the program of `process`, searching as the current user in the current root.
     pub(crate) fn find(process: &Process, home: &str) -> Result<Self, Failure> {
         let name = process.args.first().map_or("", String::as_str);
         let env = environment(process, home);

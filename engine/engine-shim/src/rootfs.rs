@@ -1,9 +1,8 @@
 //! Builds the container's file system, inside its new mount namespace.
 //!
-//! Nothing is mounted by path: every target is first opened inside the new
-//! root ([`SafeRoot`]) and the mount moved onto that handle, so a symbolic link
-//! exchanged by another container in a shared volume changes nothing. `/proc`,
-//! `/sys` and `/dev` go onto real directories only.
+//! Nothing is mounted by path. Every target is first opened inside the new root ([`SafeRoot`]), and the mount is then
+//! moved onto that handle. Another container therefore cannot redirect a mount by swapping a symbolic link in a shared
+//! volume. `/proc`, `/sys` and `/dev` are mounted only on real directories.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -195,7 +194,7 @@ fn mount_proc(root: &SafeRoot) -> Result<OwnedFd, Failure> {
     Ok(proc)
 }
 
-/// Makes and opens `/proc`, `/sys` or `/dev`: never through a symbolic link.
+/// Creates and opens `/proc`, `/sys` or `/dev`, without following symbolic links.
 pub(crate) fn standard_target(root: &SafeRoot, name: &str) -> Result<OwnedFd, Failure> {
     let refused = || {
         Failure::new(SETUP, format!("filesystem {name:?} must be mounted on ordinary directory \"/{name}\""))

@@ -37,7 +37,8 @@ struct Peer {
 }
 
 impl Reachability {
-    /// Watches the machines that share a service of these networks with another machine.
+    /// Starts watching each remote machine that hosts backends of a service whose backends span several machines in
+    /// these networks.
     pub(super) fn watch(&mut self, networks: &[(&String, &Network)]) {
         let mut previous = std::mem::take(&mut self.peers);
         for (id, network) in networks {

@@ -18,10 +18,11 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// The maximum number of ports reported per container.
 const MAX_PORTS: usize = 256;
-/// The first port that Linux assigns to clients. A UDP client's socket looks the same as a server's.
+/// The first ephemeral port, from which Linux assigns ports to clients. UDP sockets at or above this port are ignored,
+/// because a UDP client's socket looks the same as a server's.
 const FIRST_EPHEMERAL: u16 = 32768;
-/// The ports of DHCP, SSDP and mDNS, which are skipped. They need broadcasts, which are not forwarded, and the
-/// workstation uses them itself.
+/// The ports of DHCP, SSDP and mDNS, which are not reported. These protocols need broadcasts, which are not forwarded,
+/// and the workstation uses the ports itself.
 const BROADCAST_PORTS: [u16; 4] = [67, 68, 1900, 5353];
 
 /// Listening sockets, by inode.

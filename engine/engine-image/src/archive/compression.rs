@@ -27,13 +27,14 @@ impl Compression {
 }
 
 const BUFFER: usize = 256 * 1024;
-/// The largest accepted zstd window, that of `zstd --long=29`, which needs 512 MiB to unpack.
+/// The base-2 logarithm of the largest accepted zstd window. This is the window of `zstd --long=29`, which needs 512
+/// MiB to unpack.
 const ZSTD_WINDOW_LOG: u32 = 29;
 
 /// A stream whose first bytes were read and put back.
 pub(crate) type Peeked<R> = io::Chain<io::Cursor<Vec<u8>>, R>;
 
-/// Detects the compression of a stream, however small its first buffer is.
+/// Detects the compression of a stream, even if the first read returns only a few bytes.
 pub(crate) fn peek<R: BufRead>(mut inner: R) -> io::Result<(Compression, Peeked<R>)> {
     let mut start = Vec::new();
     inner.by_ref().take(6).read_to_end(&mut start)?;

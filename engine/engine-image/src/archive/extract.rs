@@ -101,7 +101,7 @@ struct Extractor<'a> {
     root: BorrowedFd<'a>,
     options: &'a ExtractOptions,
     is_strict: bool,
-    /// The directory the last entry went to.
+    /// The path and descriptor of the parent directory of the last extracted entry.
     parent: Option<(PathBuf, OwnedFd)>,
     directory_times: Vec<(PathBuf, Timestamps)>,
     total: Extracted,

@@ -67,7 +67,8 @@ pub fn pack_entry<W: Write>(
     packer.entry(parent, name, renamed.as_bytes())
 }
 
-/// Fails if [`pack_entry`] would find the tree too deep. A stream that has begun can no longer report that.
+/// Fails if the tree is too deep for [`pack_entry`]. This is checked in advance, because the error cannot be reported
+/// once the stream has begun.
 pub fn check_depth(parent: BorrowedFd<'_>, name: &OsStr, renamed: &OsStr) -> io::Result<()> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     // Other errors are left to the packing.

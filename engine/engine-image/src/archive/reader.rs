@@ -26,7 +26,7 @@ pub trait Watch {
     }
 }
 
-/// Watches nothing.
+/// A [`Watch`] that ignores everything.
 pub struct NoWatch;
 
 impl Watch for NoWatch {
@@ -161,7 +161,8 @@ impl<R: BufRead, W: Watch> Reader<R, W> {
         Ok(bytes)
     }
 
-    /// Reads what follows the end marker, so that a digest covers the whole stream. Gives the reader back.
+    /// Reads the data after the end marker, so that a digest covers the whole stream. Returns the inner reader and the
+    /// watcher.
     pub fn finish(mut self) -> io::Result<(R, W)> {
         loop {
             let buffer = self.inner.fill_buf()?;
@@ -188,7 +189,7 @@ impl<R: BufRead, W: Watch> Reader<R, W> {
         Ok(())
     }
 
-    /// The next header block; none at the end marker or the end of the stream.
+    /// Reads the next header block. Returns `None` at the end marker or at the end of the stream.
     fn header_block(&mut self) -> io::Result<Option<[u8; BLOCK]>> {
         let mut zeros = 0;
         loop {

@@ -67,8 +67,8 @@ impl Auth {
         serde_json::from_slice(bytes)
     }
 
-    /// Reads a mirror's credentials from `HOST/auth.json` in `certs.d`, since clients send only Docker Hub's
-    /// credentials with a pull.
+    /// Reads a mirror's credentials from `HOST/auth.json` in `certs.d`. They cannot come from the client, which sends
+    /// only Docker Hub's credentials with a pull.
     pub(super) fn of_mirror(certificates: &Path, host: &str) -> Result<Self, ImageError> {
         let path = certificates.join(host).join("auth.json");
         let text = match text_input::read(&path) {

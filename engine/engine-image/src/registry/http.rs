@@ -105,7 +105,8 @@ impl Http {
         })
     }
 
-    /// Executes a request, allowing for idle connections that a NAT or proxy has dropped, which shows only on use.
+    /// Executes a request. A safe request is retried if it fails on an idle connection that a NAT or proxy has dropped,
+    /// which can be detected only by using the connection.
     async fn execute(&self, request: Request) -> reqwest::Result<reqwest::Response> {
         let is_dropped =
             |error: &reqwest::Error| error.is_request() && !error.is_connect() && !error.is_timeout();
@@ -224,7 +225,7 @@ fn request_error(method: &Method, url: &Url, reason: &str, status: u16) -> Image
     registry_error(format!("{first}{} \"{}\": {reason}", rest.to_lowercase(), without_secrets(url)), status)
 }
 
-/// Formats a URL for messages without its query, which in a storage URL holds the signature.
+/// Formats a URL for messages. The query is omitted, because in a signed storage URL it contains the signature.
 fn without_secrets(url: &Url) -> String {
     format!("{}{}", url.origin().ascii_serialization(), url.path())
 }

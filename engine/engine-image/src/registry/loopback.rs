@@ -1,5 +1,6 @@
-//! On a machine that runs on a workstation, `localhost` means the machine's registry if one is listening, and otherwise
-//! the workstation's. The name resolves to both addresses, so image names, logins and redirects need no changes.
+//! Resolves `localhost` for registries on a machine that runs on a workstation. The name means the machine's own
+//! registry if one is listening, and otherwise the workstation's registry. It resolves to both addresses, so image
+//! names, logins and redirects need no changes.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -32,8 +33,8 @@ pub(super) fn extend(client: ClientBuilder, host: &str) -> ClientBuilder {
     client.resolve_to_addrs(NAME, &all).resolve_to_addrs(host_name(host), &all)
 }
 
-/// Replaces a loopback address in a request's URL with the name, because literal addresses bypass the resolver. The
-/// server still sees the address.
+/// Replaces a loopback address in a request's URL with `localhost`, because literal addresses bypass the resolver. The
+/// `Host` header keeps the address.
 pub(super) fn connect_by_name(request: &mut Request) {
     if request.url().host_str() == Some(ADDRESS)
         && let Ok(host) = HeaderValue::from_str(request.url().authority())

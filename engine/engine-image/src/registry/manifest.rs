@@ -17,7 +17,7 @@ pub(super) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+jso
 pub(super) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 pub(super) const CONFIG: &str = "application/vnd.docker.container.image.v1+json";
 pub(super) const OCI_CONFIG: &str = "application/vnd.oci.image.config.v1+json";
-/// Types of an image's configuration. Old registries and tools wrote the last four.
+/// The accepted media types of an image's configuration. The last four come from old registries and tools.
 const CONFIGS: [&str; 6] =
     [CONFIG, OCI_CONFIG, "application/octet-stream", "application/json", "text/html", ""];
 const LARGEST: usize = 4 << 20;
@@ -128,7 +128,7 @@ impl Session {
         Ok(Raw { digest, media_type, bytes })
     }
 
-    /// The manifest for a platform, through an index if there is one.
+    /// Returns the image manifest for a platform. If `top` is an index, the manifest is selected from it.
     pub(super) async fn image_manifest(&self, top: Raw, platform: Option<&Platform>) -> Result<Manifest> {
         let mut raw = top;
         for _ in 0..4 {

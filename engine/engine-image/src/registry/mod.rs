@@ -148,7 +148,7 @@ impl Registry {
         Self { inner: Arc::new(inner), names_images: true, timing: Timing::default() }
     }
 
-    /// A client with other pauses and timeouts.
+    /// Returns a copy of this client with different pauses and timeouts.
     #[must_use]
     pub fn with_timing(&self, timing: Timing) -> Self {
         Self { timing, ..self.clone() }

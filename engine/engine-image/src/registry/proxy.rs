@@ -8,7 +8,7 @@ use super::{Proxies, in_network, transport};
 
 const SCHEMES: [&str; 6] = ["http", "https", "socks4", "socks4a", "socks5", "socks5h"];
 
-/// The routes of the client for one registry host.
+/// The proxy routing rules of the client for one registry host.
 pub(super) struct Routes {
     proxies: Proxies,
     bypassed: String,

@@ -154,7 +154,7 @@ impl Registry {
     }
 }
 
-/// Other repositories of the same registry that have had a layer, the latest first.
+/// Returns the other repositories of the same registry that are known to have held this layer, most recent first.
 fn mount_sources<'a>(layer: &'a Layer, reference: &'a Reference) -> impl Iterator<Item = &'a str> {
     let seen = layer.seen_in.iter().rev();
     let here = seen.filter_map(|name| name.strip_prefix(reference.domain())?.strip_prefix('/'));
@@ -238,7 +238,8 @@ impl Push {
         Ok((layer.diff_id, descriptor))
     }
 
-    /// Pushes a blob whose digest is known. Its bytes may have to be compressed again.
+    /// Pushes a layer whose compressed digest is known. If the blob was not kept, the layer may have to be compressed
+    /// again.
     async fn known_blob(&self, layer: &Arc<Layer>, blob: &BlobInfo) -> Result<Sent> {
         let compressed = tokio::sync::Mutex::new(None);
         let locate_blob = async || {
@@ -330,8 +331,8 @@ impl Push {
         Mount::Refused
     }
 
-    /// Whether the repository has a blob. A rejection counts as false, because it has no body and the following upload
-    /// will report the reason.
+    /// Whether the repository has a blob. A rejected request counts as false, because the response has no body and the
+    /// upload that follows will report the reason.
     async fn has(&self, digest: &Digest) -> Result<bool> {
         let url = self.session.url(&format!("blobs/{digest}"));
         let response = self.session.request(Method::HEAD, &url, |request| request).await?;

@@ -60,7 +60,7 @@ pub(super) fn denial(body: &[u8]) -> String {
     with_reason(DENIED, StatusCode::FORBIDDEN, body)
 }
 
-/// `summary`, followed by the registry's reason unless that is a stock phrase.
+/// Returns `summary`, followed by the registry's reason unless that reason is only a generic phrase.
 pub(super) fn with_reason(summary: &str, status: StatusCode, body: &[u8]) -> String {
     match go_json::read::<Body>(body).ok().and_then(|body| body.reason(status)).as_deref() {
         None | Some(DENIED | UNAUTHORIZED) => summary.to_owned(),

@@ -26,7 +26,8 @@ pub(super) struct Session {
     pub endpoint: Endpoint,
     repository: String,
     auth: Auth,
-    /// The requested actions, `pull` or `pull,push`. Without a repository, this is a complete scope.
+    /// The requested actions, `pull` or `pull,push`. If the session has no repository, this holds a complete token
+    /// scope instead.
     actions: String,
     /// The URL of the endpoint's `/v2/`.
     home: Url,
@@ -42,14 +43,15 @@ struct Ping {
     /// The final URL after redirects.
     url: Url,
     status: StatusCode,
-    /// The challenge, which is answered from the first request on, because some registries hide repositories from
-    /// anonymous users.
+    /// The registry's challenge. Credentials for it are sent from the first request on, because some registries hide
+    /// repositories from anonymous users.
     challenge: Option<Challenge>,
     /// The URL prefix to which the challenge applies.
     root: String,
 }
 
-/// What an authorization is for.
+/// The key under which an authorization is stored: the URL prefix that it applies to, and the source repository of a
+/// layer mount, if any.
 #[derive(PartialEq, Eq, Hash)]
 struct Purpose {
     root: String,

@@ -25,7 +25,7 @@ use crate::store::LayerHold;
 /// for five minutes.
 const WAITING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Begins a download that reports to this sink.
+/// A callback that starts a download, which reports its progress to the given sink.
 type Start<'a> = dyn Fn(Arc<dyn Sink>) -> BoxFuture<'static, Result<LayerHold>> + Sync + 'a;
 type Work = BoxFuture<'static, Result<Arc<LayerHold>, Arc<ImageError>>>;
 type Turn = tokio::sync::Mutex<()>;
@@ -52,7 +52,7 @@ struct Running {
     watchers: Arc<Watchers>,
 }
 
-/// Who began the download that a pull waits for.
+/// Which pull started the download that a pull is waiting for.
 enum Starter {
     ThisPull,
     SameEndpoint,
@@ -88,8 +88,8 @@ impl Transfers {
         }
     }
 
-    /// Joins the running download of a layer, or begins a download with `start`. If another pull's download fails
-    /// because of its credentials, repository or registry, this pull tries its own.
+    /// Joins the running download of a layer, or begins a download with `start`. If a joined download fails because of
+    /// the other pull's credentials, repository or registry, this pull starts its own download.
     pub(super) async fn download(
         &self,
         key: &DownloadKey,

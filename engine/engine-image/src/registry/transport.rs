@@ -18,7 +18,8 @@ pub(super) const IDLE_CONNECTIONS: usize = 5;
 /// How long an idle connection is kept. It is short, because a request on a connection that a NAT has silently dropped
 /// waits for a timeout.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long sent bytes may remain unacknowledged. With reqwest's 30 seconds, a short outage would restart an upload.
+/// How long sent bytes may remain unacknowledged. With reqwest's default of 30 seconds, a short outage would restart an
+/// upload.
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns a value that changes whenever the certificates for this host change.
@@ -46,7 +47,8 @@ pub(super) fn client(host: &str, config: &RegistryConfig, verify: bool) -> Resul
         })
 }
 
-/// Returns only the configured proxies. `Routes` rejects the requests that would need an unusable proxy.
+/// Returns the configured proxies for reqwest. An unusable proxy is left out, and `Routes` rejects the requests that
+/// would need it.
 fn proxies(proxies: &Proxies, host: &str) -> Vec<reqwest::Proxy> {
     let direct = bypassed(&proxies.except, host);
     // As in Go, a SOCKS proxy resolves the names.

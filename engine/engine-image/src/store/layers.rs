@@ -271,8 +271,8 @@ impl Store {
         }
     }
 
-    /// Waits until the layers are durable, before something that relies on them is acknowledged. After `limit`, the
-    /// sync continues in the background.
+    /// Waits until the layers are synced to disk. Call this before acknowledging anything that relies on them. After
+    /// `limit`, this returns and the sync continues in the background.
     pub fn settle(&self, layers: &[DiffId], limit: std::time::Duration) {
         if !layers.iter().any(|diff_id| self.path("unsynced", &diff_id.hex()).exists()) {
             return;
@@ -324,7 +324,8 @@ impl Store {
     }
 }
 
-/// Returns the kernel's boot ID. A marker from another boot means that the power failed before the sync.
+/// Returns the kernel's boot ID. An `unsynced` marker from another boot means that the power failed before the layer
+/// was synced.
 pub(super) fn boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").map(|id| id.trim().to_owned()).unwrap_or_default()
 }

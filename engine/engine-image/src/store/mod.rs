@@ -93,7 +93,8 @@ struct Index {
     holds: HashMap<DiffId, usize>,
     pins: HashSet<DiffId>,
     writables: HashMap<String, Arc<Writable>>,
-    /// The mount point directories created since startup, by stack of layers.
+    /// The init layers (directories of mount points) created since startup, keyed by the stack of layers that each
+    /// belongs to.
     inits: HashMap<Vec<DiffId>, String>,
 }
 

@@ -1,9 +1,9 @@
 //! The images of one build for several platforms, which share a name and are pushed as one index.
 //!
-//! A name points at the first image. Each image's configuration ends with the ID of the next image, which is also its
-//! parent. Like the intermediate images of a classic build, the other images are therefore hidden, survive a prune and
-//! are removed with the first, even by earlier releases. Parents never come from a registry, so a pulled image cannot
-//! claim local images.
+//! A name points at the first image. Each image's configuration ends with the ID of the next image, which is also
+//! recorded as its parent. The other images therefore behave like the intermediate images of a classic build, even in
+//! earlier releases: they are hidden, survive a prune and are removed with the first image. Parents never come from a
+//! registry, so a pulled image cannot claim local images.
 
 use std::sync::Arc;
 

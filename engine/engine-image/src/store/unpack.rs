@@ -219,7 +219,7 @@ impl Store {
     }
 }
 
-/// Packs an upper directory without keeping the tar.
+/// Packs an upper directory to compute its layer metadata, without keeping the tar.
 fn record(upper: BorrowedFd<'_>, precision: Precision) -> io::Result<LayerFacts> {
     let recorder = RefCell::new(Recorder::default());
     let sink = RecordingSink { recorder: &recorder, content: Cell::new(0), state: RefCell::default() };

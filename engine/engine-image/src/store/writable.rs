@@ -23,8 +23,8 @@ use crate::overlay::{self, Upper};
 
 /// A container's writable layer and the layers below it.
 ///
-/// To mount: `lowerdir` = `lowers` joined by `:`, `upperdir` = `upper`, `workdir` = `work`, and
-/// `redirect_dir=off,metacopy=off,index=off`, without which a commit could not be read from `upper`.
+/// To mount it, set `lowerdir` to `lowers` joined by `:`, `upperdir` to `upper`, and `workdir` to `work`. Also pass
+/// `redirect_dir=off,metacopy=off,index=off`, because otherwise `upper` would not hold everything that a commit needs.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Writable {
     pub id: String,

@@ -37,7 +37,8 @@ pub(super) struct Parts {
     pub json: HashMap<PathBuf, Vec<u8>>,
     /// Layers by cleaned name.
     pub layers: HashMap<PathBuf, LayerHold>,
-    /// Why a blob could not be unpacked. That matters only if it is an image's layer, and not an attachment.
+    /// The errors of blobs that could not be unpacked. An error matters only if the blob turns out to be an image's
+    /// layer rather than an attachment.
     failures: RefCell<HashMap<PathBuf, ImageError>>,
     /// The archive's links, which old archives use for a repeated layer.
     pub links: HashMap<PathBuf, PathBuf>,
@@ -77,8 +78,9 @@ impl Store {
         self.load_protecting(archive, platform, None, quiet, sink)
     }
 
-    /// Works like [`Store::load_for`]. With `protected`, the archive is untrusted: it cannot set a name whose last
-    /// component is listed, a name that looks like a digest or ID, or a name that was pulled from a registry.
+    /// Works like [`Store::load_for`]. If `protected` is given, the archive is treated as untrusted. It then cannot set
+    /// a name whose last component is in `protected`, a name that looks like a digest or ID, or a name that was pulled
+    /// from a registry.
     pub fn load_protecting(
         &self,
         archive: impl BufRead + Send,

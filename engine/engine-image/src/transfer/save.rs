@@ -19,13 +19,14 @@ use crate::store::{Image, LayerHold, Store};
 pub struct SaveItem {
     image: Arc<Image>,
     references: BTreeSet<Reference>,
-    /// Holds on the layers, because the image may be removed while it is written.
+    /// Guards that keep the layers in the store, because the image may be removed while it is being written.
     _layers: Vec<LayerHold>,
 }
 
 impl Store {
-    /// Resolves each of `names`: a repository with all its tags, a reference, or an ID, which is saved without names.
-    /// This is separate from [`Store::save`], so that a bad name can still get an HTTP error status.
+    /// Resolves each of `names` to the images to save. A name may be a repository (with all its tags), a reference, or
+    /// an ID, whose image is saved without names. This is separate from [`Store::save`], so that a bad name can still
+    /// get an HTTP error status.
     pub fn plan_save(&self, names: &[String]) -> Result<Vec<SaveItem>> {
         let mut order: Vec<ImageId> = Vec::new();
         let mut found: HashMap<ImageId, SaveItem> = HashMap::new();

@@ -166,7 +166,8 @@ fn a_registry_may_say_anything_to_the_greeting() {
     }
 }
 
-/// Some registries hide repositories from anonymous users instead of sending a challenge.
+/// Checks that credentials are sent from the first request on. Some registries hide repositories from anonymous users
+/// instead of sending a challenge.
 #[test]
 fn credentials_go_along_from_the_first_request() {
     let Some(fixture) = fixture() else { return };

@@ -304,7 +304,7 @@ fn passwords_are_requested() {
     assert!(fixture.runtime.block_on(fixture.client.login(&bad)).is_err());
 }
 
-/// Uses a registry whose blobs do not match their digests.
+/// Checks that a failed pull leaves nothing behind, using a registry whose blobs do not match their digests.
 #[test]
 fn damaged_layers_leave_nothing() {
     let Some(fixture) = fixture() else { return };

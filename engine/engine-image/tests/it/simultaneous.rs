@@ -13,8 +13,8 @@ use crate::{Fixture, fixture, image, layer};
 const IMAGES: u8 = 5;
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// A registry whose images each have a shared base layer and a layer of their own. The base is withheld until `gate` is
-/// set.
+/// A test registry whose images each have a shared base layer and a layer of their own. The registry withholds the base
+/// layer until `gate` is set.
 struct World {
     fixture: Fixture,
     mock: Mock,

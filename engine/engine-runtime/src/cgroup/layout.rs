@@ -97,7 +97,8 @@ pub(super) fn v1_dir<'a>(spec: &'a Cgroup, controller: &str) -> Option<&'a PathB
     })
 }
 
-/// Returns the directory of a controller's files. If the host lacks the controller, all access to the directory fails.
+/// Returns the directory of a controller's files. If the host lacks the controller, returns a path on which every
+/// access fails.
 pub(super) fn controller_dir(spec: &Cgroup, controller: &str) -> PathBuf {
     v1_dir(spec, controller).or(spec.v2.as_ref()).cloned().unwrap_or_else(|| "/dev/null".into())
 }

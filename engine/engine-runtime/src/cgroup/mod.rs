@@ -4,11 +4,16 @@
 //! then join them (see engine-shim). On a hybrid host, limits are set in the v1 hierarchies, and the unified hierarchy
 //! is used to find and kill processes.
 //!
-//! The controllers of cgroups-rs are given their directories directly: its own discovery would read the mount
-//! table, which grows with the containers, and leaves out the unified hierarchy of a hybrid host.
-//! That crate creates groups, sets limits, freezes, and reads CPU time and process counts. Our own code does device
-//! rules (it has none for v2), cpuset inheritance, I/O weights, removal (its retries sleep), and memory and I/O
-//! statistics (its v2 reader panics when a group vanishes).
+//! The cgroups-rs crate creates groups, sets limits, freezes, and reads CPU time and process counts. Its controllers
+//! are given their directories directly, because its own discovery reads the mount table, which grows with the number
+//! of containers, and omits the unified hierarchy of a hybrid host.
+//!
+//! This module implements the rest itself:
+//!
+//! - device rules, which cgroups-rs lacks for v2;
+//! - cpuset inheritance and I/O weights;
+//! - removal, because cgroups-rs sleeps between retries;
+//! - memory and I/O statistics, because the v2 reader of cgroups-rs panics when a group vanishes.
 
 mod bpf;
 mod create;

@@ -63,8 +63,9 @@ mod tests {
 
     use super::*;
 
-    /// Returns the locked release of `linux-raw-sys`, which is generated from the kernel's headers. It compiles only
-    /// the target's module, so the test reads its source.
+    /// Returns the source directory of the `linux-raw-sys` version in Cargo.lock. That crate is generated from the
+    /// kernel's headers. The test reads its source because the crate compiles only the module for the target
+    /// architecture.
     fn kernel_headers() -> Option<PathBuf> {
         let lock = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../Cargo.lock")).ok()?;
         let version = lock.rsplit_once("name = \"linux-raw-sys\"")?.1.split('"').nth(1)?;

@@ -18,8 +18,8 @@ pub(super) fn compile(tables: &[Table]) -> Vec<Instruction> {
     program
 }
 
-/// Emits a binary search for the call number, followed by each verdict once. The kernel runs a new filter for every
-/// call number, so the average path length adds to a container's start time.
+/// Emits a binary search on the call number, followed by one copy of each verdict. When a filter is loaded, the kernel
+/// runs it for every call number, so the average path length adds to a container's start time.
 fn section(table: &Table) -> Vec<Instruction> {
     const ALLOWED: usize = 0;
     const REFUSED: usize = 1;
@@ -102,7 +102,7 @@ mod tests {
         caps::mask(&capabilities.iter().map(ToString::to_string).collect::<Vec<_>>())
     }
 
-    /// Returns the filter of the kernel that serves `abi`.
+    /// Returns the filter for a kernel that supports `abi`.
     fn program(abi: Abi, capabilities: &[&str]) -> Vec<Instruction> {
         let native = if abi.compat() == Abi::Arm { Abi::Aarch64 } else { Abi::X86_64 };
         compile(&[native, native.compat()].map(|abi| policy::table(abi, mask(capabilities))))

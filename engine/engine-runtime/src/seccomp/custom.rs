@@ -1,8 +1,8 @@
 //! Compiles a user's profile into a BPF program for the native architecture, and for 32-bit Arm if the profile lists
 //! it.
 //!
-//! A call of any other architecture kills the process. That includes i386, whose `socketcall` and `ipc` would get around
-//! the rules for the calls that they stand for.
+//! A call of any other architecture kills the process. That includes i386, whose `socketcall` and `ipc` multiplex other
+//! system calls and would bypass the rules for those calls.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::abi::{Abi, FIRST_PRIVATE};
 use super::instruction::*;
 use super::profile::{Action, Comparison, Operator, Profile, ProfileError, Rule};
 
-/// The first x32 call number. x32 calls would bypass the rules.
+/// The first system call number of the x32 ABI. Such calls need separate handling, because they would bypass the rules.
 const X32: u32 = 0x4000_0000;
 /// A placeholder for a jump past the current alternative, used until the alternative's length is known.
 const MISMATCH: u8 = u8::MAX;
@@ -165,7 +165,7 @@ mod tests {
 
     use serde_json::{Value, json};
 
-    /// Returns an allow list, for a process with CAP_KILL on Linux 6.1.
+    /// Compiles a profile that allows `kill` only as `rule` specifies, for a process with CAP_KILL on Linux 6.1.
     fn allowing(mut rule: Value) -> Vec<Instruction> {
         rule["names"] = json!(["no_such_call", "kill"]);
         rule["action"] = "SCMP_ACT_ALLOW".into();

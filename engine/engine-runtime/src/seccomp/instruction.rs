@@ -23,7 +23,8 @@ pub(super) const KILL_PROCESS: u32 = 0x8000_0000;
 pub(super) const REFUSE: u32 = 0x0005_0000 | libc::EPERM as u32;
 pub(super) const UNKNOWN: u32 = 0x0005_0000 | libc::ENOSYS as u32;
 
-/// Offsets in `struct seccomp_data`.
+/// The offset of the system call number in `struct seccomp_data`. The next two constants are offsets in the same
+/// struct.
 pub(super) const NUMBER: u32 = 0;
 pub(super) const ARCHITECTURE: u32 = 4;
 pub(super) const FIRST_ARGUMENT: u32 = 16;

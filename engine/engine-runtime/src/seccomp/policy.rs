@@ -37,7 +37,7 @@ pub(super) enum Condition {
 const NEW_NAMESPACES: u32 = 0x7e02_0000;
 /// The allowed arguments of `personality`, including the value that only queries it.
 const PERSONALITIES: [u32; 5] = [0, 8, 0x20000, 0x20008, u32::MAX];
-/// Socket families with a large attack surface: kernel crypto and VM sockets.
+/// The denied socket families, which have a large attack surface: kernel crypto and VM sockets.
 const FAMILIES: [u32; 2] = [38, 40];
 
 const DAC_READ_SEARCH: u64 = 1 << 2;
