@@ -143,7 +143,8 @@ impl State {
             && !self.status(task).state.is_terminal()
     }
 
-    /// Whether a task needs no replacing. New placement rules do not outdate a task whose machine meets them.
+    /// Returns whether a task matches the service's spec, and so need not be replaced. New placement rules do not make
+    /// a task outdated if its machine satisfies them.
     pub fn is_up_to_date(&self, task: &TaskRecord, service: &ServiceRecord) -> bool {
         if task.generation == service.generation || service.mode().is_job() {
             return task.generation == service.generation;

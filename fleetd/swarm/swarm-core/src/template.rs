@@ -9,10 +9,10 @@ use swarm_api::{ContainerSpec, Labels, NodeDescription, node_id};
 
 use crate::{State, TaskRecord};
 
-/// The functions of templated secrets and configs; each looks a name up.
+/// The template functions available in secrets and configs. Each looks up a value by name.
 const LOOKUPS: [&str; 3] = ["secret", "config", "env"];
 
-/// What `.Service`, `.Node` and `.Task` stand for.
+/// The values of the template fields `.Service`, `.Node` and `.Task`.
 pub struct Context<'a> {
     task: &'a TaskRecord,
 
@@ -86,7 +86,8 @@ impl<'a> Context<'a> {
     }
 }
 
-/// Rewrites `{{secret "x"}}` to `{{.secret "x"}}`: `go-template` has a fixed set of functions, but takes methods.
+/// Rewrites `{{secret "x"}}` to `{{.secret "x"}}`, because `go-template` has a fixed set of functions but allows custom
+/// methods.
 fn lookups_as_methods(mut rest: &str, lookups: &Value) -> Result<String, String> {
     let mut output = String::new();
     let mut in_action = false;

@@ -12,7 +12,7 @@ const NOT_LOCAL: [&str; 9] = ["9p", "ceph", "cifs", "glusterfs", "nfs", "nfs4", 
 /// How closely replicas follow their data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Policy {
-    /// A replica returns to its node, unless that is lost, drained by an operator, or ruled out by the spec.
+    /// A replica returns to its node, unless the node is lost, drained by an operator, or ruled out by the spec.
     Return,
     /// A replica runs only on the node that has its data. Bind mounts count as data too.
     Wait,

@@ -24,7 +24,7 @@ pub trait Cluster: Send + Sync {
     fn settings(&self) -> Result<Settings, String>;
     /// Opens a connection to a member's engine.
     fn connect<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, Result<Stream, String>>;
-    /// Keeps the cluster's other endpoints from giving out a container name.
+    /// Reserves a container name, so that the cluster's other endpoints cannot assign it.
     fn claim<'a>(&'a self, _name: &'a str) -> BoxFuture<'a, Claim> {
         Box::pin(async { Claim::Unguarded })
     }
@@ -32,7 +32,7 @@ pub trait Cluster: Send + Sync {
 
 /// The outcome of [`Cluster::claim`].
 pub enum Claim {
-    /// The name is this endpoint's until it awaits or drops the future.
+    /// This endpoint holds the name until it awaits or drops the future.
     Held(BoxFuture<'static, ()>),
     /// Another endpoint is assigning the name to a container.
     Taken,

@@ -17,7 +17,7 @@ use crate::inventory::Inventory;
 use crate::{Cluster, Member, Result, lock};
 
 const PING_INTERVAL: Duration = Duration::from_secs(1);
-/// The number of pings after which the engine's description is read instead of a ping.
+/// The period, in pings, at which the engine's description is read in place of a ping.
 const PINGS_PER_INFO: u32 = 30;
 /// The timeout of a query, for an engine that still answers pings.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -64,7 +64,8 @@ pub(crate) struct SwarmInfo {
 }
 
 impl Info {
-    /// The engine's labels, with those that classic swarm derived.
+    /// Returns the engine's labels, plus the labels that classic swarm derives from the engine's info, such as
+    /// `storagedriver`.
     pub(crate) fn all_labels(&self) -> Labels {
         let derived = [
             ("storagedriver", self.driver.as_str()),
@@ -214,12 +215,12 @@ impl Engine {
         response.map_err(|error| broken(std::error::Error::source(&error).unwrap_or(&error)))
     }
 
-    /// Abandons the work as soon as the engine is down.
+    /// Runs `work`, and abandons it as soon as the engine is down.
     pub(crate) async fn while_up<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         self.until_down(Duration::ZERO, work).await
     }
 
-    /// Abandons the work when the engine stays down.
+    /// Runs `work`, and abandons it only if the engine stays down for a while.
     pub(crate) async fn while_streaming<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         self.until_down(STREAM_GRACE, work).await
     }

@@ -97,7 +97,7 @@ impl Engines {
         Ok((vec![engine.ok_or_else(unknown)?], name))
     }
 
-    /// Does the work while no other endpoint gives out this container name.
+    /// Runs `work` with the container name reserved, so that no other endpoint assigns that name meanwhile.
     pub(crate) async fn with_name<T>(&self, name: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
         // While all machines answer, a silent store is only slow, and worth waiting for.
         let all_answer = self.all_answer();

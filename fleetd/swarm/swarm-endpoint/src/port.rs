@@ -111,8 +111,8 @@ impl Handler for Tunnel {
     }
 }
 
-/// Copies both ways until the engine's side ends or the client is gone. The end of the client's input is passed on:
-/// output may follow it.
+/// Copies in both directions until the engine's side ends or the client is gone. The end of the client's input is
+/// forwarded without closing the connection, because more output may follow.
 pub(crate) async fn splice(
     mut from_client: engine_http::BoxRead,
     mut to_client: engine_http::BoxWrite,

@@ -31,7 +31,8 @@ pub const PASS: &str = "/_rmachine/swarm/state/pass";
 /// The prefix of the records that every machine watches.
 pub const MESH: &str = "/_rmachine/swarm/state/mesh/";
 
-/// The prefix, outside [`ROOT`], of the ids of a pushed image: one key for each architecture. `None` for a name with a digest.
+/// Returns the key prefix under which the ids of a pushed image are stored, one key for each architecture. The prefix
+/// is outside [`ROOT`]. Returns `None` for a name with a digest.
 pub fn builds_of(image: &str) -> Option<String> {
     if image.contains('@') {
         return None;
@@ -71,7 +72,8 @@ pub fn presence(machine: &str) -> String {
     format!("{}presence", written_by(machine))
 }
 
-/// The machine's public key for encrypted networks. It outlives the lease, as the machine's traffic does.
+/// Returns the store key of the machine's public key for encrypted networks. The entry is not attached to the machine's
+/// lease, because the machine's traffic continues after the lease has expired.
 pub fn announced_key(machine: &str) -> String {
     format!("{}key", written_by(machine))
 }
@@ -82,7 +84,7 @@ pub fn containers(machine: &str) -> String {
     format!("{}containers", written_by(machine))
 }
 
-/// The copy of [`announced_key`] that other machines read.
+/// Returns the store key of the copy of [`announced_key`] that other machines read.
 pub fn published_key(machine: &str) -> String {
     format!("{MESH}key/{machine}")
 }

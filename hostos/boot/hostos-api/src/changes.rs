@@ -1,15 +1,17 @@
 //! How a machine learns of changes that are made on the workstation in a directory shared over virtiofs.
 //!
 //! virtiofs has no notifications. So a thread on the machine reads one [`Change`] at a time from [`FILE`] and makes the
-//! system call that would have caused it. The server recognises that thread by the id in its requests, and answers them
-//! without changing any file. The machine's kernel thereby updates its caches and sends the right inotify events.
-//! Each read reports that the previous change was replayed; an empty one means that none is waiting.
+//! system call that would have caused that change. The server recognises that thread by the id in its requests, and
+//! answers those requests without changing any file. The machine's kernel thereby updates its caches and sends the
+//! right inotify events. Each read also acknowledges that the previous change was replayed. An empty read means that no
+//! change is waiting.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 
-/// An unlisted file in the root of the filesystem, beside the shares.
+/// The name of the file from which changes are read. It is in the root of the filesystem, beside the shares, but does
+/// not appear in directory listings.
 pub const FILE: &str = "changes";
 
 /// The maximum size of an encoded change: two paths and the action.

@@ -43,7 +43,8 @@ pub const OPCODE_REFUSED: u32 = 0xffff_0001;
 /// The opcode with which the machine announces that it forwards [`NOTICE_INVALID_NAME`]. The server may then let the
 /// machine's kernel cache names for a long time.
 pub const OPCODE_CAN_INVALIDATE: u32 = 0xffff_0002;
-/// FUSE's `NOTIFY_INVAL_ENTRY`. Writing it waits for pending requests, so it needs a thread of its own.
+/// FUSE's `NOTIFY_INVAL_ENTRY`. Writing this notice to the kernel blocks until pending requests are answered, so it
+/// must be written from a separate thread.
 pub const NOTICE_INVALID_NAME: i32 = 3;
 
 /// The notice to `hostos-directories` that a file changed on the workstation. The file's path below the mount follows

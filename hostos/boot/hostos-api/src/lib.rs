@@ -38,8 +38,8 @@ pub const STATE_DISK: &str = "rmachine-state";
 /// The start of the warning about a full state disk. Released machines and workstations depend on this text.
 pub const STATE_DISK_FULL: &str = "the state disk is full";
 
-/// The command that precedes the failed unit's name in [`Failure::hint`]. Released machines name the unit in no
-/// field of its own, so this text is part of the protocol.
+/// The command that precedes the failed unit's name in [`Failure::hint`]. Released machines have no separate field for
+/// the unit's name, so this text is part of the protocol.
 pub const UNIT_LOG_COMMAND: &str = "journalctl -u ";
 
 /// The steps from power on to ready, in their order.

@@ -1,8 +1,9 @@
 //! The manifest of a release. `images` writes it beside the kernel and initramfs, and `rmachine` and the machine verify
 //! it before they trust those files.
 //!
-//! The architecture is among the features, as `arch=NAME`, and is amd64 if it is absent. A field of its own would be
-//! lost when release 0.2.0 publishes an image under another version, since that rewrites the manifest.
+//! The architecture is recorded among the features, as `arch=NAME`, and defaults to amd64. It is not a separate field,
+//! because release 0.2.0 rewrites the manifest when it publishes an image under another version, and would drop that
+//! field.
 
 use std::collections::BTreeMap;
 
@@ -26,11 +27,11 @@ pub const NEW_IDENTITY: &str = "new-identity";
 /// The prefix of the entry of [`Manifest::features`] that names the architecture.
 const ARCH_PREFIX: &str = "arch=";
 
-/// The initramfs that the boot loader loads. It has disk drivers instead of the root.
+/// File name of the initramfs that the boot loader loads. It contains disk drivers instead of the root filesystem.
 pub const DISK_INITRAMFS_FILE: &str = "initrd-disk.zst";
 
-/// Where the root filesystem begins in [`Manifest::initramfs`], in releases that have a [`DISK_INITRAMFS_FILE`].
-/// Only the release's own stage 1 relies on it. It is aligned to a page.
+/// The offset at which the root filesystem begins in [`Manifest::initramfs`], in releases that have a
+/// [`DISK_INITRAMFS_FILE`]. The offset is aligned to a page, and only the release's own stage 1 relies on it.
 pub const ROOT_OFFSET: u64 = 4096;
 
 /// GRUB for BIOS, compressed with zstd: its boot sector, then its core image.

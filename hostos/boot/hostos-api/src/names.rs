@@ -23,10 +23,11 @@ pub struct Names {
 }
 
 impl Names {
-    /// All names in the format of `/etc/hosts`.
+    /// Renders all names in the format of `/etc/hosts`.
     ///
-    /// Containers get them by DNS, where a resolver tries `db.DOMAIN` before `db`. So a name without a dot is listed
-    /// below the first search domain too, and takes precedence as it does on the workstation.
+    /// Containers look these names up through DNS, where a resolver tries `db.DOMAIN` before `db`. So a name without a
+    /// dot is also listed with the first search domain appended, which gives it the same precedence as on the
+    /// workstation.
     #[must_use]
     pub fn hosts_file(&self) -> String {
         let mut hosts = self.hosts.clone();

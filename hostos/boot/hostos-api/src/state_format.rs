@@ -1,7 +1,7 @@
 //! The format version of a machine's state disk: the layout of `/var` and of the writable layer of `/etc`.
 //!
-//! It is stored in the sector before the ext4 superblock. So it can be read without mounting, which would already
-//! replay the journal of a disk that must stay untouched.
+//! The version is stored in the sector before the ext4 superblock, so that it can be read without mounting the disk.
+//! Mounting would replay the journal, and so modify a disk that may have to stay untouched.
 
 /// The newest version that this release reads, and the one that it writes.
 pub const CURRENT: u32 = 1;

@@ -1,8 +1,9 @@
 //! Settings of the workstation that a local machine receives at every boot, as JSON in fw_cfg.
 //!
-//! They may hold passwords and keys, so the machine keeps them in memory only: they are in no snapshot or export, and
-//! what the workstation no longer has is gone with the next boot. Unknown fields are skipped. The kernel's time to read
-//! fw_cfg grows with the square of the size, so senders limit each part.
+//! The settings may hold passwords and keys, so the machine keeps them in memory only. They are in no snapshot or
+//! export, and a setting that is removed on the workstation is gone from the machine after the next boot. Unknown
+//! fields are skipped. The kernel's time to read fw_cfg grows with the square of the size, so senders limit the size of
+//! each part.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -21,7 +22,7 @@ pub const NETWORK_PATH: &str = "/run/hostos/workstation-network.json";
 /// these ports.
 pub const TAKEN_PORTS_PATH: &str = "/run/hostos/workstation-ports.json";
 
-/// The workstation's loopback interface, as a machine on QEMU's user network reaches it.
+/// The address at which a machine on QEMU's user network reaches the workstation's loopback interface.
 pub const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 2);
 
 /// All settings that the workstation passes to a machine.
@@ -50,8 +51,8 @@ pub struct Settings {
 pub struct Network {
     /// Destinations that container networks should not cover, as address and prefix length.
     pub routes: Vec<(Ipv4Addr, u8)>,
-    /// The workstation's name servers other than the first, which QEMU queries. The addresses are as the machine sees
-    /// them.
+    /// The workstation's name servers, except for the first one, which QEMU itself queries. The addresses are as the
+    /// machine sees them.
     pub name_servers: Vec<IpAddr>,
     /// The search domains, which a VPN may have changed since the machine's boot.
     pub search: Vec<String>,
@@ -84,8 +85,8 @@ impl Settings {
         serde_json::from_slice(message)
     }
 
-    /// An `EnvironmentFile` with the engine's defaults. The variables have names of their own, so that every setting
-    /// made on the machine takes precedence.
+    /// Renders an `EnvironmentFile` with the engine's defaults. The variables do not use the standard names, so that
+    /// any setting made on the machine takes precedence.
     #[must_use]
     pub fn engine_environment(&self) -> String {
         let variables = [

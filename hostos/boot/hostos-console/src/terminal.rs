@@ -48,7 +48,8 @@ impl Terminal {
         self.file.write_all(text.as_bytes())
     }
 
-    /// Reads a line; `None` after Ctrl-D. Ctrl-C has no effect from now on, so that it cannot cut a delay short.
+    /// Prompts for and reads a line. Returns `None` after Ctrl-D. Ctrl-C is ignored from now on, so that it cannot cut
+    /// short the delay after a wrong password.
     pub(crate) fn ask(&mut self, prompt: &str, echo: bool) -> io::Result<Option<Vec<u8>>> {
         let mut modes = tcgetattr(&self.file)?;
         modes.local_flags.remove(LocalFlags::ISIG);

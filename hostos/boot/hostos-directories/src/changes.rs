@@ -1,6 +1,6 @@
-//! Makes programs on the machine notice what changed on the workstation. The kernel notifies them only of changes that
-//! pass through it. Over virtiofs each change is replayed. Over a serial port the file is given a modification
-//! time that the server knows to ignore.
+//! Makes programs on the machine notice what changed on the workstation. The kernel notifies programs only of changes
+//! that pass through the kernel itself. Over virtiofs, each change is therefore replayed. Over a serial port, the file
+//! is given a special modification time, which the server ignores.
 
 mod replay;
 
@@ -22,8 +22,8 @@ const QUEUE: usize = 4096;
 /// How long the kernel may cache the absence of a name.
 const FORGOTTEN: Duration = Duration::from_millis(1100);
 
-/// Starts a thread that handles changed paths below a mount, until the returned sender is dropped. The thread that
-/// relays messages would deadlock if it did this work.
+/// Starts a thread that announces changed paths below a mount to the kernel, until the returned sender is dropped. A
+/// separate thread is needed because the thread that relays FUSE messages would deadlock.
 pub(crate) fn follow(target: &str) -> SyncSender<PathBuf> {
     let (sender, changes) = sync_channel::<PathBuf>(QUEUE);
     let target = PathBuf::from(target);

@@ -1,5 +1,5 @@
-//! One virtio-serial port as a stream of bytes. It belongs to one program at a time, and reports when no peer is at its
-//! other end.
+//! One virtio-serial port as a stream of bytes. Only one program can have the port open at a time, and the port reports
+//! when no peer is connected at its other end.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Read as _, Write as _};

@@ -2,9 +2,10 @@
 //!
 //! The kernel stops writing to the state disk at its first error, and only a boot can [`check`] the disk. So the
 //! machine keeps logins working with a [`spare`] copy of their files, stops its daemons so that a cluster moves their
-//! work, and restarts. It stays up if a restart is unlikely to help. No restart counter is needed on the failing disk:
-//! the machine restarts only if the next boot will find the error mark, and each boot remembers whether it found that
-//! mark.
+//! work, and restarts. It stays up if a restart is unlikely to help.
+//!
+//! A restart loop is prevented without a counter on the failing disk: the machine restarts only if the disk has an
+//! error mark that the next boot will find, and each boot remembers whether it found that mark.
 
 pub(crate) mod check;
 mod spare;
@@ -33,7 +34,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const COPY_INTERVAL: Duration = Duration::from_secs(30);
 /// The time that an administrator has to prevent the restart.
 const RESTART_DELAY: Duration = Duration::from_secs(60);
-/// A disk that fails again within this time after a repair is broken.
+/// The time after a repair within which another failure means that the disk is broken, so that the machine does not
+/// restart again.
 const PROBATION: Duration = Duration::from_secs(24 * 3600);
 const STOP_LIMIT: Duration = Duration::from_secs(100);
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(600);
@@ -154,8 +156,8 @@ fn record(message: &str) {
     }
 }
 
-/// Returns the reason why the machine must not restart, if there is one. `since_check` is the uptime, if this boot
-/// began with errors on the disk.
+/// Returns the reason why the machine must not restart, if there is one. `since_check` is the uptime if this boot began
+/// with errors on the disk, and `None` otherwise.
 fn objection(repairs: bool, is_marked: bool, since_check: Option<Duration>) -> Option<&'static str> {
     if !repairs {
         Some("its kernel arguments forbid a repair")

@@ -1,11 +1,11 @@
 //! The boot sequence, from a bare kernel to a ready machine.
 //!
 //! The boot requires the network only if the config has to be fetched. Any other config is applied first, so that its
-//! `.network` files count from the start.
+//! `.network` files take effect from the start.
 //!
-//! Modules for the engine and containers are loaded once the machine is ready, or when the kernel requests them
-//! through our `modprobe`: under emulation, checking and linking them is a fifth of the work after PID 1. They are
-//! loaded at the lowest priority, because the first call to the engine comes at that moment.
+//! Modules for the engine and containers are loaded once the machine is ready, or when the kernel requests them through
+//! our `modprobe`. They are deferred because, under emulation, checking and linking them is a fifth of the work after
+//! PID 1 starts. They are loaded at the lowest priority, because the first call to the engine comes at the same moment.
 
 mod cluster_files;
 
@@ -227,7 +227,7 @@ fn remember_address(reporter: &Reporter, online: &Online) {
     }
 }
 
-/// Reports the outcome of the config, and continues the boot from it.
+/// Reports the outcome of applying the config, and then applies the unit presets.
 fn accept(reporter: &Reporter, outcome: Outcome) {
     kernel_arguments::settled();
     let fresh = matches!(outcome, Outcome::Applied { .. });
@@ -401,8 +401,8 @@ fn load_modules(list: &str) -> Result<usize, modules::LoadModulesError> {
     modules::load_list(&tree, &tree.join(format!("load.{list}")))
 }
 
-/// Waits until every expected service is ready, or one has failed permanently. Each answer restarts `limit`. Services
-/// that have not answered stay in `waiting`.
+/// Waits until every expected service is ready, or one has failed permanently. The timeout `limit` starts again
+/// whenever a service answers. Services that have not answered stay in `waiting`.
 async fn wait_for_daemons(
     reporter: &Reporter,
     waiting: &mut Vec<&'static str>,

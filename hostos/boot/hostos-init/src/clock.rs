@@ -20,13 +20,14 @@ const CERTIFICATE: &str = "/etc/docker/server.pem";
 /// The file that exists while the clock is synchronised, as with systemd-timesyncd.
 const SYNCHRONIZED: &str = "/run/systemd/timesync/synchronized";
 
-/// Advances the clock if it shows a time before the machine last ran. Time servers may still set it back.
+/// Advances the clock if it shows a time before the image was built or the machine last ran. Time servers may still set
+/// the clock back.
 pub(crate) fn not_before_the_floor() {
     not_before(floor(), "this image was built or last ran");
 }
 
-/// Advances the clock to the start of this machine's certificate, so that clients' certificates do not seem to be from
-/// the future. Time servers may still set the clock back.
+/// Advances the clock to the time at which this machine's certificate was created, so that clients' certificates do not
+/// seem to be from the future. Time servers may still set the clock back.
 pub(crate) fn not_before_the_certificate() {
     if let Some(made) = fs::read(CERTIFICATE).ok().and_then(|pem| made_at(&pem)) {
         not_before(made, "its certificate was made");

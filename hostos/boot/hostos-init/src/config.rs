@@ -59,8 +59,8 @@ pub(crate) enum Outcome {
     Applied { source: String, warnings: Vec<Diagnostic> },
 }
 
-/// Finds the config. The config of a reset comes first, then a config for this machine, then the config in its disk
-/// image.
+/// Finds the config. In order of precedence, that is the config given to a reset, a config provided for this machine,
+/// or the config in the machine's disk image.
 fn find_source(command_line: &str) -> Result<Option<Layers>, ConfigError> {
     if let Some(found) = crate::takeover::config(command_line)? {
         return Ok(Some(found.into()));
@@ -133,8 +133,8 @@ pub(crate) enum Early {
     Unknown,
 }
 
-/// Applies the config if that needs no network, so that the config's network settings count from the start. Otherwise
-/// changes nothing.
+/// Applies the config if that needs no network, so that the config's network settings take effect from the start.
+/// Otherwise changes nothing.
 pub(crate) fn apply_without_network() -> Result<Early, ConfigError> {
     if Path::new(RESULT_FILE).exists() {
         return take_identity().map(Early::Settled);

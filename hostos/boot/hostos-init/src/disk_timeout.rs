@@ -9,7 +9,7 @@ use std::path::Path;
 const DISKS: &str = "/sys/block";
 /// The NVMe models of Amazon's EBS and of Google's persistent disks.
 const MODELS: [&str; 2] = ["Amazon Elastic Block Store", "nvme_card-pd"];
-/// The kernel's default in milliseconds. Any other value is an administrator's choice.
+/// The kernel's default I/O timeout, in milliseconds. Any other value is an administrator's choice.
 const DEFAULT: &str = "30000";
 
 /// Raises the timeouts of the disks that are attached now.

@@ -100,8 +100,8 @@ pub(crate) fn set_kernel_parameters() {
     crate::settings::apply_early();
 }
 
-/// Lowers the kernel's reserve of free memory to its size without huge pages. For huge pages, the kernel reserves a
-/// tenth of a small machine's memory.
+/// Lowers the kernel's reserve of free memory to the size that it would have without huge pages. For huge pages, the
+/// kernel reserves a tenth of a small machine's memory.
 fn lower_memory_reserve() {
     let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let total = text

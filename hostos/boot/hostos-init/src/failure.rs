@@ -17,8 +17,8 @@ pub(crate) fn failure(stage: Stage, error: &dyn Error, hint: &str) -> Failure {
     Failure { stage, message: error_causes::with_causes(error), hint: hint.to_owned() }
 }
 
-/// Reports the failure and powers the machine off. An update on trial or a takeover restarts into the old system
-/// instead.
+/// Reports the failure and powers the machine off. If this boot is an update on trial or is replacing another Linux
+/// system, restarts into the old system instead.
 pub(crate) fn give_up(reporter: &Reporter, failure: Failure) -> ! {
     console::say(&format!("rmachine: failed: {}", failure.message));
     if !failure.hint.is_empty() {

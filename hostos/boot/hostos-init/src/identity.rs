@@ -30,7 +30,8 @@ pub(crate) fn ensure_machine_id(is_kept: bool) -> io::Result<()> {
     keep::replace(Path::new(MACHINE_ID), &format!("{id}\n"))
 }
 
-/// Makes a manufacturer's UUID unique. A known placeholder gets a MAC address at its front.
+/// Returns a manufacturer's UUID, made unique if necessary. If the UUID is a known placeholder, its first digits are
+/// replaced with a MAC address.
 fn distinct(id: String, mac: impl FnOnce() -> Option<String>) -> String {
     if !PLACEHOLDERS.contains(&id.as_str()) {
         return id;

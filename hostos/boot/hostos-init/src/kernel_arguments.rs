@@ -3,10 +3,10 @@
 //! The machine restarts once to apply the kernel arguments. If it boots from its own disk, it stores them for the boot
 //! loader. Otherwise it requests them on the report port, and rmachine starts it again with them. The restart is
 //! recorded on the state disk, so that it never repeats. If the request has no effect (PXE), the second boot explains
-//! what to do. A machine without a state disk explains that at once.
+//! what to do. A machine without a state disk gives that explanation at once, without restarting.
 //!
-//! Starting the new kernel from the old one (kexec) would work without anyone's help, but a machine has
-//! no copy of its kernel: QEMU and PXE hand it over outside of any filesystem.
+//! Restarting with kexec would need no help from outside, but a machine has no copy of its kernel: QEMU and PXE load
+//! the kernel without putting it in any filesystem.
 
 use std::fs;
 use std::path::Path;

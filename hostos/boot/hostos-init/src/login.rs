@@ -1,8 +1,8 @@
 //! Shows the machine's details on its consoles, and waits for a user to log in.
 //!
-//! No login runs on an idle machine. PID 1 holds each console open, and starts its unit when Enter is pressed.
-//! It writes to each console directly and without blocking, because `/dev/console` is only one of them and may not
-//! exist.
+//! No login program runs on an idle machine. PID 1 holds each console open, and starts the console's login unit when
+//! Enter is pressed. PID 1 writes to each console directly and without blocking, because `/dev/console` is only one of
+//! the consoles and may not exist.
 #![allow(unsafe_code, reason = "a terminal is registered with the runtime")]
 
 use std::fs;

@@ -23,8 +23,8 @@ const FIRST_CARD: Duration = Duration::from_secs(20);
 pub(crate) enum Need {
     /// The machine's config is still to be fetched.
     Required,
-    /// The units start without an address, and the links keep trying, since a switch may come back later than the
-    /// machines.
+    /// The units start even without an address. The links keep trying to get one, since a network switch may come back
+    /// up later than the machines.
     Wanted,
 }
 
@@ -104,7 +104,8 @@ pub(crate) fn write_environment(private: IpAddr) -> io::Result<()> {
 }
 
 const ENVIRONMENT: &str = "/etc/environment";
-/// The file with the address that was last written. A line with a different address was set by the user, and is kept.
+/// The file that records the address last written to /etc/environment. A line there with a different address was set by
+/// the user, and is kept.
 const WRITTEN: &str = "/var/lib/hostos/environment-address";
 
 /// Returns the text of /etc/environment updated with `address`, or `None` if nothing changes.

@@ -1,6 +1,7 @@
 //! Makes `/etc/os-release` name the version that the release was published as.
 //!
-//! `rmachine image publish --version` changes the manifest but not the root, and passes its version on the command line.
+//! `rmachine image publish --version` changes the manifest but not the root filesystem, and passes the published
+//! version on the kernel command line.
 
 use std::fs;
 use std::io;

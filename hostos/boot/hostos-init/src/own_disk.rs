@@ -25,7 +25,8 @@ pub(crate) fn is_installing() -> bool {
     kernel_argument(&COMMAND_LINE, "rmachine.install").is_some()
 }
 
-/// The units that the kernel command line calls for. Other machines do not spend time on loading them.
+/// Returns the updater's and the installer's units, each only if the kernel command line calls for it. Other machines
+/// do not spend time on loading them.
 pub(crate) fn units() -> impl Iterator<Item = &'static str> {
     let update = boot().is_some().then_some("hostos-update.service");
     update.into_iter().chain(is_installing().then_some("hostos-install.service"))
@@ -97,7 +98,7 @@ pub(crate) fn is_on_trial() -> bool {
     })
 }
 
-/// Ends the trial as failed. The old release boots next, and finds `reason`.
+/// Marks the update on trial as failed. The old release boots next, and can read `reason`.
 pub(crate) fn fail_trial(reason: &str) {
     // Both need a disk that this boot may not have found. The loader's count then has the same effect.
     if let Err(error) = keep::replace(&Path::new(paths::STATE_DIRECTORY).join(paths::TRIAL_FAILURE), reason) {

@@ -1,8 +1,8 @@
 //! Opens root shells without a password on the consoles of a machine that does not start its units.
 //!
 //! The kernel argument `rmachine.rescue`, which the boot menu passes, starts a shell instead of the boot.
-//! `rmachine.recovery` starts a shell after a failed boot. A file could not request that, because a failing config
-//! writes no files.
+//! `rmachine.recovery` starts a shell after a failed boot. These are kernel arguments rather than files, because a
+//! failing config writes no files.
 #![allow(unsafe_code, reason = "a controlling terminal is taken by ioctl in the child")]
 
 use std::fs::{self, File};
@@ -38,7 +38,7 @@ fn is_requested(argument: &str) -> bool {
     is_wanted(argument, &fs::read_to_string("/proc/cmdline").unwrap_or_default())
 }
 
-/// Runs the recovery shell after a failed boot, if it was requested. Returns whether it was.
+/// Runs the recovery shell after a failed boot, if it was requested. Returns whether the shell was requested.
 pub(crate) fn offer() -> bool {
     let requested = is_requested(RECOVERY);
     if requested {

@@ -1,5 +1,5 @@
-//! Frees the memory that holds the compressed root: a machine with a state disk reads its root from a
-//! copy there instead.
+//! Frees the memory that holds the compressed root filesystem. A machine with a state disk copies the root to that
+//! disk, and reads it from there instead.
 //!
 //! No boot depends on the copy. Each boot starts from the release that it was given, and rewrites the copy if it
 //! differs. The copy is also the first thing to be deleted when the disk is full; see [`crate::space`].
@@ -49,8 +49,9 @@ pub(crate) fn move_to_disk() -> io::Result<()> {
     loopdev::change_backing(&device, &File::open(copy)?)
 }
 
-/// Reserves the copy's space for a root on a drive, which needs no copy, so that a full disk has something to free.
-/// Unwritten blocks take no space on the workstation.
+/// Allocates a placeholder file of the copy's size on a machine whose root is on a drive. Such a machine needs no copy,
+/// but the file can be deleted to free space when the disk is full. Its unwritten blocks take no space on the
+/// workstation.
 fn reserve_room() -> io::Result<()> {
     let path = Path::new(COPY);
     if path.exists() || !space::is_room_for(RESERVE) {

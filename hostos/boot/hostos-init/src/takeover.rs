@@ -17,8 +17,8 @@ pub(crate) fn ignores_provider(command_line: &str) -> bool {
     command_line.split_whitespace().any(|argument| argument == OWN_CONFIG)
 }
 
-/// Returns the config of a machine that replaced another Linux, where no other config counts. Returns `None` on other
-/// machines.
+/// Returns the config of a machine that replaced another Linux. On such a machine, all other configs are ignored.
+/// Returns `None` on other machines.
 pub(crate) fn config(command_line: &str) -> Result<Option<Source>, ConfigError> {
     if !ignores_provider(command_line) {
         return Ok(None);

@@ -1,7 +1,7 @@
 //! Removes the machine's identity from its disk after the units have stopped, if `hostos template` requested that.
 //!
-//! The request is in memory until then, so an earlier power cut or snapshot of the disk leaves the machine as it was.
-//! After a later power cut, the next boot finishes the work.
+//! Until the units have stopped, the request is only in memory, so a power cut or a snapshot of the disk before then
+//! leaves the machine as it was. After a later power cut, the next boot finishes the work.
 
 use std::path::Path;
 use std::{fs, io};
@@ -16,9 +16,10 @@ use crate::{identity, keep, own_disk};
 
 /// The file that holds the request while it is being fulfilled.
 const UNFINISHED: &str = "/var/lib/hostos/template-unfinished";
-/// The firmware's UUID at the last boot.
+/// The file that records the firmware's UUID at the last boot.
 const COMPUTER: &str = "/var/lib/hostos/computer";
-/// Hides the image's presets, which would otherwise be applied with a copy's config and disable the template's units.
+/// The file that masks the image's presets. They would otherwise be applied along with the config of a machine copied
+/// from the template, and would disable the template's units.
 const PRESET: &str = "/etc/systemd/system-preset/90-rmachine.preset";
 
 pub(crate) fn at_shutdown() {

@@ -58,7 +58,8 @@ pub(crate) fn stop() {
     }
 }
 
-/// Runs work that must not be interrupted. The deadline of an update on trial starts again after it.
+/// Runs work that must not be interrupted, with the deadline of an update on trial suspended. The deadline starts again
+/// afterwards.
 pub(crate) fn without_trial_deadline<T>(work: impl FnOnce() -> T) -> T {
     if trial_seconds().is_none() {
         return work();
@@ -111,7 +112,8 @@ fn wait_for_device(config: &Config) -> io::Result<PathBuf> {
     }
 }
 
-/// Finds the first hardware watchdog. The software watchdog is the deadline of an update on trial, and must not be fed.
+/// Finds the first hardware watchdog. The software watchdog is skipped, because it enforces the deadline of an update
+/// on trial and must not be fed.
 fn first_in_hardware() -> Option<PathBuf> {
     let hardware = fs::read_dir("/sys/class/watchdog").ok()?.flatten().filter(|entry| {
         fs::read_to_string(entry.path().join("identity")).is_ok_and(|name| name.trim() != "Software Watchdog")

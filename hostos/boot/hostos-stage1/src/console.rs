@@ -94,8 +94,8 @@ pub fn reset(terminal: &File, speed: Option<BaudRate>) -> io::Result<()> {
     Ok(())
 }
 
-/// Sets the speed of both directions. A `BaudRate` is the kernel's code, which the `cfsetspeed` of glibc 2.42 and newer
-/// would take for a number of baud.
+/// Sets the terminal's input and output speed. `cfsetspeed` is avoided because a `BaudRate` is the kernel's code for a
+/// speed, which glibc 2.42 and newer would interpret as a number of baud.
 fn set_speed(terminal: &File, speed: BaudRate) -> io::Result<()> {
     let mut modes = kernel_modes(terminal)?;
     modes.c_cflag &= !(libc::CBAUD | libc::CIBAUD);

@@ -14,7 +14,7 @@ use std::time::Duration;
 use install_api::takeover::DIRECTORY;
 use nix::sys::reboot::{RebootMode, reboot};
 
-/// The appended directory in the initramfs.
+/// The name of the directory that is appended to the initramfs to hand files over to the new system.
 const APPENDED: &str = "takeover";
 /// How long to wait for a remount, which the kernel performs in the background.
 const REMOUNT_TIME: Duration = Duration::from_secs(3);
@@ -39,7 +39,8 @@ pub(crate) fn main() -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Saves the appended directory, if there is one, before the initramfs is deleted.
+/// Copies the files that the former system appended to the initramfs, if there are any, before the initramfs is
+/// deleted.
 pub(crate) fn receive() -> io::Result<()> {
     let Ok(entries) = fs::read_dir(Path::new("/").join(APPENDED)) else { return Ok(()) };
     fs::DirBuilder::new().mode(0o700).create(DIRECTORY)?;

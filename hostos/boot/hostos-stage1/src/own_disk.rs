@@ -65,9 +65,11 @@ pub fn find_root_drive(tree: &Path) -> Result<PathBuf, OwnDiskError> {
     })
 }
 
-/// Starts a few large reads in place of the thousand scattered ones that a boot would wait for.
+/// Prefetches the start of the root with a few large reads, in place of the thousand scattered reads that a boot would
+/// otherwise wait for.
 fn read_ahead(disk: &File, root: Extent) {
-    /// The number of bytes to prefetch. Programs come first in a root, before firmware and modules.
+    /// The number of bytes to prefetch. This covers the programs, which come first in a root image, before firmware and
+    /// modules.
     const PROGRAMS: u64 = 28 << 20;
     /// The size of each request. The kernel truncates larger requests.
     const STEP: u32 = 1 << 20;

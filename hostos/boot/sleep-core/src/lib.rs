@@ -2,8 +2,8 @@
 //! decisions. rmachine passes the [`Delay`] to the machine and reads its reports.
 //!
 //! A sleeping machine has returned its caches and free pages, and has stopped its periodic checks. It is deliberately
-//! neither paused nor saved, and its CPUs simply wait for an interrupt. No other process is therefore needed to wake
-//! it, and its timers and clock keep running. A wrong decision results in a cold cache, but never in a lost request.
+//! neither paused nor saved, and its CPUs simply wait for an interrupt. So waking it needs no other process, and its
+//! timers and clock keep running. A wrong decision results in a cold cache, but never in a lost request.
 
 mod delay;
 mod sleeper;

@@ -204,7 +204,7 @@ fn inner<T: Merge>(parent: &T, child: &T) -> T {
     parent.merged(child)
 }
 
-/// Returns the child's value. For a key field, it equals the parent's.
+/// Returns the child's value. This is used for key fields, whose values are equal in parent and child.
 fn take<T: Clone>(_: &T, child: &T) -> T {
     child.clone()
 }

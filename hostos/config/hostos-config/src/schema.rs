@@ -4,7 +4,8 @@
 /// The newest supported minor version of spec 3.
 pub(crate) const NEWEST_MINOR: u32 = 6;
 
-/// The setuid, setgid and sticky bits of a mode, and the first minor version of the spec that applies them.
+/// The setuid, setgid and sticky bits of a mode. `SPECIAL_BITS_SINCE` is the first minor version of the spec that
+/// applies them.
 pub(crate) const SPECIAL_BITS: i64 = 0o7000;
 pub(crate) const SPECIAL_BITS_SINCE: u32 = 6;
 

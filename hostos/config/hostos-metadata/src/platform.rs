@@ -5,7 +5,8 @@ use std::path::Path;
 
 const ARGUMENT: &str = "ignition.platform.id=";
 
-/// The product names and chassis asset tags of OpenStack's instances. Their vendor is that of the distribution.
+/// The product names and chassis asset tags that identify OpenStack's instances. The firmware's vendor cannot identify
+/// them, because it names the OpenStack distribution.
 const OPENSTACK: [&str; 5] =
     ["OpenStack Nova", "OpenStack Compute", "OpenTelekomCloud", "SAP CCloud VM", "HUAWEICLOUD"];
 

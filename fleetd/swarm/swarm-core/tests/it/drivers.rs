@@ -31,7 +31,8 @@ fn new_network(world: &World, spec: Value) -> Result<Network, String> {
     }
 }
 
-/// Whether a network with these options is encrypted. Releases without encryption must then find its VNI out of range.
+/// Returns whether a network with these options is encrypted. An encrypted network must have a VNI that is out of range
+/// for releases without encryption.
 fn is_encrypted(world: &World, options: Value) -> bool {
     new_network(world, json!({ "Name": "n", "Options": options })).unwrap().vni >= 1 << 24
 }

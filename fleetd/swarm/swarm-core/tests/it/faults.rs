@@ -99,7 +99,8 @@ fn make_request(world: &mut World, random: &mut StdRng) {
     }
 }
 
-/// Updates only services whose image cannot run or whose update is paused: the others must recover unaided.
+/// Ends all faults and lets the swarm recover. Only services whose image cannot run or whose update is paused get an
+/// update, because all others must recover unaided.
 fn heal(world: &mut World) {
     world.stalled.clear();
     world.set_lock(None);

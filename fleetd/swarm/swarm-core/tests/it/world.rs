@@ -136,7 +136,7 @@ impl World {
         self.disconnect(machine);
     }
 
-    /// Gives the restart lock, with its drain, to a machine or to none.
+    /// Gives the restart lock to `holder` and drains that machine, or releases the lock if `holder` is `None`.
     pub(crate) fn set_lock(&mut self, holder: Option<&str>) {
         self.restarting = holder.into_iter().map(str::to_owned).collect();
         self.fleet.draining.clone_from(&self.restarting);

@@ -112,7 +112,7 @@ impl<'a> Call<'a> {
         self.forward(engine).await
     }
 
-    /// Passes any request to the engine at a socket, and its answer back.
+    /// Forwards the request to the engine at `socket`, and relays the response.
     pub(super) async fn forward_to_socket(&mut self, socket: &Path) -> Result {
         if is_hijacking(&self.request) {
             self.request_upgrade();

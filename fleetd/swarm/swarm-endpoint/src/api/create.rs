@@ -91,7 +91,8 @@ impl Order {
                 .is_some_and(|it| it.contains("on-node-failure"))
     }
 
-    /// Ties the container to the machines of its containers, networks and volumes.
+    /// Restricts or steers the container's placement to the machines that have the containers, networks and volumes it
+    /// uses.
     async fn locate_objects(&mut self, engines: &Engines) -> Result {
         // Clients take a 404 for a missing image, and pull.
         let invalid =

@@ -75,7 +75,8 @@ impl Subscription {
         self.request.set("since", &format!("{}.{:09}", nanos / SECOND, nanos % SECOND));
     }
 
-    /// Keeps one reader for each member. Never returns; a stream with an end closes when its first readers are done.
+    /// Keeps one event reader running for each member. Never returns. If the client has set an end time, the stream
+    /// closes when the initial readers are done.
     async fn follow_members(self, engines: &Engines, names: &[String], mut readers: Readers) {
         while !self.has_end() {
             let all = engines.all().await;

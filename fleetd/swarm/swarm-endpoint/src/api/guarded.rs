@@ -1,7 +1,7 @@
 //! Serves the API of the whole cluster or of one machine's engine, and has a [`Guard`] check each request first.
 //!
-//! The guard judges the decoded request, and exactly that is encoded again and passed on. So the guard and the engine
-//! cannot read the client's bytes in two ways.
+//! The guard checks the decoded request, and that same decoded request is encoded again and forwarded. So the guard and
+//! the engine cannot interpret the client's bytes differently.
 
 use std::io;
 use std::path::PathBuf;
@@ -30,7 +30,7 @@ pub trait Guard: Send + Sync {
 struct Guarded {
     endpoint: Arc<Endpoint>,
     guard: Box<dyn Guard>,
-    /// The socket of the only engine, in a tunnel.
+    /// The socket of the one engine that a tunnel leads to, or `None` when serving the whole cluster.
     engine: Option<PathBuf>,
 }
 

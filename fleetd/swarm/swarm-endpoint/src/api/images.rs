@@ -26,8 +26,9 @@ pub(super) struct Image {
     pub(super) repo_digests: Vec<String>,
 }
 
-/// Returns the machines that have an image, at least one. The first has the authoritative version: the newest among
-/// trusted machines. If that version was built in the cluster, machines with other versions are omitted.
+/// Returns the machines that have an image. The list is never empty, and its first machine has the authoritative
+/// version, which is the newest among trusted machines. If that version was built in the cluster, machines with other
+/// versions are omitted.
 pub(super) async fn find(engines: &Engines, name: &str) -> Result<Answers<Image>> {
     let answers = query_all(&engines.up().await?, &Request::get(format!("/images/{name}/json"))).await?;
     let mut found: Answers<Image> =

@@ -42,8 +42,8 @@ pub(super) fn spans_machines(network: &Value) -> bool {
     ["swarm", "global"].contains(&text(network, "Scope"))
 }
 
-/// Returns each engine's network of this name, at least one. Overlays come first, starting with a manager's
-/// description.
+/// Returns the network of this name from each engine that has one. The list is never empty. Overlays come first,
+/// starting with a manager's description.
 pub(super) async fn find(engines: &Engines, name: &str, template: &Request) -> Result<Answers<Value>> {
     let (scope, name) = engines.scope(name).await?;
     let mut request = template.clone();
@@ -61,7 +61,7 @@ pub(super) async fn find(engines: &Engines, name: &str, template: &Request) -> R
     Ok(found)
 }
 
-/// The one network of this name, with its containers on all machines.
+/// Returns the single network that this name refers to, with its containers on all machines.
 async fn resolve(engines: &Engines, name: &str, template: &Request) -> Result<(Arc<Engine>, Value)> {
     let mut found = find(engines, name, template).await?;
     if found.len() > 1 && !spans_machines(&found[0].1) {
@@ -130,7 +130,8 @@ pub(super) async fn create(mut call: Call<'_>) -> Result {
     call.forward(&engine).await
 }
 
-/// The engine that creates a network whose name has no machine. The default driver is `overlay` where there is one.
+/// Chooses the engine on which to create a network whose name has no `MACHINE/` prefix. The driver defaults to
+/// `overlay` if swarm mode is available.
 async fn place(engines: &Engines, create: &Create, document: &mut Value) -> Result<Arc<Engine>> {
     let existing = find(engines, &create.name, &Request::default()).await.unwrap_or_default();
     if existing.iter().any(|(_, network)| network["Name"] == *create.name) {

@@ -146,7 +146,8 @@ impl Machine {
         }
     }
 
-    /// A label of the node or its engine, or one of the keys that services know.
+    /// Returns the value for a constraint's key: a label of the node or its engine, or a built-in attribute such as
+    /// `node.role`, as in the constraints of services.
     fn attribute(&self, key: &str) -> Option<String> {
         let of_node = |name: &str| self.member.spec.labels.get(name).cloned();
         let of_engine = |name: &str| self.info.all_labels().remove(name);

@@ -21,8 +21,8 @@ use nix::unistd::{UnlinkatFlags, unlinkat};
 const DIRECTORY: OFlag = OFlag::O_PATH.union(OFlag::O_DIRECTORY).union(OFlag::O_CLOEXEC);
 
 /// Replays the pending changes now and on each message from `doorbell`, until the sender is dropped. `mount` is the
-/// filesystem's root. The calling thread must not use that filesystem otherwise, because the server only pretends to
-/// perform its requests.
+/// filesystem's root. The calling thread must not use that filesystem for anything else, because the server only
+/// pretends to perform this thread's requests.
 pub(crate) fn replay(mount: &Path, doorbell: &Receiver<()>) -> io::Result<()> {
     let root = open(mount, DIRECTORY, Mode::empty())?;
     let changes = File::open(mount.join(FILE))?;

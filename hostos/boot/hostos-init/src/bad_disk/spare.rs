@@ -1,8 +1,8 @@
 //! A copy in memory of what a login needs: /etc, and the users' authorized keys.
 //!
-//! After an error, Linux 6.12 refuses to read a file of the filesystem, and lets only a directory's owner pass through
-//! it. The copy then takes the place of /etc and /var, so that sshd, sudo and the console's login work by their usual
-//! rules. It is read-only, so that no program stores data there.
+//! After a filesystem error, Linux 6.12 refuses to read any file of that filesystem, and lets only a directory's owner
+//! traverse the directory. The copy is then mounted over /etc and /var, so that sshd, sudo and the console's login work
+//! by their usual rules. The copy is read-only, so that no program stores data there.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

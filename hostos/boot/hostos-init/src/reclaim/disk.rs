@@ -91,8 +91,8 @@ impl Watcher {
         std::mem::replace(&mut self.pending, freed)
     }
 
-    /// Returns whether enough blocks were freed. Data that was written without raising the usage must have been removed
-    /// or overwritten.
+    /// Returns whether enough blocks were freed to be worth a trim. Freed space is inferred from the counters: data
+    /// that was written without raising the disk usage must have been removed or overwritten.
     fn has_freed(&self, now: Sample) -> bool {
         now.written + self.base.used >= self.base.written + now.used + THRESHOLD
     }

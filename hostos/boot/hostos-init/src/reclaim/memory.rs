@@ -1,10 +1,12 @@
 //! Helps the balloon's free page reporting, which normally returns only whole free blocks of 2 MiB.
 //!
-//! The page cache, which grows until memory is full, and fragmentation both prevent memory from being returned. Once
-//! the cache has stopped growing, its inactive part (pages read or written only once) is dropped, and memory is
-//! compacted. Files in repeated use stay cached. Until memory is short, the kernel also lists two other kinds of pages
-//! as inactive: mapped pages, and pages that were dropped and read again. Neither kind is counted here, or the code of
-//! running programs would be dropped over and over.
+//! Two things prevent memory from being returned: fragmentation, and the page cache, which grows until memory is full.
+//! So once the cache has stopped growing, its inactive part (pages read or written only once) is dropped, and memory is
+//! compacted. Files in repeated use stay cached.
+//!
+//! Until memory is short, the kernel also lists two other kinds of pages as inactive: mapped pages, and pages that were
+//! dropped and read again. Neither kind is counted here, or the code of running programs would be dropped over and
+//! over.
 
 use std::{fs, io};
 
@@ -109,7 +111,8 @@ pub(super) fn release_all() -> io::Result<()> {
     fs::write("/proc/sys/vm/compact_memory", "1")
 }
 
-/// Sets whether small free blocks are returned too. A busy machine would need them again immediately.
+/// Sets whether small free blocks are returned too. This is normally off, because a busy machine would need those
+/// blocks again immediately.
 pub(crate) fn report_single_pages(is_wanted: bool) {
     let order = if is_wanted { 0 } else { REPORTED_ORDER };
     if let Err(error) =

@@ -208,7 +208,8 @@ impl Policy {
         self.last_match(items, kind, &matches) == Some(true)
     }
 
-    /// Returns true if the last matching item includes, false if it excludes, and `None` if no item matches.
+    /// Finds the last item that matches. Returns `Some(true)` if that item is a plain entry, `Some(false)` if it is
+    /// negated, and `None` if no item matches.
     fn last_match(&self, items: &[Item], kind: &'static str, matches: &dyn Fn(&str) -> bool) -> Option<bool> {
         self.search(items, kind, matches, (0, false))
     }

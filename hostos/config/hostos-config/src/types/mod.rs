@@ -15,7 +15,7 @@ pub use passwd::{Passwd, PasswdGroup, PasswdUser};
 pub use resource::{HttpHeader, Resource, Verification};
 use serde::{Deserialize, Serialize};
 
-/// The spec version that is written out unless a config needs a newer one; older machines read it too.
+/// The spec version that is written out unless a config needs a newer one. Older machines can read this version too.
 pub const VERSION: &str = "3.5.0";
 
 /// The newest spec version. It has the same keys as [`VERSION`], and applies setuid, setgid and sticky bits.
