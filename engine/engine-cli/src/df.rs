@@ -3,9 +3,9 @@
 use quiet_stdout::{put, say};
 use serde_json::{Value, json};
 
-use crate::display::{ago, date, short_id, size, text, whole_size};
+use crate::display::{ago, date, short_id, size, text, unix, whole_size};
 use crate::flags::Options;
-use crate::format::{self, Headers, Row, aligned, requested, rows};
+use crate::format::{self, Headers, Row, requested, rows};
 use crate::http::{Body, CliError, Client};
 use crate::lists;
 
@@ -145,8 +145,15 @@ const CONTAINERS: Headers = &[
     ("Names", "NAMES"),
 ];
 const VOLUMES: Headers = &[("Name", "VOLUME NAME"), ("Links", "LINKS"), ("Size", "SIZE")];
-/// The headers of the build cache table. This client prints the table without any rows.
-const BUILDS: [&str; 7] = ["CACHE ID", "CACHE TYPE", "SIZE", "CREATED", "LAST USED", "USAGE", "SHARED"];
+const BUILDS: Headers = &[
+    ("ID", "CACHE ID"),
+    ("CacheType", "CACHE TYPE"),
+    ("Size", "SIZE"),
+    ("CreatedSince", "CREATED"),
+    ("LastUsedSince", "LAST USED"),
+    ("UsageCount", "USAGE"),
+    ("Shared", "SHARED"),
+];
 
 fn one_by_one(used: &Value, format: &str) -> Result<(), CliError> {
     let is_table = format.is_empty() || format == "table";
@@ -155,11 +162,12 @@ fn one_by_one(used: &Value, format: &str) -> Result<(), CliError> {
     let images = of("Images", &|one| image(one, is_table));
     let containers = of("Containers", &|one| container(one, is_table));
     let volumes = of("Volumes", &volume);
+    let builds = of("BuildCache", &|one| build_record(one, is_table));
     if !is_table {
         let fields = |rows: Vec<Row>| rows.into_iter().map(|row| row.fields).collect::<Value>();
         let whole = json!({
             "Images": fields(images), "Containers": fields(containers), "Volumes": fields(volumes),
-            "BuildCache": [],
+            "BuildCache": fields(builds),
         });
         put!("{}", format::filled(&whole, format)?);
         return Ok(());
@@ -171,8 +179,7 @@ fn one_by_one(used: &Value, format: &str) -> Result<(), CliError> {
     say!("\nLocal Volumes space usage:\n");
     rows(&volumes, "", &columns(VOLUMES), VOLUMES)?;
     say!("\nBuild cache usage: {}\n", whole_size(number(&used["BuilderSize"])));
-    put!("{}", aligned(&[BUILDS.map(str::to_owned).to_vec()], 10));
-    Ok(())
+    rows(&builds, "", &columns(BUILDS), BUILDS)
 }
 
 /// Returns a template with the fields of `headers`, in the same order.
@@ -215,9 +222,46 @@ fn volume(volume: &Value) -> Row {
     row
 }
 
+fn build_record(record: &Value, short: bool) -> Row {
+    let id = text(&record["ID"]);
+    let id = if short { short_id(&id) } else { id };
+    let is_in_use = record["InUse"] == true;
+    let created = unix(&text(&record["CreatedAt"]));
+    let last_used = record["LastUsedAt"].as_str().map(unix);
+    let fields = json!({
+        "ID": if is_in_use { format!("{id}*") } else { id },
+        "CacheType": text(&record["Type"]),
+        "Description": text(&record["Description"]),
+        "Size": size(number(&record["Size"])),
+        "CreatedAt": date(created),
+        "CreatedSince": ago(created),
+        "LastUsedAt": last_used.map(date).unwrap_or_default(),
+        "LastUsedSince": last_used.map(ago).unwrap_or_default(),
+        "UsageCount": number(&record["UsageCount"]).to_string(),
+        "InUse": is_in_use.to_string(),
+        "Shared": (record["Shared"] == true).to_string(),
+        "Parent": "",
+    });
+    Row { fields, labels: Value::Null }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_record_of_the_build_cache_is_a_row() {
+        let record = json!({
+            "ID": "0123456789abcdef", "Type": "regular", "InUse": true, "Shared": false, "Size": 2_684_000,
+            "CreatedAt": "2020-01-01T00:00:00Z", "LastUsedAt": null, "UsageCount": 3,
+        });
+        let row = build_record(&record, true);
+        let shown = ["ID", "CacheType", "Size", "LastUsedSince", "UsageCount", "Shared"];
+        assert_eq!(
+            shown.map(|key| text(&row.fields[key])),
+            ["0123456789ab*", "regular", "2.68MB", "", "3", "false"]
+        );
+    }
 
     #[test]
     fn totals_show_what_is_reclaimable() {
