@@ -25,8 +25,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct Engine {
     dir: PathBuf,
     child: Child,
-    /// The engine's network namespace. It is opened right after startup, because Podman's main thread may later remain
-    /// in a container's namespace.
+    /// The engine's network namespace. It is opened right after startup, because Podman's main thread may later enter a
+    /// container's namespace and stay there.
     network: Option<File>,
     ended: bool,
 }

@@ -34,7 +34,8 @@ pub(crate) enum Aim {
     None,
     /// At most this fraction of dockerd's figure.
     AtMostOfDockerd(f64),
-    /// At most this multiple of the floor, which is what the kernel needs for the same work without an engine.
+    /// The figure must be at most this multiple of the floor. The floor is the time that the kernel needs for the same
+    /// work without an engine.
     AtMostOfFloor(f64),
     /// At least this multiple of dockerd's figure.
     TimesDockerd(f64),

@@ -1,8 +1,8 @@
 //! Measures the floor: the time that the kernel needs for the same work without an engine.
 //!
-//! A bare start creates cgroups, a network namespace with an interface on a bridge, and an overlay; it clones, mounts
-//! the standard file systems, executes `true` and waits. It stores and syncs no record, writes no `/etc/hosts`, masks no
-//! paths and loads no seccomp filter: those count against the engines.
+//! A start without an engine creates cgroups, a network namespace with an interface on a bridge, and an overlay. It
+//! then clones a process, mounts the standard file systems, executes `true` and waits. It does not store or sync a
+//! record, write `/etc/hosts`, mask paths or load a seccomp filter, so that work counts as the engines' overhead.
 
 use std::convert::Infallible;
 use std::fs::{self, File};
@@ -54,7 +54,8 @@ pub(crate) fn write_unsynced(path: &Path, bytes: usize) -> Result<f64> {
     Ok(took)
 }
 
-/// The resources that containers started without an engine share, just as an engine's containers share them.
+/// The resources that are shared by all containers started without an engine. An engine's containers share the same
+/// resources.
 pub(crate) struct BareHost {
     dir: PathBuf,
     network: Network,

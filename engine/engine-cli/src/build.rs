@@ -263,8 +263,8 @@ fn query(options: &Options<'_>) -> Result<Vec<(String, String)>, CliError> {
     Ok(query)
 }
 
-/// Parses build arguments. A bare `KEY` takes its value from the environment, and is left to the engine if it is unset
-/// there.
+/// Parses build arguments. A bare `KEY` takes its value from this process's environment. If the variable is unset, the
+/// engine decides the value.
 fn build_args(args: &[String]) -> BTreeMap<String, Value> {
     let pair = |arg: &String| match arg.split_once('=') {
         Some((key, value)) => (key.to_owned(), json!(value)),

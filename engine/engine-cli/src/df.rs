@@ -92,8 +92,8 @@ fn volumes(used: &Value) -> Sum {
     each("Local Volumes", all(used, "Volumes"), is_active, size)
 }
 
-/// Computes the totals for a kind of object. The objects must share no data, so that the whole size of each inactive
-/// object is reclaimable.
+/// Computes the totals for one kind of object. The whole size of each inactive object counts as reclaimable, so use
+/// this only for objects that share no data.
 fn each(
     kind: &'static str,
     all: &[Value],

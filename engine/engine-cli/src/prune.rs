@@ -84,7 +84,7 @@ pub(crate) fn networks(client: &Client, options: &Options<'_>) -> Result<u8, Cli
     prune(client, options, &NETWORKS, &[], warning)
 }
 
-/// Prunes volumes. In the API version that this client uses, that includes named volumes.
+/// Prunes unused volumes. In the API version that this client uses, named volumes are pruned too.
 pub(crate) fn volumes(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     if options.is_set("all")? {
         let text = "\"--all\" requires API version 1.42, but the Docker daemon API version is 1.41";

@@ -73,8 +73,8 @@ fn no_trunc() -> Arg {
     flag("no-trunc", None, "Don't truncate output")
 }
 
-/// Defines the content trust flag. The flag has no effect: signatures are never verified, which is also what its
-/// default requests.
+/// Defines the content trust flag, which has no effect. Signatures are never verified, which matches the flag's
+/// default.
 fn trust() -> Arg {
     flag("disable-content-trust", None, "Skip image verification").default_value("true").hide(true)
 }

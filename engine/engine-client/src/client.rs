@@ -16,7 +16,8 @@ use tokio::time::timeout;
 
 use crate::{Messages, Request, error_message};
 
-/// Why a call failed. Except for `Target` and `Status`, the engine may or may not have performed the call.
+/// Why a call failed. After any error other than `Target` or `Status`, it is unknown whether the engine performed the
+/// call.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {

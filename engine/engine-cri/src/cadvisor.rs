@@ -13,7 +13,8 @@ use crate::{Cri, Result};
 
 /// The label that marks a `sandbox`. cAdvisor reads network metrics only for sandboxes.
 const KIND: &str = "io.cri-containerd.kind";
-/// containerd's status of a running task. cAdvisor retries while the status is zero.
+/// The status code with which containerd reports a running task. cAdvisor retries its request as long as the status is
+/// zero.
 const RUNNING: i32 = 2;
 
 pub(crate) async fn version(_: &Arc<Cri>, (): ()) -> Result<Text> {
@@ -44,8 +45,8 @@ pub(crate) async fn container(
     Ok(proto::ContainerdContainerResponse { container: Some(container) })
 }
 
-/// Returns a container's task. cAdvisor calls as soon as a cgroup appears, so this waits until the container has
-/// started, which saves cAdvisor a retry.
+/// Returns a container's task. cAdvisor requests the task as soon as the cgroup appears, so this call waits until the
+/// container has started. Otherwise cAdvisor would have to retry.
 pub(crate) async fn task(cri: &Arc<Cri>, Text { text: id }: Text) -> Result<proto::ContainerdTaskResponse> {
     let program = match cri.container(&id) {
         Ok(container) => {

@@ -1,12 +1,13 @@
 //! Implements the CRI image service, using the same image store as the Docker API.
 //!
-//! **A local name is not looked up in a registry.** kubelet pulls `app:latest` for every container, so an image that
-//! was just built would otherwise fail to pull, or be replaced by an unrelated image of the same name. A tag is local
-//! if its image has no digest in the tag's repository, which means that the image was built, loaded, imported or tagged
-//! here, and never pulled or pushed. All other names go to their registry at each pull, with the pod's credentials.
+//! **A local tag is not looked up in a registry.** A tag is local if its image was built, loaded, imported or tagged
+//! here and never pulled or pushed, so that the image has no digest in the tag's repository. kubelet pulls a `latest`
+//! tag for every container. Without this rule, the pull of a freshly built `app:latest` would fail, or replace it with
+//! an unrelated image of the same name. All other names are looked up in their registry at each pull, with the pod's
+//! credentials.
 //!
-//! kubelet deletes unused images when the disk fills. Images that kubelet did not pull are therefore reported as
-//! `pinned`.
+//! kubelet deletes unused images when the disk fills. To protect the images that kubelet did not pull, they are
+//! reported as `pinned`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,8 +21,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::proto::{self, ImageSpec, Int64Value, Text, UInt64Value};
 use crate::{Cri, Result, failure, invalid, now};
 
-/// The image provider's socket in the exec root. The provider reads a line with an image name, may load that image from
-/// another machine, and closes the connection.
+/// The file name of the image provider's socket in the exec root. On each connection, the provider reads a line with an
+/// image name, may load that image from another machine, and then closes the connection.
 const PROVIDER_SOCKET: &str = "cri-images.sock";
 /// The idle timeout of the image provider. Each byte that the provider sends resets it.
 const PROVIDER_TIMEOUT: Duration = Duration::from_secs(600);

@@ -138,8 +138,7 @@ pub(crate) async fn container_status(
     })
 }
 
-/// Whether a state passes a filter. A filter that is present but empty selects the state with the protobuf default
-/// value, 0.
+/// Whether a state passes a filter. A filter message without a value selects state 0, since 0 is protobuf's default.
 fn has_state(state: i32, filter: Option<StateValue>) -> bool {
     filter.is_none_or(|filter| filter.state == state)
 }

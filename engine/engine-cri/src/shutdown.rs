@@ -88,8 +88,8 @@ fn grace(annotations: &BTreeMap<String, String>) -> Duration {
     Duration::from_secs(seconds.unwrap_or(DEFAULT_GRACE).min(LONGEST_GRACE))
 }
 
-/// Returns a container's `preStop` command. Sleep and HTTP hooks are skipped, because they serve the pod's clients,
-/// which lose the whole machine anyway.
+/// Returns a container's `preStop` command. Sleep and HTTP hooks are skipped: they exist for the sake of the pod's
+/// clients, and those clients are about to lose the whole machine anyway.
 fn pre_stop(annotations: &BTreeMap<String, String>) -> Option<Vec<String>> {
     let handler: Value = serde_json::from_str(annotations.get(PRE_STOP)?).ok()?;
     handler["exec"]["command"].as_array()?.iter().map(|word| word.as_str().map(str::to_owned)).collect()

@@ -31,7 +31,8 @@ pub(crate) struct Sandbox {
 
 #[derive(Default)]
 pub(crate) struct LiveSandbox {
-    /// Whether lists include the sandbox. False during setup, when kubelet would mistake it for a dead sandbox.
+    /// Whether list calls include the sandbox. False during setup, because kubelet would mistake the half-built sandbox
+    /// for a dead one.
     pub(crate) is_listed: bool,
     pub(crate) program: Option<Program>,
     pub(crate) addresses: Vec<String>,

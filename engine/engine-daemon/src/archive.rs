@@ -172,8 +172,8 @@ impl Daemon {
         Ok(())
     }
 
-    /// Fails if the container's files are being removed. A removal does not wait for a slow archive reader, so this
-    /// check keeps a truncated archive from looking complete.
+    /// Fails if the container's files are being removed. A removal does not wait for a client that is still reading an
+    /// archive of those files. Without this check, the client could receive a truncated archive that looks complete.
     fn check_files_exist(&self, container: &Container) -> Result<()> {
         self.writable(container).map(drop)
     }

@@ -1,8 +1,9 @@
 //! Tracks which image names exist only because a build pulled its base image.
 //!
 //! BuildKit does not tag the base images that it pulls, and its `--pull` leaves the user's tags unchanged. This engine
-//! does tag them, so `--pull` must update those tags, or else the next build would use the old base again. A file
-//! records the image ID for each such name, so a name that the user has since retagged counts as the user's.
+//! does tag base images, so `--pull` must update the tags that builds created. Otherwise the next build would use the
+//! old base again. A file records the image ID of each such tag. If the tag now points to a different image, it counts
+//! as the user's tag.
 
 use std::path::PathBuf;
 use std::{fs, io};

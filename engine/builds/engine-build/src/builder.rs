@@ -44,7 +44,8 @@ pub(crate) struct Builder {
     pub cache_sources: Option<Vec<Arc<engine_image::Image>>>,
     /// Whether a step has missed the cache, in which case all later steps miss it too.
     pub cache_missed: bool,
-    /// The nesting depth of the stages that are being built on demand while the stage at index `lane` is built.
+    /// How deeply on-demand stage builds are nested. A stage that is built on demand may itself need another such
+    /// stage.
     pub nested: usize,
     /// Runs the steps that are delegated to the solver. Created on first use.
     pub runner: Arc<OnceLock<Arc<crate::solve::Runner>>>,
@@ -359,7 +360,7 @@ impl Builder {
     }
 }
 
-/// Drops the stages after the target stage, and treats `--label` as the target's last instruction.
+/// Drops the stages after the target stage, and appends a `LABEL` instruction to the target for each `--label`.
 pub(crate) fn cut_to_target(document: &mut Document, options: &BuildOptions) -> Result<(), BuildError> {
     let target = &options.target;
     if !target.is_empty() {

@@ -76,8 +76,8 @@ fn descends(store: &Store, source: &Arc<Image>, ancestor: ImageId) -> bool {
     false
 }
 
-/// Compares two steps by the fields that Docker compares, and by `--network none`. Host names, the working directory
-/// and similar fields are ignored.
+/// Whether two steps are the same for the cache. Compares the fields that Docker compares, and also whether the network
+/// is disabled. Host names, the working directory and similar fields are ignored.
 fn equal(a: &RunConfig, b: &RunConfig) -> bool {
     let no_stdin = !a.open_stdin && !b.open_stdin;
     no_stdin

@@ -68,8 +68,11 @@ impl Context {
         self.lone
     }
 
-    /// Reads the Dockerfile. Removes the Dockerfile and `.dockerignore` from the context if `.dockerignore` excludes
-    /// them. Also removes the files that `NAME.dockerignore` excludes, because classic clients do not read that file.
+    /// Reads the Dockerfile, and removes ignored files that the client sent anyway.
+    ///
+    /// The Dockerfile and `.dockerignore` are removed from the context if `.dockerignore` excludes them. The files that
+    /// the Dockerfile's own ignore file (`NAME.dockerignore`) excludes are removed too, because classic clients do not
+    /// read that file.
     pub(crate) fn dockerfile(&self, name: &str) -> Result<String, BuildError> {
         let name = if self.lone { "Dockerfile" } else { name };
         let text = self.read_dockerfile(name)?;

@@ -55,8 +55,8 @@ pub trait Host: Send + Sync {
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, Result<(), String>>;
 
-    /// Pulls a base image like [`Host::pull`], but may leave it untagged. Returns `None` if the image can be looked up
-    /// by name.
+    /// Pulls a base image like [`Host::pull`], but may leave it untagged. Returns the image's ID, or `None` if the
+    /// caller should look the image up by name.
     fn pull_base<'a>(
         &'a self,
         reference: &'a Reference,

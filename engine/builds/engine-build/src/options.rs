@@ -100,8 +100,8 @@ impl Default for BuildOptions {
 }
 
 impl BuildOptions {
-    /// Parses the decoded query. If a name is repeated, the first value wins, because docker-py sends a Dockerfile from
-    /// outside the context as a second `dockerfile`.
+    /// Parses the decoded query. `t` and `extrahosts` may be repeated. For any other repeated name the first value
+    /// wins, because docker-py adds a second `dockerfile` parameter when the Dockerfile is outside the context.
     pub fn from_query<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, OptionError> {
         let mut options = Self::default();
         let mut seen = BTreeSet::new();
@@ -183,7 +183,8 @@ impl BuildOptions {
     }
 }
 
-/// Prepares a JSON parameter for parsing as an `Option`. Docker's Go client sends `null` for unset options.
+/// Replaces an empty JSON parameter with `null`, so that it parses as `None`. Docker's Go client itself sends `null`
+/// for unset options.
 fn json(value: &str) -> &str {
     if value.is_empty() { "null" } else { value }
 }

@@ -91,8 +91,8 @@ impl Builder {
         self.build_stage(self.lane)
     }
 
-    /// Returns the image of an earlier stage. If the stage is named only through a variable or an `ONBUILD` trigger, it
-    /// is built now, on demand.
+    /// Returns the image of an earlier stage, waiting for it if necessary. A stage that is referenced only through a
+    /// variable or an `ONBUILD` trigger was not scheduled in advance, so it is built now.
     pub(crate) fn stage_image(&mut self, index: usize) -> Result<Option<ImageId>, BuildError> {
         if self.schedule.needed.contains(&index) {
             self.wait_until(|progress| progress.has_done(index, usize::MAX))?;

@@ -13,7 +13,8 @@ use crate::usage::{PruneOptions, RecordFilter};
 use crate::{BuildKit, emulators, job};
 use engine_grpc::{self as grpc, Call, Code, Status};
 
-/// The BuildKit version that the engine reports, which is the release that the engine is compared with.
+/// The BuildKit version that the engine reports. It names the BuildKit release that the engine's behaviour is compared
+/// with.
 const VERSION: &str = "v0.13.2+rmachine";
 /// The buffer size of a tunnelled session, in bytes per direction.
 const TUNNEL_BUFFER: usize = 256 * 1024;
@@ -62,9 +63,11 @@ pub(crate) async fn handle(buildkit: &BuildKit, method: &str, call: &mut Call) -
     }
 }
 
-/// Describes the engine's worker. The description includes a snapshotter label, because buildx requests multi-platform
-/// builds only from a worker with that label. The label also makes buildx leave pushing to the engine, and stop
-/// rejecting the outputs and cache exports that the engine lacks.
+/// Describes the engine's worker to clients.
+///
+/// The description includes a snapshotter label, because buildx requests multi-platform builds only from a worker with
+/// that label. The label has two side effects: buildx leaves pushing to the engine, and no longer rejects the output
+/// types and cache exports that the engine does not support.
 pub(crate) fn worker(buildkit: &BuildKit) -> Worker {
     let gateways: Vec<String> = buildkit.engine.host_gateways().iter().map(ToString::to_string).collect();
     let labels = [("snapshotter", "overlayfs".to_owned()), ("moby.host-gateway-ip", gateways.join(","))];

@@ -131,9 +131,10 @@ fn result_id(definition: &Definition) -> Option<String> {
     lone_source(definition)?.identifier.strip_prefix(RESULT_SCHEME).map(str::to_owned)
 }
 
-/// Answers the LLB request that buildx sends to look for a policy file before it builds from a URL. The request must
-/// succeed, or else buildx fails. Policies are not enforced here, so the download is skipped and `StatFile` finds no
-/// file.
+/// Answers the LLB request with which buildx downloads a remote context to look for a policy file in it.
+///
+/// buildx fails the build unless this request succeeds. The engine does not enforce policies, so it reports success
+/// without downloading anything, and buildx's following `StatFile` call finds no file.
 fn solve_llb(definition: &Definition) -> Result<SolveResponse, Status> {
     let source = lone_source(definition).unwrap_or_default();
     let is_archive = source.attributes.get("http.filename").is_some_and(|name| name == "context");

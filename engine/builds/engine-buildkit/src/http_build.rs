@@ -19,9 +19,11 @@ use crate::progress::{self, Reporter};
 use crate::session::SessionClient;
 use engine_grpc::Status;
 
-/// How long to wait for a client's session if the request has its context in the body. Such a request can be built
-/// without a session. This matters for dockerode, whose session never works over TLS because Node refuses HTTP/2
-/// without ALPN, and which also sends its credentials in a header.
+/// How long to wait for a client's session if the request body contains the build context. Such a request can be built
+/// without a session.
+///
+/// dockerode relies on this: its session never connects over TLS, because Node refuses HTTP/2 without ALPN. It does not
+/// need the session for credentials either, since it also sends them in a header.
 const OPTIONAL_SESSION_WAIT: Duration = Duration::from_secs(3);
 
 /// An archive that contains a build context. It is read on a blocking thread.

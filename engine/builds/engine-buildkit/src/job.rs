@@ -26,8 +26,8 @@ pub(crate) type Feed = Mutex<Option<Updates>>;
 /// The state that gateway calls share with their `Control/Solve` call.
 pub(crate) struct Job {
     session: String,
-    /// The reason why the job was rejected. It is reported through the gateway, because if `Control/Solve` failed at
-    /// once, the client would wait 15 s for the gateway.
+    /// The reason why the job was rejected. The error is reported when the client calls the gateway. If `Control/Solve`
+    /// failed immediately instead, the client would still wait 15 s for the gateway.
     refusal: Option<String>,
     allow_host_network: bool,
     /// Whether the client offered to check a policy. Clients offer this even if they have no policy.

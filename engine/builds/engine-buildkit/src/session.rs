@@ -36,7 +36,7 @@ impl SessionHead {
 }
 
 pub(crate) struct Session {
-    /// A key that is equal for all builds of one directory by one client. May be empty.
+    /// A key that is the same each time one client builds the same directory. May be empty.
     shared_key: String,
     pub(crate) channel: Channel,
 }
@@ -57,7 +57,8 @@ pub(crate) struct SessionClient {
     pub(crate) session: Option<Arc<Session>>,
     /// The session ID for each directory that another session serves.
     pub(crate) shared_sessions: BTreeMap<String, String>,
-    /// Keys that identify the directories for which the session's shared key is not sufficient.
+    /// For each named context's directory, a key that is appended to the session's shared key to identify that
+    /// directory. An empty key means that the directory cannot be identified.
     pub(crate) directory_keys: BTreeMap<String, String>,
     /// Credentials that came with the request.
     pub(crate) auths: AuthConfigs,

@@ -16,7 +16,8 @@ pub fn is_repository(text: &str) -> bool {
     }
 }
 
-/// Whether a remote context is a repository. A context may omit the scheme before `github.com`.
+/// Whether the address of a remote context names a git repository. An address that starts with `github.com/` counts,
+/// even though it has no scheme.
 pub fn is_context(text: &str) -> bool {
     is_repository(text) || text.starts_with("github.com/")
 }

@@ -79,7 +79,8 @@ impl CreateRequest {
         Ok(())
     }
 
-    /// Returns the networks to join at start, by name. `name_of` maps a network ID to its name.
+    /// Returns the networks that the container joins when it starts, keyed by name. `name_of` maps a network ID to its
+    /// name.
     pub fn networks(&self, name_of: impl Fn(&str) -> String) -> Result<BTreeMap<String, EndpointSettings>> {
         if self.host.network_of().is_some() || self.config.network_disabled {
             return Ok(BTreeMap::new());

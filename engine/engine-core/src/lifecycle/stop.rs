@@ -31,8 +31,8 @@ impl Record {
         u64::try_from(seconds).map_or(Duration::MAX, Duration::from_secs)
     }
 
-    /// Kills the container after its stop timeout. `exits` is the exit count at the time of the stop, so that a later
-    /// run is not killed.
+    /// Kills the container when its stop timeout expires. `exits` is the container's exit count when the stop was
+    /// requested. If the count has changed, the container has exited since, and its new run is not killed.
     pub fn stop_timed_out(&mut self, exits: u64) -> Vec<Effect> {
         if self.state.exits == exits { self.send(signal::KILL) } else { Vec::new() }
     }

@@ -41,8 +41,8 @@ fn link_rules(bridge: &str, from: Ipv4Addr, link: &KnownLink) -> impl Iterator<I
     })
 }
 
-/// Returns the source address for outgoing packets that a network's options configure as an alternative to
-/// masquerading.
+/// Returns the source address that a network's options set for outgoing packets, if any. That address is used instead
+/// of masquerading.
 pub fn source_address(options: &BTreeMap<String, String>) -> Result<Option<Ipv4Addr>> {
     const KEY: &str = "com.docker.network.host_ipv4";
     let parse = |value: &String| {

@@ -1,8 +1,8 @@
 //! Chooses the network that provides a container's default route.
 //!
-//! Endpoints are ranked by these criteria, in order: highest `GwPriority`, being in a non-internal network, having
-//! gateways for both address families, and name. For each family, the first endpoint with a gateway wins. Its network
-//! gets the default route and the published ports.
+//! Endpoints are ranked by `GwPriority`, highest first. Ties go to an endpoint in a non-internal network, then to an
+//! endpoint with gateways for both address families, and are finally broken by name. For each family, the best endpoint
+//! that has a gateway wins. Its network gets the default route and the published ports.
 
 use std::cmp::Reverse;
 

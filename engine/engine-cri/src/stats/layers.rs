@@ -14,7 +14,7 @@ use crate::{Cri, now};
 
 /// The shortest pause between two scans of the writable layers.
 const PAUSE: Duration = Duration::from_secs(9);
-/// After a long scan, the pause is the scan's duration multiplied by this factor.
+/// The factor by which the duration of a long scan is multiplied to get the pause before the next scan.
 const PAUSE_PER_WALK: u32 = 100;
 /// The longest pause between two scans of the writable layers. With a longer pause, a pod could fill the disk
 /// unnoticed.

@@ -94,7 +94,7 @@ impl Server {
     }
 }
 
-/// Sessions that no client has connected to yet, by path, with the time when they were offered.
+/// The sessions that no client has connected to yet, keyed by URL path, each with the time when its URL was issued.
 #[derive(Default)]
 struct Tokens {
     by_path: BTreeMap<String, (Instant, Session)>,

@@ -38,8 +38,8 @@ pub(crate) fn mount(requested: &proto::Mount) -> Result<Mount> {
     Err(invalid(format!("the mount at {} {problem}", requested.container_path)))
 }
 
-/// Returns the image's `VOLUME`s that are not at or below a mount. A volume at or below a mount would hide part of that
-/// mount.
+/// Returns the image's `VOLUME`s that are not at or below any mount. The other `VOLUME`s are left out because they
+/// would hide part of a mount.
 pub(crate) fn uncovered_volumes(image: &RunConfig, mounts: &[Mount]) -> Vec<String> {
     let targets = image.volumes.iter().flatten().map(|(target, _)| clean(target));
     targets.filter(|target| !mounts.iter().any(|mount| is_within(target, &mount.target))).collect()

@@ -86,7 +86,7 @@ pub(crate) fn joined(words: Vec<String>) -> Vec<String> {
     joined
 }
 
-/// An instruction's text followed by its here-documents, as a shell reads them.
+/// Joins an instruction's text and its here-documents into the form in which a shell reads them.
 pub(crate) fn reassembled(text: &str, heredocs: &[Heredoc]) -> String {
     let bodies = heredocs.iter().flat_map(|heredoc| ["\n", &heredoc.body, &heredoc.name]);
     std::iter::once(text).chain(bodies).collect()

@@ -270,7 +270,8 @@ impl<'a> Copier<'a> {
         Mode::from_raw_mode(self.chmod.map_or(mode, |chmod| chmod.apply(mode, is_directory)))
     }
 
-    /// Returns the timestamps for a copy. BuildKit preserves nanoseconds, which `make` compares in later steps.
+    /// Returns the timestamps for a copy of `source`. The classic builder keeps whole seconds. BuildKit keeps
+    /// nanoseconds too, which matters when a later step runs `make`.
     fn times_of(&self, source: &Stat) -> Timestamps {
         let time = match self.rules {
             Rules::Classic => Timespec { tv_sec: source.st_mtime.max(0), tv_nsec: 0 },

@@ -302,7 +302,8 @@ impl Planner<'_> {
     }
 }
 
-/// Returns the step that copies a context into the first layer, for a `FROM` that names a directory.
+/// Returns the first step of a stage whose `FROM` names a directory context. The step copies that whole context into
+/// the stage's first layer.
 fn copy_of_context(context: Root, stage: &Stage, state: &mut State) -> Step {
     state.record(format!("{} # buildkit", stage.text), true);
     let sources = vec![CopySource::Files { selection: Selection::default(), unpack: false }];

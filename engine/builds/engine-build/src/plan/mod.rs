@@ -78,8 +78,8 @@ pub(crate) struct StagePlan {
     /// The label shown before the base image's name, such as `[build 1/4] `.
     pub base_label: String,
     pub steps: Vec<Step>,
-    /// The resulting image configuration. For each step of this stage and of its base stages, the history has an entry
-    /// that adds a layer. The new entries have no timestamp.
+    /// The resulting image configuration. Its history has one layer entry for each step of this stage and of its base
+    /// stages. The entries that the plan adds have no timestamp yet.
     pub image: ImageConfig,
     pub ignores_cache: bool,
 }

@@ -47,7 +47,7 @@ pub(crate) struct Run {
 /// The options of the build that a command can observe.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Sandbox {
-    /// The build's network. Empty for the default network, and for a step that names its own.
+    /// The build's network. Empty if the build uses the default network, or if the step selects a network itself.
     pub network: String,
     /// The host names from `--add-host`. Their addresses are left out because, as in BuildKit, they may change between
     /// builds.

@@ -105,7 +105,7 @@ async fn find(
     }
 }
 
-/// The inline cache in an image's configuration: the image's steps by their definition keys.
+/// The inline cache in an image's configuration, which lists the image's steps by their definition keys.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct InlineCache {
     #[serde(default, rename = "rmachine.build.cache.v1")]

@@ -63,8 +63,8 @@ pub trait Engine: Send + Sync {
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, Result<ImageId, String>>;
 
-    /// Pulls an image like [`Engine::pull`], and adds it to the lease as soon as it is stored, which protects it from
-    /// removal.
+    /// Pulls an image like [`Engine::pull`]. The image is added to the lease as soon as it is stored, so that it cannot
+    /// be removed.
     fn pull_leased<'a>(
         &'a self,
         _lease: &'a Lease,
@@ -156,7 +156,7 @@ pub fn check_frontend(image: &str) -> Result<(), SolveError> {
     Ok(crate::plan::translate::check_frontend(image)?)
 }
 
-/// Unmounts the secrets and other mounts of the steps that a killed engine was running.
+/// Unmounts the secrets and other step mounts that were left behind when a previous engine process was killed.
 pub fn remove_leftover_mounts(run_directory: &Path) {
     for entry in std::fs::read_dir(run_directory).into_iter().flatten().flatten() {
         mounts::remove_tmpfs(&entry.path());

@@ -29,7 +29,8 @@ use crate::plan::op::{Access, Mount, MountKind, Run};
 pub(super) const ENGINE_FILES: [&str; 2] = ["etc/hosts", "etc/resolv.conf"];
 /// The maximum size of a secret, as in BuildKit's clients.
 const LARGEST_SECRET: usize = 500 << 10;
-/// The maximum size of a secret in a variable. The kernel allows 128 KiB, including the variable's name.
+/// The maximum size of a secret that is passed as an environment variable. The kernel allows 128 KiB, including the
+/// variable's name.
 const LARGEST_VARIABLE: usize = 127 << 10;
 
 #[derive(Default)]
@@ -252,8 +253,8 @@ async fn from_client(client: &dyn Client, kind: &MountKind) -> Result<Supply, St
     }
 }
 
-/// Returns a path at which a subdirectory of a cache is visible. A missing subdirectory is created like the cache
-/// itself.
+/// Bind-mounts a subdirectory of a cache at `mount_point`, and returns the path to use. If `subdirectory` is empty,
+/// returns `cache` itself. A missing subdirectory is created with the cache's owner and mode.
 fn part_of_cache(cache: PathBuf, subdirectory: &str, mount_point: &Path) -> io::Result<PathBuf> {
     if subdirectory.is_empty() {
         return Ok(cache);

@@ -78,8 +78,8 @@ impl Solved {
         std::iter::once(self).chain(&self.others).map(|one| (one.platform.as_str(), one))
     }
 
-    /// Returns the result that another build uses for a stage of platform `wanted`. A single-platform result serves all
-    /// platforms.
+    /// Returns the result that best matches the platform `wanted`, for use as a stage of another build. A
+    /// single-platform result is returned for any platform.
     pub(super) fn for_platform(&self, wanted: &Platform) -> Option<&Solved> {
         let ranked = self.platforms().filter_map(|(_, one)| Some((wanted.rank(&one.image.platform())?, one)));
         ranked.min_by_key(|(rank, _)| *rank).map(|(_, one)| one).or(self.others.is_empty().then_some(self))

@@ -132,8 +132,8 @@ impl Directory {
 /// A stack of layers, which stay in the store while a clone of this value lives.
 #[derive(Clone)]
 pub(crate) struct Snapshot {
-    /// A digest of the layers and of the step runs that created them. A step that runs again therefore invalidates all
-    /// later steps, even if it changed no file.
+    /// A digest that covers the layers and also the particular run of each step that created them. Running a step again
+    /// therefore invalidates all later steps, even if the step produced the same files.
     pub(super) key: Digest,
     /// The layers, lowest first.
     layers: Vec<Arc<LayerHold>>,

@@ -21,7 +21,8 @@ use engine_grpc::{Channel, Status};
 const MAX_TREES: usize = 256;
 const MAX_ENTRIES: usize = 500_000;
 const MAX_AGE: Duration = Duration::from_secs(48 * 3600);
-/// The free space below which no tree is kept. On a small disk, the threshold is a tenth of the disk.
+/// The amount of free disk space below which no trees are kept. On a small disk, the threshold is a tenth of the disk
+/// instead.
 const LOW_SPACE: u64 = 1 << 30;
 /// The disk space that a transfer leaves free for containers and their logs.
 const RESERVE: u64 = 32 << 20;
@@ -30,13 +31,14 @@ const RESERVE: u64 = 32 << 20;
 pub(crate) struct Contexts {
     root: PathBuf,
     kept: Mutex<Vec<Kept>>,
-    /// One lock per directory, which serialises updates so that a second update can reuse the tree from the first
-    /// update.
+    /// One lock per client directory. It serialises the updates of that directory, so that a second update can reuse
+    /// the tree that the first produced.
     turns: Mutex<HashMap<Key, Weak<tokio::sync::Mutex<()>>>>,
 }
 
-/// Identifies a tree by the shared keys of its session and directory, and by the directory's name. A tree without a
-/// shared key cannot be matched to another build, so it is deleted after its build.
+/// The shared key and the name of a client's directory, which together identify its tree. The shared key combines the
+/// session's key with the directory's own. If it is empty, no later build can be matched to the tree, so the tree is
+/// deleted after its build.
 type Key = (String, String);
 
 struct Kept {

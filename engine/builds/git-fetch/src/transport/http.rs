@@ -77,9 +77,11 @@ fn moved_to(response: &Response) -> io::Result<Url> {
     Ok(url)
 }
 
-/// Chooses the `Authorization` header for `url`. Credentials embedded in a URL are sent only to that URL's origin.
-/// Secrets that name no host are sent only to the origin that the user named. Any other host, reached through a
-/// submodule or redirect, gets only the secrets that name that host, and only over TLS.
+/// Chooses the `Authorization` header for `url`.
+///
+/// Credentials embedded in a URL are sent only to that URL's origin. A secret without a host suffix, such as
+/// `GIT_AUTH_TOKEN`, is sent only to the origin of the main repository. Any other host, reached through a submodule or
+/// redirect, gets only the secrets with its own suffix, such as `GIT_AUTH_TOKEN.example.com`, and only over TLS.
 fn authorization(session: &Session<'_>, remote: &Remote, url: &Url) -> io::Result<Option<HeaderValue>> {
     let header = |text: &str| {
         let invalid = |_| io::Error::other("the secret GIT_AUTH_HEADER must be one line of text");

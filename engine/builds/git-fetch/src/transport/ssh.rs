@@ -1,7 +1,7 @@
 //! Runs `git-upload-pack` over ssh, authenticating with the keys in the user's ssh agent.
 //!
-//! A build cannot pass on the user's known hosts. As in BuildKit, any host key is therefore accepted, unless the host
-//! is among the machine's own known hosts. The agent is never forwarded to the server.
+//! A build has no access to the user's `known_hosts`, so any host key is accepted, as in BuildKit. The key is checked
+//! only if the host is among this machine's own known hosts. The agent is never forwarded to the server.
 
 use std::io;
 use std::mem::discriminant;

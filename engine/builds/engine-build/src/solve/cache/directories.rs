@@ -28,7 +28,8 @@ pub(super) struct MountRecord {
     usage: Usage,
     #[serde(skip)]
     size: u64,
-    /// The usage count at the time when `size` was last measured while no step had the directory mounted.
+    /// The value of `usage.count` when `size` was last measured. `None` if `size` has not been measured yet, or if a
+    /// step had the directory mounted during the measurement.
     #[serde(skip)]
     measured_at: Option<u64>,
 }

@@ -117,8 +117,8 @@ impl Cache {
         lock.lock_owned().await
     }
 
-    /// Looks up a result that is no older than `oldest`. `used` is recorded as the time of use, and is the same for all
-    /// steps of a build.
+    /// Looks up a step's result, ignoring a result created before `oldest`. Records `used` as the time of last use. All
+    /// steps of a build pass the same `used`.
     pub(super) fn get(&self, key: &Digest, oldest: u64, used: u64) -> Option<(Cached, Lease)> {
         let mut records = self.records();
         let record = records.steps.get_mut(key).filter(|record| record.created >= oldest)?;

@@ -5,7 +5,8 @@ use std::time::{Duration, SystemTime};
 
 /// The cache's default limit is the size of the disk divided by this number.
 const DISK_SHARE: u64 = 5;
-/// Builds try to leave a tenth of the disk free, but no more than this many bytes.
+/// The upper limit, in bytes, on the disk space that builds try to leave free. Below this limit, they try to leave a
+/// tenth of the disk free.
 const MAX_RESERVE: u64 = 2 << 30;
 const MAX_RECORDS: usize = 20_000;
 const LONGEST_UNUSED: Duration = Duration::from_secs(60 * 24 * 3600);
@@ -75,7 +76,8 @@ pub struct Space {
 
 impl Space {
     /// Creates limits in bytes, where 0 means unset. The cache shrinks until it uses at most `max_used` and the disk
-    /// has `min_free`, but not below `reserved`. If only `reserved` is set, it is the limit.
+    /// has at least `min_free` free, but it never shrinks below `reserved`. If only `reserved` is set, it acts as the
+    /// cache's maximum size.
     pub fn new(reserved: u64, max_used: u64, min_free: u64) -> Self {
         Self { reserved, max_used, min_free }
     }
