@@ -118,8 +118,8 @@ impl Metrics {
         self.done.add(took);
     }
 
-    /// Returns true at most once a second. This limits warnings, because one stalled sync makes thousands of requests
-    /// slow.
+    /// Returns whether a slow-request warning may be logged now, which is true at most once a second. The limit is
+    /// needed because one stalled sync makes thousands of requests slow.
     pub(crate) fn may_warn(&self) -> bool {
         let second = crate::callers::now_ms() as u64 / 1000;
         self.warned.swap(second, Ordering::Relaxed) != second

@@ -128,7 +128,8 @@ impl Wire {
             .ok_or_else(|| io::Error::other("the member has no peer URL"))
     }
 
-    /// Switches to a member's next URL, unless another call has switched since `url` was chosen.
+    /// Switches to the member's next URL after `url` has failed. Does nothing if another call has already switched away
+    /// from `url`.
     fn try_next_url(&self, to: u64, peer: &Peer, url: &String) {
         let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
         let turn = turns.entry(to).or_default();

@@ -43,7 +43,7 @@ impl Core {
         Err(ErrorKind::NoSpace)
     }
 
-    /// Returns the stored alarms, and one for each member whose disk is nearly full.
+    /// Returns the stored alarms, plus a `NOSPACE` alarm for each member whose disk is nearly full.
     pub(crate) fn alarms(&self, view: &View) -> io::Result<Vec<AlarmMember>> {
         let mut alarms = view.alarms()?;
         for member_id in self.node.full_members() {

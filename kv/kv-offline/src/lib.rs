@@ -37,8 +37,8 @@ pub fn backup_file(data_dir: &Path) -> PathBuf {
     data_dir.join("restored/backup.db")
 }
 
-/// Returns the path of the keys that `kvctl migrate` left for the next start. The file holds a `RangeResponse`, with
-/// the revision at which the keys were read.
+/// Returns the path of the file in which `kvctl migrate` leaves keys for the member's next start. The file holds a
+/// `RangeResponse`, with the revision at which the keys were read.
 #[must_use]
 pub fn migration_file(data_dir: &Path) -> PathBuf {
     data_dir.join("member/migration")

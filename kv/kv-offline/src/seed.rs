@@ -21,7 +21,7 @@ pub const OF_ETCDCTL: &str = "member.etcd";
 const MARK: &str = "imported-by";
 const IDENTITY: &str = "member/identity.json";
 
-/// Creates an empty seed, which is also reachable as `restored`.
+/// Creates an empty seed directory, which is also reachable at the path `restored`, where earlier releases look for it.
 ///
 /// # Errors
 /// Fails if writing to the disk fails.
@@ -61,7 +61,8 @@ pub fn came_too_late(data_dir: &Path) -> bool {
     came_later(of_etcdctl) || (importer(&seed).is_none() && came_later(seed.join(MARK)))
 }
 
-/// Marks the seeds as imported by the member, which has stored its identity.
+/// Marks the seeds as imported by copying the member's identity into them. The member must already have stored its
+/// identity.
 ///
 /// # Errors
 /// Fails if writing to the disk fails.

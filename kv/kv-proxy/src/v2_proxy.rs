@@ -153,8 +153,8 @@ impl Handler for Proxy {
         Self { is_tls: true, ..self }
     }
 
-    /// Rejects restricted clients. Members see only the proxy's certificate, so such a client would escape its
-    /// restrictions.
+    /// Rejects a client whose certificate is restricted by the access rules. Members see only the proxy's certificate,
+    /// so they could not enforce that client's restrictions.
     fn for_holder_of(self, certificate: &CertificateDer<'_>) -> Option<Self> {
         self.config.cert_rules.restrict(certificate).is_none().then_some(self)
     }

@@ -127,7 +127,8 @@ impl Batcher {
         self.lock().is_asleep = false;
     }
 
-    /// Lets requests that have already arrived join the next entry, without waiting for further requests.
+    /// Yields to other tasks so that requests that have already arrived can join the next entry. Does not wait for new
+    /// requests to arrive.
     async fn gather(&self) {
         let mut seen = 0;
         for _ in 0..MAX_YIELDS {
@@ -251,8 +252,9 @@ pub(crate) async fn propose(node: &Node, op: Op) -> Result<Reply, ErrorKind> {
     reply.await.unwrap_or(Err(ErrorKind::Stopped))
 }
 
-/// Forwards an operation that this member has no disk space for, once another member leads. It bypasses the queue,
-/// which would append it locally if this member won an election meanwhile.
+/// Waits until another member is the leader, and forwards to it an operation that this member has no disk space for.
+/// The operation bypasses the queue, because the queue would append it locally if this member won an election
+/// meanwhile.
 pub(crate) async fn propose_via_peer(node: &Node, op: Op) -> Result<Reply, ErrorKind> {
     let deadline = Instant::now() + node.inner.options.request_timeout;
     while node.others_have_room() && Instant::now() < deadline {
@@ -484,7 +486,8 @@ pub(crate) async fn answer(node: &Node, payload: Bytes) -> Result<Bytes, String>
     Ok(BatchReply { replies }.encode_to_vec().into())
 }
 
-/// Builds the error for an entry that may be partly applied, and must therefore not be retried.
+/// Builds the error for a forwarded entry that may be partly applied. Such an entry must not be retried, so
+/// `NotLeader`, which would cause a retry, is reported as a timeout.
 fn unknown_outcome(kind: ErrorKind) -> String {
     match kind {
         ErrorKind::NotLeader => ErrorKind::TimeoutDueToLeaderFail.name().to_owned(),

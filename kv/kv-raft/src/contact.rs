@@ -53,9 +53,11 @@ impl Node {
         silence.is_some_and(|silence| silence < self.inner.options.election * 3 / 2)
     }
 
-    /// Returns whether this member is certainly the only leader, because a quorum acknowledged it too recently to have
-    /// started an election. Followers campaign sooner if the leader's port refuses connections, but for a live leader
-    /// that happens only behind a firewall.
+    /// Returns whether this member is certainly the only leader. That is the case if a quorum acknowledged it less than
+    /// an election timeout ago, so that no election can have started.
+    ///
+    /// There is one exception: followers campaign sooner if the leader's port refuses connections. The port of a
+    /// running leader does that only behind a firewall.
     #[must_use]
     pub fn surely_leads(&self) -> bool {
         self.is_leader() && self.unconfirmed().is_some_and(|silence| silence < self.inner.options.election)

@@ -13,8 +13,9 @@ use tokio::time::Instant;
 use self::schedule::{Backlog, LogSize, Schedule};
 use crate::{Node, Pace};
 
-/// The number of entries kept in the log before the last index that is stored in the state. They serve slightly lagging
-/// followers, and keep purges far from the entries being applied (openraft#2116).
+/// The number of log entries that are kept even though the stored state already includes them. Slightly lagging
+/// followers catch up from these entries. They also keep purges far from the entries being applied, which avoids a
+/// panic (openraft#2116).
 pub const KEPT_ENTRIES: u64 = 20_000;
 /// The minimum number of entries per purge, which keeps purges rare.
 pub(crate) const PURGE_STEP: u64 = 5_000;
@@ -121,9 +122,10 @@ pub(crate) async fn stop_if_fatal<T>(node: &Node, result: io::Result<T>) -> io::
     result
 }
 
-/// Returns whether the log's first entry is purged. That purge is needed because a cluster may have been bootstrapped
-/// from a snapshot, whose data is in no log entry. A new member must then receive a snapshot, which Raft sends only if
-/// the log's start is purged.
+/// Returns whether the log's first entry has been purged.
+///
+/// A cluster may have been bootstrapped from a snapshot, whose data is in no log entry. A new member must then receive
+/// a snapshot too, and Raft sends one only if the start of the log has been purged.
 pub(crate) fn starts_later(node: &Node) -> bool {
     node.inner.log.range().start > 1
 }

@@ -46,8 +46,8 @@ impl Node {
         (waited > self.inner.options.request_timeout && !self.is_disk_full()).then_some(waited)
     }
 
-    /// Returns how long this leader's next entry has waited for a quorum, if that exceeds the request timeout. The time
-    /// counts from the first call that saw the entry.
+    /// Returns how long this leader's next entry has waited for a quorum, if that exceeds the request timeout. The wait
+    /// is measured from the first call of this method that found the entry waiting.
     #[must_use]
     pub fn commit_hung_for(&self) -> Option<Duration> {
         let status = self.status();

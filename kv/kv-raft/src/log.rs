@@ -50,8 +50,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 pub enum Mode {
     /// A dedicated thread writes in batches.
     Thread,
-    /// The caller writes immediately. This mode is for single-member tests, and hides the window between queueing and
-    /// syncing.
+    /// The caller writes and syncs immediately, without a queue. This mode is for single-member tests, and cannot
+    /// reveal bugs that occur between queueing and syncing.
     Inline,
 }
 
@@ -167,8 +167,8 @@ impl LogStore {
         }
     }
 
-    /// Takes over an opened WAL and simulates the writer thread. `takes` gives the duration of each frame. Aborting the
-    /// task simulates a power loss, which discards queued writes.
+    /// Takes over an opened WAL and simulates the writer thread with a task. `takes` returns how long writing each
+    /// frame takes. Aborting the task simulates a power loss, which discards queued writes.
     ///
     /// # Errors
     /// Fails if the WAL's contents cannot be decoded.

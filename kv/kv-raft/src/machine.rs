@@ -272,8 +272,8 @@ impl Live {
         Ok(Self { state, applied: self.applied, membership: self.membership.clone() })
     }
 
-    /// Applies one entry. Every member rejects an undecodable operation in the same way. Replies are kept only if they
-    /// are `awaited`.
+    /// Applies one entry, and returns its replies only if `awaited` is set. An operation that cannot be decoded is
+    /// rejected, in the same way on every member.
     fn apply(&mut self, proposal: &Bytes, counted_in: Option<&Shared>, awaited: bool) -> io::Result<Replies> {
         let entry = LogEntry::decode(proposal.clone()).unwrap_or_else(|error| {
             tracing::error!(%error, "skipping an entry of the log that cannot be decoded");

@@ -87,7 +87,8 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// Returns the member's current URLs, because openraft keeps using a link after they change.
+    /// Returns the target member with its current URLs. They are looked up each time, because openraft keeps using the
+    /// same link after a member's URLs change.
     fn peer(&self) -> Peer {
         let current = self.network.directory.get().and_then(|directory| directory(self.target));
         current.unwrap_or_else(|| self.first_known.clone())

@@ -21,13 +21,14 @@ impl Pace {
         Self { applied: node.applied() }
     }
 
-    /// Sleeps for `pause`. If `is_idle` is set, first waits until an entry has been applied since the task's last turn
-    /// began.
+    /// Sleeps for `pause`. If `is_idle` is set, first waits until an entry has been applied since the previous call
+    /// returned.
     pub async fn next_turn(&mut self, pause: Duration, is_idle: bool) {
         self.next_turn_within(pause, if is_idle { Duration::MAX } else { pause }).await;
     }
 
-    /// Sleeps for `pause`, after waiting for a newly applied entry. `limit` bounds the wait for the entry.
+    /// Waits until a new entry has been applied, and then sleeps for `pause`. If no entry is applied, returns after
+    /// `limit` in total, or after `pause` if that is longer.
     pub async fn next_turn_within(&mut self, pause: Duration, limit: Duration) {
         if limit > pause {
             let _ = timeout(limit.saturating_sub(pause), self.applied.changed()).await;

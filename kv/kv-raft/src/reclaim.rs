@@ -17,8 +17,8 @@ const READERS_TIMEOUT: Duration = Duration::from_secs(4);
 /// entries the follower would need a snapshot, which takes room on its disk.
 const NEARBY: u64 = 1000;
 
-/// Frees disk space for a write of `bytes` by storing the state and purging the log, unless more than `bytes` are
-/// already spare. Returns the spare bytes afterwards.
+/// Tries to free disk space for a write of `bytes` by storing the state and purging the log. Does nothing if more than
+/// `bytes` are already spare. Returns the number of spare bytes afterwards.
 pub(crate) async fn for_write(node: &Node, bytes: u64) -> u64 {
     let _alone = node.inner.space.reclaiming.lock().await;
     if node.spare_bytes() <= bytes {

@@ -183,7 +183,8 @@ impl Node {
         self.inner.space.stalled.load(Ordering::Relaxed) && self.is_disk_full() && !self.is_leader()
     }
 
-    /// Accepts writes again if the disk has any spare room, without waiting for the usual margin.
+    /// Lets this member accept writes again if its disk has any spare room. Normally a full member resumes only once it
+    /// has an extra margin of free space.
     pub fn recheck_disk(&self) {
         if self.spare_bytes() > 0 {
             self.inner.space.set_full(false);

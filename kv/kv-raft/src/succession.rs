@@ -54,8 +54,8 @@ impl Node {
         false
     }
 
-    /// Campaigns in this follower's time slot. Followers take turns so that votes are not split. The turns repeat,
-    /// because some followers may notice the leader's exit later.
+    /// Campaigns to replace the exited leader `gone`. Each follower campaigns in its own time slot, so that votes are
+    /// not split. The slots repeat, because some followers may notice the leader's exit later than others.
     async fn stand_in_turn(&self, gone: u64) {
         let (vote, voters) = {
             let metrics = self.inner.raft.metrics();

@@ -17,7 +17,7 @@ use crate::{Node, TypeConfig, types::Vote};
 
 /// How long a leader may be silent or a vote may take, in election timeouts.
 const SILENCE: Range<f64> = 1.05..1.5;
-/// The delay before campaigning after a start or a failed pre-vote, in election timeouts.
+/// The delay before a member campaigns after it has started or after a failed pre-vote, in election timeouts.
 const RETRY: Range<f64> = 0.3..0.75;
 /// The delay after a lost election, in election timeouts. It is long because, without pre-vote, a candidate with a
 /// short log must leave the next term to a member that can win.

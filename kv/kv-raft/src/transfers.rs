@@ -8,8 +8,8 @@ use std::{
 
 use tokio::time::Instant;
 
-/// How long entries are protected after a snapshot has arrived. By then openraft replicates entries, and retains them
-/// for the follower itself.
+/// How long the log entries that follow a snapshot stay protected from purges after the snapshot has arrived. After
+/// this time openraft is replicating entries to the follower, and itself retains the entries that the follower needs.
 const AFTER_ARRIVAL: Duration = Duration::from_secs(2);
 
 /// The last index of each snapshot, and when it arrived.

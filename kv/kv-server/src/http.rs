@@ -205,7 +205,8 @@ pub(crate) struct MetricsPort {
 }
 
 impl Handler for MetricsPort {
-    /// Returns a separate connection limit, so that probes are served when clients have exhausted theirs.
+    /// Returns this port's own connection limit, so that probes are still served when clients have used up the limit of
+    /// the client port.
     fn limit(&self) -> Limit {
         Limit::new("metrics", MAX_PROBES).privileged()
     }

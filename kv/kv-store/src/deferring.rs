@@ -37,7 +37,8 @@ impl Deferring {
         Self { file: Arc::new(file), waiting: Arc::default(), _last_handle: None }
     }
 
-    /// Attaches another handle to the file. The handle is dropped last, so it is what finally closes the file.
+    /// Attaches a second handle to the same file. That handle is dropped last, so the file is finally closed through
+    /// [`LateClose`].
     pub(crate) fn closed_by(self, handle: LateClose) -> Self {
         Self { _last_handle: Some(Arc::new(handle)), ..self }
     }
@@ -56,7 +57,8 @@ impl Deferring {
         }
     }
 
-    /// Syncs the file. A failed sync must not be retried, so its error is never reported as a full disk.
+    /// Syncs the file. The error never has the kind `StorageFull`, because a full disk leads to a retry, and a failed
+    /// sync must not be retried.
     fn sync_file(&self) -> io::Result<()> {
         self.file.sync_data().map_err(io::Error::other)
     }

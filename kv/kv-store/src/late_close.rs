@@ -4,7 +4,8 @@
 
 use std::{fs::File, os::unix::fs::MetadataExt as _, thread};
 
-/// The size below which a file is closed at once, so that its space is free when a defragmentation returns.
+/// The file size below which a file is closed at once instead of on a separate thread. The file's disk space is then
+/// already free when a defragmentation returns.
 const LARGE: u64 = 256 << 20;
 
 #[derive(Debug)]

@@ -25,8 +25,8 @@ pub(crate) const TABLE: TableDefinition<'static, &[u8], &[u8]> = TableDefinition
 /// The number of bytes of an incoming snapshot that are written in one transaction.
 const INCOMING_BATCH: usize = 4 << 20;
 
-/// The amount of free space above which the free-space measurement is cached. The cache is needed because every write
-/// checks the free space. This much space cannot be used up before the cached value expires.
+/// The amount of free disk space above which the measured value is cached, which saves a measurement on every write.
+/// Writes cannot use up this much space before the cached value expires.
 const PLENTY: u64 = 1 << 30;
 const PLENTY_LASTS: Duration = Duration::from_millis(20);
 

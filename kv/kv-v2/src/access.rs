@@ -1,5 +1,5 @@
-//! Protects v2 writes with v3's users. While v3 authentication is on and v2's own (`auth`) is off, only users with the
-//! root role may write.
+//! Protects writes to the v2 API with the users of the v3 API. While v3 authentication is on and v2 authentication (the
+//! `auth` module) is off, only users with the root role may write.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::{HeaderMap, header::AUTHORIZATION};

@@ -42,8 +42,8 @@ use tree::Tree;
 
 pub use request::BufferedRequest;
 
-/// How long a response waits for this member to apply the write. After that, the member counts as partitioned and
-/// responds anyway.
+/// How long a response waits for this member to apply the write, so that the client's next read here sees it. After
+/// that time, the member is assumed to be partitioned and responds anyway.
 const SEEN_WITHIN: Duration = Duration::from_secs(1);
 /// The maximum duration of a long poll without events, after which clients repeat the request.
 const MAX_POLL: Duration = Duration::from_secs(300);
@@ -90,8 +90,8 @@ pub fn answer(core: Arc<Core>, request: BufferedRequest) -> BoxFuture<'static, R
     })
 }
 
-/// Returns an error response for an unauthorized request. v2's own users decide if they are enabled; otherwise v3's
-/// users protect writes.
+/// Returns an error response if the request is not authorized. If v2 authentication is enabled, the permissions of the
+/// v2 users apply. Otherwise, writes are checked against the v3 users.
 async fn refuse(core: &Core, request: &BufferedRequest) -> Option<Response<Body>> {
     let path = request.path.as_str();
     let reads = matches!(request.method, Method::GET | Method::HEAD) && path != "/new";

@@ -11,7 +11,8 @@ pub(crate) enum Access {
     List,
     /// The request reads everything below the path.
     ReadAll,
-    /// The request changes the path. A change returns the previous value, and can delete a directory or make it expire.
+    /// The request changes the path. It needs the rights to read and delete the path and all keys below it, because a
+    /// change returns the previous value, and can delete a directory or make it expire.
     Write,
 }
 

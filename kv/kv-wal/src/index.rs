@@ -73,7 +73,8 @@ impl Reader {
         self.lock().room
     }
 
-    /// Returns whether the last allocation failed, so that only [`Reader::room`] is available.
+    /// Returns whether the last attempt to allocate disk space failed. If so, writes can use only the space that
+    /// [`Reader::room`] reports.
     #[must_use]
     pub fn is_short_of_room(&self) -> bool {
         self.lock().is_short_of_room

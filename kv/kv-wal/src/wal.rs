@@ -13,7 +13,8 @@ use crate::{
 
 pub(crate) const MAGIC: &[u8; 8] = b"RKVWAL1\n";
 
-/// How far zeros are written ahead of the frames. A larger frame initialises its own blocks.
+/// How many bytes of zeros are written ahead of the frames, so that later syncs need not wait for the file system's
+/// journal. No zeros follow a large frame, since writing the frame initialises its own blocks.
 const ZEROS: u64 = 64 << 10;
 /// The minimum size of a new segment when the disk has no room for a full-size segment.
 const MIN_SEGMENT: u64 = 256 << 10;
@@ -169,7 +170,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Returns the size of one allocation. It is 1.5 times the reserve, which keeps allocations rare.
+    /// Returns how many bytes are allocated at a time. This is 1.5 times the spare space that the log keeps in reserve,
+    /// so that allocations are rare.
     fn reserve_step(&self) -> u64 {
         self.options.segment_bytes / RESERVE_SHARE * 3 / 2
     }
@@ -347,8 +349,8 @@ fn zeros(frame: u64, room: u64) -> usize {
     if frame < ZEROS / 4 && room >= ZEROS { ZEROS as usize } else { 0 }
 }
 
-/// Allocates space for a segment and returns the size. On a nearly full disk it takes less than `usual`, and leaves an
-/// equal amount free.
+/// Allocates disk space for a segment, normally `usual` bytes, and returns the allocated size. On a nearly full disk it
+/// allocates less, and leaves as much space free as it allocates.
 fn allocate(file: &dyn DiskFile, usual: u64) -> std::io::Result<u64> {
     let mut length = usual;
     loop {

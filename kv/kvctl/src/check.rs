@@ -55,7 +55,8 @@ pub(crate) struct Options {
     auto_defrag: bool,
 }
 
-/// Each load's names, writes per second (for one minute), number of one-kilobyte keys, and number of clients.
+/// The predefined loads. Each tuple holds the load's names, its writes per second (for one minute), its number of
+/// one-kilobyte keys, and its number of clients.
 const LOADS: [(&[&str], u32, u64, usize); 4] = [
     (&["s", "small"], 150, 10_000, 50),
     (&["m", "medium"], 1000, 100_000, 200),

@@ -8,8 +8,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{CliError, flags::Session, keys::print_range, output::Output};
 
-/// Returns a future that waits for SIGINT or SIGTERM. These signals no longer end the process, so a lock is held as
-/// long as its command runs.
+/// Returns a future that waits for SIGINT or SIGTERM. After this call these signals no longer end the process, so a
+/// lock stays held for as long as the command run under it is running.
 fn interruption() -> std::io::Result<impl Future<Output = ()>> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -27,7 +27,7 @@ async fn print(session: &Session, out: Output, key: &bytes::Bytes) -> Result<(),
     print_range(out, &session.client.range(request).await?)
 }
 
-/// Takes the lock; without a command, prints our key and holds it until interrupted.
+/// Takes the lock. If no command is given, prints the lock's key and holds the lock until the process is interrupted.
 pub(crate) async fn lock(
     session: &Session,
     out: Output,

@@ -208,8 +208,8 @@ impl Mirror {
         }
     }
 
-    /// Copies changes starting at this revision. A transaction's changes stay together if they fit into one
-    /// transaction.
+    /// Copies changes continuously, starting at `start_revision`. The changes of one source transaction are written in
+    /// one transaction, unless they exceed the limit of operations per transaction.
     async fn follow(&self, start_revision: i64) -> Result<Infallible, CliError> {
         let (key, range_end) = self.range();
         // With notifications, the watch of a quiet prefix can resume after a compaction.
@@ -254,7 +254,8 @@ impl Mirror {
     }
 }
 
-/// Retries a call until an outage is over. Exiting is not an option, because a restarted mirror would miss deletions.
+/// Retries a call until an outage is over. The mirror must not exit instead, because after a restart it would miss the
+/// keys that were deleted meanwhile.
 async fn retry<T, F: Future<Output = kv_client::Result<T>>>(
     what: &str,
     call: impl Fn() -> F,

@@ -53,7 +53,7 @@ impl Output {
         Ok(())
     }
 
-    /// Prints a reply that has only a header, or a confirmation message in its place.
+    /// Prints a reply that has only a header. The simple output format prints the confirmation message `text` instead.
     pub(crate) fn done(
         self,
         reply: &impl Message,

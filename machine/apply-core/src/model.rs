@@ -61,7 +61,8 @@ pub struct Observed {
 pub struct ObservedMachine {
     pub name: MachineName,
     pub state: State,
-    /// The role that was last requested for the machine. Its vote in the store follows this role.
+    /// The role that was last requested for the machine. The machine eventually gains or loses its vote in the store to
+    /// match this role.
     pub role: Role,
     /// Whether the machine is a voter of the store.
     pub votes: bool,

@@ -19,7 +19,8 @@ const BOUNDS: [f64; 16] = [
     0.0001, 0.0002, 0.0004, 0.0008, 0.0016, 0.0032, 0.0064, 0.0128, 0.0256, 0.0512, 0.1024, 0.2048, 0.4096,
     0.8192, 1.6384, 3.2768,
 ];
-/// The silence after which a member counts as inactive. Followers hear from the leader with every heartbeat.
+/// How long a member may send nothing before it counts as inactive. Followers hear from the leader with every
+/// heartbeat.
 const SILENT: Duration = Duration::from_secs(5);
 /// The number of consecutive failed calls to a member after which a warning is logged, even though messages still
 /// arrive from that member.

@@ -36,7 +36,8 @@ const MAX_IDLE: usize = 8;
 const MAX_OPENING: usize = 4;
 /// The idle time after which a line is no longer reused.
 const IDLE: Duration = Duration::from_secs(30);
-/// The server's idle timeout. It exceeds the caller's, so that the server never closes a line that is about to be used.
+/// How long the server keeps an idle line open. This is longer than the caller's idle timeout, so that the server never
+/// closes a line that the caller is about to use.
 pub(super) const SILENCE: Duration = Duration::from_secs(90);
 
 /// The size of a frame's header: a 32-bit length and a one-byte tag.
@@ -240,7 +241,8 @@ async fn read(
     Ok(Some((mark, buffer.split_to(length).freeze())))
 }
 
-/// Serves requests on a line until the peer closes it. The first word of the greeting has already been read.
+/// Serves requests on a line until the peer closes it. The caller must already have read the first word of the greeting
+/// that opens a line.
 pub(crate) async fn serve(
     answering: &PeerService,
     mut wire: impl AsyncRead + AsyncWrite + Unpin,

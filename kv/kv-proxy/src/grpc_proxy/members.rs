@@ -27,8 +27,8 @@ pub(super) struct Members {
 }
 
 impl Members {
-    /// Finds the members. The proxy's certificate must not name a user, or every client of the proxy would act as that
-    /// user.
+    /// Finds the members that the flags name. Fails if the proxy's certificate has a common name, because members would
+    /// treat every client of the proxy as the user with that name.
     pub(super) async fn find(args: &Args) -> Result<Self, ProxyError> {
         let own = match (&args.cert, &args.key) {
             (Some(cert), Some(key)) => Some((cert.as_path(), key.as_path())),

@@ -25,8 +25,8 @@ pub(super) fn edit<M: Message + Default>(change: impl Fn(&mut M) + Send + 'stati
     })
 }
 
-/// Extends an edit to reject messages larger than `max` bytes, unless `max` is 0. The error message starts with
-/// `doing`.
+/// Wraps `edit` so that it also rejects messages larger than `max` bytes. A `max` of 0 means no limit. `doing` is the
+/// text that the error message starts with.
 pub(super) fn limited(edit: Option<Edit>, max: usize, doing: &'static str) -> Option<Edit> {
     if max == 0 {
         return edit;

@@ -10,7 +10,8 @@ use crate::{Options, tuning::Tuning};
 const MIN_KEPT: u64 = 100;
 /// The size of unstored changes at which the state is stored, regardless of their age and number.
 const MAX_UNSTORED_BYTES: u64 = 64 << 20;
-/// The number of unstored records that counts as a burst. The heap is trimmed when the number falls below a tenth.
+/// The number of unstored records that counts as a burst of writes. The burst ends, and the heap is trimmed, when the
+/// number of unstored records falls below a tenth of this.
 const BURST: usize = 1_000;
 /// The total size below which changes wait for the quiet interval before they are stored. Such small changes are not
 /// worth the syncs that storing takes.
@@ -187,8 +188,10 @@ impl Schedule {
     }
 }
 
-/// Returns the index up to which the log may be purged, and whether a purge is worthwhile. `tail` holds the log's size
-/// in bytes and the number of the oldest entry that is kept by size. The entry with index `n` has number `n + 1`.
+/// Returns the index up to which the log may be purged, and whether a purge is worthwhile.
+///
+/// `tail` holds the log's size in bytes, and the WAL number of the oldest entry that fits within the size limit. The
+/// entry with index `n` has WAL number `n + 1`.
 fn cut(options: &Options, stored: u64, tail: (u64, u64), purged: u64) -> (u64, bool) {
     let (bytes, oldest) = tail;
     let by_count = stored.saturating_sub(options.kept_entries);

@@ -504,8 +504,8 @@ fn run_seed(seed: u64) -> Result<(usize, Counts), String> {
 /// fault.
 const VARIED_SEEDS: [u64; 7] = [4, 5, 6, 35, 48, 53, 54];
 
-/// Runs every fourth seed, so that four tests share the work. By default, stops once a crash, a snapshot transfer and a
-/// member removal have been checked.
+/// Runs every fourth seed, starting at `first`, so that four tests share the work. By default, stops once the runs have
+/// covered a crash, a snapshot transfer and a member removal.
 fn run_seeds(first: u64) {
     let from_env = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let requested =

@@ -47,8 +47,9 @@ pub(super) async fn report(core: Arc<Core>) {
     notify_ready();
 }
 
-/// Waits until this member has caught up, because a rolling restart stops the next member once this one is ready. A
-/// member with a full disk is exempt: it cannot catch up, but must run.
+/// Waits until this member has caught up with the cluster. Readiness must wait for that, because a rolling restart
+/// stops the next member as soon as this member is ready. A member with a full disk waits only for a leader: it cannot
+/// catch up, but must still run.
 async fn catch_up(core: &Core) {
     let node = &core.node;
     while !(node.has_leader() && (node.is_disk_full() || node.linearizable().await.is_ok())) {

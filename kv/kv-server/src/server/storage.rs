@@ -57,8 +57,9 @@ pub(super) fn open_state(dir: &Path, log: &LogStore) -> Result<(Arc<RedbStore>, 
     Ok((store, machine))
 }
 
-/// Checks a member whose log is empty, and fails if its state shows that it ran before as the cluster's only member and
-/// so has lost its log. A member that has peers passes, because its peers reject it instead.
+/// Fails if this member has lost its log and is the cluster's only member. Call this when the log is empty: a state
+/// that lists a member then shows that the log was lost. A member that has peers passes this check, because its peers
+/// reject it instead.
 pub(super) fn refuse_lost_log(view: &View, wal_dir: &Path) -> Result<(), ServerError> {
     if view.members().map_err(ServerError::StateContent)?.len() != 1 {
         return Ok(());

@@ -57,8 +57,10 @@ fn deep_requests_succeed_or_are_refused_on_every_member() {
     }
 }
 
-/// The archive has a v2 key of 400 levels and two nested transactions. The transaction of depth 49 put `deep`. The
-/// transaction of depth 50 would put `DEEP`, and crashed that release at every start.
+/// Checks that data with excessive nesting, which an earlier release accepted, can still be opened.
+///
+/// The archive has a v2 key that is 400 levels deep, and two nested transactions. The transaction of depth 49 put the
+/// key `deep`. The transaction of depth 50 would put `DEEP`, but crashed the earlier release at every start.
 #[test]
 fn what_an_earlier_release_accepted_opens() {
     if !has("etcdctl") {

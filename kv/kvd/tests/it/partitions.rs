@@ -188,8 +188,8 @@ async fn renews_nothing_alone(program: &str) {
     assert!(!matches!(answer, Ok(Ok(Some(_)))), "{answer:?}");
 }
 
-/// Checks that a client leaves a partitioned member, which would hold a write until the timeout. A second cluster
-/// represents the majority side.
+/// Checks that a client switches away from a partitioned member, which would otherwise block a write until the timeout.
+/// A second cluster plays the majority side of the partition.
 async fn is_left_for_another(program: &str) {
     let dir = tempfile::tempdir().expect("temporary directory");
     let mut members = tokio::task::block_in_place(|| three(program, dir.path()));

@@ -15,7 +15,7 @@ use crate::{
 const RELEASES: [&str; 4] = ["099d3b7", "8b7df3c8", "b5a5d753", "25b80520"];
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Runs `check` on the archive `name` of each release. Its argument is `RELEASE/NAME`.
+/// Calls `check` once for each release, with the argument `RELEASE/NAME`, where `NAME` is the archive `name`.
 fn of_each_release(name: &'static str, check: fn(&str)) {
     alone(move || RELEASES.iter().for_each(|release| check(&format!("{release}/{name}"))));
 }

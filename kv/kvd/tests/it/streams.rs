@@ -63,8 +63,8 @@ async fn pipelined_requests_all_get_responses() {
     assert!(reported.values().all(|events| *events == 1), "each is notified once");
 }
 
-/// More events are pending than the watch hub delivers in one batch, and there are more watches than a stream's queue
-/// has room for.
+/// Checks delivery under overload: more events are pending than the watch hub delivers in one batch, and there are more
+/// watches than a stream's queue has room for.
 #[tokio::test]
 async fn many_watches_get_every_event_once_and_in_order() {
     const WATCHES: usize = 600;
@@ -169,7 +169,8 @@ async fn progress_is_not_reported_before_a_watch_begins() {
     }
 }
 
-/// If a stream ends without an error, Go's client treats the watch as finished and does not try another member.
+/// Checks that a stopping member ends watch streams with an error. If a stream ends without an error, Go's client
+/// treats the watch as finished and does not try another member.
 #[tokio::test]
 async fn watches_end_with_an_error_when_the_member_stops() {
     let dir = tempfile::tempdir().expect("temporary directory");

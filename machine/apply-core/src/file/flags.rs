@@ -96,7 +96,8 @@ pub(super) fn read(node: &Node, flags: &[Arg], others: &[&str], host: &dyn Host)
     Ok(settings)
 }
 
-/// Resolves the name of an image, which is either a directory or a word such as its version.
+/// Resolves an image reference. A directory path is made absolute, while a URL or a word such as a version is returned
+/// unchanged.
 pub(super) fn image(text: &str, host: &dyn Host) -> String {
     if text.contains('/') && !text.contains("://") { host.path(text) } else { text.to_owned() }
 }

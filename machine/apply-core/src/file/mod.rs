@@ -223,7 +223,8 @@ fn user(name: &str, node: &Node) -> Result<User> {
     })
 }
 
-/// Returns the value of the first of `keys` in a mapping. The file may give that value in place of the whole mapping.
+/// Returns the value of `keys[0]` in a mapping that may contain only `keys`. As a shorthand, the file may give that
+/// value directly instead of the mapping, and `node` itself is then returned.
 fn main_value<'a>(node: &'a Node, keys: &[&str]) -> Result<&'a Node> {
     if !node.is_map() {
         return Ok(node);

@@ -52,7 +52,8 @@ impl<'a> Planner<'a> {
         self.voters == 0 || is_majority(self.serving, self.voters)
     }
 
-    /// Returns the steps that start stopped machines, or else that complete interrupted membership changes.
+    /// Returns the steps that start stopped machines. If no machine needs starting, returns the steps that complete
+    /// interrupted membership changes.
     pub(super) fn repairs(&self) -> Vec<Step> {
         let listed = || self.pairs.iter().map(|(_, found)| *found);
         let needed = self.surplus.iter().copied().filter(|it| it.votes && !self.has_quorum());
@@ -201,7 +202,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Plans the changes to options and releases. Returns the voter restarts that must be postponed.
+    /// Plans option changes and upgrades for the machines that are kept. Returns the steps that must be postponed,
+    /// because they restart a voter that the store cannot spare yet.
     fn change(&mut self, kept: &[Pair<'_>]) -> Vec<Step> {
         let mut ordered = kept.to_vec();
         ordered.sort_by_key(|(wanted, found)| (!found.is_upgrading, wanted.role == Role::Worker));
@@ -272,7 +274,8 @@ fn is_working(found: &ObservedMachine) -> bool {
     found.serves || found.state == State::Running
 }
 
-/// Returns one step for each entry of the file that has this role. The machines are in the order of their entries.
+/// Returns the steps that create those `machines` that have this role, one step for each entry of the cluster file.
+/// `machines` must be in the order of their entries.
 fn creations<'a>(machines: impl Iterator<Item = &'a DesiredMachine>, role: Role) -> Vec<Step> {
     let machines: Vec<_> = machines.filter(|wanted| wanted.role == role).collect();
     let names =

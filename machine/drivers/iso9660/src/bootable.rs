@@ -12,7 +12,8 @@ use crate::{SECTOR, both_orders, descriptor};
 
 const PRIMARY: usize = 16;
 const PATH_TABLES: [usize; 2] = [19, 20];
-/// The sector of the first directory. Readers treat the first 64 KiB as volume descriptors.
+/// The sector of the first directory. It lies after the first 64 KiB, because readers treat that area as volume
+/// descriptors.
 const FIRST_DIRECTORY: usize = 32;
 const DISK_SECTOR: usize = 512;
 const LONGEST_NAME: usize = 30;

@@ -52,7 +52,8 @@ pub fn remove_all(call: &Call<'_>, machine: &MachineDir, cloud: &impl Cloud) -> 
     remove_listed(call, machine, || cloud.resources(call, Some(machine.id)), |it| cloud.delete(call, it))
 }
 
-/// Returns whether the account lists a resource of the machine, or the machine has no resources left.
+/// Returns whether the account lists a resource of the machine. Also returns true if the machine has no cleanup list,
+/// since it then has no resources to look for.
 pub fn is_known(call: &Call<'_>, machine: &MachineDir, cloud: &impl Cloud) -> ApiResult<bool> {
     Ok(!machine.dir.join(FILE).exists()
         || cloud.resources(call, Some(machine.id))?.iter().any(|resource| resource.machine == machine.id))
@@ -69,7 +70,8 @@ pub(crate) fn may_appear_within(call: &Call<'_>, machine: &MachineDir) -> Durati
     list.requested.keys().map(|kind| list.may_appear_within(call, kind)).min().unwrap_or_default()
 }
 
-/// Deletes the machine's resources until `find` returns none, even if it has no cleanup list.
+/// Deletes the machine's resources until `find` returns no more of them. This works even if the machine has no cleanup
+/// list.
 pub fn remove_listed(
     call: &Call<'_>,
     machine: &MachineDir,

@@ -89,7 +89,8 @@ impl ClusterNetwork {
         )))
     }
 
-    /// Claims the resources. While the lock is held, the caller may create those that are missing.
+    /// Claims the shared resources for this machine, and returns their owner tags and their lock. While it holds the
+    /// lock, the caller may create the resources that are missing.
     pub fn enter(&self, call: &Call<'_>, machine: &MachineDir) -> Result<(Owner, Lock), DriverError> {
         let lock = self.lock(call, machine)?;
         Ok((claims::add(machine, self.id)?, lock))
@@ -115,8 +116,8 @@ impl ClusterNetwork {
         })?)
     }
 
-    /// Fails if a fully created machine already belongs to the network. Call this when the provider lists no such
-    /// network: that machine must then be in another account.
+    /// Checks that the network may be created, when the provider does not list it. Fails if a fully created machine
+    /// already belongs to the network, because the network is then in another account or was deleted.
     pub fn check_is_new(&self, machine: &MachineDir) -> Result<(), DriverError> {
         let Some(user) = self.other_members(machine)?.into_iter().next() else { return Ok(()) };
         Err(DriverError::check(format!(
@@ -182,8 +183,8 @@ impl ClusterNetwork {
     }
 }
 
-/// Opens the main store. A leftover machine is kept in a separate store, while the rest of its cluster may still be in
-/// the main store.
+/// Opens the main store, even if `machine` is not in it. A leftover machine, which waits for `gc`, is kept in a
+/// separate store, while the rest of its cluster may still be in the main store.
 fn main_store(machine: &MachineDir) -> Result<Store, DriverError> {
     Store::at(&machine.store)
         .and_then(|store| Store::at(store.main_root()))

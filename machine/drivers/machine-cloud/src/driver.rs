@@ -96,7 +96,8 @@ impl ServerDriver {
         Self { timing, ..self }
     }
 
-    /// Sets the architecture for a resumed create, which does not run the checks again.
+    /// Sets the server's architecture. A resumed create needs this, because it skips the checks that normally determine
+    /// the architecture.
     pub(crate) fn with_arch(mut self, arch: Arch) -> Self {
         self.record.get_mut().set_arch(arch);
         self

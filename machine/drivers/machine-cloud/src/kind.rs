@@ -113,8 +113,8 @@ impl<C: Cloud> DriverKind for CloudKind<C> {
         Ok(Box::new(ServerDriver::load(C::INFO.name, cloud, data)?.with_timing(self.timing)))
     }
 
-    /// Resumes a create with its stored settings. New flags could select another region, where the existing resources
-    /// would not be found.
+    /// Resumes a create with its stored settings instead of the new flags. The new flags could select another region,
+    /// where the existing resources would not be found.
     fn resume(&self, request: &CreateRequest<'_>, data: Value) -> Result<Box<dyn Driver>, DriverError> {
         let mut secrets = credentials::load(request.machine)?;
         secrets.extend(credentials::from_command_line(request.flags, C::SECRETS));

@@ -203,7 +203,8 @@ impl<'a> Api<'a> {
         self.service.post(self.call, query, Some(&credentials))
     }
 
-    /// Sends a request that refers to new resources, which EC2 may not know at first.
+    /// Sends a request that refers to newly created resources, and retries it for a while if EC2 does not know them
+    /// yet.
     pub(crate) fn send_when_known(&self, query: &Query) -> ApiResult<Value> {
         let sent = self.call.poll(self.call.timing.settle, || machine_cloud::optional(self.send(query)))?;
         sent.map_or_else(|| self.send(query), Ok)

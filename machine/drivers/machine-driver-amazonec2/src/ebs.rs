@@ -23,7 +23,8 @@ use crate::credentials;
 
 const BLOCK: usize = 512 << 10;
 const MAX_CONNECTIONS: usize = 8;
-/// The target duration of a batch. Its blocks share the uplink, and should arrive well within a request's timeout.
+/// How long the upload of one batch of blocks should take. The blocks of a batch share the uplink, so the whole batch
+/// should arrive well within one request's timeout.
 const BATCH_TIME: Duration = Duration::from_secs(10);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(20);
 /// The minutes without a new block after which EBS abandons the snapshot of a killed upload.

@@ -162,8 +162,8 @@ pub(crate) fn set_cluster_peers(
     }
 }
 
-/// Returns the `rules` for ports that no group covers yet. Covered ports are left alone, since the user may have
-/// restricted their sources.
+/// Returns those `rules` whose ports are not yet open in any of the groups. No rule is added for a port that is already
+/// open, since the user may have restricted its sources on purpose.
 fn uncovered(groups: &[Group], mut rules: Vec<Rule>) -> Vec<Rule> {
     let existing: Vec<Rule> = groups.iter().flat_map(Group::rules).collect();
     rules.retain(|rule| !existing.iter().any(|it| it.covers(rule)));
@@ -239,8 +239,8 @@ fn authorize(api: &Api<'_>, group: &str, rules: &[Rule]) -> ApiResult<()> {
     })
 }
 
-/// Adds or revokes the rules that `select` chooses. EC2 rejects a whole request for one rule that is there already or
-/// is gone, so each attempt reads the group again.
+/// Adds or revokes the rules that `select` chooses. EC2 rejects the whole request if one rule to add already exists or
+/// one rule to revoke is gone, so each attempt reads the group again.
 fn change(
     api: &Api<'_>,
     action: &'static str,

@@ -34,7 +34,8 @@ struct Snapshot {
 }
 
 impl OwnImage {
-    /// Checks the release's architecture against EC2, since the release was chosen from the instance type's name alone.
+    /// Checks that the release has the architecture that EC2 reports for the instance type. They may differ, because
+    /// the release was chosen from the instance type's name alone.
     pub(crate) fn check(&self, api: &Api<'_>) -> ApiResult<()> {
         let arch = image::architecture(api)?;
         if arch == self.arch {

@@ -216,7 +216,8 @@ impl Provider for AmazonEc2 {
         firewall::set_cluster_peers(&api, machine, &instance, members, workstation)
     }
 
-    /// Returns the owner of the VPCs' default security groups. Unlike a request to STS, this needs no further endpoint.
+    /// Returns the account id, which is read from the owner of the VPCs' default security groups. Asking STS instead
+    /// would need a second endpoint.
     fn account(&self, call: &Call<'_>) -> ApiResult<Option<String>> {
         let groups = firewall::groups(&Api::new(self, call)?, |query| query.filter("group-name", "default"))?;
         let mut owners: BTreeSet<String> = groups.into_iter().map(|group| group.owner_id).collect();

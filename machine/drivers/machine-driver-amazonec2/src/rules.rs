@@ -60,8 +60,8 @@ pub(crate) fn of_cluster(members: &[IpAddr], workstation: Option<IpAddr>) -> Vec
     rules
 }
 
-/// Returns the additional rules of a member that runs Kubernetes. Load balancers and pods' host ports may take any port
-/// of a node.
+/// Returns the additional rules of a member that runs Kubernetes. They open every port to the other members, because
+/// load balancers and pods' host ports may use any port of a node.
 pub(crate) fn of_kubernetes(members: &[IpAddr], workstation: Option<IpAddr>) -> Vec<Rule> {
     let of_member = |it| ["tcp", "udp"].map(|protocol| rule(protocol, 0..=u16::MAX, it, MEMBER));
     let workstation = workstation.filter(|it| it.is_ipv4() && !members.contains(it));
@@ -73,7 +73,8 @@ fn rule(protocol: &str, ports: RangeInclusive<u16>, source: &IpAddr, description
     Rule { protocol: protocol.into(), ports, source: format!("{source}/32"), description: description.into() }
 }
 
-/// Marks the workstation's rules with its store, so that a team's workstations leave each other's rules alone.
+/// Marks the rules that admit this workstation with its `store`, so that the workstations of a team do not remove each
+/// other's rules.
 pub(crate) fn sign(rules: &mut [Rule], store: &str) {
     for rule in rules.iter_mut().filter(|rule| rule.description == WORKSTATION) {
         rule.description = format!("{WORKSTATION} {store}");

@@ -68,8 +68,8 @@ impl<'a> Client<'a> {
         Ok(all)
     }
 
-    /// Lists a collection, or returns an empty list if the token lacks the scope. Such a token cannot have created any
-    /// items.
+    /// Lists a collection, or returns an empty list if the token lacks the scope for it. The empty list is safe,
+    /// because such a token cannot have created any items either.
     pub(crate) fn list_if_allowed<T: DeserializeOwned>(&self, path: &str, field: &str) -> ApiResult<Vec<T>> {
         match self.list(path, field) {
             Err(error) if Rejection::of(&error).is_some_and(|cause| cause.status == 403) => Ok(Vec::new()),

@@ -29,8 +29,8 @@ pub(crate) struct CloudFirewall {
 }
 
 impl CloudFirewall {
-    /// Returns the firewall's owner. The name must match as well as the tag, since users may apply their own firewalls
-    /// to a cluster's tag.
+    /// Returns the firewall's owner, if rmachine created the firewall. The cluster's tag alone does not prove that,
+    /// since users may apply their own firewalls to the tag, so the firewall's name must match too.
     pub(crate) fn owner(&self) -> Option<Owner> {
         let mut owners = self.tags.iter().flatten().filter_map(|tag| owner_of_tag(tag));
         owners.find(|owner| {

@@ -157,7 +157,8 @@ impl DigitalOcean {
     }
 }
 
-/// Finds the default ssh key with this fingerprint, or else a default key without a public key file.
+/// Finds the default ssh key in `~/.ssh` that has this fingerprint. Falls back to a default key whose fingerprint is
+/// unknown because it has no public key file.
 fn key_in_home(fingerprint: &str) -> Option<PathBuf> {
     let dir = PathBuf::from(credentials::variable("HOME")?).join(".ssh");
     let keys = ["id_rsa", "id_ecdsa", "id_ed25519"].map(|name| dir.join(name));

@@ -52,8 +52,8 @@ impl Client<'_> {
         })
     }
 
-    /// Lists the images that any store has imported. A droplet snapshot may carry our tags too, but is skipped because
-    /// only an imported image has an owner id that is derived from its name.
+    /// Lists the images that any store has imported. A droplet snapshot may carry our tags too, so an image is listed
+    /// only if the owner id in its tags is derived from the image's name.
     pub(crate) fn imported_images(&self) -> ApiResult<Vec<Resource>> {
         let resource = |image: Image| {
             let owner = Owner::from_tags(&image.tags?.join(" "))?;
