@@ -5,8 +5,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use engine_core::timestamp;
 
-/// The engine version that clients see. It names the Docker release whose API is served, because clients enable
-/// features by version. The suffix after `+` is a single word, because monitoring programs accept nothing else.
+/// The engine version that clients see. It names the Docker release whose API the engine serves, because clients enable
+/// features by version. The suffix after `+` is a single word, because monitoring programs cannot parse any other
+/// suffix.
 pub(crate) const ENGINE: &str = "28.2.2+rmachine";
 /// The text of `engined --version`.
 pub(crate) const PRODUCT: &str = concat!(env!("CARGO_PKG_VERSION"), ", serves Docker API 1.24 to 1.50");

@@ -147,7 +147,8 @@ impl Archive {
 mod tests {
     use super::*;
 
-    /// Records a sample in which every subject has used `cpu` seconds and `second` bytes.
+    /// Records a sample at time `second` in which every subject has used `cpu` seconds of CPU time. The value of
+    /// `second` also serves as the memory usage.
     fn record(archive: &mut Archive, second: u64, cpu: f64, units: impl IntoIterator<Item = u64>) {
         let mut sample = Sample { at: second as f64, ..Sample::default() };
         let usage = Usage { cpu: Some(cpu), memory: Some(second as f64), ..Usage::default() };

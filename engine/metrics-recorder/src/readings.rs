@@ -53,7 +53,7 @@ fn of_task(container: &Container, service: &str) -> Option<Instance> {
 }
 
 /// Measures a unit as an instance of the template `prefix`. If the unit runs containers, only those containers are
-/// measured, because their limits do not apply to the unit's docker client.
+/// measured. The unit's own cgroup then holds just the docker client, to which the containers' limits do not apply.
 fn of_unit(unit: &Unit, prefix: &str, containers: &[Container]) -> Option<Instance> {
     let number = unit.name.strip_prefix(prefix)?.strip_suffix(".service")?.to_owned();
     let containers = unit.containers(containers);

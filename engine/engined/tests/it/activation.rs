@@ -74,7 +74,8 @@ fn ping(mut stream: impl Read + Write) -> String {
     answer
 }
 
-/// Simulates a `docker-tcp.socket` unit whose `Service=` names the engine's usual service.
+/// Simulates a `docker-tcp.socket` unit that passes a TCP socket to the engine's usual service. The engine must serve
+/// that socket in addition to its configured `--host`.
 #[test]
 fn a_socket_unit_alone_is_enough() {
     if !test_kit::can_unshare(&["-n", "-m"]) {
@@ -89,7 +90,8 @@ fn a_socket_unit_alone_is_enough() {
     assert!(ping(UnixStream::connect(&own).expect("it is the engine's")).ends_with("OK"));
 }
 
-/// Simulates Docker's `docker.socket` with an engine that is configured for the same path.
+/// Simulates Docker's `docker.socket` unit, which has already bound the path that the engine's `--host` names. The
+/// engine must serve the inherited socket.
 #[test]
 fn a_path_that_is_taken_by_the_service_manager_is_served() {
     if !test_kit::can_unshare(&["-n", "-m"]) {

@@ -1,4 +1,5 @@
-//! Tests details that a build could get wrong without failing. The expected values come from BuildKit.
+//! Tests the details of an image that could be wrong even though its build succeeds. The expected values come from
+//! BuildKit.
 
 use crate::build_git::Server;
 use crate::current_client::Workstation;

@@ -161,7 +161,8 @@ fn compose_runs_a_project_with_everything() {
     }
 }
 
-/// When it recreates a service, docker-compose 1 reads image fields that newer clients ignore.
+/// Tests that docker-compose 1 can recreate a changed service. To do so, it reads image fields that newer clients
+/// ignore.
 #[test]
 fn compose_makes_a_changed_service_anew() {
     let Some((engine, packages)) = set_up() else { return };

@@ -272,7 +272,8 @@ impl Bench {
         self.changes(files_of(&tar), |path| !CONTAINER_FILES.contains(&path))
     }
 
-    /// Describes how a case's files differ from busybox's, if the case is based on busybox.
+    /// Describes a case's files, one per line, keeping only the paths that `counts` accepts. If the case is based on
+    /// busybox, only the differences from busybox's files are listed.
     fn changes(&self, mut files: Files, counts: impl Fn(&str) -> bool) -> String {
         if files.contains_key("bin/busybox") {
             for (path, original) in &self.busybox {

@@ -35,8 +35,8 @@ const WIRE: Transcript = Transcript { script: "wire", expected: "wire.expected",
 /// The minimum number of lines in a script.
 const LEAST: usize = 80;
 
-/// The commands that return before the container's program has acted, although the script's next line may depend on
-/// what the program did.
+/// The commands after which the test pauses. They return before the container's program has done its work, and the
+/// script's next line may depend on that work.
 const ASYNCHRONOUS: [&str; 6] = ["run -d", "exec -d", " start ", " restart ", "/start", "kill"];
 const PAUSE: Duration = Duration::from_millis(100);
 

@@ -310,7 +310,8 @@ fn cycles_leak_nothing() {
     );
 }
 
-/// Uses a veth pair that the user created between the host and a container without a network.
+/// Tests a veth pair that the user creates between the host and a container with `--network none`. The pair must carry
+/// traffic, and must disappear when the container stops.
 #[test]
 fn a_hand_made_veth_works_and_goes_with_its_container() {
     let Some(engine) = set_up(&["busybox", "nsenter"]) else { return };

@@ -1,5 +1,5 @@
-//! Tests log rotation, and the `syslog` driver with servers that work, start late or do not read. Testing `journald`
-//! needs a machine.
+//! Tests log rotation, and the `syslog` driver with servers that work, start late or do not read. The `journald` driver
+//! is not tested here, because it needs a booted machine.
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::net::UnixListener;

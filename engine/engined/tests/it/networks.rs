@@ -165,7 +165,8 @@ fn a_taken_port_is_reported_once_in_dockers_words() {
     assert!(!words.contains("os error"), "{words}");
 }
 
-/// A UDP client that sends continuously reaches the next container that publishes the same port.
+/// Tests that when one container replaces another on a published UDP port, a client that keeps sending reaches the new
+/// container.
 #[test]
 fn a_udp_port_leads_its_clients_along() {
     let Some(engine) = start(&[]) else { return };

@@ -8,8 +8,8 @@ use test_kit::equal;
 use crate::engine::Engine;
 use crate::killed::set_up;
 
-/// Returns a duplicate of the engine's lock file descriptor. A child process holds such a duplicate if the engine is
-/// killed while spawning it.
+/// Returns a duplicate of the engine's lock file descriptor. This simulates a child process that still holds the
+/// descriptor because the engine was killed while spawning that child.
 fn inherited_lock(engine: &Engine) -> OwnedFd {
     let directory = format!("/proc/{}/fd", engine.pid());
     let is_lock =

@@ -1,5 +1,5 @@
-//! Tests images of the other architecture without an emulator: cross builds, their index, and the messages when they
-//! are run.
+//! Tests images for a foreign CPU architecture without an emulator. It covers cross builds, their image index, and the
+//! messages that appear when such an image is run.
 
 use crate::current_client::Workstation;
 use crate::registries::Registry;

@@ -102,8 +102,8 @@ impl Process {
         }
     }
 
-    /// Waits for `event`. The timeout `limit` applies only if the process has something to do when it expires: exit
-    /// because it is idle, or check for orphaned containers that have exited.
+    /// Waits for `event`. The timeout `limit` applies only if the process is idle or has orphaned containers. After the
+    /// timeout, the caller can then exit, or check whether those containers have exited.
     async fn wait<T>(&self, limit: Duration, event: impl Future<Output = T>) -> Result<T, Elapsed> {
         if self.is_idle() || self.has_orphans() { timeout(limit, event).await } else { Ok(event.await) }
     }

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use engine_net::dual_stack::{DnsServer, Interception, Names, PrivateLink, Reverse, Subnet};
 
-/// The key of the entry that requests the workstation's names. It cannot be a container's id.
+/// The key of the entry with which the engine tells the resolver to serve the workstation's names. No container id can
+/// equal this key.
 pub(crate) const KEY: &str = "workstation";
 
 /// The addresses of QEMU's user network.
@@ -17,7 +18,8 @@ const INTERCEPTION: Interception = Interception {
     local: Ipv4Addr::new(10, 0, 2, 15),
     bypass: Ipv4Addr::new(10, 0, 2, 53),
 };
-/// QEMU's IPv6 name server, the only one that works if all of the workstation's name servers are IPv6.
+/// The address of QEMU's IPv6 name server. If the workstation has only IPv6 name servers, QEMU's IPv4 name server does
+/// not work, but this one does.
 const SERVER6: Ipv6Addr = Ipv6Addr::new(0xfec0, 0, 0, 0, 0, 0, 0, 3);
 
 /// The name server and the rules that guard QEMU's network. Dropping this value removes both.

@@ -1,8 +1,8 @@
 //! The entries of the audit log, and its size limits.
 //!
-//! The log has six parts, each with its own limit. The record of what administrators did therefore cannot be pushed out
-//! by a flood of other entries, whether from refused requests, a busy CI job, a worker, a script that logs in by ssh,
-//! or an import of keys.
+//! The log has six parts, each with its own limit, so that a flood of other entries cannot push out the record of what
+//! administrators did. Such a flood may come from refused requests, a busy CI job, a worker, a script that logs in by
+//! ssh, or an import of keys.
 
 use std::collections::{BTreeMap, VecDeque};
 

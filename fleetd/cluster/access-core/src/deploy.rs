@@ -30,7 +30,8 @@ pub struct Surroundings {
 }
 
 impl Surroundings {
-    /// Protects the volumes and secrets of services that have access to a host. `overlays` must be set first.
+    /// Records the volumes and secrets of those `services` that have access to a host, so that the role `deploy` cannot
+    /// use them. The `overlays` field must be set first.
     pub fn protect<'a>(&mut self, services: impl Iterator<Item = &'a ServiceSpec>) {
         let privileged: Vec<_> = services.filter(|spec| self.check_service(spec).is_err()).collect();
         for container in privileged.iter().flat_map(|spec| &spec.task_template.container_spec) {

@@ -51,8 +51,8 @@ impl Protected {
         container.mounts.iter().filter(|it| it.kind == MountType::Image).for_each(|it| self.add(&it.source));
     }
 
-    /// Protects the images that a unit may run: every word of a command that calls Docker, and every variable of such a
-    /// unit.
+    /// Protects the images that a unit may run. Every word of a command that calls Docker counts as a possible image
+    /// name, and so does every variable of a unit with such a command.
     pub fn add_unit(&mut self, text: &str) {
         let text = text.replace("\\\n", " ");
         let settings = || text.lines().filter_map(|line| line.trim_start().split_once('='));

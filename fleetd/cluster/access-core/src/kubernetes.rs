@@ -10,8 +10,8 @@ const READERS: &str = "rmachine:read";
 const RBAC: &str = "rbac.authorization.k8s.io";
 const POLICY_LABEL: &str = "pod-security.kubernetes.io/enforce";
 
-/// Returns whether a client's header (in lower case) is forwarded to the API server. Headers that state an identity
-/// must not be.
+/// Returns whether a client's header (in lower case) is forwarded to the API server. Headers that claim an identity are
+/// never forwarded.
 pub fn passes(header: &str) -> bool {
     const NAMES: [&str; 7] = [
         "accept",
@@ -26,7 +26,8 @@ pub fn passes(header: &str) -> bool {
     NAMES.contains(&header) || header.starts_with("sec-websocket-") || header.starts_with("impersonate-")
 }
 
-/// The headers that name a user. The role is part of the name, so that Kubernetes' refusals show it.
+/// Returns the headers that identify a user to the API server. The user name includes the role, so that the role
+/// appears in Kubernetes' "forbidden" errors.
 pub fn identity(user: &NewUser) -> Vec<(&'static str, String)> {
     let group = if user.role == Role::Admin { "system:masters" } else { READERS };
     let mut headers = vec![

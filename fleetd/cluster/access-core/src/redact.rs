@@ -20,7 +20,8 @@ pub fn applies(role: Role, path: &str) -> bool {
     }
 }
 
-/// Hides the values of variables, the content of configs, mount and log options, the output of health checks, and proxies, at any depth.
+/// Hides possible secrets at any depth of a JSON document: the values of variables, the content of configs, mount and
+/// log options, the output of health checks, and proxy settings.
 pub fn hide_secrets(document: &mut Value) {
     match document {
         Value::Array(items) => items.iter_mut().for_each(hide_secrets),

@@ -11,7 +11,8 @@ use crate::users::{DAY, Users};
 /// The prefix of the last word in an administrator's line. When such a line disappears, our ssh server closes the key's
 /// connections.
 const MARK: &str = "rmachine-user=";
-/// The type of an Ed25519 key, and the part of its encoding that is the same for all.
+/// The prefix of every Ed25519 public key in OpenSSH's format: the key type, followed by the constant start of the
+/// base64 data.
 const KEY_START: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI";
 /// The number of characters after [`KEY_START`].
 const KEY_REST: usize = 43;
@@ -28,8 +29,8 @@ pub(crate) fn public_key(line: &str) -> Result<String, String> {
     Ok(format!("{KEY_START}{rest}"))
 }
 
-/// Returns the file's text with the users' lines regenerated, so that only users who are active under these CAs have
-/// keys in it.
+/// Returns the text of `authorized_keys` with the users' lines regenerated. Only users who are active under one of the
+/// CAs in `roots` get their keys listed.
 pub fn authorized_keys(present: &str, users: &Users, roots: &[String], now: i64) -> String {
     let mut text: String = present.split_inclusive('\n').filter(|line| id_in(line).is_none()).collect();
     for (id, user) in users.present.iter().filter(|(_, user)| user.is_active(roots, now)) {
@@ -72,7 +73,8 @@ pub fn is_openssh_session(title: &str, account: &str) -> bool {
     rest.and_then(|rest| rest.split([' ', '@', '\0']).next()) == Some(account)
 }
 
-/// The user, the address and the account in a line of OpenSSH's log, if it is about a user's login.
+/// Parses a line of OpenSSH's log. If the line reports the login of a cluster user, returns the user's name, the
+/// client's address and the local account.
 pub fn openssh_login<'a>(line: &'a str, users: &'a Users) -> Option<[&'a str; 3]> {
     let words: Vec<&str> = line.strip_prefix("Accepted publickey for ")?.split_whitespace().collect();
     let [account, "from", address, "port", _, _, _, fingerprint] = words[..] else { return None };

@@ -55,7 +55,7 @@ pub struct Row {
     /// Whether the cluster's creator may send these requests, using the keys in the storage path from which the cluster
     /// was created.
     pub is_open_to_creator: bool,
-    /// Whether a worker's certificate allows these requests for a machine other than itself.
+    /// Whether a worker may send these requests with its machine certificate.
     pub is_open_to_workers: bool,
     /// The description of the row in the manual.
     pub summary: &'static str,

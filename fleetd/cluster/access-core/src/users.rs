@@ -214,8 +214,8 @@ impl Users {
 
     /// Removes a user and returns the revoked ids.
     ///
-    /// If the caller is a user (`by_user`), the removal fails unless another active administrator remains. Any other
-    /// caller holds the cluster's own keys, and so keeps administrator access anyway.
+    /// If the caller is a user (`by_user`), the removal fails unless another active administrator remains. Other
+    /// callers need no such check, because they hold the cluster's own keys and so cannot lock themselves out.
     pub fn remove(
         &mut self,
         name: &str,
@@ -234,8 +234,8 @@ impl Users {
         Ok(self.take(name))
     }
 
-    /// Removes all records with this name and returns their ids. Restoring another cluster's backup can give a name a
-    /// second record.
+    /// Removes all records with this name and returns their ids. A name can have two records after another cluster's
+    /// backup has been restored.
     fn take(&mut self, name: &str) -> Vec<String> {
         let named = self.present.iter().filter(|(_, user)| user.terms.name == name);
         let ids: Vec<String> = named.map(|(id, _)| id.clone()).collect();

@@ -19,7 +19,8 @@ pub use settings::{Bucket, Location, Settings, Upload, format_every, parse_every
 
 /// The key of the [`Settings`] in the store. Only managers and administrators may read it.
 pub const SETTINGS_KEY: &str = "/_rmachine/backup/settings";
-/// The key of the uploader's id. The leader creates it, and a restore does not take it from a backup.
+/// The store key that holds the uploader id. The leader creates this key, and a restore does not copy it from the
+/// backup.
 pub const UPLOADER_KEY: &str = "/_rmachine/backup/uploader";
 /// Where a manager keeps its backups.
 pub const DIRECTORY: &str = "/var/lib/fleet/backups";

@@ -92,7 +92,7 @@ impl Upload {
 }
 
 impl Bucket {
-    /// Creates a bucket at AWS, in the region that most other providers accept too.
+    /// Returns the settings for a bucket at AWS in the region `us-east-1`, which most other S3 providers accept too.
     #[must_use]
     pub fn new(location: Location, access_key_id: String, secret_access_key: String) -> Self {
         Self { location, endpoint: None, region: "us-east-1".into(), access_key_id, secret_access_key }

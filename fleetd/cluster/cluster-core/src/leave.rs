@@ -39,7 +39,7 @@ pub enum Notice {
 pub enum Next {
     /// Pause, read the managers again and repeat the request.
     Retry,
-    /// Keep the store running until the change of voters is complete, then erase the node.
+    /// Keep the store running until the cluster has committed the change of voters, and then erase the node's files.
     HandOver,
     Erase,
 }

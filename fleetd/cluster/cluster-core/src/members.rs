@@ -25,7 +25,8 @@ impl Member {
         Self { id, name, peer_urls, is_learner }
     }
 
-    /// Returns whether this member lost its URL to another member and has not reported a new URL.
+    /// Returns whether this member has only a placeholder URL, because another member took over its URL and it has not
+    /// reported a new URL yet.
     #[must_use]
     pub fn is_displaced(&self) -> bool {
         self.is_at(&nowhere(self.id))
@@ -59,8 +60,9 @@ pub fn find<'a>(members: &'a [Member], kind: Kind, id: &str, url: &str) -> Optio
     members.iter().find(|it| it.name == id || (kind == Kind::Hosted || it.name.is_empty()) && it.is_at(url))
 }
 
-/// Finds the id of a node's member, using the member ids that the machines have claimed. A claim takes precedence over
-/// a URL, because the URL may have been reassigned to another machine.
+/// Finds the id of a node's store member. `claims` maps each machine id to the member id that the machine has recorded
+/// as its own. A claim takes precedence over a matching URL, because the URL may have been reassigned to another
+/// machine.
 #[must_use]
 pub fn find_by_claims(
     members: &[Member],
@@ -74,8 +76,8 @@ pub fn find_by_claims(
     claimed.or_else(|| find(&free, kind, id, url)).map(|it| it.id)
 }
 
-/// Adds a node like [`add_node`], with one exception. If another machine has claimed the member at that URL, the member
-/// is moved to a placeholder URL instead of being removed.
+/// Plans the addition of a node like [`add_node`], which removes any member that already has the node's URL. The
+/// difference is that if another machine has claimed that member, the member is moved to a placeholder URL instead.
 #[must_use]
 pub fn add_beside_claims(
     members: &[Member],
@@ -117,7 +119,8 @@ pub fn add_node(members: &[Member], url: &str) -> Vec<Change> {
     former.chain([Change::AddLearner(url.to_owned())]).collect()
 }
 
-/// Adds a machine that rmachine creates, in place of any former member with its name or URL.
+/// Plans the addition of a machine that rmachine creates. The machine replaces any former member with the same name or
+/// URL.
 #[must_use]
 pub fn add_machine(members: &[Member], name: &str, url: &str) -> Vec<Change> {
     let mut changes = Vec::new();

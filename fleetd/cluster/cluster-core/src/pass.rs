@@ -1,5 +1,5 @@
-//! One pass that synchronizes a node with its swarm: store addresses, root certificates, certificate, role, lock and
-//! vote.
+//! One pass that synchronizes a node with its swarm. It updates the node's store addresses, root certificates, own
+//! certificate, role, autolock state and voting membership in the store.
 //!
 //! The node performs each step and reports what it observed, and that observation decides the next steps. Every step
 //! can be repeated, so a pass that fails halfway is dropped and a new pass begins.
@@ -33,7 +33,8 @@ pub enum Step {
     RequestCertificate,
     /// Store the new certificate and use it.
     UseCertificate,
-    /// Wait for the change of voters that follows the member's removal, because that change needs the member's vote.
+    /// After this node's member has been removed, wait until the store has completed the change of voters, because that
+    /// change still needs the removed member's vote.
     AwaitHandover,
     /// Replace the credentials, including the CA's key, and restart. A restart is needed because the store authorizes
     /// each connection by the certificate that opened it. On a hosted node, this step ends the pass.
@@ -200,8 +201,8 @@ impl Node {
         [&[Prepare, NoteCertificate, FollowLock, FollowRevocations], start, &[Relocate, FindMember]].concat()
     }
 
-    /// Plans the changes to a hosted node's member. If the machine's role was never changed, rmachine adds and removes
-    /// the member instead.
+    /// Plans the steps that add, promote or erase a hosted node's store member. If the machine's role was never changed
+    /// (`assigned` is `None`), rmachine adds and removes the member instead.
     fn hosted_vote(&self, member: Option<Member>, assigned: Option<Role>) -> Vec<Step> {
         use Step::*;
         match (member, assigned) {

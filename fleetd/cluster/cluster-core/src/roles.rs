@@ -12,7 +12,7 @@ use crate::quorum::is_majority;
 pub enum Step {
     /// If the node is listed, remove its member from the store.
     RemoveMember,
-    /// Remove the node from the list of managers, if [`Step::RemoveMember`] found it there.
+    /// Remove the node from the list of managers, but only if it was already listed when [`Step::RemoveMember`] ran.
     Unlist,
     /// Set the role in the node's spec.
     Desire(Role),
@@ -38,7 +38,8 @@ pub const EXPEL: &[Step] = &[
     Step::MarkDown,
 ];
 
-/// The steps of `docker node rm`. The node may have been demoted only a moment ago.
+/// The steps of `docker node rm`. They include removing the node's store member, because the node may have been demoted
+/// only a moment ago.
 pub const REMOVE: &[Step] = &[Step::RemoveMember, Step::Unlist, Step::Revoke, Step::Forget];
 
 /// Returns the steps that clear the assigned role of a hosted machine that an administrator removes or readmits.
@@ -54,8 +55,9 @@ pub fn reset(assigned: Role) -> &'static [Step] {
 /// Returns the leader's steps, per machine, that make the assigned roles match the desired roles. Machines without an
 /// assigned role are left to rmachine.
 ///
-/// A demoted manager leaves the store before it learns of its new role, so that it never stops while it votes.
-/// Promotions come first, because the store refuses to remove its last voter until there is a successor.
+/// A demoted manager is removed from the store before it learns of its new role, so that it never stops its member
+/// while that member is still a voter. Promotions come first, because the store refuses to remove its last voter until
+/// there is a successor.
 #[must_use]
 pub fn align(
     desired: &BTreeMap<String, Role>,

@@ -2,15 +2,15 @@
 //! `fleet-discover` performs. Nothing here reads a clock, a disk or a network.
 //!
 //! One machine bootstraps the cluster: it creates the CA and the store. All others join as workers, and the first
-//! machine then promotes some of them, only once. The only hard question is which machine may bootstrap. The answer
-//! never depends on a missing response:
+//! machine then promotes some of them, only once. The only hard question is which machine may bootstrap. A missing
+//! response never gives a machine that right:
 //!
-//! - With a **list** of addresses, the first addresses are the managers, and only the very first may bootstrap. It does
-//!   so when all managers have reported in two successive surveys, from the same disks, that they are in no cluster. A
-//!   disk never leaves its cluster, so there was a moment between the surveys at which no manager was in a cluster. A
-//!   single survey would not prove that, because its answers are from different moments.
-//! - With a **token**, the discovery service stores the id of the first machine that claims the token. A machine loses
-//!   its id when it loses its disk.
+//! - With a **list** of addresses, the first addresses are the managers, and only the very first may bootstrap. It
+//!   surveys the managers, and bootstraps once all of them have reported twice in a row, from the same disks, that they
+//!   are in no cluster. A disk never leaves its cluster, so there was a moment between the two surveys at which no
+//!   manager was in a cluster. A single survey would not prove that, because its answers are from different moments.
+//! - With a **token**, the discovery service stores the id of the first machine that claims the token, and only that
+//!   machine may bootstrap. A machine loses its id when it loses its disk, so a wiped machine cannot bootstrap again.
 //!
 //! The tests simulate this with lost messages, restarts and lost disks. `CLUSTER_SEEDS=n` sets the number of random
 //! histories, and `CLUSTER_SEED=n` sets the first seed.

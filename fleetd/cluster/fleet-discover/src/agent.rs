@@ -242,8 +242,8 @@ impl Agent<'_> {
             .collect())
     }
 
-    /// Returns the possible addresses of other machines, and keeps this machine listed. Once some addresses are known,
-    /// a failure of the token service is tolerated.
+    /// Returns the addresses at which other machines may be found. With a token, also registers this machine at the
+    /// token service if it is not listed there. A failure of that service is ignored once some addresses are known.
     async fn addresses(&mut self, machine: &Machine) -> Result<Vec<Ipv4Addr>> {
         let own = machine.peer.address;
         let mut outcome = Ok(());

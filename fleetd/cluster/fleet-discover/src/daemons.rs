@@ -1,5 +1,6 @@
-//! Configures and starts kvd and fleetd as rmachine does on the machines that it creates, so that fleetd manages them
-//! from then on. Settings that the user's own config put into the same files stay.
+//! Configures and starts kvd and fleetd in the same way as rmachine does on the machines that it creates, so that
+//! fleetd can manage their configuration from then on. Settings that the user's own config wrote to the same files are
+//! preserved.
 
 use std::net::Ipv4Addr;
 use std::path::Path;

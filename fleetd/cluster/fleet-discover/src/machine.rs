@@ -14,7 +14,8 @@ use crate::{REQUEST_TIMEOUT, Settings};
 
 const RECORD: &str = "/var/lib/fleet/discovery.json";
 
-/// The state that survives a restart. Each step saves it last, so an interrupted step is repeated.
+/// The discovery state that survives a restart. Each step saves this state as its last action, so an interrupted step
+/// is repeated.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Machine {
     pub(crate) peer: Peer,
@@ -92,7 +93,8 @@ impl Machine {
     }
 }
 
-/// Returns this machine's listed address, or else its source address towards the listed machines or the token service.
+/// Returns this machine's address. This is the address in the settings' list that belongs to this host, or else the
+/// source address with which the host reaches the listed machines or the token service.
 pub(crate) async fn own_address(settings: &Settings) -> Result<Ipv4Addr> {
     // This only looks up the route.
     let source_for = |address: &Ipv4Addr| {

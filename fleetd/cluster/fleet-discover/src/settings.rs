@@ -23,7 +23,7 @@ pub struct Settings {
     pub secret: [u8; 16],
     /// Seconds since 1970 after which the secret is refused.
     pub expires: i64,
-    /// How many managers a new cluster gets. Without a token, they are the first `addresses`.
+    /// How many managers a new cluster gets. Without a token, the managers are the first entries of `addresses`.
     pub managers: usize,
     /// The addresses at which to look for other machines.
     pub addresses: Vec<Ipv4Addr>,
@@ -76,8 +76,8 @@ impl Settings {
         Ok(())
     }
 
-    /// Returns whether the secret has expired by the local clock. The managers' clocks decide whether a machine is
-    /// admitted.
+    /// Returns whether the secret has expired according to the local clock. This is only an estimate, because the
+    /// managers use their own clocks when they admit a machine.
     #[must_use]
     pub fn is_expired(&self) -> bool {
         OffsetDateTime::now_utc().unix_timestamp() >= self.expires

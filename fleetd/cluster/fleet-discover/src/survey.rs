@@ -53,7 +53,8 @@ pub async fn machines(settings: &Settings, addresses: &[Ipv4Addr]) -> Vec<Answer
     query_all(addresses, |address| query(&key, (address, PORT).into())).await
 }
 
-/// The members of any cluster among these addresses, with the fingerprints that they claim. Nothing is authenticated.
+/// Returns the addresses at which a member of any cluster answers, each with the fingerprint of the CA that the member
+/// reports. The responses are not authenticated.
 pub async fn members(addresses: &[Ipv4Addr]) -> Vec<(Ipv4Addr, String)> {
     let authority_of = |address| async move {
         let tls = Tls::new(Trust::Anything, None).ok()?;

@@ -16,7 +16,8 @@ const RESERVED: [&str; 4] = ["/_coreos.com/", "/_rmachine/", "/registry/", "com.
 /// X.520's length limit for the attribute that holds the prefix.
 const LONGEST_PREFIX: usize = 1024;
 
-/// A prefix that may be given to an application: it ends with `/`, and has none of the cluster's own keys.
+/// A key prefix to which an application may be given access. It ends with `/`, and covers none of the cluster's own
+/// keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApplicationPrefix {
     text: String,

@@ -197,7 +197,8 @@ pub async fn leave(order: &RenewOrder<'_>) -> Result<(), JoinError> {
     send_to_any(order.members, order.limit, &call).await.map(drop)
 }
 
-/// Posts to a member with a certificate that has not been saved yet, and returns the response's body.
+/// Sends a POST request to a member, authenticating with the certificate in `joined`, which has not been saved yet.
+/// Returns the response's body.
 ///
 /// # Errors
 /// Fails if a member rejects the request, or if no member responds.

@@ -6,7 +6,8 @@ use time::{Duration, OffsetDateTime};
 
 use crate::{Authority, PkiError};
 
-/// The lifetime of a revocation list. Every change produces a new list, so old lists need not expire.
+/// The lifetime of a revocation list. It is very long because every change produces a new list that supersedes the old
+/// list, so lists need not expire.
 const LIST_LIFE: Duration = Duration::days(20 * 365);
 
 /// A member's certificate, as a revocation list identifies it.

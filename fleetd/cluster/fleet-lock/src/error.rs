@@ -1,4 +1,4 @@
-//! Why a request is not granted, with FleetLock's status and kind for each reason.
+//! The reasons why a lock request is denied, each with its HTTP status and error kind in the FleetLock protocol.
 
 use fleet_registry::RegistryError;
 use http::StatusCode;

@@ -25,8 +25,9 @@ impl Default for Semaphore {
     }
 }
 
-/// The semaphore of one group, and the restarts of all groups. Both are changed in one transaction. Otherwise two
-/// groups could each restart a store member while relying on the other's member for the quorum.
+/// The semaphore of one group, and the ongoing restarts of all groups. Both are changed in one transaction. Otherwise
+/// two groups could each restart a store member at the same time, each assuming that the other group's member stays up
+/// to keep the quorum.
 struct Lock {
     semaphore: Stored<Semaphore>,
     restarts: Stored<Vec<Restart>>,

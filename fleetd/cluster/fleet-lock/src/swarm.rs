@@ -1,5 +1,7 @@
-//! The swarm state that a restart needs. A task that moves or restarts is replaced by a new task, so a restart tracks
-//! slots instead, which are named `SERVICE.SLOT`. A task with a health check counts as running only once it is healthy.
+//! The swarm state that a machine's restart depends on.
+//!
+//! Swarm replaces a task with a new task whenever it moves or restarts, so this module tracks the tasks' slots, which
+//! are stable and are named `SERVICE.SLOT`. A task with a health check counts as running only once it is healthy.
 
 use std::collections::{BTreeMap, BTreeSet};
 

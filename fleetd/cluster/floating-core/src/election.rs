@@ -19,20 +19,21 @@ use crate::frame::Mac;
 
 /// The pause between two calls of [`Election::tick`], and the unit of the counts below.
 pub const TICK: Duration = Duration::from_millis(250);
-/// The time after which the kernel removes an address that was not renewed. A daemon that stalled this long starts a
-/// new election.
+/// The time after which the kernel removes an address that was not renewed. A daemon that has stalled for this long has
+/// therefore lost the address, and starts a new election.
 pub const LIFETIME: Duration = Duration::from_secs(10);
 
 const HOLDER_INTERVAL: u64 = 2;
 const STANDBY_INTERVAL: u64 = 4;
-/// The number of silent ticks after which the address or the witnesses are probed.
+/// The number of ticks without a sign of the holder after which a manager probes the address. Witnesses are probed
+/// after the same number of ticks without contact.
 const LATE: u64 = 5;
-/// The number of silent ticks after which the fittest manager claims the address.
+/// The number of ticks without a sign of the holder after which the fittest manager claims the address.
 const VACANT: u64 = 10;
 /// The additional ticks that each lower-ranked manager waits.
 const STAGGER: u64 = 2;
-/// How many times a manager must hear other hosts, while its probes for the address go unanswered, before it may claim
-/// the address as vacant.
+/// The number of ticks in which a manager must hear other hosts, while its probes for the address go unanswered, before
+/// it may claim the address. Hearing other hosts shows that the manager's own link works.
 const CONFIRMATIONS: u64 = 3;
 /// The number of silent ticks after which a peer is left out of the ranking.
 const ABSENT: u64 = 8;
@@ -40,7 +41,8 @@ const CUT_OFF: u64 = 20;
 /// How long a holder that must give the address up waits for a successor.
 const HANDOVER: u64 = 8;
 /// The number of ticks for which a manager's fitness must be stable before it takes over from an unhealthy holder.
-/// Managers recover from a shared problem one after the other, and that should not move the address.
+/// After a problem that all managers shared, they recover at different times, and without this delay the first to
+/// recover would take the address.
 const SETTLED: u64 = 40;
 /// The ticks between repeated announcements, for neighbours that missed the first ones.
 const ANNOUNCE_INTERVAL: u64 = 20;
@@ -119,7 +121,7 @@ pub struct Election {
     /// When any peer or witness was last heard.
     contact_at: u64,
     confirmations: u64,
-    /// How long this manager has had a reason to take over from the current holder.
+    /// The number of consecutive ticks for which this manager has had a reason to take over from the current holder.
     relieving: u64,
     announcing_since: u64,
     /// The last user of the address that is not a manager, and when it was heard.

@@ -45,8 +45,8 @@ impl fmt::Display for Mac {
 pub struct Station {
     /// The MAC address of the manager's card on the link.
     pub mac: Mac,
-    /// The MAC addresses of all the manager's network cards. They are needed because a second card on the same link
-    /// answers the manager's own probes.
+    /// The MAC addresses of all the manager's network cards. If a second card is on the same link, it answers the
+    /// manager's own probes, and must not be mistaken for another host.
     pub cards: Vec<Mac>,
     /// The router and the other managers.
     pub witnesses: Vec<Ipv4Addr>,

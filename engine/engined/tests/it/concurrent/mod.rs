@@ -58,8 +58,8 @@ fn random_requests_and_kills_fit_a_serial_order() {
     }
 }
 
-/// Starts an engine whose data root is in memory unless `RACE_ON_DISK` is set, because each pull syncs the whole file
-/// system.
+/// Starts an engine. Its data root is in memory unless `RACE_ON_DISK` is set, because each pull syncs the whole file
+/// system, which is slow on a disk.
 fn start_engine() -> Engine {
     let program: PathBuf = env::var_os("RACE_ENGINE").unwrap_or(env!("CARGO_BIN_EXE_engined").into()).into();
     let dir = tempfile::tempdir().expect("a directory");

@@ -70,8 +70,8 @@ pub(super) enum Outcome {
     Unknown,
 }
 
-/// Checks that some order of the successful steps leads from `before` to `after`, and that each refusal is justified at
-/// some point in such an order.
+/// Checks that some serial order of the successful steps turns the state `before` into `after`. For each refused step,
+/// also checks that such an order has a point at which the engine was right to refuse that step.
 pub(super) fn check(before: &State, steps: &[(Step, Outcome)], after: &State) -> Result<(), String> {
     let (refused, changes): (Vec<_>, Vec<_>) =
         steps.iter().partition(|(_, outcome)| *outcome == Outcome::Refused);
@@ -87,8 +87,8 @@ pub(super) fn check(before: &State, steps: &[(Step, Outcome)], after: &State) ->
     Ok(())
 }
 
-/// Returns whether the step `failed` explains why the step `refused` was refused. As in Docker, a start or connect that
-/// eventually fails blocks the removal of its container and networks while it is in progress.
+/// Returns whether the step `failed` explains why the step `refused` was refused. As in Docker, a container and its
+/// networks cannot be removed while a start or connect is in progress, even if that start or connect later fails.
 fn holds_up(failed: &Step, refused: &Step) -> bool {
     match (failed, refused) {
         (Step::Start(started), Step::Remove(removed)) => started == removed,

@@ -186,7 +186,8 @@ impl Request {
     }
 }
 
-/// Converts an answer into steps of the model. Fails if it is neither a success nor a refusal.
+/// Converts the requests of a round and their responses into steps of the model. Fails if a response is neither a
+/// success nor a refusal.
 pub(super) fn steps(
     exchanges: &[(Request, Option<Answer>)],
     before: &State,

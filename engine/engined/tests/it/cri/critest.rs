@@ -1,5 +1,5 @@
-//! Tests the requirements of critest that kubelet does not have. critest configures nothing, leaves most fields empty,
-//! and never closes its connections.
+//! Tests the behaviour that critest needs but kubelet does not. Unlike kubelet, critest configures nothing, leaves most
+//! fields empty, and never closes its connections.
 
 use std::fs;
 use std::io::{Read, Write};

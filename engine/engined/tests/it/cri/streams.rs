@@ -1,4 +1,5 @@
-//! Tests exec, attach, port forwarding and statistics. These tests use WebSocket, and engine-spdy tests the transports.
+//! Tests exec, attach, port forwarding and statistics. These tests use only WebSocket, because the engine-spdy crate
+//! has its own tests of the transports.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

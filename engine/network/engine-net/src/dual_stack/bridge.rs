@@ -90,7 +90,8 @@ pub fn enable_forwarding() -> Result<(), NetError> {
     set_sysctl("/proc/sys/net/ipv4/ip_forward", "1")
 }
 
-/// Enables IPv6 forwarding, once a network needs it. Existing and future interfaces each have their own sysctl.
+/// Enables IPv6 forwarding on both existing and future interfaces, which have separate sysctls. Call it when a network
+/// first needs IPv6.
 pub fn enable_forwarding6() -> Result<(), NetError> {
     set_sysctl("/proc/sys/net/ipv6/conf/default/forwarding", "1")?;
     set_sysctl("/proc/sys/net/ipv6/conf/all/forwarding", "1")

@@ -67,14 +67,15 @@ pub fn forget(ipv6: bool, mut is_stale: impl FnMut(&Connection) -> bool) -> Resu
     forget_where(ipv6, Protocol::Udp, &mut |connection, _| is_stale(connection))
 }
 
-/// Forgets the TCP connections over IPv4 that were redirected to one of these servers, and never answered.
+/// Deletes the conntrack entries of IPv4 TCP connections that were redirected to one of `servers` and never got an
+/// answer.
 pub(crate) fn forget_unanswered(servers: &BTreeSet<IpAddr>) -> Result<(), NetError> {
     forget_where(false, Protocol::Tcp, &mut |connection, is_answered| {
         !is_answered && servers.contains(&connection.server.ip())
     })
 }
 
-/// Forgets all TCP connections over IPv4 that were redirected to one of these servers.
+/// Deletes the conntrack entries of all IPv4 TCP connections that were redirected to one of `servers`.
 pub(crate) fn forget_served_by(servers: &BTreeSet<IpAddr>) -> Result<(), NetError> {
     forget_where(false, Protocol::Tcp, &mut |connection, _| servers.contains(&connection.server.ip()))
 }

@@ -74,7 +74,8 @@ pub struct Resolver {
 }
 
 impl Resolver {
-    /// Parses the host's resolv.conf. Servers on the host's loopback are unreachable from other namespaces.
+    /// Parses the host's resolv.conf. The result may include servers on the host's loopback, which are unreachable from
+    /// other network namespaces.
     #[must_use]
     pub fn parse(text: &str) -> Self {
         let mut resolver = Self::default();

@@ -76,7 +76,7 @@ impl Pool {
     }
 
     /// Removes the gateway address from the bridge, which leaves the bridge without an address. Containers still use
-    /// that address as their default gateway, since another device may have it.
+    /// that address as their default gateway, since another device on the bridge may own it.
     pub fn take_gateway_off_bridge(&mut self) {
         if let Some(gateway) = self.gateway.take() {
             self.auxiliary.entry(self.router_name().into()).or_insert(gateway);

@@ -27,8 +27,8 @@ pub(crate) fn wait_for_ipv6(
     wait(|| Ok(is_running(socket, &mut link_query(interface))? && is_local(socket, address)))
 }
 
-/// Polls `is_ready` for about a quarter of a second. A timeout is not an error, because a bridge with STP takes much
-/// longer and then works.
+/// Polls `is_ready` for up to about a quarter of a second. A timeout is not an error, because a bridge with STP takes
+/// much longer to become ready but works afterwards.
 fn wait(mut is_ready: impl FnMut() -> Result<bool, NetlinkError>) -> Result<(), NetlinkError> {
     for _ in 0..1000 {
         if is_ready()? {

@@ -9,7 +9,8 @@ use engine_net::dual_stack::{DnsServer, Interception};
 use crate::Fixed;
 use crate::rig::{self, rig};
 
-/// The server's task need not run, because the kernel accepts connections to any reachable socket.
+/// Checks only which clients can connect. The server's task need not run for that, because the kernel itself accepts
+/// connections to a listening socket.
 #[tokio::test]
 async fn the_host_and_its_containers_do_but_no_neighbour() {
     let Some(rig) = rig() else { return };

@@ -33,7 +33,7 @@ pub(super) struct Node {
     pub(super) owes_vote: bool,
     /// While this node is leaving, the manager that the user expects to stay.
     pub(super) leaving: Option<usize>,
-    /// The outcome that the node's request to leave will have unless it is accepted.
+    /// The failure to report for the node's pending request to leave, in case no manager accepts that request.
     notice: Option<Notice>,
     pub(super) is_expelled: bool,
 }

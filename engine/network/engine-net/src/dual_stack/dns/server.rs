@@ -218,7 +218,8 @@ async fn serve_client(mut client: TcpStream, resolver: &Resolver) -> io::Result<
 
 enum Local {
     Answer(Vec<u8>),
-    /// The query goes upstream. For a name in our zone, the answer holds the aliases that lead out of the zone.
+    /// The query is forwarded upstream. If the name is in our zone but is an alias for a name outside it, the `Answer`
+    /// holds the chain of aliases so far.
     Forward(Question, Option<Answer>),
     Ignore,
 }
@@ -279,8 +280,8 @@ impl Resolver {
         }
     }
 
-    /// Forwards the query. If there is a `partial` answer, resolves the target of its last alias instead, because stub
-    /// resolvers do not follow aliases.
+    /// Forwards the query upstream. If there is a `partial` answer, which ends in an alias, queries the target of that
+    /// alias instead, because clients' stub resolvers do not follow aliases themselves.
     async fn complete(
         &self,
         query: &[u8],

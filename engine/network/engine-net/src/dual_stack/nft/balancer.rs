@@ -42,7 +42,8 @@ pub(crate) fn replace(services: &[Service]) -> Result<(), NetError> {
     transaction::commit(batch)
 }
 
-/// Restricts containers to exchanging packets with these load balancers, so that they cannot reach each other.
+/// Allows containers to exchange packets only with these load balancers, so that the containers cannot reach each
+/// other.
 pub(crate) fn isolate(balancers: &[Ipv4Addr]) -> Result<(), NetError> {
     const SET: &str = "balancers";
     let family = Family::Bridge;

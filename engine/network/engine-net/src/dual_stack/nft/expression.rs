@@ -21,7 +21,7 @@ pub(super) enum Expression {
     /// The packet arrived through a bridge, as the packets of containers do.
     InputIsBridge,
     InputIsVeth,
-    /// No route to the packet's source uses the input interface. Valid only before routing.
+    /// Matches if no route to the packet's source address uses the input interface. It is valid only before routing.
     SourceIsForged,
     /// Matches frames that carry packets of this IP family. It is used in bridge tables, which see all frames.
     Carries(Family),

@@ -89,7 +89,8 @@ impl Firewall {
         wanted.refresh(&Published::default(), &Published::default())
     }
 
-    /// Writes the tables for these networks and for all openings so far. Does nothing if the rules are unchanged.
+    /// Writes the firewall tables for these networks, including all ports and links that have been opened so far. Does
+    /// nothing if the rules are unchanged.
     pub fn set_networks(&self, networks: Vec<Network>) -> Result<(), NetError> {
         let mut wanted = self.lock();
         wanted.networks = networks;
@@ -102,8 +103,8 @@ impl Firewall {
         self.lock().sources = sources;
     }
 
-    /// Removes the `closed` openings and adds the `opened` ones in one transaction. Until networks are set, the change
-    /// is only recorded.
+    /// Removes the ports and links in `closed` and adds those in `opened`, in one transaction. Before the networks have
+    /// been set, the change is only recorded and not written to the kernel.
     pub fn change(&self, closed: &Openings, opened: &Openings) -> Result<(), NetError> {
         if closed.is_empty() && opened.is_empty() {
             return Ok(());
@@ -121,8 +122,9 @@ impl Firewall {
         wanted.refresh(&gone, &new)
     }
 
-    /// Declares that a subnet, such as the ingress network's, is also in use behind a bridge. Outside clients with an
-    /// address in that subnet are masqueraded, because replies would otherwise never reach them.
+    /// Declares that a subnet, such as the ingress network's, is also in use inside the containers on a bridge.
+    /// External clients with an address in that subnet are masqueraded, because the containers would otherwise route
+    /// their replies to the wrong network.
     pub fn set_shadowed(&self, shadowed: Option<(String, Subnet)>) -> Result<(), NetError> {
         let mut wanted = self.lock();
         wanted.shadowed = shadowed;

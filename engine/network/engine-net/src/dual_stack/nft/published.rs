@@ -123,8 +123,8 @@ impl Published {
     }
 }
 
-/// Whether the firewall can redirect this port. NAT cannot change the address family, so a relay serves ports that need
-/// that.
+/// Returns whether the firewall can redirect this port, which requires the host and container addresses to be of the
+/// same IP family. NAT cannot change the family, so a relay serves all other ports.
 fn is_redirected(port: &PublishedPort) -> bool {
     port.host_ip.is_ipv4() == port.container_ip.is_ipv4()
 }

@@ -36,9 +36,9 @@ pub(crate) fn redirect(
     transaction::commit(batch)
 }
 
-/// Redirects the queries for a name server to local ports, for as long as the returned socket is open. Only this host
-/// and its containers get access. Without that restriction, a neighbouring host could route packets to the server's
-/// address or the local address.
+/// Redirects the queries for a name server to local ports, for as long as the returned socket is open. The rules admit
+/// only this host and its containers. Otherwise a neighbouring host could use the resolver by routing packets here for
+/// the name server's address or for the local address.
 pub(crate) fn intercept(
     addresses: Interception,
     targets: [(model::Protocol, u16); 2],

@@ -227,7 +227,8 @@ pub(super) fn empty_set(family: Family, name: &str, shape: Shape) -> [Message; 2
     [create, about(DELETE_ELEMENTS, 0, family, name, "empty the firewall's set")]
 }
 
-/// Creates a set of addresses. A size and a timeout make it a dynamic set, to which rules can add.
+/// Builds the message that creates a set of addresses. With `limits`, which are a maximum size and a timeout, the set
+/// is dynamic, so rules can add addresses to it.
 pub(super) fn new_address_set(
     table: &str,
     family: Family,

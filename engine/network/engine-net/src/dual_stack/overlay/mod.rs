@@ -206,7 +206,8 @@ impl Overlay {
     }
 }
 
-/// Deletes `device`, then its namespace. The kernel would delete the device with the namespace, but only later.
+/// Deletes `device`, and then its namespace. Deleting only the namespace would also delete the device, but not before
+/// this function returns.
 fn remove_namespace(path: &Path, device: &str) -> Result<(), NetError> {
     if let Ok(namespace) = Netns::open(path) {
         let deleted = namespace.lock().batch(&mut [route::delete_link(device)]);

@@ -24,9 +24,9 @@ const IFLA_VXLAN_PROXY: u16 = 11;
 pub(crate) const IFLA_VXLAN_PORT: u16 = 15;
 const IFLA_VXLAN_LOCAL6: u16 = 17;
 const IFLA_BRPORT_LEARNING: u16 = 8;
-/// The flag that pins a bridge forwarding entry to its port. An exited container's address may be reused on another
-/// machine. Without this flag, one frame from the old interface would divert that address's traffic away from the
-/// tunnel.
+/// The flag that pins a bridge forwarding entry to its port. It is needed because an exited container's address may be
+/// reused on another machine. Without the flag, one late frame from the old container's interface would move the entry
+/// to that interface, and the address's traffic would no longer enter the tunnel.
 const NTF_STICKY: u8 = 0x40;
 
 #[derive(Debug)]

@@ -39,9 +39,9 @@ const ALLOWED_FAMILY: u16 = 1;
 const ALLOWED_ADDRESS: u16 = 2;
 const ALLOWED_PREFIX: u16 = 3;
 
-/// The keepalive interval. Keepalives make both sides start handshakes, so a session begins as soon as each side has
-/// the other's key. A session also resumes after one side's clock was set back, although that side's own handshakes
-/// then look like replays.
+/// The keepalive interval. Keepalives make both peers start handshakes, so a session begins as soon as each peer has
+/// the other's key. This also helps when one peer's clock is set back. Its own handshakes are then rejected as replays,
+/// but the other peer's handshakes restore the session.
 const KEEPALIVE_SECONDS: u16 = 25;
 
 /// A Curve25519 key.

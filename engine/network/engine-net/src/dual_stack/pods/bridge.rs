@@ -114,7 +114,8 @@ pub(super) fn connect(
     namespace.connect(&endpoint, network, DefaultRoutes { ipv4: true, ipv6: false })
 }
 
-/// Deletes the conntrack entries of UDP flows from these host ports to the pod `gone` or, if that is `None`, to the
+/// Deletes the conntrack entries of UDP flows to these host ports. If `gone` is given, deletes the flows that were
+/// redirected to the pod with that address. Otherwise, deletes the flows that were not redirected and so reached the
 /// host itself.
 pub(super) fn forget_flows(ports: &[HostPort], gone: Option<Ipv4Addr>) {
     let udp = || ports.iter().filter(|port| port.protocol == Protocol::Udp);
@@ -135,7 +136,7 @@ pub(super) fn forget_flows(ports: &[HostPort], gone: Option<Ipv4Addr>) {
 }
 
 /// Picks the next free address after `last`, wrapping around at the end of the range. This delays the reuse of a freed
-/// address, to which other nodes may still send a Service's traffic.
+/// address, because other nodes may still send a Service's traffic to that address.
 fn next_address(
     range: Subnet,
     last: Option<Ipv4Addr>,
@@ -149,7 +150,8 @@ fn next_address(
     offsets.filter_map(|offset| nth(range, offset)).find(|address| !is_taken(*address))
 }
 
-/// Removes the bridge's addresses except `own`. A node that registers again may get another range.
+/// Removes all of the bridge's addresses except `own`. The bridge can have an outdated address because a node that
+/// registers again may get another pod range.
 fn remove_other_addresses(own: Option<(IpAddr, u8)>) -> Result<(), NetError> {
     let index = route::index_of_name(BRIDGE).ok_or_else(|| NetError::NoInterface(BRIDGE.into()))?;
     for (address, prefix) in bridge::addresses(BRIDGE)?.into_iter().filter(|found| Some(*found) != own) {

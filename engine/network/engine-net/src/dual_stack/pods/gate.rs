@@ -1,7 +1,8 @@
-//! Keeps a pod off the bridge until kubed has applied its NetworkPolicies.
+//! Keeps a pod off the bridge until kubed has applied the pod's NetworkPolicies.
 //!
-//! The engine writes a [`Claim`] for each address into the exec root, where a restarted kubed finds them all. It also
-//! sends the new one to kubed's socket as a line of JSON. The reply is [`OPEN`], or the reason to wait.
+//! The engine writes a [`Claim`] for each pod address into the exec root, where a restarted kubed finds all claims. The
+//! engine also sends each new claim to kubed's socket as a line of JSON. kubed replies with [`OPEN`], or with the
+//! reason why the pod must wait.
 
 use std::io::{self, Read, Write};
 use std::net::Ipv4Addr;

@@ -108,8 +108,8 @@ impl HostPorts {
     }
 }
 
-/// Returns the IPv4 ports with their addresses, without duplicates and with wildcard addresses first. A dual-stack
-/// manifest lists each port twice, and an IPv6-only port could never be reached.
+/// Returns the IPv4 ports with their addresses, with wildcard addresses first. Duplicates are dropped, because a
+/// dual-stack manifest lists each port twice. IPv6-only ports are dropped, because they could never be reached.
 fn normalize(requested: &[HostPort]) -> Result<Vec<HostPort>, PodError> {
     let mut ports = Vec::new();
     for port in requested {

@@ -73,7 +73,7 @@ impl Settings {
         Self { pods, mtu, cni, gated: false }
     }
 
-    /// Hands the settings to the engine with this exec root, which need not be running.
+    /// Writes the settings into `exec_root`, where the engine reads them. The engine need not be running.
     pub fn write(&self, exec_root: &Path) -> Result<(), PodError> {
         store::write(&exec_root.join(SETTINGS_FILE), self)
     }
@@ -167,8 +167,8 @@ impl PodNetwork {
         }
     }
 
-    /// Gives a pinned namespace its `eth0`, and returns the pod's addresses, the primary one first. A failure leaves
-    /// nothing that outlives the namespace.
+    /// Creates `eth0` in a pod's pinned namespace, and returns the pod's addresses with the primary address first.
+    /// After a failure, removing the namespace is enough to clean up.
     pub fn attach(&self, pod: &Pod<'_>, namespace: &Netns) -> Result<Vec<IpAddr>, PodError> {
         let attached = self.connect(pod, namespace);
         if attached.is_err()

@@ -63,8 +63,8 @@ pub enum Way {
     Direct(Ipv4Addr),
     /// Routes to a node through the tunnel.
     Tunnel(Ipv4Addr),
-    /// Routes to the uplink, with the node's address as the source. This is for addresses that firewall rules
-    /// translate.
+    /// Routes the range through the uplink interface, with the node's address as the source. This is for ranges whose
+    /// addresses the firewall translates, such as those of Services.
     Uplink,
     Unreachable,
     /// Routes into the interface with this index. The interface, such as a WireGuard device, chooses the destination

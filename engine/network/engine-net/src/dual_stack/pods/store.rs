@@ -1,6 +1,7 @@
 //! Stores the pod network's state in `node.json` and in one file per pod in `attachments/`.
 //!
-//! Nothing is synced. A power cut ends all pods, and kubed and kubelet repeat their settings when they start.
+//! The files are not synced to disk, because losing them in a power cut is harmless. All pods end in a power cut, and
+//! kubed and kubelet send their settings again when they start.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -26,7 +27,8 @@ impl Node {
         self.settings.as_ref()?.cni.as_ref()
     }
 
-    /// Returns the range of the bridge. Outside a cluster, this is the same default as in other runtimes.
+    /// Returns the IPv4 range of the bridge. Outside a cluster, the range defaults to 10.88.0.0/16, as in other
+    /// container runtimes.
     pub(super) fn range(&self) -> Result<Subnet, PodError> {
         let default = self.settings.is_none().then(|| Subnet::new(Ipv4Addr::new(10, 88, 0, 0), 16));
         self.ranges.iter().copied().find(|range| !range.is_ipv6()).or(default).ok_or(PodError::NoRange)

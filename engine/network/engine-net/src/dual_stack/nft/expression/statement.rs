@@ -46,7 +46,8 @@ pub enum Statement {
     InSet(Key, String),
     /// Looks the packet up in the named map, and goes to the resulting chain if there is an entry.
     Dispatch(Key, String),
-    /// Adds the source address to the named set, or renews it there. False if the set is full.
+    /// Adds the source address to the named set, or renews its timeout if it is already a member. Evaluates to false if
+    /// the set is full.
     Remember(String),
     /// Sets bits of the connection's mark.
     Mark(u32),

@@ -12,7 +12,7 @@ use crate::dual_stack::route::bytes;
 
 const SECOND: u32 = 2;
 
-/// Appends a rule's expressions, with a counter before its action as iptables has it.
+/// Appends a rule's expressions. As in iptables, a counter precedes the rule's action.
 pub(in crate::dual_stack::nft) fn encode(steps: &[Step], family: Family, list: &mut Message) {
     let is_condition =
         |step: &&Step| matches!(step, Step::Test { .. } | Step::Limit { .. } | Step::Recent { .. });
