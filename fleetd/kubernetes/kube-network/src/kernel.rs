@@ -126,8 +126,8 @@ impl Kernel {
     }
 }
 
-/// Raises the conntrack limit to kube-proxy's default. The kernel's default depends on the memory, and is too low for a
-/// small node with many pods.
+/// Raises the conntrack limit to kube-proxy's default. The kernel's default depends on the amount of memory, and is too
+/// low for a small node with many pods.
 fn raise_connection_limit() {
     const SETTING: &str = "/proc/sys/net/netfilter/nf_conntrack_max";
     const MINIMUM: usize = 131_072;

@@ -55,7 +55,8 @@ pub struct Settings {
     pub dns_port: u16,
     /// CNI plugins connect pods and nodes. Services are still proxied.
     pub cni: bool,
-    /// Tunnel even to nodes of the same subnet: clouds drop packets with addresses that they have not assigned.
+    /// Whether to tunnel even to nodes of the same subnet. Clouds need this, because they drop packets with addresses
+    /// that they have not assigned.
     pub always_tunnel: bool,
 }
 
@@ -93,7 +94,8 @@ fn engine_settings(settings: &Settings, overhead: u32) -> Result<pods::Settings,
     Ok(pods::Settings::new(settings.pods, mtu, cni))
 }
 
-/// Keeps the kernel in line with the caches until the future is dropped. Failures are logged and retried.
+/// Applies the cached objects to the kernel whenever they change, until the future is dropped. Failures are logged and
+/// retried.
 pub fn run(settings: Settings, caches: Caches) -> BoxFuture<'static, ()> {
     follow(kernel::Kernel::new(settings, report::Report::default()), caches)
 }

@@ -70,7 +70,8 @@ pub(crate) fn ways(
     ways.into_iter().collect()
 }
 
-/// Returns WireGuard's peers: the nodes that these routes lead to. A node without a key of its own is unreachable.
+/// Returns the WireGuard peers, which are the nodes that the routes in `ways` lead to. A node whose key is missing or
+/// duplicates another node's key is left out, and so is unreachable.
 pub(crate) fn peers(
     ways: &[(Subnet, Way)],
     nodes: &Snapshot<Node>,

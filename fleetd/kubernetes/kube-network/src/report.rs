@@ -9,7 +9,7 @@ use kube_client::{Cache, Client};
 use serde_json::{Map, json};
 use tokio::sync::watch;
 
-/// The minimum time between two writes. By then, the cache usually reflects the earlier write.
+/// The minimum time between two writes. It usually lets the cache reflect the first write before the second is made.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The desired annotations. An annotation that this process has not set yet keeps the value that an earlier process

@@ -39,7 +39,8 @@ pub(crate) struct Port {
     pub(crate) protocol: Protocol,
     /// The port's frontends. No frontend belongs to two ports.
     pub(crate) frontends: Vec<(Frontend, Kind)>,
-    /// Where new connections go under the traffic policy `Cluster`, and under `Local`.
+    /// The targets of new connections under the traffic policy `Cluster`. The next field holds the targets under
+    /// `Local`.
     pub(crate) cluster: Vec<Target>,
     pub(crate) local: Vec<Target>,
     /// The endpoints that existing flows may keep using.
@@ -226,8 +227,9 @@ fn sources(service: &Service) -> Option<Vec<Subnet>> {
     (!texts.is_empty()).then(|| ranges.filter(|range| !range.is_ipv6()).collect())
 }
 
-/// Assigns each frontend to only one port. Allocations of the API server take precedence over users' choices. A program
-/// that listens on the node keeps its port, so that a Service cannot cut off ssh or the store.
+/// Removes conflicting frontends, so that each frontend belongs to only one port. Frontends that the API server
+/// allocated take precedence over frontends that users chose. A program that listens on the node keeps its port, so
+/// that a Service cannot cut off ssh or the store.
 fn settle_conflicts(
     ports: &mut [Port],
     nodes: &BTreeSet<Ipv4Addr>,

@@ -172,7 +172,8 @@ pub fn is_current(pem: &str, subject: &Subject, life: Duration, now: OffsetDateT
     })
 }
 
-/// Whether the first certificate of `pem` names `ca` as its issuer. The CAs of one cluster have different subjects.
+/// Returns whether the first certificate of `pem` names `ca` as its issuer. Comparing names is enough, because the CAs
+/// of one cluster have different subjects.
 #[must_use]
 pub fn is_issued_by(pem: &str, ca: &str) -> bool {
     let issuer = |pem: &str| {

@@ -23,7 +23,8 @@ impl IpBlock {
     }
 }
 
-/// The first address, and the one after the last. The API server accepts host bits and leading zeros.
+/// Returns the first address of a CIDR block and the address just past its end. Like the API server, it accepts host
+/// bits and leading zeros.
 fn bounds(cidr: &str) -> Option<(u64, u64)> {
     let (address, prefix) = cidr.split_once('/')?;
     let octets: Vec<u8> = address.split('.').map(|octet| octet.parse().ok()).collect::<Option<_>>()?;

@@ -221,8 +221,8 @@ impl<'a> Compiler<'a> {
         all
     }
 
-    /// Returns the rule for cluster DNS. The server is a port of the node, but policies are written for CoreDNS, so it
-    /// is treated as port 53 of a CoreDNS pod.
+    /// Returns the rule for queries to cluster DNS. Our DNS server listens on a port of the node, but users write their
+    /// policies for CoreDNS. So the policies are evaluated as if the query went to port 53 of a CoreDNS pod.
     fn dns_rule(&self, policies: &[&Policy], (protocol, port_name): (u8, &str)) -> Rule {
         let is_port = |port: &PolicyPort| match port.ports() {
             _ if protocol_number(&port.protocol) != Some(protocol) => false,

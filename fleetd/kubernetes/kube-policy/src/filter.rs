@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 
-/// A node's filter. A packet must pass both `egress` and `ingress`. It passes a direction unchecked if that map does
-/// not list its address.
+/// A node's packet filter. A packet must pass both the `egress` and the `ingress` map. A map lets a packet pass
+/// unchecked if it does not list the packet's address.
 #[derive(Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Filter {

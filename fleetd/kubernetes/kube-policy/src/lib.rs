@@ -52,7 +52,8 @@ struct Sandbox {
 }
 
 impl Node {
-    /// A node whose pods have addresses in `range`, and reach `dns_listener` through port 53 of `dns_service`.
+    /// Creates a node whose pods have addresses in `range`. The pods' queries to port 53 of `dns_service` arrive at
+    /// `dns_listener`.
     #[must_use]
     pub fn new(range: RangeInclusive<Ipv4Addr>, dns_service: Ipv4Addr, dns_listener: SocketAddrV4) -> Self {
         Self { range, dns_service, dns_listener, sandboxes: BTreeMap::new() }

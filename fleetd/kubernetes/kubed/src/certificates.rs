@@ -1,4 +1,5 @@
-//! The keys and certificates of a node's programs. A manager signs its own, even without kv; a worker requests them.
+//! Manages the keys and certificates of a node's programs. A manager signs its own certificates, even without kv. A
+//! worker requests its certificates from a manager.
 
 use std::net::Ipv4Addr;
 
@@ -162,8 +163,8 @@ pub(crate) async fn request(node: &Node, cluster: &Cluster, managers: &[Ipv4Addr
     Ok(())
 }
 
-/// Deletes the files that only a manager has. The secrets are deleted last, because this step is repeated for as long
-/// as they exist.
+/// Deletes the files that only a manager has. The secrets are deleted last: this function is called again for as long
+/// as they exist, so an interrupted deletion is completed.
 pub(crate) fn forget_control_plane() -> Result<()> {
     for entry in std::fs::read_dir(private(""))? {
         let name = entry?.file_name().to_string_lossy().into_owned();

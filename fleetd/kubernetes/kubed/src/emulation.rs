@@ -1,7 +1,8 @@
-//! Makes Kubernetes' programs cheaper on an emulated CPU.
+//! Reduces the CPU cost of Kubernetes' programs on an emulated CPU.
 //!
-//! Go's runtime polls every 20 µs while any goroutine runs, and each context switch empties the emulator's TLB. Timer slack
-//! halves the switches of a node. On a real CPU they are cheap, and the slack would only add latency.
+//! Go's runtime polls every 20 µs while any goroutine runs, and each context switch empties the emulator's TLB. A
+//! larger timer slack halves a node's context switches. On a real CPU, context switches are cheap, and the slack would
+//! only add latency.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
@@ -9,14 +10,16 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
-/// The timer slack with several CPUs: one tick of Debian's kernel. Go's scheduler then sleeps while it steals work from
-/// another thread.
+/// The timer slack on a machine with several CPUs, which is one tick of Debian's kernel. It is shorter than with one
+/// CPU, because with several CPUs Go's scheduler sleeps while it steals work from another thread.
 const SLACK_NANOSECONDS: u64 = 4_000_000;
-/// The timer slack with one CPU, which merges the hundreds of tickers of an idle control plane.
+/// The timer slack on a machine with one CPU. It is long enough to merge the wake-ups of the hundreds of tickers in an
+/// idle control plane.
 const SINGLE_CPU_SLACK_NANOSECONDS: u64 = 40_000_000;
 
-/// Further lines of `[Service]`. Vector and AES instructions take longer to emulate than Go's plain code, and kv needs a
-/// larger share of the CPU than on hardware.
+/// The extra lines for a unit's `[Service]` section under emulation. They turn off Go's use of vector and AES
+/// instructions, which take longer to emulate than plain code. They also lower the program's priority, because kv needs
+/// a larger share of the CPU than on hardware.
 pub(crate) const SERVICE: &str = "Environment=GODEBUG=cpu.all=off\nNice=10\n";
 
 pub(crate) fn is_emulated() -> bool {

@@ -24,8 +24,8 @@ use crate::{certificates, emulation};
 const INTERVAL: Duration = Duration::from_secs(3);
 /// How long a server has to answer before the next one is probed too.
 const HEAD_START: Duration = Duration::from_secs(4);
-/// How long the server in use has to answer before the next is probed too. Switching servers ends all watches, whose
-/// clients then add to the load.
+/// How long the current server has to answer before the next server is probed too. It is long because switching servers
+/// ends all watches, and their clients add to the load when they reconnect.
 const CURRENT_HEAD_START: Duration = Duration::from_secs(10);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 const CONNECTIONS: usize = 1024;
@@ -51,15 +51,15 @@ impl Forwarder {
         *self.servers.lock().unwrap_or_else(PoisonError::into_inner) = servers;
     }
 
-    /// Closes the open connections. A renewal needs this, because a connection keeps the certificate that it began
-    /// with.
+    /// Closes the open connections. This is needed after a certificate renewal, because a connection keeps using the
+    /// certificate that it was opened with.
     pub(crate) fn reconnect(&self) {
         self.clients.lock().unwrap_or_else(PoisonError::into_inner).clear();
         self.route.send_modify(|_| ());
     }
 
     /// Switches to `server`, which must be ready. Managers start their API servers one after another, so without this
-    /// switch they would all keep using the first server.
+    /// switch all managers would keep using the server that started first.
     pub(crate) fn choose(&self, server: Ipv4Addr) {
         self.route.send_if_modified(|route| route.replace(server) != Some(server));
         self.ready.send_if_modified(|ready| !std::mem::replace(ready, true));

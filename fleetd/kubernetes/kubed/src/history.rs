@@ -1,5 +1,5 @@
-//! Stores a [`History`] in files. Like the programs' units, the files are in [`RUN`], so kubed notices a restore even
-//! if it was not running at the time.
+//! Stores a [`History`] in files below [`RUN`]. The files last as long as the units of Kubernetes' programs, so kubed
+//! notices a restore of kv even if kubed was not running at the time.
 
 use std::net::Ipv4Addr;
 use std::os::unix::fs::MetadataExt as _;
@@ -18,7 +18,7 @@ pub(crate) fn data_time() -> Option<i64> {
     std::fs::metadata(KV_FORMAT).ok().map(|file| file.ctime())
 }
 
-/// Whether the kv of this manager has new data that the daemon has yet to act on.
+/// Returns whether this manager's kv data directory has been replaced since the daemon last recorded it in the history.
 pub(crate) fn is_replaced(own: Ipv4Addr) -> Result<bool> {
     Ok(load()?.data.get(&own).is_some_and(|then| data_time() != Some(*then)))
 }

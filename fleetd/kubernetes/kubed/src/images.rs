@@ -1,9 +1,9 @@
 //! Copies an image that was built or loaded on a manager to the node whose kubelet pulls it.
 //!
-//! Before each pull by tag, the engine writes the name to a socket and waits. Among the images that this node and the
-//! managers have under that name, the most recently tagged one is used. A copy keeps the tag time of its original, so
-//! it never takes precedence over a newer build. An image that is also in its registry is not copied: pods pull it from
-//! there, with their own credentials.
+//! Before each pull by tag, the engine writes the image's name to a socket and waits. Among the images that this node
+//! and the managers have under that name, the most recently tagged one is used. A copy keeps the tag time of its
+//! original, so it never takes precedence over a newer build. An image that is also in its registry is not copied: pods
+//! pull it from there, with their own credentials.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -137,8 +137,9 @@ async fn provide(name: &str, own: Ipv4Addr, stall: &StallTimeout) -> Result<()> 
     Ok(())
 }
 
-/// Returns the newest offer, if it differs from this node's image and is newer. An image for another architecture is
-/// the last resort: the node may emulate it, and otherwise the container's error names the cause.
+/// Returns the newest of the images that managers offer, if it differs from this node's image and is newer. An image
+/// for another architecture is chosen only as a last resort. The node may be able to emulate that architecture, and if
+/// it cannot, the container's error names the cause.
 fn choose(here: Option<&Tagged>, offers: Vec<(Ipv4Addr, Tagged)>) -> Option<(Ipv4Addr, Tagged)> {
     let own = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
     let fits = |it: &Tagged| it.is_in_registry || ["", own].contains(&it.architecture.as_str());
@@ -241,7 +242,8 @@ fn delete(name: &str) -> Call {
     Call::new(hyper::Method::DELETE, format!("/images/{name}"))
 }
 
-/// Returns the path of the file that marks an image as a copy. The file holds the original's time, then the copy's.
+/// Returns the path of the file that marks an image as a copy. The file holds the tag time of the original, followed by
+/// the tag time of the copy.
 fn record(id: &str) -> String {
     format!("{DIRECTORY}/images/{id}")
 }

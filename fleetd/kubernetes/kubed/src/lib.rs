@@ -2,8 +2,8 @@
 //! plane.
 //!
 //! Kubernetes' programs are units of the host, and outlive kubed. kubed issues their certificates, starts them, and
-//! upgrades them in order (`daemon`). Nodes agree through kv (`store`); what is secret or large comes from a manager's
-//! kubed (`peer`). The decisions are in `kube-core`.
+//! upgrades them in order (`daemon`). Nodes coordinate through kv (`store`), and fetch secret or large data from a
+//! manager's kubed (`peer`). The decisions are made in `kube-core`.
 
 mod certificates;
 mod daemon;

@@ -1,8 +1,9 @@
-//! Keeps each Node object in sync with its machine, which is a task of the managers. A Node is cordoned and drained
-//! while fleet drains the machine, labelled as control plane while the machine is a manager, and deleted once the
-//! machine is removed.
+//! Runs on the managers, and keeps each Node object in sync with its machine. A Node is cordoned and drained while
+//! fleet drains the machine, labelled as control plane while the machine is a manager, and deleted once the machine is
+//! removed.
 //!
-//! Every step can be repeated, so all managers do this and need no leader. `fleet-lock` waits for the key `drained/ID`.
+//! Every step is safe to repeat, so all managers do this work and need no leader. `fleet-lock` waits for the key
+//! `drained/ID` to learn that a drain has finished.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -152,8 +153,8 @@ fn annotate(node: &Node, addresses: &str) -> Option<Value> {
         .then(|| json!({ "metadata": { "annotations": { FLOATING_ADDRESSES: value } } }))
 }
 
-/// Whether a drain evicts a pod. A pod without a controller would be lost for good, so it stays and returns with its
-/// node.
+/// Returns whether a drain evicts this pod. A pod without a controller is not evicted, because nothing would recreate
+/// it. It runs again when its node returns.
 fn moves(pod: &Pod) -> bool {
     let controller = pod.metadata.owner_references.iter().find(|owner| owner.controller);
     controller.is_some_and(|owner| owner.kind != "DaemonSet" && owner.kind != "Node")

@@ -140,7 +140,7 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the lease of the turn, the lock for starting an API server, if this manager holds that lock.
+    /// Returns the lease of the lock for starting an API server, or `None` unless `manager` holds that lock.
     pub(crate) async fn turn_of(&self, manager: Ipv4Addr) -> Result<Option<i64>> {
         let turn = self.client().get(RESTART).await.context("kv does not answer")?;
         Ok(turn.filter(|pair| pair.value == manager.to_string().as_bytes()).map(|pair| pair.lease))

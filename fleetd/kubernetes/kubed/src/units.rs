@@ -29,8 +29,8 @@ pub(crate) struct Unit {
     text: String,
     /// The path and contents of the program's configuration file.
     file: Option<(String, String)>,
-    /// kubelet's serving certificate. Before 1.35, kubelet keeps presenting its initial certificate to clients that
-    /// connect by address, such as the API server.
+    /// kubelet's serving certificate. It is included so that a renewal restarts kubelet. Before 1.35, kubelet keeps
+    /// presenting its initial certificate to clients that connect by address, such as the API server.
     certificate: String,
     generation: String,
 }
@@ -123,8 +123,8 @@ fn uptime() -> Result<Duration> {
     Ok(nix::sys::sysinfo::sysinfo().context("could not read the uptime")?.uptime())
 }
 
-/// Returns the CAs with which the API server verifies kvd. They change only when a CA is added, so a rotation costs one
-/// restart.
+/// Returns the CA certificates with which the API server verifies kvd. The result changes when a CA is added but not
+/// when a CA is removed, so a rotation restarts the API server only once.
 fn kv_roots() -> Result<String> {
     let roots =
         std::fs::read_to_string(Keys::default().path("ca.pem")).context("could not read the cluster's CA")?;

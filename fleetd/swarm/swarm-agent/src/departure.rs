@@ -78,7 +78,8 @@ pub async fn stop_tasks(engine_socket: &Path, machine: &str, client: &Client) ->
     Ok(())
 }
 
-/// Makes the published ports refuse connections until the next agent starts, since nothing updates their backends.
+/// Makes the published ports refuse connections until the next agent starts, since nothing updates their backends in
+/// the meantime.
 pub async fn close_ports(engine_socket: &Path) {
     let engine = Engine::new(engine_socket);
     let closed = timeout(ENGINE_TIMEOUT, engine.call(Request::new(Method::POST, "/_node/close"))).await;

@@ -39,7 +39,7 @@ pub use network::encryption::{encrypts_by_default, has_wireguard};
 
 /// The pause before a call to the engine or the store is repeated.
 const RETRY: Duration = Duration::from_millis(250);
-/// Time for all machines to take a task out of their load balancers before it is stopped.
+/// How long to wait before stopping a task, so that all machines can take it out of their load balancers.
 const DRAIN: Duration = Duration::from_secs(2);
 /// The default TTL of the lease that makes the node count as ready.
 const DEFAULT_TTL: Duration = Duration::from_secs(5);
@@ -90,7 +90,7 @@ pub async fn run(config: Config, client: kv_client::Client) {
     run_with_ttl(config, client, DEFAULT_TTL).await;
 }
 
-/// Runs the agent like [`run`]. The node counts as down once it has not reached the store for `ttl`.
+/// Runs the agent like [`run`]. The node counts as down once it has been unable to reach the store for `ttl`.
 pub async fn run_with_ttl(config: Config, client: kv_client::Client, ttl: Duration) {
     let agent = Arc::new(Agent {
         ttl,

@@ -1,4 +1,5 @@
-//! Sends the states of tasks to the store in batches, and keeps the latest of each through an outage or a restore.
+//! Sends the states of tasks to the store in batches. Each task's latest state is kept, so that it can be sent again
+//! after an outage or a restore of the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -39,8 +40,8 @@ impl Reports {
         tokio::join!(self.send_pending(store), self.resend_lost(store));
     }
 
-    /// Resends the reports that a restored store has lost. The leader deletes the reports of tasks that it does not
-    /// know.
+    /// Resends the reports that the store has lost in a restore. Resending is harmless for tasks that the leader no
+    /// longer knows, because the leader deletes their reports.
     async fn resend_lost(&self, store: &MachineStore) {
         let mut resumed = store.resumed();
         let mut earlier = crate::retry(|| store.reports()).await;

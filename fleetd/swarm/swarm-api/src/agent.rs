@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ContainerSpec, Driver, Labels, NodeDescription, PortConfig, ResourceRequirements, TaskState};
 
-/// What a machine publishes on its lease. The node is in contact while this exists.
+/// The record that a machine publishes under its lease. The node counts as in contact for as long as this record
+/// exists.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Presence {
@@ -15,7 +16,8 @@ pub struct Presence {
     pub addr: String,
     /// The address for VXLAN packets. If it is empty, `addr` is used.
     pub data_path_addr: String,
-    /// The engine does not answer: the node keeps its tasks, whose containers run on, but gets no new ones.
+    /// Whether the node's engine does not answer. Such a node gets no new tasks, but keeps its current tasks, whose
+    /// containers keep running.
     pub engine_down: bool,
 }
 

@@ -22,8 +22,8 @@ pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     })
 }
 
-/// Extracts the error about an invalid keyword from the decoder's message, whose format is fixed by Go. Docker checks
-/// keywords after decoding, so it reports them without the decoder's prefix and suffix.
+/// Extracts the error about an invalid keyword from the decoder's message, which follows Go's format. Docker checks
+/// keywords after decoding, so its errors for them lack the decoder's prefix and suffix.
 fn invalid_keyword(message: &str) -> Option<&str> {
     let (reason, _field) = message.strip_prefix("json: ")?.rsplit_once(" in Go ")?;
     Some(reason)

@@ -23,7 +23,8 @@ pub fn format_id(mut bits: u128) -> String {
     (0..25).map(digit).collect()
 }
 
-/// The node id of a machine. A machine id that is neither a node id nor 32 hexadecimal digits is hashed (FNV-1a).
+/// Returns the node id of a machine. A machine id that is neither a node id nor 32 hexadecimal digits is hashed with
+/// FNV-1a.
 pub fn node_id(machine: &str) -> String {
     if machine.len() == 25 && machine.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase()) {
         return machine.to_owned();

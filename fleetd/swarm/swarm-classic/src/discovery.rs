@@ -105,8 +105,8 @@ impl Discovery {
         }
     }
 
-    /// Registers an entry that [`split`] accepts. An entry in a file does not expire, and must be deleted from the
-    /// file.
+    /// Registers an entry, which must be valid for [`split`]. With the file backend, the entry does not expire, and
+    /// stays until it is deleted from the file.
     pub(crate) async fn register(&self, entry: &str, ttl: Duration) -> Result<()> {
         let open = |path: &Path| {
             File::options()

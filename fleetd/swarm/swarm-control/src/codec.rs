@@ -114,8 +114,8 @@ pub(crate) fn change(entry: &Entry) -> Option<Change> {
     })
 }
 
-/// Whether a worker's record is too large. The leader copies parts of such records, and a worker must not be able to
-/// make those writes fail.
+/// Returns whether a record written by a worker is too large. The leader copies parts of such records into its own
+/// writes, so without a limit a worker could make those writes fail.
 pub(crate) fn is_oversized(entry: &Entry) -> bool {
     entry.key.len() > 1024 || entry.value.as_ref().is_some_and(|value| value.len() > 256 << 10)
 }

@@ -1,10 +1,10 @@
 //! Runs the orchestrator's passes on the leader, and writes the resulting plans to the store.
 //!
-//! A transaction succeeds only while this process is the leader, and only directly after its previous transaction. So
-//! neither a deposed leader nor a delayed request can change anything.
+//! A transaction succeeds only while this process is the leader, and only if it directly follows this leader's previous
+//! transaction. So neither a deposed leader nor a delayed request can change anything.
 //!
-//! A pass looks at all tasks and keeps no index that could go stale. The leader then pauses for twice the time that
-//! planning took.
+//! A pass looks at all tasks and keeps no index that could go stale. After each pass, the leader pauses for twice the
+//! time that planning took.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

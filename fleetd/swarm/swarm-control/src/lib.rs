@@ -36,7 +36,7 @@ pub type Body = http_body_util::combinators::BoxBody<Bytes, Infallible>;
 /// What the asynchronous methods of [`Host`] return.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// What the daemon around a manager provides. Machines are named by their machine id.
+/// The operations that the daemon hosting a manager must provide. Machines are identified by their machine id.
 pub trait Host: Send + Sync {
     /// Encrypts the content of the secret or config with this id.
     fn seal(&self, id: &str, plain: &[u8]) -> Result<Vec<u8>>;

@@ -1,4 +1,5 @@
-//! What the daemon reports about the cluster and its members. Nothing here calls back into the [`Host`](crate::Host).
+//! The methods through which the daemon reports on the cluster and its members. They never call back into the
+//! [`Host`](crate::Host).
 
 use std::collections::BTreeMap;
 

@@ -16,7 +16,8 @@ pub(crate) struct Mirror {
     pub(crate) homes: Homes,
     /// The state contains every write up to this revision; 0 until it is loaded.
     pub(crate) revision: i64,
-    /// The revision of the key [`keys::SERIAL`], which every user's write changes, in this state.
+    /// The revision at which this copy of the state last saw the key [`keys::SERIAL`] change. Every write by a user
+    /// changes that key.
     pub(crate) serial: i64,
     /// What machines report as wrong with themselves.
     pub(crate) problems: BTreeMap<String, String>,

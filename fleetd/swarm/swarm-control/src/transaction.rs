@@ -27,8 +27,8 @@ use crate::codec::{self, Write};
 use crate::{Control, Result};
 
 const DEADLINE: Duration = Duration::from_secs(20);
-/// The maximum duration of a request, in periods of [`DEADLINE`], while the store has a leader and is therefore merely
-/// slow.
+/// How many periods of [`DEADLINE`] a request may take while the store has a leader, and so is slow rather than
+/// unavailable.
 const MAX_PERIODS: u32 = 6;
 const TOO_SLOW: &str = "The swarm's store has a leader, but did not finish the request in two minutes. The managers \
     may be overloaded. A change may still take effect: check that before you repeat the command.";
@@ -83,7 +83,7 @@ impl Control {
         look(&mirror.state, &mirror.homes)
     }
 
-    /// Writes what `decide` returns, and calls it again if another manager wrote in between.
+    /// Writes the changes that `decide` returns. If another manager has written in the meantime, calls `decide` again.
     pub(crate) async fn write(
         &self,
         decide: &mut (dyn FnMut(&State) -> Result<Vec<Change>> + Send),
@@ -233,8 +233,8 @@ impl Control {
     }
 }
 
-/// Returns the conditions that a change's virtual IPs are free. The leader allocates from the same subnets without
-/// touching the serial.
+/// Returns the transaction conditions which check that a change's virtual IPs are still free. The serial does not cover
+/// this, because the leader allocates from the same subnets without changing the serial.
 fn vips_are_free(change: &Change) -> Vec<Compare> {
     let Change::Service(_, Some(service)) = change else { return Vec::new() };
     let vips = service.endpoint.virtual_ips.iter();
@@ -244,8 +244,8 @@ fn vips_are_free(change: &Change) -> Vec<Compare> {
     .collect()
 }
 
-/// Returns the condition that a network has gained no endpoint since `revision`. The leader may have attached a
-/// container to a network that looks unused in our copy.
+/// Returns the transaction condition which checks that a network has gained no endpoint since `revision`. The leader
+/// may have attached a container to a network that looks unused in our copy of the state.
 fn has_no_new_endpoint(change: &Change, revision: i64) -> Option<Compare> {
     let Change::Network(id, None) = change else { return None };
     let prefix = codec::endpoint_key(id, "");

@@ -15,8 +15,8 @@ pub(crate) struct Addresses<'a> {
 }
 
 impl<'a> Addresses<'a> {
-    /// Collects the addresses of endpoints and virtual IPs. An endpoint is always stored before the task or grant that
-    /// uses it.
+    /// Collects the addresses of endpoints and virtual IPs. Tasks and grants need not be read, because an endpoint is
+    /// always stored before the task or grant that uses it.
     pub(crate) fn in_use(state: &'a State) -> Self {
         let endpoints = state.endpoints.keys().map(|(network, address)| (network, *address));
         let vips = state.services.values().flat_map(|service| &service.endpoint.virtual_ips);

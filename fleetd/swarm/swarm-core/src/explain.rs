@@ -70,8 +70,8 @@ struct Report<'a> {
     candidates: Candidates<'a>,
     now: Timestamp,
     lines: Vec<String>,
-    /// The generation and bound machine of the last task whose obstacles were listed. Tasks that share both have the
-    /// same obstacles.
+    /// The generation and bound machine of the last task whose obstacles were listed. Another task with the same
+    /// generation and machine has the same obstacles, so they need not be listed again.
     detailed: Option<(u64, Option<&'a str>)>,
 }
 

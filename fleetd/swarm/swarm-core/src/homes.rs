@@ -14,7 +14,7 @@ use crate::placement::Constraint;
 use crate::volumes::Policy;
 use crate::{State, TaskRecord, assignment, render};
 
-/// The label of a task in the API that says which data its slot has left behind.
+/// The label that the API adds to a task to say which data the task's slot has left on other nodes.
 const LEFT_BEHIND_LABEL: &str = "rmachine.volumes.left-behind";
 /// The maximum number of homes kept for slots that no longer exist.
 const MAX_UNUSED: usize = 1000;
@@ -101,7 +101,8 @@ pub(crate) fn location<'h>(state: &State, homes: &'h Homes, task: &TaskRecord) -
     home.former.iter().chain([&home.present]).rfind(|it| it.has_data_of(state, task))
 }
 
-/// Where the same slot of a removed service has left a named volume of this task, as when a service is renamed.
+/// Returns the location where a removed service has left a named volume that this task mounts, as happens when a
+/// service is renamed. Only the removed service's slot with the same number is considered.
 fn inherited<'h>(state: &State, homes: &'h Homes, task: &TaskRecord) -> Option<&'h Location> {
     if !has_data(state, task) {
         return None;
@@ -182,7 +183,8 @@ fn updated(state: &State, known: Option<&Home>, task: &TaskRecord, date: Timesta
     Some(Home { present, former, service_id: task.service_id.clone(), since: date })
 }
 
-/// Describes the data that a live task's slot has left on other nodes. `service ps` shows only the first 30 characters.
+/// Describes the data that a live task's slot has left on other nodes. The text is terse because `service ps` shows
+/// only its first 30 characters.
 fn left_behind(state: &State, homes: &Homes, task: &TaskRecord) -> Option<String> {
     if !task.is_live() || !has_mounts(task) {
         return None;

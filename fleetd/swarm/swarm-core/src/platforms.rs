@@ -42,7 +42,8 @@ pub(crate) fn allows(state: &State, spec: &TaskSpec, machine: &str) -> bool {
     state.presence(machine).is_none_or(|it| is_listed(&placement.platforms, &it.description.platform))
 }
 
-/// The tasks of each service's present spec that failed because their machine cannot run the image.
+/// The tasks that failed because their machine cannot run the image. Only tasks with their service's current spec are
+/// included.
 pub(crate) struct Mismatches<'a> {
     state: &'a State,
     tasks: BTreeSet<&'a str>,
@@ -76,14 +77,14 @@ impl<'a> Mismatches<'a> {
         self.tasks.contains(task.id.as_str())
     }
 
-    /// Returns whether a task failed only because of its node's architecture, while some other architecture has not
-    /// failed yet. Otherwise the task counts as a failure, so that an update to an image that runs nowhere pauses or
-    /// rolls back.
+    /// Returns whether a task failed because of its node's architecture, and the service can still try a node of
+    /// another architecture. Once every architecture has failed, this returns false and the task counts as a normal
+    /// failure, so that an update to an image that runs nowhere pauses or rolls back.
     pub(crate) fn is_misplaced(&self, task: &TaskRecord) -> bool {
         self.contains(task) && self.doubtful_machines(&task.service_id).len() < self.state.nodes.len()
     }
 
-    /// Returns the machines whose architecture is one on which the service has already failed.
+    /// Returns the machines that have an architecture on which the service has already failed.
     pub(crate) fn doubtful_machines(&self, service: &str) -> Vec<&'a String> {
         let Some(machines) = self.machines.get(service) else { return Vec::new() };
         let state = self.state;

@@ -11,7 +11,8 @@ use swarm_api::{
     TaskSpec, TaskState, TaskStatus, Timestamp, UpdateStatus, Version,
 };
 
-/// A service. Only users and automatic rollbacks write it, so progress never invalidates a client's version.
+/// The stored record of a service. Only users and automatic rollbacks write it, so the progress of an update never
+/// invalidates the version that a client has read.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceRecord {
@@ -137,8 +138,8 @@ pub struct TaskRecord {
     pub created_at: Timestamp,
     pub service_id: String,
     pub service_name: String,
-    /// The service's labels when the task was created. `docker stack ps` filters by them even after the service is
-    /// gone.
+    /// The service's labels at the time the task was created. They are copied here because `docker stack ps` filters
+    /// tasks by these labels even after the service is gone.
     pub service_labels: Labels,
     pub slot: Slot,
     pub generation: u64,
@@ -158,7 +159,7 @@ pub struct TaskRecord {
     /// The task's addresses by network id. They are removed when the task has stopped.
     pub addresses: BTreeMap<String, Ipv4Addr>,
     pub generic_resources: Vec<GenericResource>,
-    /// The end of the restart delay, on the steady clock of the leader that wrote it.
+    /// The end of the restart delay, measured on the monotonic clock of the leader that wrote this record.
     pub not_before: Timestamp,
     /// The restarts of this slot that count towards `MaxAttempts`.
     pub restarts: Vec<Timestamp>,

@@ -33,7 +33,7 @@ pub fn service(state: &State, service: &ServiceRecord) -> Service {
 }
 
 /// Returns the status of the current update. An earlier update's status is never returned, since a waiting client would
-/// mistake it for its own.
+/// mistake it for the status of the update that it requested.
 pub fn update_status(state: &State, service: &ServiceRecord) -> Option<UpdateStatus> {
     match state.progress.get(&service.id) {
         Some(progress) if progress.generation == service.generation => Some(progress.status.clone()),
@@ -49,7 +49,7 @@ pub(crate) fn initial_status(service: &ServiceRecord, now: Timestamp) -> UpdateS
     UpdateStatus { state, started_at: Some(now), completed_at: None, message: message.to_owned() }
 }
 
-/// The counts of all services, by id. A task on a node that is down does not count as running.
+/// Returns the task counts of all services, by service id. A task on a node that is down does not count as running.
 pub fn service_statuses(state: &State) -> BTreeMap<&str, ServiceStatus> {
     let mut statuses = BTreeMap::new();
     for (id, service) in &state.services {

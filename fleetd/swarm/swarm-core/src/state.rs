@@ -21,13 +21,14 @@ pub struct State {
     pub secrets: BTreeMap<String, Secret>,
     pub configs: BTreeMap<String, Secret>,
     pub networks: BTreeMap<String, Network>,
-    /// The last allocated VXLAN id. Ids are not reused soon, because a removed network lingers on its machines while
-    /// tasks stop.
+    /// The last allocated VXLAN id. It is recorded to avoid reusing ids soon, because a removed network lingers on its
+    /// machines while tasks stop.
     pub last_vni: Option<u32>,
     /// The endpoints, by network id and address.
     pub endpoints: BTreeMap<(String, Ipv4Addr), Endpoint>,
     pub nodes: BTreeMap<String, NodeRecord>,
-    /// The removed machines, which do not become nodes again merely by being present.
+    /// The machines that were removed from the swarm. Publishing a presence is not enough for them to become nodes
+    /// again.
     pub removed: BTreeSet<String>,
     pub health: BTreeMap<String, NodeHealth>,
     pub presences: BTreeMap<String, Presence>,
@@ -38,7 +39,7 @@ pub struct State {
     pub grants: BTreeMap<(String, String), GrantRecord>,
 }
 
-/// One write, with the key of the corresponding map of [`State`]. `None` deletes.
+/// A single write to one of the maps of [`State`], given as a key and its new value. A value of `None` deletes the key.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
     Cluster(Option<Box<Swarm>>),

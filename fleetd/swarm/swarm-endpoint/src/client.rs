@@ -62,7 +62,7 @@ fn unreadable(error: Error) -> ApiError {
     }
 }
 
-/// The fields of an engine's document that the endpoint needs. Documents themselves are passed on whole.
+/// Decodes the fields that the endpoint needs from an engine's document. The document itself is still passed on whole.
 pub(crate) fn fields<T: DeserializeOwned>(document: &Value) -> Result<T> {
     engine_api::lenient::from_value(document).map_err(broken)
 }

@@ -53,7 +53,8 @@ pub struct Member {
     pub is_local: bool,
     /// Whether the cluster has lost contact with this machine.
     pub is_absent: bool,
-    /// Labels, availability and role. Only managers are trusted with requests of swarm mode.
+    /// The machine's labels, availability and role. Swarm-mode requests are sent only to managers, because workers are
+    /// not trusted with them.
     pub spec: NodeSpec,
     /// The resources that tasks and units reserve on this machine.
     pub reserved: Reservation,

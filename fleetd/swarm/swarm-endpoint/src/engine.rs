@@ -1,5 +1,5 @@
-//! One engine and its health. A stop or a pull may take arbitrarily long, so a request fails only when the engine stops
-//! answering concurrent pings.
+//! Represents one engine and tracks its health. Stopping a container or pulling an image may take arbitrarily long, so
+//! a request has no fixed timeout. It fails only if the engine stops answering the pings that are sent meanwhile.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::inventory::Inventory;
 use crate::{Cluster, Member, Result, lock};
 
 const PING_INTERVAL: Duration = Duration::from_secs(1);
-/// The period, in pings, at which the engine's description is read in place of a ping.
+/// The number of pings between two reads of the engine's description. Each such read takes the place of a ping.
 const PINGS_PER_INFO: u32 = 30;
 /// The timeout of a query, for an engine that still answers pings.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);

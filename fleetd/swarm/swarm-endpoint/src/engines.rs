@@ -17,7 +17,8 @@ use crate::{BoxFuture, Claim, Cluster, Result, Settings, lock};
 /// How long a request waits for the store or the discovery service before it continues without them.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);
 const SLOW_CLUSTER_TIMEOUT: Duration = Duration::from_secs(12);
-/// The shorter timeout for the store while a machine is down, since the quorum may be lost too.
+/// The shorter timeout for the store that applies while a machine is down, since the store may then have lost its
+/// quorum.
 const DEGRADED_CLUSTER_TIMEOUT: Duration = Duration::from_secs(1);
 const MEMBERS_MAX_AGE: Duration = Duration::from_secs(1);
 
@@ -89,7 +90,8 @@ impl Engines {
         best.ok_or_else(|| ApiError::new(503, "the engine of no manager answers: see `docker info`"))
     }
 
-    /// Splits `MACHINE/NAME` into that machine's engine and the name. A plain name is for all engines that are up.
+    /// Splits `MACHINE/NAME` into that machine's engine and the name. For a name without a machine, returns all engines
+    /// that are up.
     pub(crate) async fn scope<'n>(&self, name: &'n str) -> Result<(Vec<Arc<Engine>>, &'n str)> {
         let Some((machine, name)) = name.split_once('/') else { return Ok((self.up().await?, name)) };
         let engine = self.all().await.into_iter().find(|engine| engine.is_called(machine));

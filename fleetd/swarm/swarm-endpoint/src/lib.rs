@@ -39,8 +39,8 @@ type Result<T = ()> = std::result::Result<T, swarm_api::ApiError>;
 /// The Docker API of a cluster. It contacts no engine before its first request.
 pub struct Endpoint {
     engines: engines::Engines,
-    /// The lock held from listing the containers until the new container exists, so that no name, port or memory is
-    /// assigned twice.
+    /// The lock that is held while a container is placed, from listing the existing containers until the new one is
+    /// created. It ensures that no name, port or memory is assigned twice.
     placing: tokio::sync::Mutex<()>,
     /// The latest exec ids, each with its machine's id.
     execs: Mutex<VecDeque<(String, String)>>,
@@ -53,7 +53,7 @@ impl Endpoint {
         Arc::new(Self { engines: engines::Engines::new(cluster), placing, execs })
     }
 
-    /// Serves a client to the end of its connection. The client gets full control of every engine.
+    /// Serves a client until its connection closes. The client gets full control of every engine.
     pub fn serve(self: Arc<Self>, client: Stream) -> BoxFuture<'static, ()> {
         Box::pin(serve_with(self, client))
     }

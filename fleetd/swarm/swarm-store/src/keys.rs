@@ -67,7 +67,7 @@ pub fn written_by(machine: &str) -> String {
     format!("{STATE}machine/{machine}/")
 }
 
-/// Returns the key of a machine's presence, which exists for as long as the machine's lease.
+/// Returns the key of a machine's presence record. The record exists until the machine's lease ends.
 pub fn presence(machine: &str) -> String {
     format!("{}presence", written_by(machine))
 }
@@ -78,8 +78,8 @@ pub fn announced_key(machine: &str) -> String {
     format!("{}key", written_by(machine))
 }
 
-/// Returns the key for the reservations of containers that the cluster endpoint placed. It shares the lease of the
-/// presence.
+/// Returns the key for the reservations of containers that the cluster endpoint placed. The entry is attached to the
+/// same lease as the machine's presence record.
 pub fn containers(machine: &str) -> String {
     format!("{}containers", written_by(machine))
 }

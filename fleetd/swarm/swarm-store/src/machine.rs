@@ -1,4 +1,4 @@
-//! One machine's access to the store. Every call fails only when the store does not answer or denies it.
+//! One machine's access to the store. A call fails only if the store does not answer or denies the request.
 
 use std::collections::BTreeMap;
 
@@ -63,7 +63,7 @@ impl MachineStore {
         Ok(pair.and_then(|pair| Entry::new("", &pair, EventType::Put).record()))
     }
 
-    /// Reports the status of tasks by their ids. The leader deletes a report with its task.
+    /// Reports the statuses of tasks, given by task id. The leader deletes a report when it deletes the report's task.
     pub async fn report(&self, statuses: &[(String, TaskStatus)]) -> Result<()> {
         // A transaction may name a key only once.
         let latest: BTreeMap<_, _> = statuses.iter().map(|(task, status)| (task, status)).collect();

@@ -34,7 +34,8 @@ pub const LARGEST_TRANSFER: u32 = 128 * 1024;
 /// The maximum size of a message: a write with its headers.
 pub const LARGEST_MESSAGE: usize = LARGEST_TRANSFER as usize + 4096;
 
-/// The number of zeros sent before a session, enough to complete any truncated message.
+/// The number of zero bytes that are sent before a session starts. It is enough to complete any message that an earlier
+/// session left truncated.
 pub const PADDING: usize = LARGEST_MESSAGE + END.len();
 
 /// The opcode with which `hostos-directories` reports that the directory cannot be mounted. The reason follows the

@@ -26,8 +26,8 @@ impl Names {
     /// Renders all names in the format of `/etc/hosts`.
     ///
     /// Containers look these names up through DNS, where a resolver tries `db.DOMAIN` before `db`. So a name without a
-    /// dot is also listed with the first search domain appended, which gives it the same precedence as on the
-    /// workstation.
+    /// dot is also listed with the first search domain appended. As on the workstation, the hosts entry then takes
+    /// precedence over a DNS record.
     #[must_use]
     pub fn hosts_file(&self) -> String {
         let mut hosts = self.hosts.clone();

@@ -41,7 +41,8 @@ pub enum Order {
     Prepare,
     /// Mount exactly these binds, and remove all others.
     Mount {
-        /// The session of the latest [`Report::Hello`]. Orders for an earlier boot may still be in the port.
+        /// The session of the latest [`Report::Hello`]. It lets the machine ignore orders for an earlier boot, which
+        /// may still be buffered in the port.
         session: u64,
         /// The order's sequence number.
         serial: u64,

@@ -2,8 +2,8 @@
 //!
 //! The settings may hold passwords and keys, so the machine keeps them in memory only. They are in no snapshot or
 //! export, and a setting that is removed on the workstation is gone from the machine after the next boot. Unknown
-//! fields are skipped. The kernel's time to read fw_cfg grows with the square of the size, so senders limit the size of
-//! each part.
+//! fields are skipped. The time that the kernel takes to read fw_cfg grows with the square of the data's size, so
+//! senders limit the size of each part.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -49,7 +49,8 @@ pub struct Settings {
 #[serde(default, rename_all = "kebab-case")]
 #[non_exhaustive]
 pub struct Network {
-    /// Destinations that container networks should not cover, as address and prefix length.
+    /// The destinations of the workstation's routes, each as an address and a prefix length. Container networks should
+    /// not overlap them.
     pub routes: Vec<(Ipv4Addr, u8)>,
     /// The workstation's name servers, except for the first one, which QEMU itself queries. The addresses are as the
     /// machine sees them.

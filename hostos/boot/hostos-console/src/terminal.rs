@@ -1,4 +1,4 @@
-//! Takes a login's terminal away from its previous users, and hands it to the next user.
+//! Revokes the access of previous users to a login's terminal, and hands the terminal to the next user.
 #![allow(
     unsafe_code,
     reason = "a controlling terminal is taken and hung up by system calls without a wrapper"

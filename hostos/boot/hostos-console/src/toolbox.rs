@@ -1,7 +1,9 @@
-//! `toolbox`: a privileged container with the machine's namespaces, and its root below /media/root.
+//! `toolbox`: runs a privileged container that shares the machine's namespaces and has the machine's root at
+//! /media/root.
 //!
-//! The settings are Flatcar's. Each user has one container for each image. It is kept, so that installed tools stay,
-//! and runs only while a session uses it. The machine's `docker` does the work, with the caller's rights.
+//! The settings are the same as Flatcar's. Each user has one container for each image. The container runs only while a
+//! session uses it, but is kept afterwards so that installed tools remain. The machine's `docker` does the work, with
+//! the caller's rights.
 
 use std::fs::{self, File};
 use std::io::{self, IsTerminal as _};
@@ -176,7 +178,7 @@ impl Plan {
     }
 }
 
-/// Creates a `docker` command for this machine's engine, whichever engine the caller has configured.
+/// Creates a `docker` command that uses this machine's engine, even if the caller has configured a different engine.
 fn docker() -> Command {
     let mut docker = Command::new("/usr/bin/docker");
     for name in ["DOCKER_CONTEXT", "DOCKER_TLS", "DOCKER_TLS_VERIFY"] {

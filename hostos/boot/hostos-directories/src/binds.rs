@@ -28,7 +28,7 @@ pub(crate) struct Binds {
     /// The current binds. Each comes before the binds nested in it.
     mounted: Vec<Bind>,
     has_root: bool,
-    /// Wakes the thread that replays the workstation's changes, and ends it when dropped.
+    /// The sender that wakes the thread which replays the workstation's changes. Dropping the sender ends the thread.
     doorbell: Option<SyncSender<()>>,
 }
 

@@ -62,8 +62,8 @@ pub(crate) fn detach(target: &str) {
     }
 }
 
-/// Resolves a mount point to the path that the kernel lists, such as `/var/home` for `/home`. The mounted directory
-/// itself may no longer respond.
+/// Resolves a mount point to the path that the kernel lists, such as `/var/home` for `/home`. Only the parent directory
+/// is resolved, because the mounted directory itself may no longer respond.
 fn resolve(target: &Path) -> PathBuf {
     let parent = target.parent().and_then(|parent| parent.canonicalize().ok());
     match (parent, target.file_name()) {

@@ -1,8 +1,8 @@
-//! Reports filesystem errors, and takes a machine whose state disk has failed out of service.
+//! Reports filesystem errors, and takes a machine out of service when its state disk has failed.
 //!
 //! The kernel stops writing to the state disk at its first error, and only a boot can [`check`] the disk. So the
-//! machine keeps logins working with a [`spare`] copy of their files, stops its daemons so that a cluster moves their
-//! work, and restarts. It stays up if a restart is unlikely to help.
+//! machine keeps logins working with a [`spare`] copy of the files that they need, stops its daemons so that a cluster
+//! moves their work, and restarts. It stays up if a restart is unlikely to help.
 //!
 //! A restart loop is prevented without a counter on the failing disk: the machine restarts only if the disk has an
 //! error mark that the next boot will find, and each boot remembers whether it found that mark.
@@ -34,8 +34,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const COPY_INTERVAL: Duration = Duration::from_secs(30);
 /// The time that an administrator has to prevent the restart.
 const RESTART_DELAY: Duration = Duration::from_secs(60);
-/// The time after a repair within which another failure means that the disk is broken, so that the machine does not
-/// restart again.
+/// The probation period after a repair. If the disk fails again within this period, it counts as broken and the machine
+/// does not restart again.
 const PROBATION: Duration = Duration::from_secs(24 * 3600);
 const STOP_LIMIT: Duration = Duration::from_secs(100);
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(600);

@@ -1,7 +1,7 @@
 //! The boot sequence, from a bare kernel to a ready machine.
 //!
-//! The boot requires the network only if the config has to be fetched. Any other config is applied first, so that its
-//! `.network` files take effect from the start.
+//! The boot requires the network only if the config has to be fetched. A config that needs no fetching is applied
+//! before the network starts, so that its `.network` files take effect from the start.
 //!
 //! Modules for the engine and containers are loaded once the machine is ready, or when the kernel requests them through
 //! our `modprobe`. They are deferred because, under emulation, checking and linking them is a fifth of the work after

@@ -47,8 +47,8 @@ pub fn update_ca_certificates(args: Vec<OsString>) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Updates the CA bundle. Returns how many certificates were added and removed, or `None` if the administrator supplied
-/// the bundle.
+/// Updates the CA bundle, and returns how many certificates were added and removed. If the administrator supplied the
+/// bundle, leaves it unchanged and returns `None`.
 pub(crate) fn update(root: &Path, warn: &dyn Fn(String)) -> io::Result<Option<(usize, usize)>> {
     let directory = root.join(DIRECTORY);
     let path = root.join(BUNDLE);

@@ -75,7 +75,7 @@ pub(crate) async fn keep_right(network: impl Fn() -> Vec<String>, woken: &Notify
     .await;
 }
 
-/// Remembers the time for the next boot, if it is known to be right or was set back by hand.
+/// Saves the current time for the next boot, if the clock is synchronised or was set back by hand.
 pub(crate) fn remember() {
     if PathBuf::from(SYNCHRONIZED).exists() || SystemTime::now() < floor() {
         keep_floor();

@@ -129,7 +129,7 @@ pub(crate) enum Early {
     Settled(Outcome),
     /// The config, or a part of it, has to be fetched.
     Remote,
-    /// No source has a config so far, or only the vendor data has something to fetch.
+    /// No config has been found without the network, or only the vendor data needs something fetched.
     Unknown,
 }
 
@@ -177,8 +177,8 @@ fn take_identity() -> Result<Outcome, ConfigError> {
     Ok(Outcome::NewIdentity)
 }
 
-/// Applies a config's layers, and retries without the vendor data after a failure. Some faults of vendor data show only
-/// when it is merged or written.
+/// Applies a config's layers. If that fails, tries again without the vendor data, because some faults of vendor data
+/// show only when it is merged or written.
 fn apply_source(layers: &Layers) -> Result<Outcome, ConfigError> {
     if let Some(rest) = layers.without_unavailable_vendor_data() {
         return apply_layers(&rest);

@@ -33,8 +33,8 @@ use crate::RECHECK;
 const CONNECTIONS: usize = 256;
 const LONGEST_REQUEST: u64 = 16 << 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a request waits for its rules. After that its list of policies may be outdated, and the engine repeats the
-/// request.
+/// How long a request waits for the kernel to have its rules. After this time, the policies that were listed for the
+/// request may be outdated, so the engine must repeat the request.
 const RULES_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Admission {

@@ -1,4 +1,4 @@
-//! Which endpoints and frontends a Service gets. What the rules then do to packets is tested in `tests/it`.
+//! Tests which endpoints and frontends a Service gets. What the resulting rules do to packets is tested in `tests/it`.
 
 use kube_client::objects::{Node, Object};
 use serde_json::{Value, json};

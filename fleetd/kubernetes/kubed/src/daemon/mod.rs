@@ -29,8 +29,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 /// How long an error must last before it is reported as a failure.
 const FAILURE_DELAY: Duration = Duration::from_secs(180);
-/// How far the clock must jump backwards to count as set back. An API server's self-issued certificate is valid from
-/// only an hour before the server's start.
+/// How far the clock must jump backwards to count as set back. A large jump matters because an API server's self-issued
+/// certificate becomes valid only an hour before the server's start.
 const CLOCK_STEP: Duration = Duration::from_secs(1800);
 
 struct Daemon {

@@ -1,7 +1,8 @@
 //! The protocol by which a manager's kubed serves the other members. It uses mutual TLS with their cluster
 //! certificates.
 //!
-//! A connection carries one [`Request`] and one [`Reply`], each a line of JSON. Files follow their list as raw bytes.
+//! A connection carries one [`Request`] and one [`Reply`], each a line of JSON. If the reply lists files, their
+//! contents follow it as raw bytes.
 
 pub(crate) mod server;
 

@@ -184,7 +184,8 @@ async fn apply(
     Ok(())
 }
 
-/// Mirrors the requests in the store. Deletions go first: a restarted container may request its old address.
+/// Writes the engine's attach requests to the store whenever they change. Deletions are written first, because a
+/// restarted container may request its old address.
 async fn store_requests(store: &MachineStore, mut changes: watch::Receiver<AttachRequests>) {
     let mut resumed = store.resumed();
     let mut stored = retry(|| store.attach_requests()).await;

@@ -98,7 +98,8 @@ fn unless_empty<T: Clone + Default + PartialEq>(value: &T) -> Option<T> {
     (*value != T::default()).then(|| value.clone())
 }
 
-/// Returns the endpoint settings of an interface. In an overlay, aliases name the service rather than this container.
+/// Returns the endpoint settings of an interface. They include no aliases, because in an overlay network an alias names
+/// the service rather than this container.
 fn endpoint(interface: &Interface) -> EndpointSettings {
     let fixed = |address: std::net::Ipv4Addr| EndpointIpam {
         ipv4_address: address.to_string(),

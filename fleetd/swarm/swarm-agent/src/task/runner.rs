@@ -1,7 +1,7 @@
 //! Drives one task by inspecting its container, taking the next step and reporting the result.
 //!
-//! A task with an overlay address is stopped two seconds after it left the load balancers, because other machines
-//! learn of that by their own watches and do not acknowledge it.
+//! A task with an overlay address is stopped only two seconds after it was taken out of the load balancers. The delay
+//! is fixed because other machines learn of the removal through their own watches and do not acknowledge it.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -173,8 +173,9 @@ impl Runner {
         }
     }
 
-    /// Whether an earlier task of the slot is still stopping here. The leader does not wait for a task that it has
-    /// forgotten, or whose machine was down when it was replaced.
+    /// Returns whether an earlier task of the same slot is still stopping on this machine. The agent must check this
+    /// itself, because the leader does not wait for a task that it has forgotten, or whose machine was down when the
+    /// task was replaced.
     async fn has_stopping_predecessor(&self, assignment: &Assignment) -> Result<bool> {
         let slot = assignment.name.strip_suffix(&self.task).unwrap_or(&assignment.name);
         let running = self.agent.engine.running_tasks(slot).await?;

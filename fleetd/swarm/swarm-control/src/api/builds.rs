@@ -1,7 +1,8 @@
-//! Makes redeploying a tag run its new build, even if the image is in no registry.
+//! Ensures that redeploying an image tag runs the newest build, even if the image is in no registry.
 //!
-//! With a registry, the client puts the image's digest into the spec, so a new build changes the spec. For an image that
-//! `rmachine image push` has sent to the nodes, the manager puts its id into a label instead. Other services are left alone.
+//! With a registry, the client puts the image's digest into the spec, so a new build changes the spec. For an image
+//! that `rmachine image push` has sent to the nodes, the manager puts the image's id into a label instead. Services
+//! with other images are left alone.
 
 use swarm_api::ServiceSpec;
 use swarm_store::keys;

@@ -22,7 +22,8 @@ use crate::{Body, BoxFuture, Control, Result};
 type Response = http::Response<Body>;
 
 impl Control {
-    /// Serves a request of API version 1.`api_minor`, whose path is without the version.
+    /// Serves a request. `api_minor` is the minor number of its API version, and its path must not have the version
+    /// prefix.
     pub fn handle(&self, request: Request<Bytes>, api_minor: u32) -> BoxFuture<'_, Response> {
         Box::pin(async move {
             let query = engine_api::query::Query::parse(request.uri().query().unwrap_or_default());

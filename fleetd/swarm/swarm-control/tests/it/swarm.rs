@@ -1,4 +1,5 @@
-//! The parts of a swarm in one process. `SWARM_TEST_STORE` names an empty store to use instead of a new etcd.
+//! Runs the parts of a swarm in one process. Set `SWARM_TEST_STORE` to use an existing empty store instead of a new
+//! etcd.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -71,8 +71,8 @@ pub fn check_new(state: &State, kind: FileKind, spec: &SecretSpec, size: usize) 
     Ok(())
 }
 
-/// Checks that no service uses a secret or config. Stopping tasks do not count, because `docker stack rm` removes the
-/// files right after the services.
+/// Checks that no service uses a secret or config. Tasks that are still stopping do not count as users, because `docker
+/// stack rm` removes secrets and configs right after the services.
 pub fn check_unused(state: &State, kind: FileKind, file: &Secret) -> Result<()> {
     let users = state
         .services

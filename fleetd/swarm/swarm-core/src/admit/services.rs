@@ -92,7 +92,8 @@ fn complete(state: &State, mut service: ServiceRecord) -> Result<ServiceRecord> 
     Ok(service)
 }
 
-/// Rejects a driver that no node reports, unless the service has it already. Nodes that are down count too.
+/// Rejects a spec that names a driver which no node has, unless the service already uses that driver. The drivers of
+/// nodes that are down count as available.
 fn check_drivers(state: &State, spec: &ServiceSpec, existing: &[Plugin]) -> Result<()> {
     let nodes: Vec<_> = state.nodes.keys().filter_map(|machine| state.presence(machine)).collect();
     for Plugin { kind, name } in drivers(&spec.task_template).iter().filter(|it| !existing.contains(it)) {

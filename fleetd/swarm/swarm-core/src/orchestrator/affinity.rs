@@ -15,15 +15,15 @@ use crate::{TaskRecord, platforms};
 
 /// The grace period for a node that stopped responding without notice.
 const SILENT_GRACE: Nanos = 60 * SECOND;
-/// The grace period for a node that announced its stop, or whose engine does not answer. A server's firmware alone can
-/// take minutes.
+/// The grace period for a node that announced its stop, or whose engine does not answer. It is long because a server
+/// can spend minutes in its firmware alone when it restarts.
 const STOPPED_GRACE: Nanos = 600 * SECOND;
-/// The length of the initial period of a leader's term. A node that goes missing this early may have stopped together
-/// with the managers, and so could not announce its stop.
+/// The length of the initial period of a leader's term. A node that goes missing within this period may have stopped
+/// together with the managers, in which case it had no chance to announce its stop.
 const EARLY: Nanos = 30 * SECOND;
 
-/// The time since which each absent node has been unable to start tasks. It is not stored, so a new leader restarts the
-/// grace period.
+/// Tracks since when each absent node has been unable to start tasks. These times are not stored, so a new leader
+/// restarts the grace period.
 #[derive(Debug, Default)]
 pub(super) struct Absences {
     since: BTreeMap<String, Timestamp>,
@@ -31,8 +31,8 @@ pub(super) struct Absences {
 }
 
 impl Absences {
-    /// Returns the nodes for which replicas with data no longer wait: nodes that are lost, and nodes that an operator
-    /// drains. A node that holds the restart lock is not lost.
+    /// Returns the nodes that replicas with data should stop waiting for: nodes that are lost, and nodes that an
+    /// operator drains. A node that holds the restart lock does not count as lost.
     pub(super) fn given_up(
         &mut self,
         pass: &mut Pass<'_>,

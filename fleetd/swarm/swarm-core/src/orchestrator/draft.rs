@@ -39,7 +39,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Adds the changed tasks to the plan. Stopping a task and creating its replacement are one step, so a slot is
-    /// never seen with neither or both.
+    /// never seen with no live task, or with both tasks live.
     pub(super) fn write(self, pass: &mut Pass<'_>) {
         let state = pass.state;
         for tasks in self.services.into_values().flat_map(Slots::into_values) {

@@ -58,8 +58,8 @@ fn release(pass: &Pass<'_>, task: &mut Task<'_>) {
     }
 }
 
-/// Prunes a slot's history. Only tasks stored as ended are deleted, oldest first, so that it is safe to apply only some
-/// of the deletions.
+/// Deletes old tasks from a slot's history. It deletes only tasks that are already stored as ended, oldest first, so
+/// the state stays valid if only some of the deletions are applied.
 fn prune_slot<'a>(
     pass: &Pass<'_>,
     tasks: &mut Vec<Task<'a>>,
@@ -85,8 +85,8 @@ fn prune_slot<'a>(
     });
 }
 
-/// Whether a task may still use its volumes. A task on a node that is down may still run, and its successor there must
-/// wait for it when the node returns.
+/// Returns whether a task may still use its volumes. This includes a task on a node that is down: the task may still be
+/// running, so when the node returns, a successor on that node must wait for the task to stop.
 fn may_hold_volumes(state: &State, task: &TaskRecord) -> bool {
     !state.status(task).state.is_terminal() && homes::has_data(state, task)
 }

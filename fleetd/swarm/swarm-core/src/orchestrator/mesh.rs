@@ -55,7 +55,8 @@ impl<'a> Mesh<'a> {
         Ok(addresses)
     }
 
-    /// Plans new and changed endpoints, which must precede their tasks. Returns the deletions, which must follow.
+    /// Adds the new and changed endpoints to the plan, where they must precede the writes of their tasks. Returns the
+    /// deletions of endpoints, which must be written after the tasks.
     pub(super) fn publish(mut self, pass: &mut Pass<'_>, draft: &Draft<'_>) -> Vec<Change> {
         let stored = &self.state.endpoints;
         draft.tasks().for_each(|task| self.add_task(task));
@@ -77,9 +78,9 @@ impl<'a> Mesh<'a> {
         released
     }
 
-    /// Withdraws the ingress balancer of each node that is out of contact, so that other nodes drop that node's
-    /// forwarded traffic until it is back. Such a node still sends clients to old addresses, which may by now belong to
-    /// any service.
+    /// Withdraws the ingress balancer of each node that is out of contact, so that other nodes drop the traffic that it
+    /// forwards until it is back. Such a node still forwards clients to outdated addresses, which may by now belong to
+    /// a different service.
     fn fence_stale_balancers(&mut self) {
         let state = self.state;
         let Some(ingress) = state.ingress() else { return };

@@ -10,7 +10,8 @@ use crate::{Change, NodeHealth, NodeRecord, State};
 const DEFAULT_HEARTBEAT: Nanos = 5 * SECOND;
 /// The grace period that applies with the default heartbeat.
 const DEFAULT_GRACE: Nanos = 2 * SECOND;
-/// The seconds of grace added for each further second of the heartbeat period, as in Docker.
+/// The factor by which the grace period grows with the heartbeat period. As in Docker, each extra second of the
+/// heartbeat period adds three seconds of grace.
 const MISSED_HEARTBEATS: Nanos = 3;
 
 /// Tracks the machines that have lost contact. It is not stored, so a new leader restarts the grace period.
@@ -79,7 +80,7 @@ impl Liveness {
     }
 }
 
-/// How long a machine may be without its lease of five seconds before its tasks are replaced.
+/// Returns how long to wait after a machine's five-second lease has expired before its tasks are replaced.
 fn grace(state: &State) -> Nanos {
     let heartbeat = state.cluster.as_ref().map(|cluster| cluster.spec.dispatcher.heartbeat_period);
     let excess = heartbeat.filter(|period| *period > 0).map_or(0, |period| period - DEFAULT_HEARTBEAT);

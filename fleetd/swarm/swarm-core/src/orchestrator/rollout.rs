@@ -9,7 +9,8 @@ use super::scale::accepts_tasks;
 use crate::placement::Constraint;
 use crate::{Change, Progress, ServiceRecord, Slot, State, TaskRecord, Trial, admit, defaults, render};
 
-/// Records how a slot's new task fares, and ends the overlap of a start-first update.
+/// Records whether a slot's new task has started or failed. In a start-first update, also stops the old task once the
+/// new task runs.
 pub(super) fn observe(pass: &Pass<'_>, service: &ServiceRecord, tasks: &mut [Task<'_>]) {
     let state = pass.state;
     for task in tasks.iter_mut().filter(|task| task.is_live() && !pass.mismatches.is_misplaced(task)) {
@@ -103,7 +104,8 @@ fn outdated_slots(state: &State, service: &ServiceRecord, slots: &Slots<'_>) -> 
     outdated.into_iter().map(|task| task.slot.clone()).collect()
 }
 
-/// Counts the new tasks that are still starting, or that were first seen running or ended less than `period` ago.
+/// Counts the new tasks that are still starting, and the new tasks that were first seen as running or as ended within
+/// the last `period`.
 fn unfinished_trials(
     pass: &mut Pass<'_>,
     service: &ServiceRecord,

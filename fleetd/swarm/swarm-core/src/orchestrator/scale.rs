@@ -59,9 +59,9 @@ fn fill(
     }
 }
 
-/// Removes slots until `keep` remain. Slots that are not running go first, then the highest slots on the machines with
-/// the most replicas. A service with data keeps its lowest slots instead, since they have the oldest data and are
-/// filled first.
+/// Removes slots until `keep` remain. Slots that are not running are removed first, and then the highest-numbered slots
+/// on the machines with the most replicas. A service with data keeps its lowest-numbered slots instead, since they have
+/// the oldest data and are filled first.
 fn shrink(state: &State, service: &ServiceRecord, slots: &mut Slots<'_>, keep: usize) {
     let mut copies = BTreeMap::<_, usize>::new();
     let mut ranked = Vec::new();

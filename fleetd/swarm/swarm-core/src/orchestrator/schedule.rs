@@ -57,7 +57,8 @@ fn is_pending(task: &TaskRecord) -> bool {
     task.is_live() && task.status.state == TaskState::Pending
 }
 
-/// Assigns a task to the node that has its data, or says why it waits. A task that may go anywhere stays pending.
+/// Assigns a task to the node that has its data, or records why the task must wait for that node. A task that may run
+/// on any node is left pending.
 fn return_to_data(
     pass: &Pass<'_>,
     candidates: &mut Candidates<'_>,

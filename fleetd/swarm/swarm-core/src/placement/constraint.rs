@@ -18,7 +18,8 @@ pub struct Attributes<'a> {
 }
 
 impl<'a> Attributes<'a> {
-    /// The value of `node.labels.K` or `engine.labels.K`, empty when it is not set; none for other keys.
+    /// Returns the value for a key of the form `node.labels.K` or `engine.labels.K`, which is empty if the label is not
+    /// set. Returns `None` for any other key.
     pub fn label(&self, key: &str) -> Option<&'a str> {
         let sources = [
             ("node.labels.", &self.spec.labels),

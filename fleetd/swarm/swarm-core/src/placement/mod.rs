@@ -75,11 +75,12 @@ impl<'s, 'a> Search<'s, 'a> {
         search
     }
 
-    /// Reserves room on the best machine. Within the emptiest branch, that is the machine with the fewest copies. Ties
-    /// go to the machine with the fewest containers.
+    /// Reserves room for one copy on the best machine. The search picks the branch of the spread preferences that has
+    /// the fewest copies, and then the machine in that branch with the fewest copies. Ties go to the machine with the
+    /// fewest containers.
     ///
     /// # Errors
-    /// No machine is eligible. The error lists each machine's obstacle.
+    /// Fails if no machine is eligible. The error lists each machine's obstacle.
     pub fn place(&mut self) -> Result<Placed<'a>, &[Obstacle]> {
         let weight = |branch: &usize| (self.branch_copies[*branch], *branch);
         let load = |entry: &Entry<'_, '_>| (entry.avoided, entry.copies, entry.candidate.containers);

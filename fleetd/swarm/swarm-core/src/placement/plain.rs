@@ -1,5 +1,5 @@
-//! The reservation of a plain container, that is, one that is not a task. The cluster endpoint's placement and the
-//! nodes' reports both use this rule.
+//! Computes the reservation of a plain container, that is, a container that is not a task. The cluster endpoint uses
+//! this rule when it places containers, and nodes use it in their reports.
 
 use engine_node_api::TASK_LABEL;
 use swarm_api::Labels;

@@ -19,8 +19,8 @@ pub enum Strategy {
 }
 
 impl Strategy {
-    /// Returns the index of the best machine, or of the first in a tie. No machine in `eligible` may have a
-    /// [`Candidate::obstacle`].
+    /// Returns the index of the best machine. In a tie, the first machine wins. The caller must leave machines that
+    /// have a [`Candidate::obstacle`] out of `eligible`.
     pub fn choose(self, request: &Request, eligible: &[&Candidate<'_>], random: u32) -> Option<usize> {
         let load = |index: &usize| (reserved_share(eligible[*index], request), eligible[*index].containers);
         match self {

@@ -9,7 +9,7 @@ use swarm_core::{Change, State, TaskRecord};
 use crate::world::{MEMORY, World};
 
 /// Checks that no task starts while another task of its slot runs on a connected machine, except in a start-first
-/// update. Nor may it start beside a task of a removed service with the same name.
+/// update. Also checks that no task starts while a removed service of the same name still has a running task.
 pub(crate) fn check_step(before: &State, step: &[Change]) {
     for change in step {
         let Change::Task(id, Some(task)) = change else { continue };
@@ -35,7 +35,7 @@ pub(crate) fn check_step(before: &State, step: &[Change]) {
     }
 }
 
-/// Assignments mirror tasks, no address is given twice, and no machine is overcommitted.
+/// Checks that assignments match their tasks, that no address is allocated twice, and that no machine is overcommitted.
 pub(crate) fn check_state(world: &World) {
     let state = &world.state;
     let vips = state.services.values().flat_map(|service| &service.endpoint.virtual_ips);
@@ -54,7 +54,8 @@ pub(crate) fn check_state(world: &World) {
     }
 }
 
-/// In a swarm at rest, each slot has exactly one running container, of the present spec, and it gets traffic.
+/// Checks that the swarm has converged: each slot has exactly one running container, which has the current spec and
+/// gets traffic.
 pub(crate) fn check_converged(world: &World, name: &str, slots: usize) {
     let state = &world.state;
     let running = world.containers.iter().filter(|(_, state)| **state == TaskState::Running);

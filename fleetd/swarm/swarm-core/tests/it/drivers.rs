@@ -31,8 +31,8 @@ fn new_network(world: &World, spec: Value) -> Result<Network, String> {
     }
 }
 
-/// Returns whether a network with these options is encrypted. An encrypted network must have a VNI that is out of range
-/// for releases without encryption.
+/// Creates a network with these options, and returns whether it is encrypted. An encrypted network is recognised by its
+/// VNI, which must be out of range for releases without encryption.
 fn is_encrypted(world: &World, options: Value) -> bool {
     new_network(world, json!({ "Name": "n", "Options": options })).unwrap().vni >= 1 << 24
 }

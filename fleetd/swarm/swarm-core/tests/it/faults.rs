@@ -1,7 +1,7 @@
 //! Injects random faults and requests, then lets the swarm recover and checks that nothing is lost, duplicated or left
 //! over.
 //!
-//! `SWARM_SEEDS=n` runs more seeds, `SWARM_SEED=n` starts at that one.
+//! Set `SWARM_SEEDS=n` to run more seeds, and `SWARM_SEED=n` to start at seed `n`.
 
 use rand::prelude::*;
 use serde_json::json;

@@ -36,8 +36,8 @@ pub(super) async fn build(mut call: Call<'_>) -> Result {
     call.forward(&engines[index]).await
 }
 
-/// Removes the placement expressions from the build arguments. Clients split `constraint:node==a` at its first `=`,
-/// like any build argument.
+/// Removes the placement expressions from the build arguments, and returns them. Each key and value must be joined
+/// again first, because clients split `constraint:node==a` at its first `=`, like any build argument.
 fn take_expressions(request: &mut Request) -> Result<Vec<Expression>> {
     let mut arguments: BTreeMap<String, Option<String>> = match request.parameter("buildargs") {
         "" | "null" => return Ok(Vec::new()),

@@ -72,8 +72,8 @@ impl<'a> Call<'a> {
         Ok(body.map(|body| ReaderStream::with_capacity(body, UPLOAD_CHUNK)))
     }
 
-    /// Reads and discards the archive. Otherwise a client that is still sending would see a broken connection instead
-    /// of the error.
+    /// Reads and discards the archive in the request's body. Otherwise a client that is still uploading would see a
+    /// broken connection instead of our error response.
     pub(super) async fn discard_archive(&mut self) {
         if let Ok(Some(mut archive)) = self.archive().await {
             let discard = async { while let Some(Ok(_)) = archive.next().await {} };

@@ -65,7 +65,8 @@ async fn inspect(mut call: Call<'_>, engine: &Engine) -> Result {
     call.reply(StatusCode::OK, document).await
 }
 
-/// Shows ports that are published on all addresses at the address of their machine.
+/// Replaces `0.0.0.0` in port bindings with the address of the engine's machine, so that users see where the ports can
+/// be reached.
 pub(super) fn set_host(bindings: &mut Value, key: &str, engine: &Engine) {
     for binding in bindings.as_array_mut().into_iter().flatten().filter(|it| it[key] == "0.0.0.0") {
         binding[key] = engine.host().into();

@@ -118,9 +118,9 @@ impl Order {
         Ok(())
     }
 
-    /// Finds the machines that have the image. If none has it, the response is 404 and the client pulls with its
-    /// credentials. An image that came from no registry is never pulled, since an unrelated image may have the same
-    /// name there.
+    /// Finds the machines that have the image. If no machine has it, the response is 404, and the client then pulls the
+    /// image with its credentials. An image that did not come from a registry is never pulled, since the registry may
+    /// have an unrelated image of the same name.
     async fn locate_image(&mut self, engines: &Engines) -> Result {
         let found = images::find(engines, &self.config.image).await?;
         self.holders = ids(&found);

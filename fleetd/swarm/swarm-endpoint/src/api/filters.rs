@@ -1,4 +1,4 @@
-//! The filters of lists that only the endpoint can apply. Engines apply the others.
+//! The filters of list requests that only the endpoint can apply. All other filters are left to the engines.
 
 use std::sync::Arc;
 

@@ -51,7 +51,8 @@ impl Endpoint {
         Box::pin(crate::serve_with(Arc::new(Tunnel { inner }), client))
     }
 
-    /// The names of the volumes that mount a device, a share or a directory of their host, on the machines that are up.
+    /// Returns the names of the volumes that mount a device, a share or a directory of their host. Only machines that
+    /// are up are queried.
     ///
     /// # Errors
     /// Fails if no engine answers.

@@ -41,8 +41,8 @@ pub(super) async fn find(engines: &Engines, name: &str) -> Result<Answers<Image>
     Ok(found)
 }
 
-/// Whether an engine's copy of an image is trusted. A worker can claim to have any image, so it is trusted only for
-/// images that a user built on it.
+/// Returns whether an engine's copy of an image is trusted. Managers are always trusted. A worker could claim to have
+/// any image, so it is trusted only for images that a user built on that worker.
 fn is_trusted(engine: &Engine, image: &str) -> bool {
     engine.is_manager() || lock(&engine.inventory).built.contains(repository(image))
 }

@@ -43,8 +43,9 @@ pub(super) async fn containers(mut call: Call<'_>) -> Result {
     call.reply(StatusCode::OK, entries).await
 }
 
-/// Returns each container's rank by id, newest first. Lists give times in whole seconds, so containers created in the
-/// same second on different machines are inspected.
+/// Returns each container's position in newest-first order, by container id. Engines list creation times only in whole
+/// seconds, so containers that were created in the same second on different machines are inspected to get their exact
+/// times.
 async fn ranks(lists: &Answers<Containers>) -> BTreeMap<String, usize> {
     let mut machines_by_second = BTreeMap::<_, BTreeSet<_>>::new();
     for (engine, containers) in lists {

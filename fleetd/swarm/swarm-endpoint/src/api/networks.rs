@@ -42,8 +42,8 @@ pub(super) fn spans_machines(network: &Value) -> bool {
     ["swarm", "global"].contains(&text(network, "Scope"))
 }
 
-/// Returns the network of this name from each engine that has one. The list is never empty. Overlays come first,
-/// starting with a manager's description.
+/// Queries all engines for the network of this name, and returns their descriptions of it. The list is never empty.
+/// Overlay networks come first, starting with a manager's description.
 pub(super) async fn find(engines: &Engines, name: &str, template: &Request) -> Result<Answers<Value>> {
     let (scope, name) = engines.scope(name).await?;
     let mut request = template.clone();

@@ -38,7 +38,8 @@ pub(crate) struct Machine {
 pub(crate) struct Needs {
     pub(crate) usage: Usage,
     pub(crate) expressions: Vec<Expression>,
-    /// The required objects, each as a description for messages and the ids of the machines that have it.
+    /// The objects that the container requires. Each entry has a description for messages, and the ids of the machines
+    /// that have the object.
     pub(crate) required: Vec<(String, BTreeSet<String>)>,
     /// The sets of preferred machine ids, the most important first.
     pub(crate) preferred: Vec<BTreeSet<String>>,

@@ -166,7 +166,8 @@ impl Spare {
     }
 }
 
-/// Records which files sshd and sudo read, since their configs may include restrictions from outside /etc.
+/// Records which files sshd and sudo read. Their configs may include files from outside /etc, and the restrictions in
+/// those files must be copied too.
 #[derive(Default)]
 struct Recorder {
     paths: RefCell<Vec<String>>,
@@ -183,7 +184,8 @@ impl Files for Recorder {
     }
 }
 
-/// Reads a file. Fails if it no longer matches `expected`, whose owner the copy will get.
+/// Reads a file, and fails if its metadata no longer matches `expected`. The check is needed because the copy gets its
+/// owner from `expected`.
 fn read(path: &Path, expected: &Metadata) -> io::Result<Vec<u8>> {
     let file = fs::File::options().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)?;
     if version(&file.metadata()?) != version(expected) {
@@ -209,7 +211,7 @@ fn below(root: &Path, path: &Path) -> PathBuf {
     root.join(path.strip_prefix("/").unwrap_or(path))
 }
 
-/// Where disks and network filesystems other than the state disk are mounted below /var.
+/// Returns the mount points below /var of all disks and network filesystems other than the state disk.
 fn other_disks(mounts: &str) -> Vec<PathBuf> {
     let all = mounts.lines().filter_map(|line| line.split(' ').next().zip(line.split(' ').nth(1)));
     let state = all.clone().find(|(_, at)| *at == "/var").map(|(source, _)| source);
