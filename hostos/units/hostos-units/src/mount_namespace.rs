@@ -94,8 +94,9 @@ impl Staging {
         }
     }
 
-    /// Applies the plan's restrictions. All subtrees are cloned before any clone is mounted. So an exempt subtree
-    /// inside a restricted one keeps the host's flags, and no flag has to be cleared.
+    /// Applies the plan's restrictions by mounting a restricted clone over each listed subtree. All subtrees are cloned
+    /// before any clone is mounted, so no clone inherits the restrictions of its parent. An exempt subtree inside a
+    /// restricted subtree thus keeps the host's flags, and no flag has to be cleared.
     fn restrict(&self, plan: &MountPlan) -> Result<(), String> {
         let mut parts = Vec::new();
         for (path, restriction) in &plan.restrictions {

@@ -1,4 +1,5 @@
-//! The limit of open files. The kernel starts PID 1 with a hard limit of 4,096, which is too low to pass on.
+//! Manages the limit on open files. The kernel starts PID 1 with a hard limit of 4,096, which is too low for services
+//! to inherit.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 

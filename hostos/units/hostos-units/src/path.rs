@@ -71,7 +71,8 @@ impl Watches {
         }
     }
 
-    /// Returns the units whose paths changed, each with a flag that is true if the change alone triggers the unit.
+    /// Returns the units whose watched paths changed, each with a flag. The flag is true if the change satisfies
+    /// `PathChanged=` or `PathModified=`, which triggers the unit without a further check.
     pub(crate) fn changed(&self) -> Vec<(UnitId, bool)> {
         let mut touched: Vec<(UnitId, bool)> = Vec::new();
         while let Ok(events) = self.inotify.read_events() {

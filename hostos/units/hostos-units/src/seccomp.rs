@@ -167,8 +167,9 @@ fn forbidden(confinement: &Confinement) -> Result<Rules, BackendError> {
 const CLONE_NEWTIME: i32 = 0x80;
 const SCHED_DEADLINE: i32 = 6;
 
-/// Returns the rules that reject system calls whose arguments are in memory, where a filter cannot inspect them.
-/// Programs then fall back to the older calls.
+/// Returns the rules that disable newer system calls, such as `clone3` and `openat2`, that could bypass the unit's
+/// restrictions. A filter cannot inspect arguments that are passed in memory, so it rejects the whole call. Programs
+/// then fall back to the older calls, which the filter can inspect.
 fn unsupported(confinement: &Confinement) -> Rules {
     let mut rules = Rules::default();
     if confinement.forbidden_namespaces != 0 {
@@ -202,7 +203,8 @@ fn sockets(families: Option<&Choice<i32>>) -> Result<Rules, BackendError> {
     Ok(rules)
 }
 
-/// Builds the filters for `SystemCallFilter=`. The filter that blocks the installation of further filters comes last.
+/// Builds the filters for `SystemCallFilter=`, in the order in which to install them. A filter that blocks the
+/// `seccomp` call comes last, because no further filter could be installed after it.
 fn listed(calls: &Choice<(i64, Option<Stop>)>, stop: Stop) -> Result<Vec<BpfProgram>, BackendError> {
     let all = |numbers: &mut dyn Iterator<Item = i64>| numbers.map(|number| (number, Vec::new())).collect();
     let mut by_answer: BTreeMap<Stop, Vec<i64>> = BTreeMap::new();

@@ -105,8 +105,8 @@ impl Supervisor {
         }
     }
 
-    /// Closes the connections of instances that never started because of a condition or a dependency. No clean-up runs
-    /// for such instances.
+    /// Closes the accepted connections whose service instance never started because a condition or a dependency failed.
+    /// The usual clean-up after a service does not run for such an instance, so its connection would stay open.
     pub(crate) fn close_unserved_connections(&mut self) {
         let mut connections = std::mem::take(&mut self.units.host.sockets.connections);
         connections.retain(|instance, _| self.units.needs_connection(instance));

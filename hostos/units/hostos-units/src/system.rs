@@ -37,7 +37,8 @@ pub(crate) struct System {
     /// The environment variables that every process receives.
     pub(crate) environment: BTreeMap<String, String>,
     pub(crate) open_files: OpenFiles,
-    /// The cached link directories, present only while all units are being reloaded.
+    /// A cache of the `.wants` and `.requires` directories, which are searched to find out whether a unit is enabled.
+    /// The cache exists only while all units are being reloaded.
     pub(crate) link_directories: Option<LinkDirectories>,
     pub(crate) poller: Poller,
     pub(crate) cgroups: Cgroups,

@@ -27,7 +27,8 @@ pub struct ExecCommand {
 pub struct CommandError {
     line: String,
     reason: Reason,
-    /// Whether this error prevents the unit from starting. False if the command's failure would be ignored.
+    /// Whether this error prevents the unit from starting. It is false for a command with the prefix `-`, whose
+    /// failures are ignored.
     pub is_fatal: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Actions whose outcome the core does not need. Add such an action as a variant here, not as a method of the host.
+//! Defines the actions that the host performs without reporting an outcome to the core. Add a new action of this kind
+//! as a variant here, not as a method of the host.
 
 use std::path::Path;
 

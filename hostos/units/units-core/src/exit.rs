@@ -14,7 +14,8 @@ pub enum Exit {
 }
 
 impl Exit {
-    /// Returns whether this exit counts as success. `daemon` selects the rules for a long-running process.
+    /// Returns whether this exit counts as success: exit code 0, or a code or signal listed in `also`. For a `daemon`,
+    /// termination by SIGHUP, SIGINT, SIGTERM or SIGPIPE counts too.
     pub(crate) fn is_clean(self, daemon: bool, also: &ExitStatusSet) -> bool {
         match self {
             Self::Code(code) => code == 0 || also.codes.contains(&code),

@@ -21,7 +21,8 @@ use crate::moment::Moment;
 pub use crate::effect::Effect;
 pub use crate::service::launch::Launch;
 
-/// Kernel queries, and the actions whose outcome decides the next state. Every other action is an [`Effect`].
+/// The operating system as the core sees it. The trait has methods for queries, and for actions whose outcome decides a
+/// unit's next state. Every other action is an [`Effect`].
 pub trait Host: UnitFiles {
     /// Reads the monotonic clock.
     fn now(&self) -> Moment;

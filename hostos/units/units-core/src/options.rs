@@ -35,8 +35,8 @@ pub struct Options {
     pub syslog_socket: Option<PathBuf>,
     /// Socket of `sd_notify`.
     pub notify_socket: PathBuf,
-    /// cgroup v2 directory to put `system.slice` into; without one, processes are tracked by their
-    /// group only and limits are not applied.
+    /// The cgroup v2 directory in which `system.slice` is created. If it is `None`, processes are tracked only by their
+    /// process group, and resource limits are not applied.
     pub cgroup_root: Option<PathBuf>,
     /// The directory of the journal. With `None`, no messages are stored.
     pub journal_dir: Option<PathBuf>,

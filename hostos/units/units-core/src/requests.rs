@@ -130,8 +130,8 @@ impl<H: Host> Units<H> {
         Ok(())
     }
 
-    /// Adds the relations of a newly enabled unit. Other units are reloaded only if an alias of this unit was
-    /// previously not found.
+    /// Adds the relations of a newly enabled unit. If enabling created an alias for a name that was previously not
+    /// found, reloads all units too.
     pub fn enabled(&mut self, name: &UnitName) {
         if !self.new_aliases().is_empty() {
             self.daemon_reload();
@@ -160,7 +160,8 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Unloads units that were not found, so that queries for them cannot exhaust the memory of PID 1.
+    /// Unloads the entries of units that have no file. Otherwise clients could exhaust the memory of PID 1 by querying
+    /// names that do not exist.
     pub fn forget_missing_units(&mut self) {
         let unknown = self.names.values().copied().filter(|id| {
             let unit = self.unit(*id);

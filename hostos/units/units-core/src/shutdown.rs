@@ -21,7 +21,8 @@ use crate::units::Units;
 /// The part of the deadline that is reserved for killed processes to exit.
 const KILL_GRACE: Duration = Duration::from_millis(700);
 
-/// The minimum time that containers get to stop. They get the rest of the deadline if that is longer.
+/// The minimum time that containers get to stop. If more time remains until the shutdown deadline, they get all of that
+/// time.
 const CONTAINERS: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -216,9 +217,11 @@ impl<H: Host> Units<H> {
         self.deadlines.set(Timeout::Shutdown, self.host.now().after(KILL_GRACE));
     }
 
-    /// Returns the deadline for the units in `left`, as extended by explicit stop timeouts, or `None` if there is
-    /// nothing left to wait for. The deadline is extended even if the unit with the explicit timeout has already
-    /// stopped, because the units that waited for it begin to stop only now.
+    /// Returns the shutdown deadline as extended for the units in `left`, which have not stopped yet. Returns `None` if
+    /// no unit has an explicit stop timeout, or if there is nothing left to wait for.
+    ///
+    /// The extension applies even if the unit with the explicit timeout has already stopped, because the units that had
+    /// to wait for that unit only begin to stop afterwards.
     fn stated_end(&self, left: &[UnitId], now: Moment) -> Option<Moment> {
         let shutdown = self.shutdown.as_ref().filter(|shutdown| shutdown.has_explicit_timeout)?;
         let end = shutdown.began.after(SHUTDOWN_TIMEOUT);

@@ -14,8 +14,8 @@ use crate::states::{ActiveState, JobKind, JobResult, StartError};
 use crate::unit::Detail;
 use crate::units::Units;
 
-/// The number of failed instances to keep listed, across all sockets with `Accept=yes`. The number is limited because
-/// any client can cause a failure.
+/// The maximum number of failed service instances that stay listed, across all sockets with `Accept=yes`. The limit is
+/// needed because any client can make an instance fail.
 const FAILED_INSTANCES_KEPT: usize = 32;
 
 #[derive(Debug)]

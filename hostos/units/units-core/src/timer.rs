@@ -14,8 +14,8 @@ use crate::states::{ActiveState, JobKind, StartError};
 use crate::unit::Detail;
 use crate::units::Units;
 
-/// The largest backward step of the clock for which a persistent timer keeps its recorded last run, so that it does not
-/// repeat that run.
+/// How far in the future a persistent timer's last run may lie before it is reset to the current time. After a smaller
+/// backward step of the clock, the timer keeps the recorded time, so that it does not repeat that run.
 const SMALL_CORRECTION: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
@@ -99,8 +99,8 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Schedules the timer's next run. `first` means that the timer has just started, so a time in the past triggers
-    /// one run.
+    /// Schedules the timer's next run. `first` means that the timer has just started. In that case, a scheduled time
+    /// that has already passed triggers one run.
     fn arm_timer(&mut self, id: UnitId, first: bool) {
         self.correct_last_run(id);
         let now = self.host.now();
@@ -125,8 +125,8 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Corrects a last run that a wrong clock recorded in the future. A persistent timer would otherwise stay idle
-    /// until that time.
+    /// Resets a persistent timer's last run to the current time if a wrong clock recorded that run in the future. The
+    /// timer would otherwise stay idle until the recorded time.
     fn correct_last_run(&mut self, id: UnitId) {
         let wall = self.host.wall_clock();
         let timer = self.timer_mut(id);
@@ -234,7 +234,8 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Returns whether the timer's final run is still activating, in which case the timer is not yet `elapsed`.
+    /// Returns whether the timer has triggered its unit for the last time and that unit is still activating. In that
+    /// case the timer does not yet change to `elapsed`.
     fn is_last_run_starting(&self, timer: UnitId, triggered: UnitId) -> bool {
         self.unit(timer).sub == "running"
             && self.unit(triggered).active == ActiveState::Activating

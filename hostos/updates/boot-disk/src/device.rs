@@ -58,7 +58,7 @@ impl Device {
         checked(unsafe { libc::ioctl(self.file.as_raw_fd(), BLKRRPART) })
     }
 
-    /// Makes a range read as zeros, durably. The disk does that itself if it can; otherwise every byte is written.
+    /// Durably zeroes a range. Asks the disk to do so if it supports that, and otherwise writes every byte.
     pub(crate) fn zero(&mut self, range: Extent) -> io::Result<()> {
         let fd = self.file.as_raw_fd();
         let allocate = |mode| {

@@ -77,8 +77,8 @@ impl<M: Medium> BootDisk<M> {
         Ok(BOOT_VOLUME.read(&self.medium, REQUEST)?.map(|id| String::from_utf8_lossy(&id).into_owned()))
     }
 
-    /// Gives a disk that was copied from an image its own id, and extends the state partition to the disk's end.
-    /// Returns whether the partition table changed.
+    /// Finishes the setup of a disk that was copied from an image: gives the disk a unique id, and extends the state
+    /// partition to the disk's end. Returns whether the partition table changed.
     pub fn adopt(&mut self) -> Result<bool, DiskError> {
         if self.state()?.disk.is_empty() {
             self.change_state(|state| state.disk = uuid::Uuid::new_v4().simple().to_string())?;
@@ -105,7 +105,7 @@ impl<M: Medium> BootDisk<M> {
         self.compare(slot, &release).map(|()| release)
     }
 
-    /// Replaces a slot's content. The slot is empty until all of it has been read back and matches the manifest.
+    /// Writes `release` to a slot. The slot counts as empty until all files have been read back and match the manifest.
     pub fn write_slot(&mut self, slot: Slot, release: &Release) -> Result<(), DiskError> {
         plan_slot(slot, release)?.write(&mut self.medium)?;
         for (name, source) in payload(release) {

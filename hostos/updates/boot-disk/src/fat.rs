@@ -123,7 +123,8 @@ impl Volume {
         self.find(medium, name)?.map(|file| medium.read_at(file.size as usize, file.start)).transpose()
     }
 
-    /// Replaces a file in the root directory by [`Self::replace`]. A missing file is first created empty.
+    /// Writes a file in the root directory, using [`Self::replace`]. If the file does not exist, it is first created as
+    /// an empty file.
     pub(crate) fn write(self, medium: &mut impl Medium, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
         if self.find(medium, name)?.is_none() {
             let mut sector = medium.read_at(512, self.region(3))?;
@@ -207,7 +208,8 @@ impl Volume {
 }
 
 impl Plan {
-    /// Overwrites the partition with the planned volume, except for the boot sector and the reserved files.
+    /// Overwrites the partition with the planned volume. The boot sector and the contents of `Reserved` files are left
+    /// for the caller to write.
     pub(crate) fn write(&self, medium: &mut impl Medium) -> io::Result<()> {
         self.volume.erase(medium)?;
         self.writes.iter().try_for_each(|(offset, bytes)| medium.write_at(bytes, *offset))
@@ -218,7 +220,8 @@ impl Plan {
         [1, 2].into_iter().try_for_each(|region| medium.write_at(&table, self.volume.region(region)))
     }
 
-    /// Places `nodes`, and returns their entries for the directory in the cluster `parent`.
+    /// Allocates clusters for `nodes`, and returns their directory entries. `parent` is the cluster of the directory
+    /// that will hold these entries.
     fn add(&mut self, nodes: &[Node<'_>], parent: u16) -> Result<Vec<u8>, DiskError> {
         let mut entries = Vec::new();
         for node in nodes {

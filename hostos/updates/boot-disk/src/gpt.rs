@@ -40,7 +40,8 @@ pub(crate) fn efi_partition(medium: &impl Medium) -> io::Result<EfiPartition> {
     Ok(EfiPartition { number: 2, first_sector: BOOT.start / sector, sectors: BOOT.size / sector, guid })
 }
 
-/// Writes both copies of the table. Firmware and kernel ignore them until sector 0 is a [`protective_mbr`].
+/// Writes the primary and the backup copy of the table. The firmware and the kernel ignore both copies until the caller
+/// writes a [`protective_mbr`] to sector 0.
 pub(crate) fn write(medium: &mut impl Medium, guid: Uuid) -> io::Result<()> {
     let sector = medium.sector_size();
     let entries = entries(medium, guid);
@@ -51,8 +52,8 @@ pub(crate) fn write(medium: &mut impl Medium, guid: Uuid) -> io::Result<()> {
     Ok(())
 }
 
-/// Extends the state partition to the end of the disk; false if there is nothing to do. A table to which the owner
-/// has added partitions is left alone.
+/// Extends the state partition to the end of the disk, and returns whether the table changed. If the machine's owner
+/// has added partitions, the table is left alone.
 pub(crate) fn grow(medium: &mut impl Medium) -> io::Result<bool> {
     let sector = medium.sector_size();
     let header = medium.read_at(HEADER_SIZE, sector)?;

@@ -29,12 +29,13 @@ pub struct ImageOptions {
     pub format: Format,
     /// Whether to compress the file with gzip.
     pub gzip: bool,
-    /// The disk's size in bytes, if more than [`MINIMUM_SIZE`]. If the image is copied to a larger disk, the machine
-    /// uses that whole disk.
+    /// The disk's size in bytes, for a disk that should be larger than [`MINIMUM_SIZE`]. If the image is later copied
+    /// to a larger disk, the machine uses all of that disk.
     pub size: Option<u64>,
     /// Extra kernel arguments, which apply to every release.
     pub kernel_arguments: Vec<String>,
-    /// An Ignition config for the first boot. It may hold secrets, so only the owner may read such an image.
+    /// An Ignition config for the first boot. The config may hold secrets, so an image file that contains one is
+    /// readable only by its owner.
     pub config: Option<Vec<u8>>,
 }
 

@@ -14,8 +14,8 @@ use crate::layout::{BIOS, CONFIG, ENVIRONMENT, MIB, REQUEST};
 use crate::medium::put;
 use crate::{BootDisk, DiskError, Extent, MINIMUM_SIZE, Medium, Release, gpt};
 
-/// The contents of sector 0 during an installation. No firmware boots such a disk, and the next installation may
-/// overwrite it.
+/// The marker in sector 0 while an installation is in progress. Firmware does not boot a disk with this marker, and a
+/// later installation is allowed to overwrite the disk.
 const UNFINISHED: &[u8] = b"rmachine: installation in progress\n";
 
 /// What a medium holds before an installation.
@@ -67,7 +67,8 @@ pub struct Installation<M> {
 }
 
 impl<M: Medium> Installation<M> {
-    /// Overwrites `medium`, whatever it holds; see [`inspect`]. All input is checked before the first write.
+    /// Begins an installation on `medium`, overwriting any existing data. Use [`inspect`] to check for such data first.
+    /// All input is validated before the first write.
     pub fn begin(medium: M, release: &Release, options: &InstallOptions) -> Result<Self, DiskError> {
         Self::begin_request(medium, release, options, None)
     }

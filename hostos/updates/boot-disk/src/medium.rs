@@ -44,7 +44,8 @@ impl MemoryDisk {
         Self { size: size.next_multiple_of(512), written: BTreeMap::new() }
     }
 
-    /// The numbers of the blocks that were written to, even with zeros, in order. `size` is a multiple of 64 KiB.
+    /// Returns the indices of the blocks that have been written to, even if only with zeros, in ascending order. `size`
+    /// is the block size, which must be a multiple of 64 KiB.
     #[must_use]
     pub fn written_blocks(&self, size: usize) -> Vec<usize> {
         let mut blocks: Vec<usize> = self.written.keys().map(|cluster| cluster * CLUSTER / size).collect();

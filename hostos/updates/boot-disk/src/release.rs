@@ -89,13 +89,14 @@ impl Release {
         ReleaseId { version: self.manifest.version.clone(), digest: hex::encode(Sha256::digest(&self.text)) }
     }
 
-    /// Fails if the release predates boot disks. Such a release has no boot loader, and could not end its own trial
-    /// boot.
+    /// Fails if the release is too old to support boot disks. Such a release has no boot loader, and would be unable to
+    /// confirm or roll back its own trial boot.
     pub fn check_bootable(&self) -> Result<(), DiskError> {
         self.size_of(DISK_INITRAMFS_FILE).map(drop)
     }
 
-    /// The files that an update needs: the kernel, the loader's initramfs, and the initramfs with the root.
+    /// Returns the names of the files that an update needs: the kernel, the small initramfs that the boot loader loads,
+    /// and the full initramfs that contains the root filesystem.
     #[must_use]
     pub fn slot_files(&self) -> [&str; 3] {
         [&self.manifest.kernel, DISK_INITRAMFS_FILE, &self.manifest.initramfs]

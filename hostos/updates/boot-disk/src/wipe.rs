@@ -1,8 +1,8 @@
-//! Resets and erases the disk that a machine runs from.
+//! Resets or erases the disk that a machine runs from.
 //!
-//! Neither operation is possible while the state partition is mounted. So a command records the request on the boot
-//! partition, and PID 1 fulfils it. The request is removed last, so that the next boot repeats the operation after a
-//! power cut.
+//! Neither operation is possible while the state partition is mounted. So a command only records a request on the boot
+//! partition, and PID 1 performs the operation later. The request is removed in the last step, so that the next boot
+//! repeats an operation that a power cut interrupted.
 
 use hostos_api::state_format::UNFORMATTED;
 
@@ -50,15 +50,16 @@ impl<M: Medium> BootDisk<M> {
         Ok(BOOT_VOLUME.read(&self.medium, RESET_CONFIG)?.filter(|config| !config.is_empty()))
     }
 
-    /// Removes the disk's id and the configs, which may hold keys. Each copy of the disk gets a new id from
-    /// [`Self::adopt`].
+    /// Removes the disk's id and its stored Ignition configs, which may hold keys, so that the disk can be copied. Each
+    /// copy gets a new id from [`Self::adopt`].
     pub fn forget_identity(&mut self) -> Result<(), DiskError> {
         BOOT_VOLUME.write(&mut self.medium, CONFIG, b"")?;
         BOOT_VOLUME.write(&mut self.medium, RESET_CONFIG, b"")?;
         self.change_state(|state| state.disk.clear())
     }
 
-    /// Drops the state filesystem and the former config. The old files' blocks are not overwritten.
+    /// Marks the state partition as unformatted, and removes the previous config. The blocks of the old files are not
+    /// overwritten.
     pub fn reset(&mut self) -> Result<(), DiskError> {
         let mut first_block = UNFORMATTED.to_vec();
         first_block.resize(ext4_format::BLOCK_SIZE as usize, 0);
@@ -69,8 +70,9 @@ impl<M: Medium> BootDisk<M> {
 }
 
 impl BootDisk<Device> {
-    /// Erases the configs and everything from the state partition on, and reports progress in percent. The disk still
-    /// boots. If a range cannot be written, the later ranges are still erased before the error is returned.
+    /// Erases the stored configs and everything from the start of the state partition to the end of the disk, reporting
+    /// progress in percent. The disk remains bootable. If a range cannot be written, the later ranges are still erased
+    /// before the error is returned.
     pub fn erase_data(&mut self, mut progress: impl FnMut(u64)) -> Result<(), DiskError> {
         let mut result =
             [CONFIG, RESET_CONFIG].iter().try_for_each(|name| BOOT_VOLUME.write(&mut self.medium, name, b""));

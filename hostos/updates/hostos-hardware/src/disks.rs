@@ -11,7 +11,8 @@ use update_core::paths;
 use crate::{entries_with, text};
 
 const CLASS: &str = "/sys/block";
-/// The size of a sample. It covers the superblock of any filesystem that starts at the sample's offset.
+/// The number of bytes read at each offset when a disk is sampled for data. This is enough to include the superblock of
+/// any filesystem that starts at that offset.
 const SAMPLE: usize = 128 << 10;
 
 pub(crate) fn all() -> Vec<Disk> {
@@ -35,7 +36,8 @@ pub fn is_removable(device: &Path) -> bool {
     text(directory.join("removable")) == "1" || directory.to_string_lossy().contains("/usb")
 }
 
-/// Whether `device` is the medium of the installer that has this kernel command line.
+/// Returns whether `device` is the medium that the installer booted from. `command_line` is the installer's kernel
+/// command line.
 #[must_use]
 pub fn is_installer_medium(device: &Path, command_line: &str) -> bool {
     installer::booted_label(command_line)
@@ -65,8 +67,8 @@ fn describe(device: &Path) -> Disk {
     disk
 }
 
-/// Classifies a disk's contents. This is more thorough than in `hostos install`, because a disk that is listed as empty
-/// is overwritten without confirmation.
+/// Classifies a disk's contents. This check is more thorough than the one in `hostos install`, because a disk that is
+/// reported as empty here is overwritten without confirmation.
 fn content(path: &Path) -> Result<(Content, String), DiskError> {
     let device = Device::open(path)?;
     Ok(match boot_disk::inspect(&device)? {

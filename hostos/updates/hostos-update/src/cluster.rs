@@ -14,8 +14,9 @@ use crate::record::Locks;
 use crate::updater::Updater;
 
 const FLEET_SOCKET: &str = "/run/fleet.sock";
-/// The cluster's CA file. Its presence shows that the machine is in a cluster even while fleetd is down. That matters
-/// because a cluster's machine must never restart without coordinating with the others.
+/// The path of the cluster's CA certificate. If this file exists, the machine belongs to a cluster, even if fleetd is
+/// down. The updater needs to know this, because a machine in a cluster must never restart without coordinating with
+/// the other machines.
 const AUTHORITY: &str = "/var/lib/fleet/tls/ca.pem";
 
 /// The machine's fleetd, if it is in a cluster.
@@ -80,7 +81,8 @@ pub(crate) fn unlock(updater: &mut Updater<'_>) -> Result<()> {
     updater.change(|record| record.locks = None)
 }
 
-/// Sends a request to each lock server. The cluster's lock comes last, because it drains the machine.
+/// Sends a FleetLock request to the external lock server, if one is configured, and then to the cluster. The cluster
+/// comes last, because taking its lock drains the machine.
 fn request(host: &Host, locks: &Locks, path: &str) -> Result<()> {
     let body =
         LockRequest { client_params: LockClient { id: host.machine_id(), group: locks.group.clone() } };

@@ -10,15 +10,17 @@ use serde_json::{Value, json};
 use crate::host::Host;
 
 const HOST_KEY: &str = "/etc/ssh/ssh_host_ed25519_key";
-/// The directories in which `rmachine create --hostos` stores the settings of a server's former system.
+/// The directories in which `rmachine create --hostos` stores settings from the operating system that the server ran
+/// before.
 const KEPT_DIRECTORIES: [&str; 2] = ["/etc/systemd/network", "/etc/ssh/sshd_config.d"];
 const KEPT_PREFIX: &str = "70-kept";
 /// The maximum size of a config that fits on the boot partition.
 const LIMIT: u64 = 32 << 20;
 
-/// Reads a config and translates it to Ignition. The path `-` is standard input. If `key_of` is given, adds that
-/// machine's ssh host key and the network settings of its former system, so that clients can still reach and trust the
-/// computer.
+/// Reads a config and translates it to Ignition. The path `-` means standard input.
+///
+/// If `key_of` is given, adds that machine's ssh host key, and the network settings that were kept from its previous
+/// operating system. Clients can then still reach and trust the computer after the installation.
 pub(crate) fn read(path: &Path, key_of: Option<&Host>) -> Result<Vec<u8>> {
     let text = read_text(path).with_context(|| format!("cannot read {}", path.display()))?;
     let parsed = config_file::parse(text.as_bytes(), path, None)?;

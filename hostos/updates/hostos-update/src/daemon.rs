@@ -27,7 +27,8 @@ const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(120);
 /// How long swarm tasks may take to leave a drained machine.
 const TASK_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long to wait for the boot. It exceeds the time that PID 1 waits for its daemons.
+/// How long the daemon waits for the machine to finish booting. This is longer than PID 1 waits for its own daemons to
+/// start.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(150);
 const BOOT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -38,7 +39,7 @@ pub(crate) struct Daemon<'a> {
     shared: Option<Status>,
     busy_since: Option<Instant>,
     watchdog_runs: bool,
-    /// The countdown that starts once only logged-in users delay an automatic restart.
+    /// The countdown to an automatic restart. It starts when logged-in users are the only remaining reason to wait.
     countdown: Option<Countdown>,
     pub(crate) login_limit: Duration,
 }
@@ -47,7 +48,8 @@ struct LastCheck {
     at: Instant,
     failed: bool,
     note: Option<String>,
-    /// The check's inputs other than the channel. If they change, the next check is due immediately.
+    /// The inputs of the check other than the channel: the text of the settings and key files, and the rejected
+    /// releases. If an input changes, the next check is due immediately.
     inputs: (String, Vec<Rejection>),
 }
 
@@ -83,8 +85,8 @@ impl<'a> Daemon<'a> {
         }
     }
 
-    /// Waits until the boot has finished. A round during the boot would slow it down, and could record a half-started
-    /// machine as an update's baseline.
+    /// Waits until the machine has finished booting. Running a round earlier would slow the boot down, and could record
+    /// a half-started machine as the baseline for an update's health check.
     fn wait_for_boot(&self) {
         let start = Instant::now();
         while !self.host.path(paths::BOOT_REPORT).exists() && start.elapsed() < BOOT_TIMEOUT {

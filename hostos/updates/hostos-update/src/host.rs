@@ -18,7 +18,8 @@ use units_api::{Method, ShutdownAction};
 use update_core::{Boot, Settings, paths};
 
 pub(crate) const SETTINGS: &str = "/etc/rmachine/update.conf";
-/// The file with the owner's release keys. They replace the image's keys, so that a key can be revoked.
+/// The file with the release keys that the machine's owner trusts. These keys replace the image's keys instead of
+/// adding to them, so that the owner can revoke a key.
 pub(crate) const OWN_KEYS: &str = "/etc/rmachine/update-keys.pem";
 pub(crate) const IMAGE_KEYS: [&str; 2] = ["/usr/lib/rmachine/release.pub", "/usr/lib/rmachine/spare.pub"];
 const STATUS: &str = "/run/hostos/update-status.json";

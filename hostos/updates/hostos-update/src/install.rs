@@ -188,7 +188,8 @@ fn check_unused(path: &Path) -> Result<()> {
     exclusive.map(drop).with_context(|| format!("{} is in use; unmount it first", path.display()))
 }
 
-/// Returns the config for the new disk's first boot. `None` means that the disk inherits this machine's state instead.
+/// Returns the config for the new disk's first boot, or `None` if the disk should inherit this machine's state instead.
+/// `line` is the kernel command line.
 fn fresh_config(host: &Host, args: &Install, line: &str) -> Result<Option<Vec<u8>>> {
     if let Some(path) = &args.ignition {
         // The installer generated its key during this boot, so no other computer has it.

@@ -1,6 +1,7 @@
 //! The updater's persistent record, which is stored on the state disk.
 //!
-//! The old and the new release both read this file, in either order. So fields are only ever added, with a default.
+//! After an update or a rollback, a release reads the record that another release wrote. So fields are only ever added,
+//! and each new field has a default.
 
 use std::collections::BTreeMap;
 use std::{fs, io};
@@ -22,10 +23,10 @@ pub(crate) struct Record {
     pub(crate) pending: Option<Pending>,
     /// The parts of the machine that were running before the restart.
     pub(crate) baseline: Baseline,
-    /// The restart locks that may be held. They are recorded before they are requested, and removed after they are
-    /// released.
+    /// The restart locks that this machine may be holding. A lock is recorded before it is requested, and is removed
+    /// from the record after it is released.
     pub(crate) locks: Option<Locks>,
-    /// The rejected releases that have not been reported to a cluster. In a cluster the rejections are stored
+    /// The releases that this machine has rejected and has not reported to a cluster. A cluster stores rejections
     /// centrally, so that one command can lift them for all machines.
     pub(crate) rejected: Vec<Rejection>,
     /// The last rollback.
@@ -54,7 +55,8 @@ pub(crate) enum Urgency {
     Forced,
 }
 
-/// The restart locks that must be released later. They are recorded because the settings may change in the meantime.
+/// Identifies the restart locks that must be released later. This is recorded because the lock settings may change
+/// while the locks are held.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Locks {
     pub(crate) group: String,

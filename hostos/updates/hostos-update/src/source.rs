@@ -30,8 +30,8 @@ pub(crate) struct Offer {
 }
 
 impl Offer {
-    /// The release at a URL or in a directory. Its manifest must have `digest`, or else a trusted signature, and
-    /// must be for this machine's architecture.
+    /// Opens the release at a URL or in a directory. Its manifest must match `digest` if one is given, and must
+    /// otherwise have a trusted signature. The release must also be for this machine's architecture.
     pub(crate) fn open(host: &Host, address: &str, digest: Option<&str>) -> Result<Self> {
         let file = join(address, MANIFEST_FILE);
         let text = match digest {
@@ -99,8 +99,8 @@ pub(crate) enum Lookup {
     HeldBack(String),
 }
 
-/// Looks for a newer release in the machine's channel. Only an automatic update waits for the rollout to reach the
-/// machine.
+/// Looks for a newer release in the machine's channel. An automatic update waits until the rollout reaches this
+/// machine, but a manual update does not.
 pub(crate) fn look_up(
     updater: &mut Updater<'_>,
     settings: &Settings,

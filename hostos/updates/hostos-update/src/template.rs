@@ -13,8 +13,8 @@ use update_core::paths;
 use crate::host::{Host, replace};
 use crate::wipe;
 
-/// The files that hold the machine's identity, and the markers of its first boot. The markers would stop a clone from
-/// applying its own config.
+/// The files to remove when making a template: those that hold the machine's identity, and the markers that record its
+/// first boot. If the markers stayed, a clone would not apply its own config.
 const IDENTITY: [&str; 12] = [
     "/etc/.ignition-result.json",
     "/etc/hostname",
@@ -34,8 +34,8 @@ const NETWORK: &str = "/etc/systemd/network";
 /// The name prefixes of the files that were generated from a provider's data.
 const PROVIDED: [&str; 2] = ["50-cloud-init-", "zz-cloud"];
 
-/// The paths that prevent making a template, each with its description for the error. They hold keys and memberships
-/// that clones must not share, and that cannot be removed without losing something.
+/// The paths whose presence prevents making a template, each with a description for the error message. These paths hold
+/// keys and memberships that clones must not share, and that cannot simply be deleted without losing data or access.
 const OBSTACLES: [(&str, &str); 6] = [
     ("/etc/docker/server-key.pem", "the key of its engine"),
     ("/var/lib/fleet/tls", "its place in a cluster"),

@@ -1,8 +1,8 @@
 //! Applies the steps of an update to the boot disk and the record. The steps are ordered so that a power cut between
 //! any two of them is safe.
 //!
-//! The boot loader learns of an update only right before the restart, so an unplanned restart bypasses neither the
-//! maintenance window nor the lock.
+//! The boot loader is set to try an update only right before the planned restart. An unplanned restart therefore boots
+//! the old release, and cannot apply the update outside the maintenance window or without the lock.
 
 use std::fs::{self, File};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -20,8 +20,9 @@ use crate::record::{Pending, Record, Urgency};
 
 const LOCK: &str = "/run/hostos/update.lock";
 const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
-/// The file that exists if the current boot has armed a trial. It is needed because the boot disk's state is the same
-/// for an armed trial and a failed one.
+/// A marker file that exists if a trial has been armed for the next boot. On the boot disk, a trial that has not
+/// started yet looks the same as a trial that failed. This file distinguishes the two cases, because `/run` is cleared
+/// by a restart.
 const ARMED: &str = "/run/hostos/update-armed";
 
 /// The phase of an update.
@@ -64,8 +65,8 @@ impl<'a> Updater<'a> {
         })
     }
 
-    /// Opens the updater only if no trial is in progress, because commands must not touch a slot that the machine may
-    /// need.
+    /// Opens the updater, and fails if a trial is armed or running. During a trial the machine may need either slot, so
+    /// commands must not write to the slots.
     pub(crate) fn open_steady(host: &'a Host) -> Result<Self> {
         let mut updater = Self::open(host)?;
         ensure!(updater.resume()? == Phase::Steady, "an update is in progress; see `hostos update status`");
@@ -116,7 +117,8 @@ impl<'a> Updater<'a> {
         update_core::kernel_argument(&self.host.read("/proc/cmdline"), "rmachine.chosen").is_some()
     }
 
-    /// If the boot menu started the previous release, marks that release as good and returns it.
+    /// If the user chose the previous release in the boot menu, marks that release as good and returns its id.
+    /// Otherwise returns `None`.
     pub(crate) fn keep_chosen(&mut self) -> Result<Option<ReleaseId>> {
         if !self.is_chosen() || self.disk.state()?.outcome(&self.boot) != Outcome::GoodSlotDamaged {
             return Ok(None);
@@ -181,8 +183,11 @@ impl<'a> Updater<'a> {
         self.record.pending.as_ref().map(|pending| pending.release.clone())
     }
 
-    /// Makes `release` the pending update; `fetch` provides its files if they are needed. The boot loader is not
-    /// informed yet, so an unplanned restart cannot bypass the maintenance window and the lock.
+    /// Makes `release` the pending update, and writes it to the spare slot unless it is already pending. `fetch` is
+    /// called first to provide the release's files.
+    ///
+    /// The boot loader is not yet set to try the update, so an unplanned restart cannot apply it outside the
+    /// maintenance window or without the lock.
     pub(crate) fn stage(
         &mut self,
         release: &Release,
@@ -282,8 +287,8 @@ impl<'a> Updater<'a> {
     }
 }
 
-/// The reason that is recorded for a manual rollback. Do not reword it: the text is stored on disk, and the release in
-/// the other slot also compares against it.
+/// The reason that is recorded for a manual rollback. Do not reword it: the text is stored on disk, and other releases
+/// recognize a manual rollback by comparing the stored text with their own copy of this constant.
 const BY_HAND: &str = "requested with `hostos update rollback`";
 
 /// Waits until no other command writes to a boot disk.

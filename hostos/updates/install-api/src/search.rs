@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 /// The UDP port on which installers listen.
 pub const PORT: u16 = 23760;
 
-/// The size of a request, and the maximum size of a response, so that forged requests cannot amplify traffic.
+/// The size of a request, and the maximum size of a response. Since a response is never larger than its request,
+/// requests with a forged sender cannot be used to amplify traffic.
 pub const DATAGRAM_SIZE: usize = 1200;
 
 const REQUEST: &[u8] = b"rmachine installer?\n";

@@ -10,14 +10,14 @@ use serde::{Deserialize, Serialize};
 /// The manifest feature of images that another Linux can start by kexec.
 pub const IMAGE_FEATURE: &str = "takeover";
 
-/// The release's file with the static program that starts the release by kexec.
+/// The name of the release's file that holds a static program, which boots the release with kexec.
 pub const KEXEC_FILE: &str = "kexec.zst";
 
 /// The file of a release that holds its [`Drivers`].
 pub const DRIVERS_FILE: &str = "drivers.json";
 
-/// The path of the appended directory in the installer. `/dev` is the only mount of the initramfs that can hold files
-/// and stays mounted.
+/// The path at which the installer finds the appended directory. It is under `/dev` because no other mount of the
+/// initramfs can hold files and also stays mounted.
 pub const DIRECTORY: &str = "/dev/.takeover";
 
 /// The installer's config in [`DIRECTORY`].

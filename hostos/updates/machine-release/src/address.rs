@@ -19,8 +19,9 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Returns the origin that was compiled in, if any. Returns `None` if the program was built to trust another key. A
-    /// debug build also returns `None`, which keeps tests off the network.
+    /// Returns the origin that was compiled in, if there is one. Returns `None` if `trusted_key`, the key that the
+    /// program was built to trust, is not the origin's key. A debug build always returns `None`, so that tests do not
+    /// use the network.
     #[must_use]
     pub fn built_in(trusted_key: Option<&str>) -> Option<Self> {
         let origin = Self {
@@ -35,7 +36,8 @@ impl Origin {
     }
 }
 
-/// The address of the image `name`, such as `vm`. A server has flat names if its address contains `{version}`.
+/// Returns the URL of the image `name`, such as `vm`. If `server` contains `{version}`, the server is taken to have no
+/// directories within a release, and the image's name becomes a prefix of the file names.
 #[must_use]
 pub fn image_url(server: &str, version: &str, name: &str) -> String {
     let server = server.trim_end_matches('/');

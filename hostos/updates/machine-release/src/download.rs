@@ -130,7 +130,8 @@ fn unreachable(url: &str, source: reqwest::Error) -> ReleaseError {
     ReleaseError::Unreachable { url: url.to_owned(), source: source.without_url() }
 }
 
-/// Fetches one file, resuming an earlier download. Starts over if the partial file belongs to another release.
+/// Fetches one file, resuming an earlier download. If the resumed file fails verification, for example because its
+/// first part came from another release, downloads the whole file again.
 pub async fn fetch_file(
     client: &Client,
     url: &str,

@@ -1,8 +1,8 @@
 //! Downloads a release of the host image into a directory, verifying the manifest's signature and each file's digest
 //! before anything is trusted.
 //!
-//! A release on a server is the directory that `cargo xtask release` writes, as plain files. A download that was
-//! cut is continued where it ended. [`publish`] writes such directories, and the channels that machines follow.
+//! On a server, a release is the directory of plain files that `cargo xtask release` writes. An interrupted download is
+//! resumed. [`publish`] writes such directories, and the channels that machines follow.
 
 mod address;
 mod download;

@@ -112,8 +112,8 @@ impl Settings {
         Ok(())
     }
 
-    /// Returns the trial settings for a new release. The watchdog's timeout includes extra time for the boot, so that a
-    /// failing health check can report its reason before the watchdog resets the machine.
+    /// Returns the trial settings for a new release. The watchdog's timeout is the health check's time limit plus extra
+    /// time for booting. A failing health check can therefore report its reason before the watchdog resets the machine.
     #[must_use]
     pub fn trial(&self) -> Trial {
         let limit = self.health_timeout.saturating_mul(2).saturating_add(self.health_settle);

@@ -51,7 +51,8 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// The maximum number of tries. GRUB has no arithmetic, so its script lists each number.
+    /// The maximum number of tries. The limit exists because GRUB has no arithmetic, so its script needs a separate
+    /// case for each number.
     pub const MAX_TRIES: u8 = 3;
 }
 
@@ -146,7 +147,8 @@ impl BootState {
         environment_block(&variables, SECTOR)
     }
 
-    /// Sets the remaining tries to zero. The trial stays recorded, so that the old release detects the rollback.
+    /// Sets the remaining tries to zero, so that the next boot starts the old release. The trial stays recorded, so
+    /// that the old release can detect the rollback.
     pub fn give_up_trial(&mut self) {
         self.trial = self.trial.map(|trial| Trial { tries: 0, ..trial });
     }
@@ -178,7 +180,7 @@ pub enum Outcome {
     OnTrial,
     /// An update was tried, and the loader returned to the good slot.
     RolledBack,
-    /// The loader could not load the good slot and took the other as its last resort.
+    /// The boot loader could not load the good slot, and fell back to the other slot.
     GoodSlotDamaged,
 }
 

@@ -129,8 +129,9 @@ impl Streams {
         command
     }
 
-    /// Flushes standard output so that `tail -f | awk` shows each line immediately. Does nothing while a command such
-    /// as `sort` is open, to keep the same order of output as other awks.
+    /// Flushes standard output before awk waits for input, so that `tail -f | awk` shows each line immediately. Does
+    /// nothing while a pipe to a command such as `sort` is open, so that awk's output and the command's output appear
+    /// in the same order as with other awks.
     pub(crate) fn flush_before_waiting(&mut self) -> Result<(), Error> {
         if self.outputs.values().any(|(_, child)| child.is_some()) { Ok(()) } else { self.flush_stdout() }
     }

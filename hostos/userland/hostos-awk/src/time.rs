@@ -25,7 +25,8 @@ pub(crate) fn format(format: &[u8], seconds: f64, is_utc: bool) -> Result<String
         .map_err(|error| Error::Failed(format!("strftime: {error}")))
 }
 
-/// Reads `YEAR MONTH DAY HOUR MINUTE SECOND [DST]`. A part beyond its range carries over into the next.
+/// Parses the argument of `mktime`, `YEAR MONTH DAY HOUR MINUTE SECOND [DST]`, into seconds since 1970. A value that is
+/// out of range carries over into the next larger unit.
 pub(crate) fn parse(text: &[u8], is_utc: bool) -> Option<f64> {
     let parts: Vec<i64> =
         shown(text).split_whitespace().map_while(|part| part.parse::<i32>().ok()).map(i64::from).collect();

@@ -59,7 +59,8 @@ pub(crate) async fn within<T>(
     tokio::time::timeout(limit, reply).await.map_err(late)
 }
 
-/// Builds the HTTP request. `proxy` is a forwarding proxy, which receives the request itself.
+/// Builds the HTTP request. `proxy` is set if the request is sent to a forwarding proxy instead of directly to the
+/// server.
 async fn message(
     url: &Url,
     request: &Request,

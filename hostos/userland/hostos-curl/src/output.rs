@@ -96,8 +96,8 @@ impl Output {
         self.regular_file().map_or(Ok(()), fs::remove_file)
     }
 
-    /// Returns the output path if it is a regular file. Excludes paths such as `/dev/stdout`, because the transfer does
-    /// not own the file behind them.
+    /// Returns the output path if it names a regular file. Paths such as `/dev/stdout` give `None` even if they lead to
+    /// a regular file, because the transfer does not own that file.
     fn regular_file(&self) -> Option<&Path> {
         self.path.as_deref().filter(|path| path.is_file() && path.parent() != Some(Path::new("/dev")))
     }

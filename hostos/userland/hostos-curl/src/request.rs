@@ -203,8 +203,11 @@ impl Request {
     }
 }
 
-/// Returns the path and query as written in `text`, because parsing escapes quotes and braces and turns backslashes
-/// into slashes. `url` is `parsed` plus anything that the options appended.
+/// Returns the request's path and query as the user wrote them in `text`. The parsed URL cannot be used for this,
+/// because parsing escapes quotes and braces and turns backslashes into slashes.
+///
+/// `parsed` is the result of parsing `text`. `url` is `parsed` plus anything that the options appended, and that
+/// addition is appended to the result too.
 pub(crate) fn written_target(text: &str, parsed: &Url, url: &Url) -> Option<String> {
     const REJECTED_BY_HYPER: &AsciiSet = &CONTROLS.add(b'"').add(b'<').add(b'>').add(b'`');
     let text =

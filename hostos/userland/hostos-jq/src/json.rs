@@ -196,8 +196,8 @@ impl Style {
     }
 }
 
-/// Formats a number with the fewest digits that identify it. Uses an exponent instead of more than 15 trailing or 3
-/// leading zeros.
+/// Formats a number with the fewest digits that parse back to the same value. Uses an exponent if plain notation would
+/// need more than 15 trailing zeros, or more than 3 zeros directly after the decimal point.
 fn number(value: f64) -> String {
     if value.is_nan() {
         return "null".to_owned();

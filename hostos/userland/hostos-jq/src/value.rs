@@ -15,7 +15,8 @@ pub(crate) enum Value {
     #[default]
     Null,
     Bool(bool),
-    /// A number. An integer that may not fit in a double, such as an ID, also keeps its original digits.
+    /// A number. For an integer that a double may not represent exactly, such as an ID, the second field keeps the
+    /// original digits.
     Number(f64, Option<Rc<str>>),
     String(Rc<str>),
     Array(Rc<Vec<Value>>),

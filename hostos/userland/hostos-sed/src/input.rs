@@ -104,7 +104,8 @@ impl<'a> Input<'a> {
 }
 
 impl Drop for Input<'_> {
-    /// Rewinds over unused input, so that `cat` in `(sed 1q; cat) < file` continues after the last line read.
+    /// Seeks back over input that was buffered but not used, so that `cat` in `(sed 1q; cat) < file` continues after
+    /// the last line that sed read.
     fn drop(&mut self) {
         if let Some((_, reader)) = &mut self.open {
             let _ = reader.stream_position().and_then(|at| reader.get_mut().seek(io::SeekFrom::Start(at)));

@@ -28,7 +28,7 @@ Usage: sed [OPTION]... {SCRIPT | -e SCRIPT | -f FILE} [FILE]...
       --help, --version
 ";
 
-/// The version text. Scripts look for `GNU` in it to choose between `-i` and `-i ''`.
+/// The version text. It contains `GNU`, because scripts look for that word to choose between `-i` and `-i ''`.
 const VERSION: &str =
     concat!("sed (rmachine) ", env!("CARGO_PKG_VERSION"), ", compatible with GNU sed 4.9\n");
 

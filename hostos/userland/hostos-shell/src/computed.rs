@@ -145,7 +145,8 @@ fn groups() -> Value {
     Value::list([primary].into_iter().chain(others).map(decimal))
 }
 
-/// Returns an unpredictable number. Subshells share the hasher's random key, so the PID and the time are mixed in.
+/// Returns an unpredictable number. The PID and the time are hashed, because subshells inherit the hasher's random key
+/// and would otherwise return the same numbers.
 fn unpredictable() -> u32 {
     RandomState::new().hash_one((process::own_id(), time::now())) as u32
 }

@@ -8,8 +8,8 @@ use crate::sys::fd;
 
 /// The lowest descriptor that the shell may allocate. Lower numbers are reserved for scripts.
 pub(crate) const FIRST_FREE: RawFd = 10;
-/// The lowest number of a private descriptor, if the limit on open files allows. Leaving the numbers below it free
-/// gives `{name}>file` the same numbers as in bash.
+/// The lowest number for a private descriptor, unless the limit on open files is too low for it. The numbers below it
+/// stay free, so that `{name}>file` allocates the same numbers as in bash.
 const FIRST_PRIVATE: RawFd = 30;
 
 #[derive(Default)]

@@ -55,8 +55,9 @@ impl Call {
         out.flush()
     }
 
-    /// Prints the records that `read` finds, and returns the last cursor. Signals are blocked until the cursor is
-    /// saved, so that the next run does not repeat these records.
+    /// Prints the records that `read` finds, and returns the cursor of the last printed record. With `--cursor-file`,
+    /// termination signals are blocked until that cursor is saved, so that the next run does not print these records
+    /// again.
     fn print(
         &self,
         out: &mut impl Write,

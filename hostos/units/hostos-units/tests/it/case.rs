@@ -20,7 +20,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The directory of the cases. The path is also valid in the tests of units-core, which include this file.
+/// The directory of the test cases. The path goes through `../hostos-units`, so that it is also valid in the tests of
+/// units-core, which include this file.
 const CASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../hostos-units/tests/it/cases");
 
 /// The system that a script runs against: systemd, our supervisor, or its core on a fake host.

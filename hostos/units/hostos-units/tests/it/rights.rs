@@ -7,7 +7,8 @@ use std::process::{Command, Output};
 
 use crate::world::World;
 
-/// The id of the user `daemon`, which acts as an administrator. It is in the group `daemon` on every Linux system.
+/// The uid and gid of the user `daemon`, whom the tests use as an administrator. That user is in the group `daemon` on
+/// every Linux system.
 const ADMIN: u32 = 1;
 const NOBODY: u32 = 65_534;
 

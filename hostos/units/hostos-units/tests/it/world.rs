@@ -53,7 +53,8 @@ impl World {
         Some(Self::start(Command::new(PROGRAM), &cgroup, arguments))
     }
 
-    /// Starts our supervisor with a plain directory as its cgroup, so that the test can write the kernel's files.
+    /// Starts our supervisor with a plain directory in place of its cgroup, so that the test can fake the files that
+    /// the kernel would provide there.
     pub(crate) fn with_directory(cgroup: &Path, arguments: &[&str]) -> Self {
         Self::start(Command::new(PROGRAM), cgroup, arguments)
     }

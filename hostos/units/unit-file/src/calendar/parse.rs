@@ -345,7 +345,8 @@ impl Part {
         }
     }
 
-    /// Returns whether the part lies within the bounds, including at least one repetition if it repeats.
+    /// Returns whether the part's values lie between `low` and `high`. A repeating part must also have room to repeat
+    /// at least once.
     fn is_within(&self, low: i64, high: i64, from_end: bool) -> bool {
         let within = |value: i64| (low..=high).contains(&value);
         let once_more = match self.stop {

@@ -178,8 +178,8 @@ fn first_choice(allow: bool) -> Choice<(i64, Option<Stop>)> {
     Choice { allow, items: always.into_iter().map(|number| (number, None)).collect() }
 }
 
-/// Returns whether `SystemCallArchitectures=` is set, which restricts the unit to native programs. Other listed
-/// architectures cause a warning, because every filter rejects them.
+/// Returns whether `SystemCallArchitectures=` is set, which restricts the unit to native programs. Warns about each
+/// listed architecture other than the native one, because our seccomp filters always reject foreign programs.
 fn architectures(section: &Section<'_>) -> bool {
     const KEY: &str = "SystemCallArchitectures";
     let native = if cfg!(target_arch = "aarch64") { "arm64" } else { "x86-64" };

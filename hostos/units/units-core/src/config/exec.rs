@@ -180,8 +180,8 @@ fn inside(name: &str) -> Option<String> {
     (!leaves && !parts.is_empty()).then(|| parts.join("/"))
 }
 
-/// Parses `WorkingDirectory=`. A relative path is ignored if it has the prefix `-`, and is otherwise reported by
-/// [`ExecConfig::fatal`].
+/// Parses `WorkingDirectory=` into the path and whether it may be missing (prefix `-`). A relative path with that
+/// prefix gives `None`. A relative path without the prefix is returned, so that [`ExecConfig::fatal`] can report it.
 fn working_directory(text: &str) -> Option<(String, bool)> {
     let (path, missing) = optional(text);
     let known = path.starts_with('/') || path == "~";

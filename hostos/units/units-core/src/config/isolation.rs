@@ -1,5 +1,6 @@
-//! Parses the isolation keys that are missing from [`Sandbox`](super::sandbox::Sandbox) because no field can be added
-//! to that public struct. Also rejects units that use unsupported isolation keys.
+//! Parses the isolation keys that [`Sandbox`](super::sandbox::Sandbox) does not cover. They have their own struct
+//! because `Sandbox` is public and cannot gain fields. This module also rejects units that use unsupported isolation
+//! keys.
 
 use std::path::PathBuf;
 
@@ -10,7 +11,8 @@ use super::sandbox::paths;
 use super::table::directives;
 
 directives! {
-    /// The namespaces to join, and the inputs of the mount plan other than the path lists.
+    /// The isolation settings that `Sandbox` does not hold: the namespaces to join, and further inputs of the mount
+    /// plan.
     #[derive(Clone, Debug, Default)]
     #[non_exhaustive]
     pub struct Isolation;
@@ -65,7 +67,8 @@ pub(crate) fn check(section: &Section<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Reads a boolean key without warnings, because another table reads the same key and warns.
+/// Returns the last value of a boolean key, without warning if it is invalid. Another directive table reads the same
+/// key and already gives that warning.
 fn last_flag(section: &Section<'_>, key: &str) -> Option<bool> {
     parse_bool(&section.text(key)?)
 }

@@ -340,7 +340,8 @@ fn service_type(section: &Section<'_>, has_start: bool) -> ServiceType {
     explicit.unwrap_or(if has_start { ServiceType::Simple } else { ServiceType::Oneshot })
 }
 
-/// Returns the default OOM policy. A service with a delegated cgroup manages its processes itself.
+/// Returns the default OOM policy. It is `stop`, except that a service with a delegated cgroup gets `continue`, because
+/// such a service manages its processes itself.
 fn default_oom_policy(resources: &Resources) -> OomPolicy {
     if resources.delegate { OomPolicy::Continue } else { OomPolicy::Stop }
 }

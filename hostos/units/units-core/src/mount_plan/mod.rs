@@ -151,7 +151,8 @@ fn take_topmost(pending: &mut Vec<Mount>, tree: &Tree<'_>) -> Result<Option<(Pat
     Ok(paths.into_iter().zip(0..).min().map(|(path, index)| (path, pending.remove(index))))
 }
 
-/// Adds a mount with its mount point. Returns whether the path is a mount afterwards.
+/// Adds the steps that mount `mount` at `path`, creating the mount point if necessary. Returns whether `path` has a
+/// mount afterwards, which is false if the mount was skipped.
 fn place(tree: &mut Tree<'_>, host: &Tree<'_>, path: &Path, mount: &Mount) -> Result<bool, String> {
     if tree.is_inaccessible(path) {
         return Ok(false);

@@ -49,9 +49,11 @@ pub(super) struct Rule {
 }
 
 impl Request {
-    /// Builds the request, or returns `None` if the service uses the host's mounts. `private_tmp` contains `tmp` and
-    /// `var-tmp`. `credentials` is the service's subdirectory of the shared credentials directory. Neither has to exist
-    /// unless the service uses it.
+    /// Builds the request, or returns `None` if the service needs no mounts of its own.
+    ///
+    /// `private_tmp` is the host directory with the service's `tmp` and `var-tmp` directories. `credentials` is the
+    /// service's subdirectory of the shared credentials directory. Each of the two paths has to exist only if the
+    /// service uses it.
     pub fn new(
         config: &ServiceConfig,
         options: &Options,
@@ -142,7 +144,8 @@ impl Request {
         }
     }
 
-    /// Adds the kernel's filesystems and the supervisor's socket to a root that is not the host's.
+    /// Adds mounts for the kernel's filesystems and the supervisor's socket. A service needs them if it has its own
+    /// root directory.
     fn furnish_root(&mut self, config: &ServiceConfig, options: &Options) {
         if !config.isolation.declines_api {
             let if_missing = if config.exec.sandbox.mount_api { IfMissing::Create } else { IfMissing::Skip };

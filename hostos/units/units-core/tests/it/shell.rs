@@ -24,7 +24,8 @@ pub(crate) struct Process {
 }
 
 impl Fake {
-    /// Returns the script that a command's process will run. This host has no users, and no files under `/no`.
+    /// Returns the script that simulates a command's process. The fake host has no users and no files under `/no`, so a
+    /// command with `User=` or with a program under `/no` exits with an error.
     pub(crate) fn script(&self, launch: &Launch<'_>) -> Result<String, String> {
         let exec = &launch.config.exec;
         let missing =

@@ -62,7 +62,8 @@ impl<F: FnMut(MemoryDisk)> Medium for Cutting<F> {
     }
 }
 
-/// Returns the version that the loader starts. The fallback slot must be complete or absent.
+/// Returns the version that the boot loader would start from this disk. Also asserts that the other slot is either
+/// complete or empty.
 fn boots(disk: MemoryDisk) -> String {
     let disk = BootDisk::open(disk).unwrap();
     let slot = disk.state().unwrap().next_slot();

@@ -13,7 +13,8 @@ use super::{Machine, new_key};
 use crate::commands::{self, Apply};
 use crate::host::{OWN_KEYS, now};
 
-/// Serves the machine's source with ranges, and reports each request. Paths without a file get FleetLock's refusal.
+/// Serves the machine's release source over HTTP, with support for range requests. Returns the URL and a channel that
+/// receives each request. A path without a file gets FleetLock's `lock_held` error.
 fn serve(machine: &Machine) -> (String, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());

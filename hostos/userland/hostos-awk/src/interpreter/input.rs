@@ -83,8 +83,8 @@ impl<'a> Interpreter<'a> {
         self.action(&self.program.end_file)
     }
 
-    /// Opens the next input file, or skips it if it is a directory or `BEGINFILE` runs `nextfile`. Returns false if no
-    /// file is left.
+    /// Opens the next input file, and returns false if no file is left. The file is skipped if it is a directory, or if
+    /// `BEGINFILE` runs `nextfile`.
     fn open_next_file(&mut self) -> Result<bool> {
         let Some(name) = self.next_file_name()? else { return Ok(false) };
         self.input.has_had_file = true;

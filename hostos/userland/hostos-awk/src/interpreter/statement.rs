@@ -15,7 +15,8 @@ pub(super) enum Flow {
 }
 
 impl Flow {
-    /// Given how a loop's body ended, returns how the loop ends, or `None` if the loop continues.
+    /// Converts the control flow at the end of a loop's body to the control flow after the loop. Returns `None` if the
+    /// loop continues.
     fn ends_loop(self) -> Option<Self> {
         match self {
             Self::Normal | Self::Continue => None,

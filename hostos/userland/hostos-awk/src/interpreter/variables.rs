@@ -220,7 +220,8 @@ impl<'a> Interpreter<'a> {
         }
     }
 
-    /// Returns the array that a variable holds or may later hold, or `None` if the variable is a scalar.
+    /// Returns the array that a variable holds, or `None` if the variable is a scalar. An unset variable is given an
+    /// empty array first.
     pub(super) fn shared(&mut self, variable: Variable) -> Option<Rc<Array>> {
         let is_count = matches!(variable, Variable::Global(index) if index == Special::Nf as usize);
         let cell = self.cell(variable);

@@ -30,7 +30,8 @@ const POSIX: &[Row] = &[
     ("toupper", ToUpper, 1, 1),
 ];
 
-/// The functions that gawk adds. A portable program may use these names for its own variables and functions.
+/// The functions that gawk adds to POSIX. Their names are not reserved, because a POSIX program may use them for its
+/// own variables and functions.
 const GAWK: &[Row] = &[
     ("and", Bits(|a, b| a & b), 2, usize::MAX),
     ("asort", Sort { by_index: false }, 1, 3),

@@ -39,7 +39,8 @@ impl Shell {
         Ok(0)
     }
 
-    /// Returns whether to detach a background command's input. Without job control, the command could otherwise read
+    /// Returns whether a background command's standard input should be `/dev/null`. This is the case without job
+    /// control, unless an enclosing command has redirected the input. The background command could otherwise consume
     /// the shell's input.
     pub(super) fn detaches_input(&self) -> bool {
         !self.is_on(Flag::Monitor) && !self.position.has_redirected_input

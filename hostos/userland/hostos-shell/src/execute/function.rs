@@ -107,8 +107,8 @@ impl Shell {
         })
     }
 
-    /// Runs commands in a new call frame. The caller's `hidden` traps are suspended, unless an option makes them
-    /// inherited.
+    /// Runs commands in a new call frame. The traps listed in `hidden` are suspended during the call, unless a shell
+    /// option makes calls inherit them.
     fn in_frame(
         &mut self,
         fields: &[Bytes],

@@ -51,8 +51,8 @@ fn stack_address() -> usize {
     (&raw const marker).addr()
 }
 
-/// Returns the stack limit for commands. A third of the stack is reserved for the environment, the parser and
-/// arithmetic; the last two have their own limits.
+/// Returns the lowest stack address that nested commands may reach. A third of the stack is reserved for the
+/// environment, the parser and arithmetic. The parser and arithmetic limit their own depth.
 pub(crate) fn stack_limit() -> usize {
     let size = getrlimit(Resource::RLIMIT_STACK).map_or(8 << 20, |(soft, _)| soft.min(256 << 20));
     stack_address().saturating_sub(size as usize / 3 * 2)
@@ -100,8 +100,8 @@ impl Shell {
         outcome
     }
 
-    /// Runs a negated pipeline. `!` suspends `set -e` only if it is already on, so `! (set -e; …)` stops at its first
-    /// failure.
+    /// Runs a pipeline that starts with `!`. The `!` suspends `set -e` only if that option is on when the pipeline
+    /// starts. So in `! (set -e; …)`, the subshell still stops at its first failure.
     fn run_negated(&mut self, commands: &[Rc<Command>]) -> Outcome {
         let run = |shell: &mut Self| shell.run_stages(commands, Turn::Inner, |_, status, _| Ok(status));
         let status = if self.is_on(Flag::ErrExit) { self.as_condition(run)? } else { run(self)? };

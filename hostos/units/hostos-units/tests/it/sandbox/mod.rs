@@ -69,7 +69,8 @@ fn differences(theirs: &str, ours: &str) -> Vec<String> {
     found
 }
 
-/// Gives this test private mounts, and creates the files that the keys refer to.
+/// Gives this test its own mount namespace, and creates the files that the sandbox keys refer to. Returns false if the
+/// namespace cannot be created.
 fn prepare() -> bool {
     if !test_kit::own_mounts() {
         return false;
@@ -78,7 +79,8 @@ fn prepare() -> bool {
     true
 }
 
-/// Runs the probe for the pairs whose first key is selected. A key is also paired with itself.
+/// Runs `probe.sh` under each pair of sandbox keys whose first key `selects` accepts, and returns one line of results
+/// per pair. Each key is also paired with itself.
 fn observe(world: &World, selects: fn(&str) -> bool) -> Vec<String> {
     let keys = read("keys.txt");
     let keys: Vec<_> = keys.lines().filter_map(|line| line.split_once(' ')).collect();
