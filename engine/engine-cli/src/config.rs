@@ -343,7 +343,8 @@ pub(crate) fn update(options: &Options<'_>) -> Result<Option<Value>, CliError> {
     Ok(any.then_some(body))
 }
 
-/// Builds the endpoint settings for a named network in which the container has its own address or aliases.
+/// Builds the endpoint settings that carry `--ip` and `--network-alias`, keyed by the network's name. Empty if neither
+/// flag is given.
 fn endpoints(options: &Options<'_>) -> Map<String, Value> {
     let network = options.text("network");
     let ip = options.text("ip");

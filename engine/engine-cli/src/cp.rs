@@ -143,7 +143,8 @@ fn extract_options(flags: Flags) -> ExtractOptions {
     ExtractOptions { owner: (!flags.archive).then(own), ..ExtractOptions::default() }
 }
 
-/// Unpacks an entry whose name in the archive differs from `target`. The entry is first extracted beside the target.
+/// Unpacks an archive whose top entry is called `name`, and stores that entry as `target`. The entry is extracted into
+/// a temporary directory beside `target`, and then renamed.
 fn unpack_as(target: &Path, name: &OsStr, tar: &mut impl io::BufRead, flags: Flags) -> Result<(), CliError> {
     let parent = target.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
     if !parent.is_dir() {

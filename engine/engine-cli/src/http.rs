@@ -61,8 +61,7 @@ impl Client {
         }
     }
 
-    /// Returns a client that uses the newest API version that the engine serves, because that version has every field
-    /// of a service.
+    /// Returns a client that uses the engine's newest API version. Older versions lack some fields of a service.
     pub(crate) fn recent(&self) -> Client {
         Client { version: engine_api::API_VERSION, ..self.clone() }
     }

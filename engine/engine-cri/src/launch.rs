@@ -271,7 +271,8 @@ fn add_mounts(
     Ok(())
 }
 
-/// Copies the image's directory `target` to the path `inside` within a pod's volume, unless that path exists.
+/// Creates the directory `inside` in a pod's volume, and fills it with the files that the image has at `target`. Does
+/// nothing if `inside` already exists.
 fn create_nested_volume(cri: &Cri, id: &str, target: &str, volume: &Path, inside: &str) -> io::Result<()> {
     let volume = SafeRoot::open(volume)?;
     if volume.handle_nofollow(inside).is_ok() {

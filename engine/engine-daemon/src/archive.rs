@@ -200,8 +200,9 @@ impl Daemon {
     }
 }
 
-/// Whether a path of a running container is in, or contains, one of the runtime's mounts. The runtime mounts only at
-/// `/proc`, `/sys` and `/dev`, but a symbolic link may lead there from anywhere.
+/// Whether a path in a running container is inside one of the runtime's mounts, or contains such a mount. The runtime
+/// mounts only at `/proc`, `/sys` and `/dev`, but the path is resolved first, because a symbolic link may lead there
+/// from anywhere.
 fn meets_runtime(live: &SafeRoot, path: &str) -> bool {
     const PROC: i64 = 0x9fa0;
     const SYSFS: i64 = 0x6265_6572;
@@ -221,8 +222,8 @@ fn meets_runtime(live: &SafeRoot, path: &str) -> bool {
     is_top || matches!(kind, PROC | SYSFS) || found("/dev").is_some_and(|dev| dev.1 == device)
 }
 
-/// Checks that a client may write to a directory. The check also holds for a directory that was reached through a
-/// symbolic link.
+/// Checks that a client may write to a directory. It examines the file system of the open directory, not the path, so a
+/// symbolic link cannot bypass it.
 fn check_writable(root: &SafeRoot, directory: BorrowedFd<'_>, readonly_rootfs: bool) -> Result<()> {
     let top = open_dir(root, Path::new("/"))?;
     let device =

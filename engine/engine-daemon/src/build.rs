@@ -415,8 +415,9 @@ impl Output {
     }
 }
 
-/// Restricts a step's network files as BuildKit does, so that no write is silently lost: `hostname` comes from the
-/// image, and the others are read-only.
+/// Restricts a step's network files as BuildKit does. These files are mounts, so a write to them would silently be
+/// missing from the image. `/etc/hostname` is therefore not mounted at all, and `/etc/hosts` and `/etc/resolv.conf` are
+/// read-only.
 fn restrict_network_files(mounts: &mut Vec<Mount>) {
     mounts.retain(|mount| mount.target != "/etc/hostname");
     for mount in mounts {

@@ -72,8 +72,11 @@ impl Daemon {
         Ok(dirfd::open_directory_in(root.as_fd(), Path::new(path.trim_start_matches('/'))).is_ok())
     }
 
-    /// Gives a tmpfs without a mode the mode of the directory that it covers, so that `--tmpfs /run` is not
-    /// world-writable. This happens at creation, because later the mount point exists even if the image lacks it.
+    /// Sets the mode of a tmpfs to the mode of the directory that it covers, unless the user gave a mode. This keeps
+    /// `--tmpfs /run` from being world-writable.
+    ///
+    /// It must run when the container is created. Later the mount point always exists, so there is no way to tell
+    /// whether the directory came from the image.
     pub(super) fn inherit_mode(&self, id: &str, mount: &mut Mounted) -> Result<()> {
         let has_mode = mount.data.split(',').any(|option| option.starts_with("mode="));
         let is_of_image =

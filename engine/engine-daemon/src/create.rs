@@ -29,7 +29,8 @@ use super::{BoxFuture, Daemon};
 /// disk.
 const DATA_SYNC: Duration = Duration::from_secs(5);
 
-/// Directories that identify the file systems of newly populated volumes, which must be synced.
+/// The file systems that must be synced because a volume on them was just populated. Each is identified by one of its
+/// directories.
 type Filled = BTreeSet<PathBuf>;
 
 /// A container, and warnings about settings that could not be applied.

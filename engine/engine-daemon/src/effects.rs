@@ -188,8 +188,8 @@ pub(super) fn exit_of(exit: &engine_runtime::Exit) -> Exit {
     Exit { code: exit.code, oom_killed: exit.oom_killed, at: exit.finished_at }
 }
 
-/// Returns `outcome`, but ignores its error if the program is exiting anyway, because an exiting program needs no
-/// signal.
+/// Returns `outcome`, the result of signalling `program`. An error is ignored if the program has exited or exits within
+/// a second, because the signal is then no longer needed.
 async fn unless_ended(outcome: Result<(), RuntimeError>, program: &engine_runtime::Container) -> Result<()> {
     const EXIT_REPORT: Duration = Duration::from_secs(1);
     let Err(error) = outcome else { return Ok(()) };

@@ -285,8 +285,8 @@ impl Daemon {
     }
 }
 
-/// Formats a session's command for events: the program, a space and the arguments. The space remains even without
-/// arguments.
+/// Formats a session's command for events: the program, a space and the arguments. The space is present even if there
+/// are no arguments.
 fn action_text(session: &ExecSession) -> String {
     let (program, arguments) = session.config.cmd.split_first().expect("checked when it was made");
     format!("{program} {}", arguments.join(" "))

@@ -176,8 +176,8 @@ impl Daemon {
         })
     }
 
-    /// Writes the items that [`Store::plan_save`] found for `names` as an archive. The writing thread ends when the
-    /// archive is complete or the reader is dropped.
+    /// Writes an archive of `items`, which [`Store::plan_save`] found for `names`, on a separate thread. The thread
+    /// ends when the archive is complete or the pipe's reader is dropped.
     pub fn save_images(&self, names: &[String], items: Vec<SaveItem>, mut out: PipeWriter) {
         let store = self.store.clone();
         let ids: Vec<_> =

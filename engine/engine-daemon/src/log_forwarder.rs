@@ -35,10 +35,12 @@ const READ_INTERVAL: Duration = Duration::from_millis(25);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for connecting to a server. After the container has exited, it also applies to sending a line.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How long lines are still sent after the container has exited, in multiples of [`TIMEOUT`].
+/// The longest time for which the forwarder keeps sending lines after the container has exited, in multiples of
+/// [`TIMEOUT`].
 const ROUNDS_AFTER_END: u32 = 30;
 
-/// The time when the shim exited. Later lines belong to the container's next run.
+/// The time when the shim exited. Log lines with a later timestamp belong to the container's next run, and are not
+/// forwarded.
 static ENDED: OnceLock<Nanos> = OnceLock::new();
 static SENT: AtomicU64 = AtomicU64::new(0);
 

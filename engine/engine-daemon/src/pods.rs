@@ -1,9 +1,9 @@
 //! The engine services that Kubernetes pods use. engine-cri owns the pods' records and life cycle.
 //!
 //! Pods share the runtime and the image store with Docker's containers, but are managed separately. The engine knows
-//! only their IDs (the files in [`Daemon::pod_records`]), the images that they use, and the images that only pods have
-//! pulled. kubelet may garbage-collect only that last group. An image leaves the group when it is pulled, loaded or
-//! tagged through the Docker API.
+//! only the pods' IDs (the files in [`Daemon::pod_records`]), which images they use, and which images only pods have
+//! pulled. kubelet may garbage-collect an image only if nothing but pods pulled it. That ceases to apply once the image
+//! is pulled, loaded or tagged through the Docker API.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -89,8 +89,8 @@ impl Daemon {
         self.seccomp.filter(choice, capabilities)
     }
 
-    /// Protects the images of a pod's container from `docker rmi` and prune. An empty list means that the container is
-    /// gone.
+    /// Records which images a pod's container uses, to protect them from `docker rmi` and prune. Pass an empty list
+    /// when the container is gone.
     pub fn note_pod_container(&self, container: &str, images: Vec<ImageId>, running: bool) {
         let users = &mut self.pod_images.known().users;
         if images.is_empty() {

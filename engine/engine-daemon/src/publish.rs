@@ -33,8 +33,8 @@ impl Target {
         }
     }
 
-    /// Returns the host addresses of a binding from which the container is reachable. Other addresses are skipped
-    /// silently, because a network that is connected later may make them usable.
+    /// Returns those host addresses of a port binding through which the container can be reached. The other addresses
+    /// are skipped without an error, because they may become usable when the container joins another network.
     fn host_ips(&self, named: Option<IpAddr>) -> Vec<IpAddr> {
         let all = || {
             let v6 = engine_net::dual_stack::has_ipv6().then_some(IpAddr::V6(Ipv6Addr::UNSPECIFIED));

@@ -32,8 +32,8 @@ pub(crate) struct Sandbox {
     gateways: Option<Gateways>,
     /// The container's firewall openings.
     pub(crate) openings: Openings,
-    /// The journal of unsaved interface changes. `None` during a start, because an interrupted start leaves no
-    /// namespace to repair.
+    /// The journal of interface changes that are not saved in the record yet. `None` while the container is starting,
+    /// because an interrupted start leaves no namespace that would need repair.
     pub(crate) journal: Option<Journal>,
 }
 
@@ -465,8 +465,9 @@ impl Daemon {
     }
 }
 
-/// Returns the namespace setting for joining another container's network. If that network is the host's, returns
-/// `Namespace::Host`, because no container may set the host's sysctls.
+/// Returns the namespace setting for joining another container's network. If that container uses the host's network,
+/// returns `Namespace::Host` instead of the path, so that the joining container is not allowed to set the host's
+/// sysctls.
 fn joined_network(namespace: std::path::PathBuf) -> Namespace {
     match (rustix::fs::stat(&namespace), rustix::fs::stat("/proc/self/ns/net")) {
         (Ok(joined), Ok(own)) if (joined.st_dev, joined.st_ino) == (own.st_dev, own.st_ino) => {

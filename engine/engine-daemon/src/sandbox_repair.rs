@@ -1,8 +1,9 @@
 //! Completes or undoes a `network connect` or `disconnect` whose result was never saved.
 //!
 //! The kernel's state changes before the record is saved. In between, a [`Journal`] lists the added and deleted
-//! interfaces by name and MAC address. A repair touches only those interfaces. The journal may be left behind if the
-//! record cannot be written, but it never affects an interface that the user adds later, even under the same name.
+//! interfaces by name and MAC address, and a repair touches only those interfaces. A journal may be left behind if the
+//! record cannot be written. Because it includes the MAC addresses, it never matches an interface that the user adds
+//! later, even under the same name.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -96,7 +97,8 @@ impl Daemon {
 }
 
 impl Stored {
-    /// Returns the interfaces that the engine has changed and that are in only one of the record and the namespace.
+    /// Returns the interfaces whose change was not saved: the engine added or deleted them, and the record (`recorded`)
+    /// and the namespace (`present`) disagree about whether they exist.
     fn unsaved(&self, recorded: &BTreeSet<Interface>, present: &BTreeSet<Interface>) -> Vec<Interface> {
         let is_changed = |interface: &&Interface| match self {
             Stored::Changed(changed) => changed.contains(*interface),

@@ -19,7 +19,8 @@ use super::{BoxFuture, Daemon};
 const GRACE: i64 = 5;
 /// The default stop timeout of a container, in seconds.
 const DEFAULT_TIMEOUT: i64 = 10;
-/// The time that the agent gets to remove its tasks from the load balancers before it signals them.
+/// The time that the swarm agent gets to remove its tasks from the load balancers before it sends them their stop
+/// signals.
 const HANDOVER: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -81,7 +82,8 @@ impl Daemon {
         })
     }
 
-    /// Waits for the agent to stop its tasks. The host's own fleetd is stopped at the same time as the engine.
+    /// Waits until the swarm agent has begun to stop each of `tasks`, or until the host's own fleetd is gone. The host
+    /// stops that fleetd at the same time as the engine.
     async fn until_agent_stops(&self, tasks: &[Arc<Container>]) {
         let is_untouched = |task: &Arc<Container>| {
             let record = task.record();
@@ -145,8 +147,8 @@ pub fn cannot_react(pid: i32, signal: i32) -> bool {
     read("status").zip(read("syscall")).is_some_and(|(status, call)| is_deaf(&status, &call, signal))
 }
 
-/// Whether the kernel would drop a signal, because the namespace's first process neither handles, blocks nor waits for
-/// it.
+/// Whether the kernel would drop a signal sent to the first process of a PID namespace. That happens if the process
+/// does not handle the signal, block it or wait for it.
 fn is_deaf(status: &str, system_call: &str, number: i32) -> bool {
     /// The system call numbers of `rt_sigtimedwait`, including those of 32-bit programs.
     const SIGTIMEDWAIT: [libc::c_long; 3] = [libc::SYS_rt_sigtimedwait, 177, 421];

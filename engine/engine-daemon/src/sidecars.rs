@@ -14,8 +14,8 @@ use super::container::Container;
 use super::{Daemon, blocking};
 
 impl Container {
-    /// Marks the container's network as joined by another container. Call this before fetching the container's program,
-    /// so that either the join fails or the clean-up sees the mark.
+    /// Marks the container's network as joined by another container. Call this before fetching the container's program.
+    /// If the container exits concurrently, either the fetch then fails or the clean-up sees the mark.
     pub(crate) fn expect_sidecars(&self) {
         self.may_have_sidecars.store(true, Ordering::SeqCst);
     }
@@ -37,8 +37,9 @@ impl Container {
 }
 
 impl Daemon {
-    /// Restores the sidecar marks after an engine restart. If any sidecar is running, every container with a network
-    /// namespace is marked, because the container that the sidecar joined may have been renamed.
+    /// Restores the marks of [`Container::expect_sidecars`] after an engine restart. If any sidecar is running, every
+    /// container with a network namespace is marked. The container that the sidecar joined cannot be looked up
+    /// reliably, because it may have been renamed.
     pub(crate) fn recall_sidecars(&self, has_shim: impl Fn(&str) -> bool) {
         let all = self.containers.all();
         if all.iter().any(|it| has_shim(&it.id) && it.record().host.network_of().is_some()) {

@@ -73,8 +73,9 @@ impl Daemon {
         self.volumes.adopt(users);
     }
 
-    /// Moves a container's restart into the background if the container needs a file server, or depends on a container
-    /// that is waiting for a file server. This keeps the engine and other containers from waiting for the restart.
+    /// Restarts a container in the background if it needs a file server, or depends on a container that is waiting for
+    /// one. The engine and the other containers then do not have to wait for that server. Returns whether the restart
+    /// was moved to the background.
     pub(super) fn resume_later(self: &Arc<Self>, container: &Arc<Container>, waiting: &mut Waiting) -> bool {
         let record = container.record().clone();
         let mut remote = self.with_filesystem(&record.mounts);

@@ -32,8 +32,8 @@ use tokio::time::timeout;
 use crate::effects::detached;
 use crate::{BoxFuture, Container, Daemon};
 
-/// How long to wait for a companion to attach or answer. After this timeout, containers run with unchecked ports until
-/// a companion answers their review.
+/// How long to wait for a companion to attach or answer. After this timeout, containers start anyway, and their ports
+/// are checked later, once a companion answers.
 const COMPANION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The state that the engine sends to a companion as JSON after each change.
@@ -91,8 +91,8 @@ pub(crate) struct Link {
     next_claim: AtomicU64,
     /// Signals that a claim got no answer, so that its container needs a review.
     unanswered: Notify,
-    /// For each container that a review has stopped, by name, the reason that has not been reported yet. The lock is
-    /// held during a review.
+    /// The containers that a port review has stopped and that have not been reported yet, by name, each with the
+    /// reason. The lock is held during a review.
     stopped: Mutex<BTreeMap<String, String>>,
 }
 

@@ -1,10 +1,11 @@
 //! Ensures that only one engine uses a data root, and writes that engine's pid file.
 //!
-//! A lock on a file in the data root provides the exclusion. The pid file is only for people and scripts. However the
-//! process ends, the kernel releases the lock, and a leftover pid file is ignored because its process is gone.
+//! A lock on a file in the data root provides the exclusion. The pid file is only for people and scripts. No matter how
+//! the process ends, the kernel releases the lock, and a leftover pid file is ignored because its process is gone.
 //!
-//! The lock uses `fcntl`, not `flock`, because a child that was being spawned when the engine was killed would inherit
-//! an `flock` lock. No other code may open the file, because closing any descriptor of it releases the lock.
+//! The lock uses `fcntl`, not `flock`. A child process inherits an `flock` lock, so a child that was being spawned when
+//! the engine was killed would keep the data root locked. No other code may open the lock file, because closing any
+//! descriptor of it releases an `fcntl` lock.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;

@@ -172,7 +172,8 @@ pub struct Follower {
     reader: BufReader<File>,
     /// The buffer for a line that was not completely within the reader's buffer.
     line: Vec<u8>,
-    /// The length of the last line, if it was borrowed directly from the reader's buffer.
+    /// The length of the line that was last returned as a slice of the reader's buffer, or 0. These bytes are consumed
+    /// on the next read.
     lent: usize,
 }
 

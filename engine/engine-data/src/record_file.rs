@@ -69,7 +69,8 @@ impl RecordFile {
         Ok(())
     }
 
-    /// Replaces the record. A write that only has to survive a crash is synced in the background.
+    /// Replaces the record. With [`Survive::Crash`], returns before the new version is synced, and syncs it in the
+    /// background.
     pub fn write<T: Serialize>(&self, record: &T, survive: Survive) -> io::Result<()> {
         let mut state = self.state();
         let path = self.dir.join(NAME);

@@ -161,8 +161,8 @@ impl Filesystem {
             .0
     }
 
-    /// Mounts or unmounts the filesystem until it is mounted exactly if it has users. This may take several rounds,
-    /// because users can be added or removed during a system call.
+    /// Mounts the filesystem if it has users, and unmounts it if it has none. This may take several rounds, because
+    /// users can be added or removed during a system call.
     fn change(&self) {
         let mut state = self.state();
         while state.error.is_none() && state.is_mounted == state.users.is_empty() {

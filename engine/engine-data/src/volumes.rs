@@ -1,8 +1,8 @@
 //! Implements the local volume driver. A volume is a directory in the data root that outlives containers, or a
 //! filesystem that is mounted there while it is in use.
 //!
-//! The table of volumes also lists the containers that refer to each volume. Looking a volume up and referencing it is
-//! therefore atomic, and so is checking that it is unused and removing it.
+//! The table of volumes also lists the containers that refer to each volume. A volume can therefore be looked up and
+//! referenced in one atomic step. Likewise, it can be checked for being unused and removed in one step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -86,7 +86,8 @@ impl Table {
 #[derive(Default)]
 struct Entry {
     volume: Volume,
-    /// The container that the volume was created for. Cleared when another request names the volume.
+    /// The container that the volume was created for. Cleared when another request names the volume, so that the volume
+    /// is kept if that container's creation is rolled back.
     created_for: Option<String>,
     filling: Arc<Mutex<()>>,
 }
@@ -240,15 +241,15 @@ impl Volumes {
         }
     }
 
-    /// Runs `fill` under a per-volume lock, so that it never sees a half-filled volume.
+    /// Runs `fill` under a per-volume lock, so that it never sees a volume that another caller is still filling.
     pub fn fill_alone<T>(&self, name: &str, fill: impl FnOnce() -> T) -> T {
         let filling = self.table().entries.get(name).map(|entry| entry.filling.clone()).unwrap_or_default();
         let _turn = filling.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         fill()
     }
 
-    /// Removes a volume like [`Volumes::remove`], but reports a conflict if a container refers to it. A volume that
-    /// `wanted` rejects counts as missing.
+    /// Removes a volume like [`Volumes::remove`], but reports a conflict if a container refers to it. If `wanted`
+    /// returns false for the volume, it is reported as not found.
     pub fn remove_unused(&self, name: &str, wanted: &dyn Fn(&Volume) -> bool) -> Result<(), Error> {
         let all = self.table();
         if !all.entries.get(name).is_some_and(|entry| wanted(&entry.volume)) {
@@ -261,8 +262,8 @@ impl Volumes {
         Ok(self.erase(all, name)?)
     }
 
-    /// Removes a volume and its data, except for data on the volume's own filesystem. The caller must ensure that the
-    /// volume is unused.
+    /// Removes a volume and its directory. If the volume mounts a filesystem, the data on that filesystem is kept. The
+    /// caller must ensure that the volume is unused.
     pub fn remove(&self, name: &str) -> Result<(), VolumeError> {
         self.erase(self.table(), name)
     }

@@ -190,7 +190,7 @@ fn take_message(buffer: &mut BytesMut) -> Result<Option<Bytes>, Status> {
 }
 
 /// Relays bytes in both directions between a connection and a gRPC call until the peer ends the call. `at_eof` is
-/// called when the connection reaches end of file, and the relay stops if it returns `false`.
+/// called when the connection reaches end of file. If `at_eof` returns `false`, the relay stops.
 pub async fn relay(
     connection: impl Transport,
     sender: &Sender,

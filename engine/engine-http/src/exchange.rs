@@ -65,8 +65,9 @@ impl Hijacked {
 
 /// Waits until the client has read the response head of a hijack.
 ///
-/// Docker's Python SDK reads the head through a buffer, but reads the stream directly, so it loses data that arrives
-/// together with the head. dockerd is too slow to trigger this bug.
+/// Docker's Python SDK reads the head through a buffer, but then reads the stream directly from the socket, so it loses
+/// stream data that arrives together with the head. dockerd does not trigger this bug only because it is slower to send
+/// that data.
 pub struct HeadRead {
     pending: Option<Option<Drained>>,
 }

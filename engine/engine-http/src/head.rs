@@ -67,8 +67,8 @@ impl Head {
         self.headers.contains_key(http::header::UPGRADE)
     }
 
-    /// Determines the body's framing. A request that has both framings, or a non-numeric length, is rejected as request
-    /// smuggling.
+    /// Determines the body's framing. A request that has both `Content-Length` and chunked encoding, or a non-numeric
+    /// length, is rejected as request smuggling.
     pub(crate) fn framing(&self) -> Result<Framing, HeadError> {
         let coded = self.headers.get_all(http::header::TRANSFER_ENCODING);
         let mut lengths = self.headers.get_all(http::header::CONTENT_LENGTH).iter();

@@ -44,8 +44,8 @@ pub trait Handler: Send + Sync + 'static {
     fn handle(&self, exchange: &mut Exchange) -> impl Future<Output = io::Result<()>> + Send;
 }
 
-/// Serves one connection until it closes. `drained` is used for hijacks, and is `None` if the transport cannot provide
-/// it.
+/// Serves one connection until it closes. `drained` lets a hijack find out whether the client has read the response
+/// head. Pass `None` if the transport cannot detect that.
 pub async fn serve_connection<H: Handler>(
     reader: BoxRead,
     mut writer: BoxWrite,

@@ -43,7 +43,8 @@ impl Digest {
         hasher.finish()
     }
 
-    /// Whether this is the digest of an empty tar. A step that changes no file creates no layer.
+    /// Whether this is the digest of an empty tar. This identifies a step that changed no file, for which no layer is
+    /// created.
     pub fn is_of_nothing(&self) -> bool {
         *self == Self::of(&EMPTY_TAR)
     }

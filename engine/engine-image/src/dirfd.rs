@@ -15,7 +15,8 @@ pub use crate::remove::{remove_all, remove_tree};
 const TRIES: usize = 64;
 /// The maximum number of symbolic links followed in one path, as in the kernel.
 const LINKS: usize = 40;
-/// The maximum directory depth that is packed, compared or measured. A container can nest directories without limit.
+/// The maximum directory depth that is packed, compared or measured. A limit is needed because a container can nest
+/// directories arbitrarily deep.
 pub(crate) const MAX_DEPTH: usize = 512;
 
 /// Opens `path` as if `root` were `/`: `..` and absolute links cannot leave it, `/proc` magic links are refused.

@@ -1,12 +1,12 @@
 //! Manages the engine's images. This crate has the content-addressed store, read-only and writable layers, archive
 //! import and export, and the registry client.
 //!
-//! The store ([`Store`]) blocks on the disk and is called from blocking threads; the registry client is async.
-//! Long operations report [`Event`]s, which serialise to Docker's progress stream. Nothing here starts a
-//! container or mounts anything that another process could see.
+//! The store ([`Store`]) blocks on the disk and is called from blocking threads; the registry client is async. Long
+//! operations report [`Event`]s, which serialise to Docker's progress stream. Nothing here starts a container or mounts
+//! anything that another process could see.
 //!
-//! A build step's directory is turned into a layer by renaming it. A container's mount points are in its lowest overlay
-//! directory, so they never appear in a diff.
+//! A build step's directory is turned into a layer by renaming it. A container's mount points are in a separate,
+//! read-only overlay directory, so they never appear in a diff.
 
 pub mod archive;
 pub mod config;

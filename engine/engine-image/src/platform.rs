@@ -76,8 +76,8 @@ impl Platform {
         Self { os: "linux".into(), architecture: architecture.into(), variant: variant.into() }
     }
 
-    /// Returns this machine's platform with the best variant that its CPU supports, such as `amd64/v3` where
-    /// [`Platform::here`] is `amd64`.
+    /// Returns this machine's platform with the best variant that its CPU supports. For example, this may return
+    /// `amd64/v3` when [`Platform::here`] returns plain `amd64`.
     pub fn best_here() -> Self {
         let here = Self::here();
         let variant = if here.architecture == "amd64" { amd64_level() } else { &here.variant };

@@ -12,8 +12,9 @@ pub const OPTION: &str = "encrypted";
 /// The network plugin that a node reports if it can encrypt.
 pub const PLUGIN: &str = "overlay-encrypted";
 
-/// The bit that marks the stored VNI of an encrypted network. A VNI has only 24 bits, so if an older release that does
-/// not know the mark creates the tunnel, the kernel rejects it. That release therefore cannot send unencrypted traffic.
+/// The bit that is set in the stored VNI of an encrypted network. It lies just above the 24 bits of a valid VNI. An
+/// older release that does not know about encryption passes the whole value to the kernel, which rejects it. That
+/// release therefore cannot create the tunnel and send the traffic unencrypted.
 pub const MARK: u32 = 1 << 24;
 
 /// The public keys of other nodes in hexadecimal, by their data path addresses.

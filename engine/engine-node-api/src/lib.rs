@@ -79,8 +79,8 @@ impl Network {
         self.endpoints.iter().any(|endpoint| endpoint.local && endpoint.owner != Owner::Balancer)
     }
 
-    /// Whether a container can join the network. Both the container and this machine's load balancer must have an
-    /// address.
+    /// Whether a container can join the network. That requires the network to have an address for the container, and
+    /// another for this machine's load balancer.
     pub fn admits(&self, owner: &Owner) -> bool {
         self.local_address(owner).is_some() && self.local_address(&Owner::Balancer).is_some()
     }

@@ -68,7 +68,7 @@ pub struct Config {
     /// The TLS settings. With `None`, TCP sockets use plain HTTP, which the user must request explicitly.
     pub tls: Option<Tls>,
     /// The default address to listen on for `--tlsverify` without `-H`, as in dockerd. There is no default for `--tls`
-    /// alone, because any local user could connect.
+    /// alone, because clients are then not authenticated and any local user could connect.
     pub default_tls_address: Option<&'static str>,
     pub bridge: Option<String>,
     pub bip: Option<String>,

@@ -65,7 +65,8 @@ impl List {
         Ok(vec![item])
     }
 
-    /// Returns the name by which `--NAME-rm` refers to an item, if that name is a single word.
+    /// Returns the name that identifies an item of this list, as given to the list's `--FLAG-rm` flag. A port has no
+    /// such name, so it is identified by its target port, protocol and publish mode.
     pub(super) fn name(self, item: &Value) -> String {
         match self {
             Self::Env => text(item).split('=').next().unwrap_or_default().to_owned(),

@@ -56,8 +56,9 @@ pub(crate) fn nested_volumes<'a>(image: &RunConfig, mounts: &'a [Mount]) -> Vec<
     image.volumes.iter().flatten().map(|(target, _)| clean(target)).filter_map(locate).collect()
 }
 
-/// Adds `mounts` to the mounts that the engine provides. As with other runtimes, a volume at /etc does not hide the
-/// pod's files.
+/// Adds kubelet's `mounts` to the spec, replacing any of the engine's own mounts that has the same target. Parents are
+/// mounted before their children, so a volume at /etc does not hide the pod's files such as /etc/hosts. Other runtimes
+/// do the same.
 pub(crate) fn add(spec: &mut Spec, mounts: Vec<Mount>) {
     let is_covered = |target: &str| mounts.iter().any(|mount| mount.target == target);
     spec.mounts.retain(|own| !is_covered(&own.target));

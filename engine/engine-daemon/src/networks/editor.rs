@@ -1,8 +1,11 @@
 //! The editor through which all networks must be added and removed.
 //!
 //! Only one [`Editor`] exists at a time, so a name, subnet or bridge that the editor finds free stays free until the
-//! editor uses it. Containers start and stop without an editor. That is safe because a network is listed only while its
-//! bridge and rules exist, and is removed from the list atomically with the check that none of its addresses is in use.
+//! editor uses it.
+//!
+//! Containers start and stop without taking the editor. That is safe for two reasons. A network is listed only while
+//! its bridge and firewall rules exist. And checking that none of its addresses is in use and removing it from the list
+//! happen in one atomic step.
 
 use std::ops::Deref;
 use std::sync::{MutexGuard, PoisonError};

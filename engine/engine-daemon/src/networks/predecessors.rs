@@ -1,8 +1,8 @@
 //! Tracks endpoints that have released their addresses, but whose interfaces may still exist.
 //!
-//! A network namespace outlives its container while the kernel has data for a slow client, which can take minutes. The
-//! old interface stays up, so that the client receives everything. It is taken down when a new endpoint gets the same
-//! address, because it would otherwise answer in place of the new endpoint.
+//! A network namespace outlives its container while the kernel still has data to send to a slow client, which can take
+//! minutes. The old interface stays up, so that the client receives everything. When a new endpoint gets the same
+//! address, the old interface is taken down, because it would otherwise answer in place of the new endpoint.
 
 use std::sync::{Mutex, MutexGuard};
 

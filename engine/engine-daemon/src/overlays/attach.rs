@@ -25,8 +25,8 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// the agent yet.
 const SETTLE: Duration = Duration::from_millis(500);
 
-/// Tracks the containers that restart policies start during the engine's startup. The engine serves no requests yet, so
-/// the swarm agent cannot provide their addresses.
+/// Tracks the containers whose restart must wait for the swarm agent. While the engine is starting it serves no
+/// requests, so the agent cannot provide addresses for the containers that restart policies start.
 #[derive(Default)]
 pub(super) struct Startup {
     finished: bool,

@@ -11,7 +11,8 @@ use engine_types::error::chain;
 
 use super::{Kernel, Overlays, lock};
 
-/// The name of the underlay's file. The name is too short to collide with a network ID.
+/// The name of the underlay's file. The other files in its directory are named by network ID, and this name is too
+/// short to be an ID.
 const UNDERLAY_FILE: &str = "underlay";
 
 impl Overlays {

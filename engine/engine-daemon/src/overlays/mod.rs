@@ -207,9 +207,11 @@ impl Daemon {
             .collect()
     }
 
-    /// Removes the networks that are no longer desired. `docker stack rm` deletes networks while their tasks are still
-    /// stopping. A network that is still in use is added back to `desired` and reported as an error, so that the agent
-    /// calls again. A new network that needs the same name or VNI is postponed until then.
+    /// Removes the swarm networks that are not in `desired`.
+    ///
+    /// Such a network may still be in use, because `docker stack rm` deletes networks while their tasks are still
+    /// stopping. It is then added back to `desired` and reported as an error, which makes the agent try again. A new
+    /// network that needs the same name or VNI is postponed until the old network is gone.
     fn remove_obsolete(
         &self,
         kernel: &mut Kernel,

@@ -37,8 +37,8 @@ struct Peer {
 }
 
 impl Reachability {
-    /// Starts watching each remote machine that hosts backends of a service whose backends span several machines in
-    /// these networks.
+    /// Chooses the machines to ping. A remote machine is pinged if it hosts a backend of a service whose backends are
+    /// spread over more than one machine.
     pub(super) fn watch(&mut self, networks: &[(&String, &Network)]) {
         let mut previous = std::mem::take(&mut self.peers);
         for (id, network) in networks {

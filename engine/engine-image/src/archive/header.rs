@@ -145,7 +145,7 @@ pub(super) fn number(field: &[u8]) -> io::Result<i64> {
     i64::from_str_radix(digits, 8).map_err(|_| bad("archive/tar: invalid tar header"))
 }
 
-/// An encoded header block, and which fields did not fit and need a PAX record.
+/// An encoded header block, with a note of the fields that did not fit and need a PAX record.
 pub(super) struct Encoded {
     pub block: [u8; BLOCK],
     pub name_fits: bool,

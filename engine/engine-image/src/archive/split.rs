@@ -18,7 +18,8 @@ use super::header::{Entry, bad};
 use super::reader::Watch;
 use crate::dirfd;
 
-/// The memory limit for the contents of files that a later entry of the same layer replaces.
+/// The maximum number of bytes kept in memory for files that a later entry of the same layer overwrites. Their contents
+/// are needed to reproduce the tar.
 const MAX_REPLACED: usize = 16 << 20;
 
 enum Record {

@@ -105,8 +105,8 @@ impl Http {
         })
     }
 
-    /// Executes a request. A safe request is retried if it fails on an idle connection that a NAT or proxy has dropped,
-    /// which can be detected only by using the connection.
+    /// Executes a request. A NAT or proxy may have silently dropped an idle connection, which shows only when the
+    /// connection is used. If the request fails for that reason and has a safe HTTP method, it is retried.
     async fn execute(&self, request: Request) -> reqwest::Result<reqwest::Response> {
         let is_dropped =
             |error: &reqwest::Error| error.is_request() && !error.is_connect() && !error.is_timeout();

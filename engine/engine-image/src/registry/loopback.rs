@@ -1,6 +1,7 @@
-//! Resolves `localhost` for registries on a machine that runs on a workstation. The name means the machine's own
-//! registry if one is listening, and otherwise the workstation's registry. It resolves to both addresses, so image
-//! names, logins and redirects need no changes.
+//! Resolves `localhost` in registry names when the engine's machine runs on a user's workstation.
+//!
+//! `localhost` then means the machine's own registry if one is listening, and otherwise the workstation's registry.
+//! This works by resolving the name to the addresses of both, so image names, logins and redirects need no changes.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 

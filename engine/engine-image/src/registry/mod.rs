@@ -193,8 +193,8 @@ impl Registry {
         Endpoint { url: url.trim_end_matches('/').to_owned(), host, verify }
     }
 
-    /// Whether plain HTTP and unverified certificates are accepted from this host. An insecure network covers the names
-    /// that resolve into it. A name that does not resolve is treated as secure.
+    /// Whether plain HTTP and unverified certificates are accepted from this host. A host name also counts as insecure
+    /// if it resolves to an address in an insecure network. A name that does not resolve is treated as secure.
     pub async fn is_insecure(&self, host: &str) -> bool {
         let name = host_name(host);
         let entries = &self.inner.config.insecure;

@@ -1,8 +1,9 @@
 //! Decides where a request may be redirected, and which servers may receive a user's credentials. No I/O.
 //!
-//! Credentials are used only for challenges from the registry's origin (scheme, host and port), or from the origin to
-//! which the registry redirects `/v2/` itself. The authorization is sent only to URLs below the `/v2/` root that
-//! requested it, because blob storage on the same host rejects a signed URL that comes with a token.
+//! Credentials are used only to answer challenges from the registry's origin (scheme, host and port), or from the
+//! origin to which the registry redirects `/v2/` itself. The resulting `Authorization` header is sent only to URLs
+//! below the `/v2/` root that issued the challenge. Other paths on the same host may be blob storage, which rejects a
+//! signed URL that also comes with a token.
 
 use reqwest::{Method, StatusCode, Url};
 
@@ -28,8 +29,8 @@ pub(super) fn repository(url: &Url) -> Option<&str> {
     Some(&path[..end])
 }
 
-/// Whether to repeat a request at the response's location. A write is never turned into a GET, whose success would be
-/// mistaken for a successful write.
+/// Whether a response is a redirect that should be followed by repeating the request. A redirect that would turn a
+/// write into a GET is not followed, because a successful GET would be mistaken for a successful write.
 pub(super) fn is_redirect(method: &Method, status: StatusCode) -> bool {
     match status.as_u16() {
         301 | 302 | 307 | 308 => true,

@@ -161,7 +161,8 @@ fn mount_sources<'a>(layer: &'a Layer, reference: &'a Reference) -> impl Iterato
     here.filter(|path| *path != reference.path()).take(MAX_MOUNTS)
 }
 
-/// Strips the request from a missing-credentials error. Docker includes the request in that message only for a pull.
+/// Removes the description of the HTTP request from a missing-credentials error. Docker includes that description only
+/// for a pull, not for a push.
 fn push_failure(error: ImageError) -> ImageError {
     match error {
         ImageError::Registry { message, status } if message.ends_with(NO_CREDENTIALS) => {
@@ -331,8 +332,8 @@ impl Push {
         Mount::Refused
     }
 
-    /// Whether the repository has a blob. A rejected request counts as false, because the response has no body and the
-    /// upload that follows will report the reason.
+    /// Whether the repository has a blob. If the registry rejects the request, returns false instead of an error: the
+    /// response has no body to explain the rejection, and the upload that follows will report the reason.
     async fn has(&self, digest: &Digest) -> Result<bool> {
         let url = self.session.url(&format!("blobs/{digest}"));
         let response = self.session.request(Method::HEAD, &url, |request| request).await?;

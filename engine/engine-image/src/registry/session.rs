@@ -43,8 +43,8 @@ struct Ping {
     /// The final URL after redirects.
     url: Url,
     status: StatusCode,
-    /// The registry's challenge. Credentials for it are sent from the first request on, because some registries hide
-    /// repositories from anonymous users.
+    /// The registry's authentication challenge. It is answered in advance, from the first request on, because some
+    /// registries hide repositories from anonymous users instead of challenging them.
     challenge: Option<Challenge>,
     /// The URL prefix to which the challenge applies.
     root: String,
@@ -177,8 +177,9 @@ impl Session {
 
     /// Sends a GET for a manifest or tag list, retrying after server errors.
     ///
-    /// The pauses match BuildKit's. They are shorter than for blobs, because no work is lost yet and the client sees no
-    /// progress. A mirror gets one attempt, since another server can be tried.
+    /// The pauses between attempts match BuildKit's. They are shorter than for blobs, because giving up loses no work
+    /// yet, and because the client sees no progress while it waits. A mirror gets only one attempt, since another
+    /// server can be tried.
     pub(super) async fn get_document(
         &self,
         url: &str,

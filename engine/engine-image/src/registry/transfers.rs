@@ -1,8 +1,8 @@
 //! The table of running transfers, which all pulls, builds, pods and pushes of an engine share.
 //!
-//! A download is a shared future that every pull of its layer polls. It therefore needs no task, and lives until the
-//! last of those pulls ends. Uploads of the same layer to one registry are serialised, so that later pushes find the
-//! layer already there.
+//! A download is a shared future that is polled by every pull that needs its layer. The download therefore needs no
+//! task of its own, and lives until the last of those pulls ends. Uploads of the same layer to one registry are
+//! serialised, so that later pushes find the layer already there.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -21,8 +21,8 @@ use crate::error::{ImageError, Result};
 use crate::event::{Event, Sink};
 use crate::store::LayerHold;
 
-/// The interval at which a queued transfer repeats its "Waiting" status. Swarm's agent cancels a pull that is silent
-/// for five minutes.
+/// The interval at which a queued transfer repeats its "Waiting" status. The status must be repeated because the swarm
+/// agent cancels a pull that is silent for five minutes.
 const WAITING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A callback that starts a download, which reports its progress to the given sink.

@@ -230,7 +230,8 @@ impl Drop for LayerHold {
 
 const SYNC_DELAY: std::time::Duration = std::time::Duration::from_millis(700);
 
-/// Runs one background sync at a time, and removes the `unsynced` markers of the layers that it covered.
+/// Syncs layers in the background, one sync at a time. After each sync, it removes the `unsynced` markers of the layers
+/// that the sync covered.
 #[derive(Default)]
 pub(super) struct Syncer {
     running: AtomicBool,
@@ -324,8 +325,8 @@ impl Store {
     }
 }
 
-/// Returns the kernel's boot ID. An `unsynced` marker from another boot means that the power failed before the layer
-/// was synced.
+/// Returns the kernel's boot ID, which is recorded in `unsynced` markers. A marker from another boot means that the
+/// power failed before its layer was synced.
 pub(super) fn boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").map(|id| id.trim().to_owned()).unwrap_or_default()
 }

@@ -12,7 +12,8 @@ use crate::files;
 const DIRECTORY: &str = "pinned";
 
 impl Store {
-    /// Keeps a layer until it is unpinned. Pins are not counted, and a power cut may lose a pin.
+    /// Keeps a layer until it is unpinned. Pins are not reference-counted, so one unpin undoes any number of pins. A
+    /// power cut may lose a pin.
     pub fn pin_layer(&self, layer: &LayerHold) -> Result<()> {
         let mut index = self.index();
         if !index.pins.contains(layer.diff_id()) {

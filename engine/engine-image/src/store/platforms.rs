@@ -1,9 +1,9 @@
-//! The images of one build for several platforms, which share a name and are pushed as one index.
+//! Stores the images that one build produced for several platforms. They share a name and are pushed as one index.
 //!
-//! A name points at the first image. Each image's configuration ends with the ID of the next image, which is also
-//! recorded as its parent. The other images therefore behave like the intermediate images of a classic build, even in
-//! earlier releases: they are hidden, survive a prune and are removed with the first image. Parents never come from a
-//! registry, so a pulled image cannot claim local images.
+//! The name points at the first image, and the images form a chain: each configuration ends with the ID of the next
+//! image, which is also recorded as the image's parent. The later images therefore behave like the intermediate images
+//! of a classic build, even in earlier engine releases: they are hidden, survive a prune and are removed with the first
+//! image. A pull never records a parent, so a pulled image cannot add local images to its chain.
 
 use std::sync::Arc;
 

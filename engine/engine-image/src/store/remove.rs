@@ -9,7 +9,8 @@ use crate::digest::{Digest, ImageId};
 use crate::error::{ImageError, Result};
 use crate::reference::Reference;
 
-/// How long a removal waits for operations that use the image. Most end within milliseconds; a build may not.
+/// How long a removal waits for the operations that use the image. Most operations end within milliseconds, but a build
+/// may take longer than this.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One entry in the response to an image removal.

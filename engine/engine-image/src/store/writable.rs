@@ -201,8 +201,8 @@ impl Store {
         archive::tree_size(upper.as_fd()).map_err(ImageError::file("measure", &writable.upper))
     }
 
-    /// Removes unused init layers (the directories that hold mount points) once many have accumulated. Builds create
-    /// one per step.
+    /// Removes unused init layers (the directories that hold mount points) once many have accumulated. They accumulate
+    /// because a build creates one for each step.
     fn trim_inits(&self, newest: &str) {
         let mut index = self.index();
         // Another thread that has just chosen one has not entered its layer yet.

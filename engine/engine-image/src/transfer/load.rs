@@ -78,9 +78,9 @@ impl Store {
         self.load_protecting(archive, platform, None, quiet, sink)
     }
 
-    /// Works like [`Store::load_for`]. If `protected` is given, the archive is treated as untrusted. It then cannot set
-    /// a name whose last component is in `protected`, a name that looks like a digest or ID, or a name that was pulled
-    /// from a registry.
+    /// Works like [`Store::load_for`]. If `protected` is given, the archive is treated as untrusted. The archive then
+    /// cannot assign an image name whose last component is in `protected`, that looks like a digest or ID, or that
+    /// already belongs to a pulled image.
     pub fn load_protecting(
         &self,
         archive: impl BufRead + Send,

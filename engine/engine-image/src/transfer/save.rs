@@ -24,9 +24,11 @@ pub struct SaveItem {
 }
 
 impl Store {
-    /// Resolves each of `names` to the images to save. A name may be a repository (with all its tags), a reference, or
-    /// an ID, whose image is saved without names. This is separate from [`Store::save`], so that a bad name can still
-    /// get an HTTP error status.
+    /// Resolves each of `names` to the images to save. A name may be a repository (all its tags are saved), a
+    /// reference, or an ID (the image is saved without names).
+    ///
+    /// This step is separate from [`Store::save`], so that a bad name can be reported as an HTTP error status before
+    /// the archive starts streaming.
     pub fn plan_save(&self, names: &[String]) -> Result<Vec<SaveItem>> {
         let mut order: Vec<ImageId> = Vec::new();
         let mut found: HashMap<ImageId, SaveItem> = HashMap::new();

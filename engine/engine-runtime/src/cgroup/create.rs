@@ -68,8 +68,8 @@ fn has_cpus(dir: &Path) -> bool {
     is_set("cpuset.cpus") && is_set("cpuset.mems")
 }
 
-/// Copies the parent's value into a new v1 cpuset, and returns the value. A new cpuset is empty, so no process could
-/// join it.
+/// Copies the parent's value of `file` into a new v1 cpuset, and returns the value. This is needed because a new cpuset
+/// is empty, and no process can join an empty cpuset.
 fn inherit(dir: &Path, file: &str) -> Result<String, RuntimeError> {
     let parent = dir.parent().unwrap_or(dir);
     let mut value = fs::read_to_string(parent.join(file)).at("read", parent.join(file))?;
