@@ -16,8 +16,8 @@ use crate::keyring::{Keyring, Secrets};
 const JOIN: &str = "/_coreos.com/fleet/join/";
 const MEMBERS: &str = "/_coreos.com/fleet/join/member/";
 pub(crate) const INVITATIONS: &str = "/_coreos.com/fleet/join/invitation/";
-/// The key prefix that marks a machine as only a worker. A machine that has this mark in the backup may have been
-/// promoted since.
+/// The key prefix that marks a machine as only a worker. A restore deletes these marks, because the machine may have
+/// been promoted since the backup.
 const ONLY_WORKERS: &str = "/_coreos.com/fleet/join/only-worker/";
 const SETTINGS: &str = "/_coreos.com/fleet/setting/";
 const RECORD: &str = "/_rmachine/cluster/record";
@@ -132,9 +132,10 @@ impl Admissions {
         Corrections { writes, former_machines, has_other_ca: has_same_ca == Some(false) }
     }
 
-    /// Returns the writes that preserve promotions and demotions since the backup. The writes also preserve the nodes'
-    /// reports: a worker does not repeat its report, and without the report neither the worker's role nor the CA can
-    /// change.
+    /// Returns the writes that keep a restore from undoing promotions and demotions made since the backup.
+    ///
+    /// The writes also preserve the nodes' current reports. A worker sends its report only once, and neither the
+    /// worker's role nor the CA can be changed while that report is missing.
     fn present_roles(&self, restored: &Self) -> BTreeMap<String, Option<String>> {
         let keep = |key: String| (key.clone(), self.entries.get(&key).cloned());
         let mut writes: BTreeMap<_, _> =

@@ -122,8 +122,8 @@ impl<'a> Applications<'a> {
         Ok(listed)
     }
 
-    /// Records a certificate, and closes its prefix to workers if the prefix is new. A renewal changes nothing for
-    /// workers.
+    /// Records a certificate, and denies workers access to its key prefix. A renewal, whose prefix already has an
+    /// unrevoked certificate, leaves the workers' access unchanged.
     pub fn add(&self, record: &Record) -> Result<(), Failure> {
         if !self
             .list()?
@@ -143,7 +143,8 @@ impl<'a> Applications<'a> {
         Ok(machine_store::write_atomic(&file, serde_json::json!(all).to_string().as_bytes(), 0o600)?)
     }
 
-    /// Repeats this workstation's revocations, after a recovery from a member that may have missed them.
+    /// Writes the revocations that this workstation has made to the store again. Call this after a recovery, because
+    /// the surviving member may have missed them.
     pub(crate) fn repeat_revocations(&self) -> Result<(), Failure> {
         for issued in self.remembered()? {
             self.put(format!("{REVOKED}{}", issued.serial), &issued)?;

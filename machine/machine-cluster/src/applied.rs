@@ -10,9 +10,11 @@ use scaled_timeout::scaled;
 
 use crate::connection::{self, Connection};
 
-/// The key prefix for the digests of stacks, by stack name. Without its digest, a stack is merely deployed once more.
+/// The key prefix for the digests of stacks, by stack name. Losing a digest is harmless: the stack is merely deployed
+/// once more.
 pub const STACKS: &str = "/_rmachine/apply/stacks/";
-/// The key prefix for each machine's options, by machine id. Workstations that did not create the machine read them.
+/// The key prefix for each machine's options, by machine id. The options are stored for workstations that did not
+/// create the machine.
 pub const MACHINES: &str = "/_rmachine/apply/machines/";
 
 /// A connection to a cluster's store.

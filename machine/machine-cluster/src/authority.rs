@@ -101,7 +101,8 @@ pub(crate) fn store(directory: &Path, authority: &Authority) -> Result<(), Failu
     Ok(())
 }
 
-/// Returns the CA that this workstation trusts, with its key from the first manager that has it.
+/// Returns the CA that this workstation trusts, including its private key. The key is read over ssh from the first
+/// running manager that has it.
 pub(crate) fn borrow(context: &Context, cluster: &MachineName) -> Result<Authority, Failure> {
     let root = machine_store::read(&context.store.cluster(cluster).join("ca.pem"))?;
     let read = |machine: &Machine| {

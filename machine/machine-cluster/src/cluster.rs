@@ -19,7 +19,8 @@ use uuid::Uuid;
 const FILE: &str = "cluster.json";
 /// The file that lists the addresses which the switch reserves for members.
 pub(crate) const RESERVED: &str = "reserved";
-/// The name of a marker file. While the file exists, the switch leaves boot requests from firmware to the PXE server.
+/// The name of the file that marks a cluster as having a PXE server. While the file exists, the switch does not answer
+/// boot requests from firmware, and leaves them to that server.
 pub const PXE: &str = "pxe.address";
 /// The timeout for the cluster's lock, for which joining machines queue.
 const LOCK_LIMIT: Duration = Duration::from_secs(30);

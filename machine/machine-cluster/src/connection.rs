@@ -1,7 +1,7 @@
 //! A blocking connection to whichever member of a cluster's store serves first. Members that are down cause no delay.
 //!
-//! A kernel accepts a connection however busy the daemon is, which tells a slow member from a machine that is off. A
-//! slow member gets the whole timeout, and a machine that is off gets only a short timeout.
+//! A TCP probe distinguishes a slow member from a machine that is off, because the kernel accepts a connection however
+//! busy the daemon is. A slow member gets the whole timeout, and a machine that is off gets only a short timeout.
 
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ use crate::{cluster, kv};
 
 /// The timeout for callers that cannot do without the store.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
-/// The upper limit of the scaled timeout. Even a call that hangs must leave enough time to renew the cluster-wide lock
-/// (see `turn`).
+/// The maximum timeout of a call, however much `--timeout` scales it. Even a call that hangs must leave enough time to
+/// renew the cluster-wide lock (see `turn`).
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(25);
 /// The delay before a member's port is probed. Most members have answered by then.
 const PROBE_DELAY: Duration = Duration::from_millis(500);
@@ -53,8 +53,8 @@ impl From<ConnectError> for Failure {
 }
 
 impl Connection {
-    /// Connects with this workstation's certificate. `limit`, once scaled, applies to connecting, and to each later
-    /// call.
+    /// Connects with this workstation's certificate. `limit` is scaled by `--timeout`, and is then the timeout for
+    /// connecting and for each later call.
     pub(crate) fn open(context: &Context, name: &MachineName, limit: Duration) -> Result<Self, ConnectError> {
         let unusable = |failure: Failure| ConnectError::NoAnswer(failure.message);
         let tls = kv::tls(&context.store.cluster(name)).map_err(unusable)?;

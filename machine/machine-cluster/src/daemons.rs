@@ -6,8 +6,8 @@ use machine_control::machine::Machine;
 use machine_control::ssh::shell;
 use machine_provision::{Shell, install_member_units, runs_our_image};
 
-/// The command that lets the machine's administrators read a new key, as our image does at each boot. `etcdctl` needs
-/// it.
+/// The command that makes a newly installed member key readable by the machine's administrators, who need the key to
+/// run `etcdctl`. Our image does the same at each boot.
 pub(crate) const SHARE_KEY: &str = "if grep -qsx ID=rmachine /etc/os-release; then \
      chgrp core /var/lib/fleet/tls /var/lib/fleet/tls/key.pem && chmod g+rxs /var/lib/fleet/tls; fi && \
      if test -g /var/lib/fleet/tls; then chmod g+r /var/lib/fleet/tls/key.pem; fi";

@@ -1,5 +1,5 @@
 //! Tracks the machines that a recovery removed from a cluster. The user did not choose to remove them, so `cluster rm`
-//! still counts them.
+//! still treats them as the cluster's machines.
 //!
 //! Each such machine has an empty file in the cluster's `detached/`. The file is named by the machine's id, so a new
 //! machine of the same name is not affected.

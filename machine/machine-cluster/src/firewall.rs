@@ -18,7 +18,8 @@ use machine_types::MachineName;
 
 use crate::{cluster, moved};
 
-/// The timeout for the firewall's lock. Another command's requests may be retried for minutes.
+/// How long to wait for the firewall's lock. It is long because the command that holds the lock may retry its requests
+/// for minutes.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Opens the firewalls for a machine that was just added to the cluster's record. Only a failure of its own firewall is
@@ -37,8 +38,10 @@ pub(crate) fn join(context: &Context, machine: &Machine, printer: &Printer) -> R
     update_all(context, name, Some(&machine.record.name))
 }
 
-/// Returns a warning about overlay networks if a new member would mix private and public addresses. A swarm encrypts
-/// its overlays if its first member has a public address, and filters unencrypted overlay traffic by source address.
+/// Returns a warning about overlay networks if a new member would make the cluster mix private and public addresses.
+///
+/// Overlay traffic may then be unencrypted or dropped: a swarm encrypts its overlays only if its first member has a
+/// public address, and it filters unencrypted overlay traffic by source address.
 fn overlay_warning(own: Ipv4Addr, members: &[Ipv4Addr]) -> Option<&'static str> {
     members.iter().any(|other| other.is_private() != own.is_private()).then_some(
         "the cluster mixes private and public addresses, so its overlay traffic may be unencrypted or dropped: see the warnings of `docker info` on each member",

@@ -57,8 +57,8 @@ impl Reports {
         reports
     }
 
-    /// Adds the reports of running machines' engines, and of the fleetd on bare machines, which only the fleet can
-    /// reach. The store must have a leader.
+    /// Adds the problems that the engines of running machines report. Also adds the health reports of workers that
+    /// joined by themselves, whose fleetd can be reached only through the fleet. The store must have a leader.
     pub fn add_indirect(
         &mut self,
         context: &Context,
@@ -115,7 +115,8 @@ pub fn failed_disk(machine: &Machine) -> Option<String> {
     Some(text.lines().next()?.replace(char::is_control, " "))
 }
 
-/// Extracts the problems from a health report. Errors of the store are left out: each member reports its own.
+/// Extracts the problems from fleetd's health report. Problems of the store are left out, because each store member
+/// reports its own problems.
 fn problems_in(health: &Value) -> Vec<String> {
     let problems = health["problems"].as_array().into_iter().flatten().filter(|it| it["kind"] != "store");
     problems.filter_map(|it| Some(format!("{}; {}", it["cause"].as_str()?, it["remedy"].as_str()?))).collect()

@@ -265,7 +265,8 @@ fn become_member(
     roles::save(machine, role)
 }
 
-/// Saves the record with this attachment, and returns whether a local machine's network changes at its next start.
+/// Applies this network attachment to the machine and saves its record. Returns whether the machine is a local one
+/// whose network changes at its next start.
 pub(crate) fn attach(
     context: &Context,
     machine: &mut Machine,

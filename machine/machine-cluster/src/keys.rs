@@ -27,8 +27,10 @@ const NEXT_KEY: &str = "/var/lib/fleet/next-key.pem";
 /// The files of a machine's certificate as a member, and its key if that was created for a boot config.
 pub const MEMBER: [&str; 2] = ["member.pem", "member-key.pem"];
 
-/// Returns the CA and the workstation's certificate, and creates them if they are missing. A storage path that has only
-/// logged in reads the CA's key from a manager, and does not store it. The caller holds the lock.
+/// Returns the cluster's CA and the workstation's certificate, and creates them if they are missing. The caller holds
+/// the cluster's lock.
+///
+/// If the storage path has only a user login, the CA's key is read from a manager and is not stored.
 pub fn cluster_keys(context: &Context, name: &MachineName) -> Result<(Pair, Pair), Failure> {
     let dir = context.store.cluster(name);
     if is_login(&dir) {

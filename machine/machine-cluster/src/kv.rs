@@ -30,8 +30,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(4);
 /// The timeout of a change, which completes only when a majority has it. Retrying too soon would submit a second
 /// change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
-/// The delay after which a read is also sent to the next fleetd, since the first may be waiting for a member that just
-/// died.
+/// The delay after which a read is also sent to the next fleetd, since the first fleetd may be waiting for a store
+/// member that just died.
 const HEDGE_DELAY: Duration = Duration::from_millis(300);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 const LONGEST_RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -405,8 +405,8 @@ impl Kv {
         })
     }
 
-    /// Sends a request to one member after the other. A voter's refusal is final, since no other member would grant the
-    /// request.
+    /// Sends a request to one member after another, until a member answers. If a voter rejects the request, no further
+    /// member is tried, since all of them would reject it too.
     fn any(&self, path: &str, request: &Value) -> Result<Value, RequestError> {
         let mut last = RequestError::NoneRuns { cluster: self.name.clone() };
         for (_, at) in self.endpoints() {

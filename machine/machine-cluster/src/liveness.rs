@@ -14,7 +14,8 @@ use machine_types::{MachineName, State};
 use crate::{cluster, joined};
 
 const STATE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The connect timeout, which allows for one lost SYN. The kernel accepts a connection however busy the daemon is.
+/// The connect timeout, which allows for one lost SYN. It can be this short because the kernel accepts a connection
+/// however busy the daemon is.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The timeout for the state of a machine that accepted no connection.
 const SHORT_STATE_TIMEOUT: Duration = Duration::from_millis(500);

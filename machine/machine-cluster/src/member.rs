@@ -35,9 +35,11 @@ use crate::{cluster, daemons, health, keys};
 /// than that, and heartbeats are most of its idle load. The election timeout is derived from this interval, and adds to
 /// the time until a lost machine's units run elsewhere.
 const HEARTBEAT_MS: u32 = 300;
-/// The kv heartbeat interval for machines that compete for CPUs, where a slow response could otherwise exceed the
-/// election timeout and count as lost. The interval must not be longer: kv's shortest lease grows with it, and in an
-/// outage the lease of fleet's scheduler would then outlast the machines' leases.
+/// The kv heartbeat interval for machines that compete for CPUs. With the normal interval, a slow response could exceed
+/// the election timeout and count as lost.
+///
+/// Do not raise this value. kv's shortest lease grows with it, and in an outage the lease of fleet's scheduler would
+/// then outlast the machines' leases.
 const CROWDED_HEARTBEAT_MS: u32 = 500;
 /// The time allowed from the start of a machine's engine until its kv votes.
 pub(crate) const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
@@ -59,7 +61,7 @@ pub fn register(context: &Context, plan: &Plan, machine: &Machine, printer: &Pri
 }
 
 /// Removes the cluster's private keys from the boot config of a fully created machine, which now has them on its disk.
-/// The machine can read the config at every boot, even after it has been demoted or removed.
+/// Otherwise the machine could read the keys from that config at every boot, even after it has been demoted or removed.
 pub fn remove_keys_from_boot_config(machine: &Machine) -> Result<(), Failure> {
     if !machine.record.is_complete() || !machine.place.dir.join(MEMBER_CONFIG).exists() {
         return Ok(());

@@ -35,7 +35,8 @@ pub struct Plan {
     _announced: Vec<Lock>,
     /// Whether this command creates the cluster.
     is_new: bool,
-    /// The number of initial members that must run before any can serve, or 0 if this command does not decide that.
+    /// The number of initial members that must run before any of them can serve. It is 0 unless this command creates
+    /// all initial members and lists them itself.
     needed: usize,
     /// Machines of this command that failed so far.
     failed: Mutex<BTreeSet<MachineName>>,
@@ -51,7 +52,7 @@ impl Plan {
         self.failed.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone());
     }
 
-    /// Returns a failure if too few initial members are left for the store ever to serve.
+    /// Returns a failure if so many initial members have failed that the remaining ones can never form a majority.
     pub(crate) fn lost_majority(&self) -> Option<Failure> {
         let failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
         let managers = self.entries.keys().filter(|name| !self.workers.contains(name));

@@ -34,7 +34,8 @@ const COPY: &str = "recovery.db";
 /// The amount added to the revision. It exceeds the number of revisions by which any client can be ahead of the
 /// recovered data.
 pub(crate) const REVISION_BUMP: u64 = kv_api::restored::REVISION_BUMP.unsigned_abs();
-/// The command that tests whether an earlier try was interrupted after it had stopped the store.
+/// The command that tests whether an earlier recovery was interrupted after it had stopped the store and moved its data
+/// aside.
 const IS_SET_ASIDE: &str = "test -d /var/lib/kv-recovery/old";
 /// The command that moves the old store aside until the new store serves. Data from an earlier attempt can be
 /// discarded.

@@ -33,8 +33,8 @@ const SERVE_TIMEOUT: Duration = Duration::from_secs(600);
 const FLEET_TIMEOUT: Duration = Duration::from_secs(60);
 /// The file with the data that the last restore replaced, in the cluster's directory.
 const COPY: &str = "before-restore.db";
-/// The file that holds the replaced data while a restore is unfinished. [`COPY`] must not be overwritten yet, because
-/// the restore may be reading from it and may have to be repeated.
+/// The file that holds the replaced data while a restore is unfinished. That data cannot go into [`COPY`] yet, because
+/// [`COPY`] may be the backup that is being restored, and the restore may have to be repeated.
 const NEW_COPY: &str = "restoring.db";
 /// The file with the data that a repeated restore replaced. The cluster may have been used since the first attempt.
 const RETRY_COPY: &str = "before-retry.db";

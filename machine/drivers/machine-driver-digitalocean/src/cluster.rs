@@ -150,8 +150,8 @@ impl Client<'_> {
         Ok(())
     }
 
-    /// Deletes a resource unless it is in use, and returns whether it is gone. DigitalOcean itself would delete a
-    /// firewall that still protects droplets.
+    /// Deletes a resource unless it is in use, and returns whether it is gone. The check is needed because DigitalOcean
+    /// deletes a firewall even if it still protects droplets.
     pub(crate) fn delete_unused(&self, resource: &Resource) -> ApiResult<bool> {
         let Resource { kind, id, machine, store, .. } = resource;
         let owner = Owner { machine: *machine, store: *store };

@@ -148,7 +148,8 @@ fn public_servers(api: &Api<'_>, network: &Object) -> ApiResult<Vec<Object>> {
     Ok(servers)
 }
 
-/// Chooses the server's location. A network spans only one zone, so the choice cannot be left to Hetzner.
+/// Chooses the server's location, which must be in the zone of the cluster's network. A network spans only one zone,
+/// and Hetzner might choose a location outside it.
 fn location(settings: &Hetzner, api: &Api<'_>, owner: Owner) -> ApiResult<Object> {
     let network = api.shared(NETWORK, owner)?;
     let zone = network.as_ref().and_then(|network| network.other["subnets"][0]["network_zone"].as_str());
@@ -188,8 +189,8 @@ pub(crate) fn remove(api: &Api<'_>, owner: Owner) -> ApiResult<()> {
     Ok(())
 }
 
-/// Deletes a resource unless it is in use, and returns whether it is gone. Hetzner itself would delete a network that
-/// the user's own servers are attached to.
+/// Deletes a resource unless it is in use, and returns whether it is gone. The check is needed because Hetzner deletes
+/// a network even if the user's own servers are attached to it.
 pub(crate) fn delete_unused(api: &Api<'_>, kind: &str, id: &str) -> ApiResult<bool> {
     let has_users = |it: Object| {
         ["servers", "load_balancers", "applied_to"].iter().any(|field| !it.items(field).is_empty())

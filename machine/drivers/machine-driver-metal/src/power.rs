@@ -18,7 +18,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout of a shutdown. It is long because units and containers stop one after another, each with its own
 /// timeout.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(300);
-/// The maximum number of hosts that are tried among those that claim to be the computer.
+/// The maximum number of addresses that are tried when several hosts on the network claim to be this computer.
 const MAX_CANDIDATES: usize = 4;
 const POWER_OFF_AT_ONCE: &str = "echo o > /proc/sysrq-trigger";
 const BOOT_ID: &str = "cat /proc/sys/kernel/random/boot_id";
@@ -118,8 +118,8 @@ pub(crate) fn wait_until(
     }
 }
 
-/// Adopts a cluster member's new address if the host there has the pinned ssh key. Returns whether the address was
-/// adopted.
+/// Searches the network for a cluster member that has moved, and records its new address if the host there has the
+/// pinned ssh key. Returns whether the address was changed.
 fn follow(computer: &mut Computer, machine: &MachineDir) -> bool {
     let id = machine.id.simple().to_string();
     let hints = swarm_node::search::members(None).unwrap_or_default();
@@ -136,7 +136,8 @@ fn follow(computer: &mut Computer, machine: &MachineDir) -> bool {
     found.is_some()
 }
 
-/// Runs a shutdown command after a short delay, so that its success is not confused with a lost connection.
+/// Starts a shutdown command in the background, after a short delay. The delay lets the ssh call return first, so that
+/// a successful shutdown does not look like a lost connection.
 pub(crate) fn shut_down(shell: &Shell, command: &'static str) -> Result<(), DriverError> {
     shell.root(&format!("setsid -f sh -c 'sleep 1; {command}' </dev/null >/dev/null 2>&1")).map(drop)
 }

@@ -73,14 +73,14 @@ impl Setup {
         self.wait_for_first_boot(computer, session)
     }
 
-    /// Returns whether the previously installed system may reset itself. This is not allowed if the flags require the
-    /// installer.
+    /// Returns whether a reinstallation may be done by letting the installed system reset itself. Returns false if the
+    /// flags name an interface or a disk, which requires booting the installer.
     fn may_reset(&self) -> bool {
         self.options.interface.is_none() && self.options.disk.is_none()
     }
 
-    /// Determines what the computer runs. Tries the system with the pinned key first, because any device can answer a
-    /// search.
+    /// Determines whether the computer runs the installed system or the installer. Tries the installed system first,
+    /// because its pinned host key proves its identity, whereas any device can answer a search for installers.
     fn observe(
         &self,
         computer: &mut Computer,

@@ -29,8 +29,8 @@ struct Address {
     ip_address: String,
 }
 
-/// Returns whether a new machine's image is known to have no guest agent. The image is identified by the disk image's
-/// file name, which is its id.
+/// Returns whether a new machine's image is known to have no guest agent. The image is looked up in the store by its
+/// id, which is the file name of the disk image.
 pub(crate) fn is_missing(settings: &Proxmox, machine: &MachineDir) -> bool {
     let id = settings.disk_image.file_stem().unwrap_or_default().to_string_lossy();
     let image = Store::at(&machine.store).ok().and_then(|store| Image::find(&store, &id).ok());

@@ -101,7 +101,8 @@ impl<'a> Api<'a> {
         Ok(volumes.into_iter().map(|volume| volume.volid).collect())
     }
 
-    /// Uploads a file once, replacing one of the same name. Proxmox requires the fields in this order.
+    /// Uploads a file without retrying, and replaces any file of the same name. Proxmox requires the form fields in the
+    /// order in which they are sent here.
     pub(crate) fn upload(&self, name: &str, contents: &[u8]) -> ApiResult<()> {
         // A file does not contain its own hash, so that is a safe boundary too.
         let hash = hex::encode(digest(&SHA256, contents));

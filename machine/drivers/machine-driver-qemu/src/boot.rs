@@ -58,8 +58,10 @@ impl Boot {
     }
 }
 
-/// Returns whether the power key of a virtio keyboard replaces the power button. Without firmware, QEMU's `virt` board
-/// has no ACPI. Its power button is then a GPIO key, for which Debian's cloud kernel has no driver.
+/// Returns whether the machine is shut down with the power key of a virtio keyboard instead of the power button.
+///
+/// That is the case on arm64 with direct kernel boot. Without firmware, QEMU's `virt` board has no ACPI, so its power
+/// button is a GPIO key, for which Debian's cloud kernel has no driver.
 pub(crate) fn has_power_key(options: &QemuOptions) -> bool {
     options.arch == Arch::Arm64 && options.boot.is_direct()
 }
@@ -79,7 +81,8 @@ pub(crate) fn check(config: &QemuConfig, options: &QemuOptions) -> Result<(), Dr
     if options.directories.is_empty() { Ok(()) } else { options.boot.check_directories() }
 }
 
-/// A qcow2 disk with `image` installed. The machine's firmware has no Secure Boot.
+/// Builds a qcow2 boot disk with `image` installed. The disk has no shim, because the machine's firmware has no Secure
+/// Boot.
 pub(crate) fn disk(config: &QemuConfig, image: &Image) -> Result<Vec<u8>, DiskError> {
     let kernel_arguments = config.cmdline.split_whitespace().map(str::to_owned).collect();
     let options = InstallOptions { kernel_arguments, config: None, format_state: true };

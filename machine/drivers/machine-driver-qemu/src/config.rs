@@ -160,7 +160,8 @@ pub struct QemuOptions {
     /// How the machine boots. With a boot disk, [`QemuConfig::image`] is the release that rmachine installed last.
     #[serde(default, skip_serializing_if = "Boot::is_direct")]
     pub boot: Boot,
-    /// Whether to skip opening the ports that containers publish on this workstation.
+    /// Whether automatic port forwarding is off. Otherwise, the ports that containers publish are forwarded from this
+    /// workstation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_auto_ports: bool,
     /// The directories of this workstation that are shared with the machine.

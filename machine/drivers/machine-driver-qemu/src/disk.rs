@@ -33,7 +33,8 @@ const STUCK: Duration = Duration::from_secs(60);
 /// How long an exiting QEMU may take to release the disk.
 const LET_GO: Duration = Duration::from_secs(10);
 
-/// Returns the configured size if the disk is smaller. Reporting an unreadable disk is left to QEMU.
+/// Returns the size to which the disk must grow, or `None` if it already has the configured size. Also returns `None`
+/// for an unreadable disk, since QEMU reports that error.
 pub(crate) fn growth(machine: &MachineDir, config: &QemuConfig) -> Option<u64> {
     let wanted = (config.disk_size * 1_000_000).next_multiple_of(512);
     let now = DiskHeader::read(&machine.dir.join(files::DISK)).ok()?.size;

@@ -14,8 +14,8 @@ const DIRTY: u64 = 1;
 pub struct DiskHeader {
     /// The virtual size of the disk in bytes.
     pub size: u64,
-    /// Whether the file holds the whole disk, unencrypted. Without this check, an untrusted disk could refer to any
-    /// file of this workstation and so expose it to the machine.
+    /// Whether the disk is unencrypted and refers to no other file. Check this for an untrusted disk, which could
+    /// otherwise refer to any file of this workstation and so expose that file to the machine.
     pub is_alone: bool,
 }
 

@@ -49,7 +49,8 @@ pub(crate) fn start(command: &[OsString], machine: &MachineDir) -> Result<FileSe
 }
 
 impl FileServer {
-    /// Runs QEMU until it detaches, which it does only once this server has connected.
+    /// Runs the `qemu` command and waits until QEMU detaches. QEMU detaches only after this file server has connected
+    /// to it.
     pub(crate) fn accompany(mut self, qemu: &mut Command, machine: &MachineDir) -> io::Result<ExitStatus> {
         let mut run = || -> io::Result<ExitStatus> {
             let mut qemu = qemu.spawn()?;

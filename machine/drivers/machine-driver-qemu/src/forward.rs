@@ -144,8 +144,8 @@ fn taken(forward: &Forward) -> DriverError {
     .hint(format!("see who has it with `ss -ltnp 'sport = :{}'`, or choose another port", forward.host_port))
 }
 
-/// Returns the host port to try at this attempt. The sequence is the same at every start, and differs between machines.
-/// A few consecutive attempts cover a small range completely.
+/// Returns the host port to try at this attempt. The sequence of ports is the same at every start, and differs between
+/// machines. Attempts come in runs of consecutive ports, so that every port of a small range is tried.
 fn candidate(id: Uuid, range: PortRange, guest_port: u16, attempt: u16) -> u16 {
     let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
     let round = attempt / RUN;

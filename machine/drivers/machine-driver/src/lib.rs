@@ -43,7 +43,8 @@ pub trait DriverKind: Sync {
         Ok(None)
     }
 
-    /// Whether the flags allow taking an existing host from another machine or from a cluster.
+    /// Returns whether the flags allow adopting an existing host even if it already belongs to another machine or to a
+    /// cluster.
     fn takes_from_owner(&self, _flags: &ArgMatches) -> bool {
         false
     }

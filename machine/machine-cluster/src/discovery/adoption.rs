@@ -134,8 +134,8 @@ fn fetch_authority(manager: &Answer, login_key: &Path) -> Result<Authority, Fail
     Ok(authority)
 }
 
-/// Saves an adopted cluster. An interrupted adoption is repeated until the cluster's record has a member, but once the
-/// record exists, no key is replaced.
+/// Saves an adopted cluster. If an adoption is interrupted before the cluster's record has a member, it runs again.
+/// Such a repeated run replaces no key if the record already exists.
 fn save(
     context: &Context,
     name: &MachineName,

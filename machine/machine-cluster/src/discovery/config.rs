@@ -106,8 +106,8 @@ pub fn shared_config(
     Ok(ignition(&settings, Some(&String::from_utf8_lossy(&machine_store::read(&public_key)?))))
 }
 
-/// Fails unless the discovery token belongs to this cluster. The discovery service learns which cluster a token belongs
-/// to only when the cluster's first machine boots.
+/// Fails if the pending config of another cluster already has this discovery token. The discovery service cannot check
+/// that, because it learns which cluster a token belongs to only when the cluster's first machine boots.
 fn require_own_token(context: &Context, settings: &Settings) -> Result<(), Failure> {
     if settings.token.is_none() {
         return Ok(());

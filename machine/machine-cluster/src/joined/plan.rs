@@ -40,7 +40,7 @@ pub(super) enum Holder {
         id: Uuid,
         address: Option<Ipv4Addr>,
     },
-    /// A cluster, a member of another cluster, or a machine whose record is unreadable.
+    /// The name belongs to a cluster, to a member of another cluster, or to a machine whose record is unreadable.
     Other,
 }
 

@@ -71,8 +71,8 @@ pub(crate) fn read(backup: &Path) -> Result<Option<Vec<u8>>, Failure> {
     Ok(machine_store::is_there(&path)?.then(|| machine_store::read(&path)).transpose()?)
 }
 
-/// Returns the Kubernetes installation in the backup, unless the cluster already has that installation. The cluster
-/// must then [`adopt`] it.
+/// Returns the Kubernetes installation in the backup, unless the cluster already has that installation. If an
+/// installation is returned, the caller must [`adopt`] it.
 pub(crate) fn check(
     context: &Context,
     name: &MachineName,
@@ -92,7 +92,8 @@ pub(crate) fn check(
     Ok(Some(saved))
 }
 
-/// Removes the cluster's own Kubernetes, if it has one. Its keys are kept beside `copy`, the snapshot of its store.
+/// Removes the cluster's current Kubernetes, if it has one, before a restore. Its keys are first saved beside `copy`,
+/// which is the snapshot of the store that the restore replaces.
 pub(crate) fn make_way(
     context: &Context,
     name: &MachineName,

@@ -101,8 +101,8 @@ fn bind_anywhere(directory: &Directory) -> io::Result<TcpListener> {
         .ok_or_else(|| io::ErrorKind::AddrInUse.into())
 }
 
-/// Returns whether a machine counts as running. Providers are not queried, because their APIs are slow and
-/// rate-limited.
+/// Returns whether a machine counts as running. A remote machine always does, because its provider's API is too slow
+/// and rate-limited to query.
 fn is_on(machine: &Machine) -> bool {
     machine.kind.hypervisor().is_none() || !matches!(machine.state(STATE_TIMEOUT), Ok(State::Stopped))
 }

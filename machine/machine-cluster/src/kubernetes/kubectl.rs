@@ -47,7 +47,8 @@ pub fn standalone(context: &Context, name: &MachineName) -> Result<String, Failu
     Ok(kubeconfig::standalone(&entry, &cert, &key))
 }
 
-/// Returns the credential that kubectl gets from its credential plugin, before it connects.
+/// Returns the credential that kubectl requests from its credential plugin before it connects. Unless the user has a
+/// cluster login, also starts the forwarder.
 pub fn credential(context: &Context, name: &MachineName) -> Result<String, Failure> {
     if user::is_logged_in(context, name) {
         return user::exec_credential(context, name);

@@ -178,7 +178,8 @@ pub fn fetch(
     arches.into_iter().map(one).collect()
 }
 
-/// Returns the architectures in `arches` that no manager has, not counting the `added` managers.
+/// Returns the architectures in `arches` that none of the cluster's earlier managers has. The managers in `added` are
+/// ignored.
 pub fn new_architectures(
     context: &Context,
     name: &MachineName,
@@ -256,7 +257,8 @@ pub(crate) fn await_restored(context: &Context, name: &MachineName) {
     failure::warn(wait());
 }
 
-/// Marks the machines of the control plane, and makes their API servers reachable.
+/// Makes the API servers of the control plane reachable. Each of its machines gets a marker file that opens Kubernetes'
+/// ports in its firewall, and a local machine also gets a port forward.
 fn open_ports(context: &Context, name: &MachineName) -> Result<(), Failure> {
     for machine in control_plane(context, name)? {
         machine_store::write_atomic(&machine.place.dir.join(files::KUBERNETES), b"", 0o600)?;

@@ -43,8 +43,8 @@ pub fn find_members(context: &Context, name: &MachineName) {
     }
 }
 
-/// Returns whether rmachine must track a machine's address itself. A provider knows the addresses of its machines, and
-/// the switch keeps them the same.
+/// Returns whether rmachine must track a machine's address itself. That is not needed for a machine whose provider
+/// reports its address, or for a machine on a switch, whose address never changes.
 fn is_followed(context: &Context, name: &MachineName) -> bool {
     let is_routed = |name| matches!(cluster::find(context, &name), Ok(Some(record)) if record.is_routed());
     let Ok(record) = context.store.load(name) else { return false };
@@ -94,8 +94,8 @@ fn find_one(context: &Context, name: &MachineName, hints: &OnceLock<BTreeSet<Hin
     }
 }
 
-/// Returns whether another member is confirmed to be at an address. That member's fleetd port may be closed, because
-/// the member is moving or is locked.
+/// Returns whether another member of the cluster is confirmed to be at an address. This works even if that member's
+/// fleetd port is closed, as it may be while the member is moving or locked.
 fn is_another_at(context: &Context, machine: &Machine, address: Ipv4Addr, hints: &BTreeSet<Hint>) -> bool {
     let Some(name) = &machine.record.host_options.cluster else { return false };
     let mut others = cluster::all_machines(context, name).unwrap_or_default();

@@ -16,7 +16,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-/// The connect timeout, which allows for one lost SYN. The kernel accepts a connection however busy the daemon is.
+/// The connect timeout, which allows for one lost SYN. It can be this short because the kernel accepts a connection
+/// however busy the daemon is.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -53,7 +54,8 @@ pub(super) fn holder(context: &Context, machine: &Machine, address: SocketAddr) 
     })
 }
 
-/// Logs in to the machine over ssh at `address`. Fails if no host key is pinned.
+/// Logs in to the machine over ssh at `address`, to verify its pinned host key. Returns `None` if the login fails or no
+/// host key is pinned.
 fn log_in(machine: &Machine, address: Ipv4Addr) -> Option<()> {
     let endpoint = machine.driver.ssh()?;
     let known_hosts = std::fs::read_to_string(machine.place.dir.join(KNOWN_HOSTS)).ok()?;

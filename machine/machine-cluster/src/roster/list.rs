@@ -17,7 +17,8 @@ pub(super) struct List {
     pub(super) format: u32,
     /// The number of changes to `machines` so far.
     pub(super) serial: u64,
-    /// The id of the store that the list was written to. In any other store, the list comes from a backup.
+    /// The id of the store that the list was written to. If the list is found in a store with another id, it was
+    /// restored from a backup.
     pub(super) store_id: u64,
     pub(super) machines: Entries,
 }
@@ -33,7 +34,8 @@ pub(crate) struct Entry {
     pub(super) origin: Option<Origin>,
     /// The public key of the login key pair in the storage path that created the machine.
     pub(crate) login_key: Option<String>,
-    /// Whether the storage path that created the machine has also held the machine's private ssh host key.
+    /// Whether the storage path that created the machine has had a copy of the machine's private ssh host key. If so, a
+    /// rotation must replace that key.
     pub(crate) is_host_key_copied: bool,
     /// Whether another workstation has rotated the machine's keys, so that the creator's keys no longer work.
     pub(super) is_disowned: bool,
@@ -45,8 +47,8 @@ pub(crate) struct Entry {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Cache {
     pub(super) list: List,
-    /// The workstation's own records at the last exchange. Only differences from these records are published, so a
-    /// stale workstation undoes no other workstation's changes.
+    /// The workstation's own records as they were at the last sync. A sync publishes only what has changed since then,
+    /// so that a workstation with stale records does not undo another workstation's changes.
     pub(super) local: Entries,
 }
 

@@ -24,7 +24,8 @@ use serde_json::{Value, json};
 use crate::connection::{self, Connection};
 use crate::{cluster, keys, kv};
 
-/// The key of the list. The rules of every release let readers read this key, and keep workers from writing it.
+/// The store key that holds the list. It is chosen so that, under the access rules of every release, readers can read
+/// it and workers cannot write it.
 const KEY: &str = "/_coreos.com/fleet/admin/machines";
 /// The key prefix that maps each machine id to the account in which fleetd authorises the administrators' ssh keys.
 const SSH_ACCOUNTS: &str = "/_rmachine/cluster/public/ssh-account/";

@@ -124,14 +124,16 @@ fn store_entry(directory: &Path, entry: &Entry) -> Result<(), Failure> {
     Ok(write_atomic(&directory.join(ENTRY), json!(entry).to_string().as_bytes(), 0o600)?)
 }
 
-/// Notes that the keys of a machine were replaced, if another workstation created it.
+/// Records that the creator's keys for a machine were replaced. Does nothing unless another workstation created the
+/// machine.
 pub(crate) fn disown(directory: &Path) -> Result<(), Failure> {
     stored_entry(directory)
         .map_or(Ok(()), |entry| store_entry(directory, &Entry { is_disowned: true, ..entry }))
 }
 
-/// Returns whether a machine that was created here can now be reached only with the user's credential. This is false
-/// for a local machine, which still needs its own driver.
+/// Returns whether a machine that was created here has had its keys replaced by another workstation, so that only the
+/// user's login credential still reaches it. Always returns false for a local machine, which still needs its own
+/// driver.
 fn has_lost_keys(context: &Context, name: &MachineName, entry: &Entry) -> bool {
     let is_login = |cluster: MachineName| keys::is_login(&context.store.cluster(&cluster));
     entry.is_disowned

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use machine_control::failure::Failure;
 use machine_provision::{Shell, quote};
 
-/// The script that prints all authorised keys. It marks each line, because login scripts may write too.
+/// The script that prints all authorised keys. It marks each line that it prints, because login scripts may print other
+/// lines to the same output.
 const READ: &str = r#"cut -d: -f6 /etc/passwd | sort -u | while read -r home; do
     for file in "$home"/.ssh/authorized_keys "$home"/.ssh/authorized_keys2 "$home"/.ssh/authorized_keys.d/*; do
         test -f "$file" || continue
@@ -46,14 +47,15 @@ pub(super) fn edit(shell: &Shell, change: impl Fn(&[String]) -> Vec<String>) -> 
     Ok(())
 }
 
-/// Adds the key `new` once for each line that has the key `old`, with the same options as that line.
+/// Returns `lines` with an added line for each line that has the key `old`. The added line has the key `new`, with the
+/// same options.
 pub(super) fn with_successor(lines: &[String], old: &str, new: &str) -> Vec<String> {
     let successors = lines.iter().filter_map(|line| Some(format!("{}{new}", line.split_once(old)?.0)));
     lines.iter().cloned().chain(successors.filter(|line| !lines.contains(line))).collect()
 }
 
-/// Returns whether a storage path has held the line's key. That is the case if the key is in `listed`, or has the
-/// comment that rmachine gives to its own keys.
+/// Returns whether the line authorises the login key of a storage path. That is the case if the key is in `listed`, or
+/// has the comment that rmachine gives to its own keys.
 pub(super) fn is_from_storage_path(line: &str, listed: &[String]) -> bool {
     let words: Vec<&str> = line.split_whitespace().collect();
     let has_comment =

@@ -17,7 +17,7 @@ use crate::kv::eventually;
 use crate::roles;
 
 const KUBED: &str = "PATH=/opt/rmachine/bin:$PATH kubed";
-/// The interval between polls, each of which takes CPU time from programs that are starting.
+/// The interval between polls. It is long because each poll takes CPU time from programs that are starting.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) fn check(name: &MachineName, shell: &Shell) -> Result<(), Failure> {

@@ -26,7 +26,8 @@ use crate::{credential, ssh};
 pub(super) const SSH_PORT: u16 = 22;
 /// Where fleetd listens after `docker swarm join`.
 const SWARM_PORT: u16 = 2377;
-/// The connect timeout, which allows for one lost SYN. The kernel accepts a connection however busy the daemon is.
+/// The connect timeout, which allows for one lost SYN. It can be this short because the kernel accepts a connection
+/// however busy the daemon is.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(2500);
 const RENEW_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_RESPONSE: usize = 1 << 20;

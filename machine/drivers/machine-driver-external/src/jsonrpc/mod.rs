@@ -50,7 +50,7 @@ struct Settings {
 struct JsonRpcProvider {
     program: Program,
     settings: Settings,
-    /// The driver's flags, or `None` if a stored machine's create ended before the driver was called.
+    /// The values of the driver's flags. `None` for a stored machine whose `create` ended before it called the driver.
     flags: Option<Value>,
 }
 

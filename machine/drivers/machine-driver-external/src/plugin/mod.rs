@@ -71,7 +71,8 @@ fn decode_flag(flag: &Value) -> Option<Flag> {
     Some(Flag { name, help, env, default })
 }
 
-/// The argument of `SetConfigFromFlags`. Plugins also read some of docker-machine's own flags.
+/// Encodes the flags as the argument of `SetConfigFromFlags`. Adds empty values for a few of docker-machine's own
+/// flags, because plugins read those too.
 fn encode_flags(mut values: FlagValues) -> Value {
     values.insert("swarm-master".into(), FlagValue::Bool(false));
     for name in ["swarm-host", "swarm-discovery", "engine-install-url"] {

@@ -14,7 +14,7 @@ const FILE: &str = "plugin.json";
 pub(super) struct PluginState {
     /// Whether the plugin's `Create` has succeeded.
     pub(super) is_created: bool,
-    /// `Create` was called and has not replied, so `config` may lack the id of a server that exists.
+    /// Whether `Create` was called and has not replied. If so, a server may exist whose id is missing from `config`.
     #[serde(default)]
     pub(super) is_uncertain: bool,
     /// The result of `GetConfigRaw`.

@@ -23,7 +23,8 @@ pub(crate) struct Address {
     pub(super) port: u16,
     /// The Redfish path of the computer. It may be empty if the controller manages only one computer.
     pub(super) system: String,
-    /// Whether to boot by BIOS instead of UEFI. IPMI's request for a boot device must choose one.
+    /// Whether to boot by BIOS instead of UEFI. An IPMI request that sets the boot device must name one of the two
+    /// modes.
     pub(super) boots_by_bios: bool,
     /// The IPMI cipher suite to use if ipmitool's default does not work.
     pub(super) cipher: Option<u8>,

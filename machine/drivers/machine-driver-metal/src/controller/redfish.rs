@@ -134,7 +134,8 @@ fn only_system(collection: &Value, address: &Address) -> Result<String, DriverEr
     }
 }
 
-/// Returns the usual `ResetType` for an action, or an alternative if the controller lists only that.
+/// Returns the `ResetType` for an action. This is the usual value, unless the controller allows only an alternative
+/// value.
 fn reset_type(action: Action, reset: &Value) -> &'static str {
     let words: &[&str] = match action {
         Action::On => &["On", "ForceOn"],

@@ -70,7 +70,8 @@ fn transient_faults<K: DriverKind, S: Service>(kind: fn(Timing) -> K) {
     life::<S>(&impatient, Some((Fault::HangAfter, last_change)));
 }
 
-/// Aborts creates midway. The command that runs next sees only the record that was saved before the first request.
+/// Checks that `create`, `rm` and `gc` each recover from a `create` that was aborted midway. They see only the record
+/// that was saved before the first request.
 fn aborted_creates<K: DriverKind, S: Service>(kind: fn(Timing) -> K) {
     let kind = &kind(Timing { settle: Duration::from_secs(3), ..QUICK });
     let (requests, of_create) = life::<S>(kind, None);
