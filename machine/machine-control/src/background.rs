@@ -59,8 +59,8 @@ pub(crate) fn ensure_watcher(machine: &Machine, _shield: &Shield) -> Result<(), 
     command.spawn().map(drop).map_err(failed)
 }
 
-/// Opens the watcher's lock file. Each run of the machine gets a new file, because the watcher of the last run may not
-/// have ended yet.
+/// Opens the watcher's lock file for the QEMU with this `pid`. Each run of the machine gets a new file, because the
+/// watcher of the previous run may still hold its lock on the old file.
 fn open_lock(path: &Path, pid: i32) -> io::Result<File> {
     let pid = pid.to_string();
     if !fs::read_to_string(path).is_ok_and(|watched| watched == pid) {

@@ -34,8 +34,8 @@ pub fn user(directory: &Path) -> Option<NewUser> {
     Some(load(directory)?.user)
 }
 
-/// Returns whether the caller should renew the certificate now. If so, the next attempt by any caller is postponed by
-/// some minutes, in case the cluster is down.
+/// Returns whether the caller should renew the certificate now. If so, no other renewal is attempted for some minutes,
+/// so that callers do not keep retrying while the cluster is down.
 pub fn claim_renewal(directory: &Path) -> bool {
     let due = load(directory).filter(|login| login.renew_after <= OffsetDateTime::now_utc().unix_timestamp());
     due.is_some_and(|login| schedule(directory, login.user, RETRY_SECONDS).is_ok())

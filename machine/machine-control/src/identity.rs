@@ -67,7 +67,8 @@ fn engine_id() -> Value {
     })
 }
 
-/// Returns the engine id from an earlier identity, which the machine may not have applied yet.
+/// Returns the engine id's file entry from an earlier identity config. The entry must be kept, because the machine may
+/// not have applied that config yet.
 fn kept_engine_id(identity: &[u8]) -> Option<Value> {
     let identity: Value = serde_json::from_slice(identity).ok()?;
     identity["storage"]["files"].as_array()?.iter().find(|file| file["path"] == ENGINE_ID).cloned()

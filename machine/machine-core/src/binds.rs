@@ -34,7 +34,8 @@ pub enum IfMissing {
     Create,
     /// The request fails, as for `--mount`.
     Fail,
-    /// The request is passed on unchanged, because a service's bind may refer to a path on the nodes.
+    /// The request is passed on unchanged, because a service's bind may refer to a path that exists only on the swarm's
+    /// nodes.
     Keep,
 }
 

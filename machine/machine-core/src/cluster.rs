@@ -177,7 +177,8 @@ impl Cluster {
     /// together with the initial members, which must be admitted first. Without an `address`, the worker gets an
     /// address on the switch, taken from `listed` if that has a free address.
     ///
-    /// The worker is recorded like a demoted manager, because the store decides which role a member currently has.
+    /// [`Member::worker`] stays false, as for a demoted manager, because the store and not this record decides which
+    /// role a member currently has.
     ///
     /// # Errors
     /// No address is left for the machine.
@@ -248,7 +249,8 @@ impl Cluster {
         Ok(address)
     }
 
-    /// Records the store's voters. The store is more reliable than a record that an interrupted command left behind.
+    /// Marks the members with these peer URLs, which are the store's voters, as having finished joining. This corrects
+    /// a record that an interrupted command left behind.
     pub fn note_voters(&mut self, peer_urls: &[String]) {
         for member in self.members.values_mut().filter(|member| peer_urls.contains(&member.peer_url())) {
             member.complete = true;

@@ -46,7 +46,7 @@ impl Directory {
     }
 
     /// Returns the path at which the machine sees `source` through this share. Returns `None` if `source` is outside
-    /// the share, or is in a `closed` directory that the share itself is not in.
+    /// the share or inside a `closed` directory. A `closed` directory that contains the whole share is ignored.
     fn path_of(&self, source: &Path, closed: &[PathBuf]) -> Option<PathBuf> {
         let inside = source.strip_prefix(&self.source).ok()?;
         let is_closed = closed.iter().any(|dir| source.starts_with(dir) && !self.source.starts_with(dir));
@@ -94,8 +94,11 @@ pub fn locate<'a>(
 }
 
 /// Creates a new share for `source`, an absolute path. The share gets the same path on the machine if possible, and
-/// otherwise a path below `/mnt/workstation`. It overlaps no share in `all`, except the shares that it `replaces`.
-/// Binds are recursive, so with an overlap a container would get the nested share too, with that share's rights.
+/// otherwise a path below `/mnt/workstation`.
+///
+/// The new share overlaps no share in `all`, except the shares that it `replaces`. Bind mounts are recursive, so a
+/// container that binds the outer of two overlapping shares would also get the inner share, with the inner share's
+/// rights.
 #[must_use]
 pub fn on_demand(
     all: &[Directory],

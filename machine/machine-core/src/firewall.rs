@@ -124,8 +124,8 @@ pub fn admitting(ports: &[Ports], sources: &[Source]) -> Rules {
     ports.iter().flat_map(|ports| sources.iter().map(|source| (*ports, *source))).collect()
 }
 
-/// Returns the sources that can reach all of these ports. A rule that opens every port to a single host admits a
-/// cluster member, not a client, and counts only if `wanted` is that same range.
+/// Returns the sources that `rules` allow to reach all of the `wanted` ports. A rule that opens every port to a single
+/// host is meant for a cluster member, not for a client, so it is ignored unless `wanted` is exactly that rule's range.
 #[must_use]
 pub fn clients(rules: &Rules, wanted: Ports) -> BTreeSet<Source> {
     let covering = rules.iter().filter(|(ports, source)| {

@@ -45,8 +45,8 @@ impl Quorum {
         self.voters.is_empty() || self.serving() >= self.needed()
     }
 
-    /// Returns whether stopping these machines costs the remaining machines their majority. If no serving voter
-    /// remains, the whole cluster is stopped and no machine needs the store.
+    /// Returns whether stopping these machines costs the remaining machines their majority. Returns false if no serving
+    /// voter would remain, because the whole cluster is then stopped and no machine needs the store.
     #[must_use]
     pub fn stopping_ends_it(&self, stopped: &[MachineName]) -> bool {
         let stays = self.voters.iter().filter(|voter| voter.serves && !voter.is_one_of(stopped)).count();

@@ -14,14 +14,17 @@ pub(crate) struct Export {
     /// through another share.
     pub(crate) source: PathBuf,
     pub(crate) is_read_only: bool,
-    /// The paths of the hidden directories. Paths also cover a directory that is created while the machine runs.
+    /// The paths of the hidden directories. Matching by path also hides a directory that is created while the machine
+    /// runs.
     hidden_paths: Vec<PathBuf>,
-    /// The identities of the hidden directories. Identities also cover a directory that is moved or mounted elsewhere.
+    /// The identities of the hidden directories. Matching by identity also hides a directory that is moved or mounted
+    /// elsewhere.
     hidden: Vec<Identity>,
 }
 
 impl Export {
-    /// Creates an export. A directory that contains `source` is not hidden, since the user asked to share `source`.
+    /// Creates an export. An entry of `hidden` that contains `source` is ignored, since the user explicitly asked to
+    /// share `source`.
     pub(crate) fn new(number: u32, source: &Path, is_read_only: bool, hidden: &[PathBuf]) -> Self {
         let mut hidden_paths: Vec<_> = hidden.iter().flat_map(|path| spellings(path)).collect();
         hidden_paths.retain(|path| !source.starts_with(path));
@@ -42,8 +45,8 @@ impl Export {
         self.hidden.contains(&identity)
     }
 
-    /// Returns whether this path is on the way to a hidden directory. Moving or replacing such a path would expose the
-    /// hidden directory.
+    /// Returns whether this path is an ancestor of a hidden directory or that directory itself. Moving or replacing
+    /// such a path would expose the hidden directory.
     pub(crate) fn leads_to_hidden(&self, path: &Path) -> bool {
         self.hidden_paths.iter().any(|hidden| hidden.starts_with(path))
     }
@@ -54,7 +57,8 @@ impl Export {
     }
 }
 
-/// Returns the variants of a path that result from resolving the symbolic links in each of its existing prefixes.
+/// Returns the different ways to write a path: one for each of its existing prefixes, with the symbolic links in that
+/// prefix resolved.
 fn spellings(path: &Path) -> Vec<PathBuf> {
     let resolve = |start: &Path| {
         Some(

@@ -78,7 +78,8 @@ impl<R: Read> Frames<R> {
         }
     }
 
-    /// Reads a whole message. Returns `false` if no message starts at this position.
+    /// Reads a whole message into `message`. Returns `Some(false)` if no valid message starts at this position, and
+    /// `None` at the end of the stream.
     fn message(&mut self, message: &mut Vec<u8>) -> io::Result<Option<bool>> {
         if !self.have(4)? {
             return Ok(None);

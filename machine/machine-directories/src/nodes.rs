@@ -19,9 +19,11 @@ pub(crate) type Name = (u64, OsString);
 /// The scope within which a file has only one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Scope {
-    /// One share. Used for directories, since the kernel allows a directory only one name.
+    /// The file has a separate node in each share. Directories use this scope, since the kernel allows a directory only
+    /// one name.
     Share(u32),
-    /// All shares. Used for other files, so that locks and mappings work across overlapping shares.
+    /// All shares use the same node for the file. Files other than directories use this scope, so that locks and memory
+    /// mappings work across overlapping shares.
     Everywhere { is_read_only: bool },
 }
 
@@ -29,7 +31,8 @@ pub(crate) enum Scope {
 pub(crate) enum Role {
     #[default]
     File,
-    /// The root of a share. It is bound to a path, and so survives the replacement of the file at that path.
+    /// The root of a share. Its node stands for a path instead of a particular file, so it stays valid when the file at
+    /// that path is replaced.
     Source,
     /// The root above the shares, or the file from which the machine reads changes.
     Virtual,

@@ -169,8 +169,8 @@ impl Directory {
         Ok(crate::kubeconfig::exec_credential(&cert, &key))
     }
 
-    /// Creates an administrator's client for the API server at this address. The server's certificate need not name the
-    /// address.
+    /// Creates an administrator's client for the API server at this address. The server's certificate is verified for
+    /// the name `localhost`, so it need not include the address.
     pub fn client(&self, address: SocketAddr) -> Result<Client> {
         self.admin(OffsetDateTime::now_utc())?;
         let ca = self.path.join(CA);

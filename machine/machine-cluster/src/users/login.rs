@@ -77,8 +77,9 @@ pub fn log_in(context: &Context, name: &MachineName, token: &Token, force: bool)
     Ok(user)
 }
 
-/// Fails unless the cluster's keys were rotated. The storage path that created a cluster gives its keys up only after
-/// another workstation has replaced them.
+/// Checks that a login may replace the keys of the storage path that created the cluster. That is allowed only after
+/// another workstation has rotated the keys, so this fails if `manager` still has the same CA or belongs to another
+/// cluster.
 fn check_rotated(context: &Context, name: &MachineName, manager: &Manager) -> Result<(), Failure> {
     let own = CertificateDer::from_pem_file(context.store.cluster(name).join("ca.pem")).map_err(failed)?;
     if own == der(&manager.ca)? {

@@ -134,7 +134,8 @@ pub(crate) fn repeat_removals(context: &Context, cluster: &MachineName) -> Resul
         .map_err(|failure| failure.within("removed users may be back; see `rmachine cluster user ls`"))
 }
 
-/// Advises a review of the users, because a removal may now be known only to the workstation that made it.
+/// Warns after a recovery that the users should be reviewed. A user whom another workstation removed may be back,
+/// because only that workstation may still know of the removal.
 pub(crate) fn advise_review(context: &Context, cluster: &MachineName) {
     if list(context, cluster).is_ok_and(|users| !users.is_empty()) {
         eprintln!(

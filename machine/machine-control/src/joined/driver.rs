@@ -171,7 +171,8 @@ impl Driver for Joined {
         }
     }
 
-    /// Returns the names for the relay's certificate, which never leaves this workstation.
+    /// Returns the names for the relay's certificate. They are all loopback names, because that certificate is used
+    /// only on this workstation.
     fn certificate_names(&self) -> Vec<String> {
         vec!["127.0.0.1".into(), "localhost".into()]
     }

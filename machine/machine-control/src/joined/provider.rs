@@ -44,8 +44,8 @@ pub fn needs_file(name: &str) -> bool {
         || name.strip_prefix("uses-").is_some_and(|id| Uuid::try_parse(id).is_ok())
 }
 
-/// Returns the machine with its provider's driver if it is another workstation's cloud server, and unchanged otherwise.
-/// Saving the returned record would lose the other ways to reach the machine.
+/// Returns the machine with its provider's driver if it is a cloud server that another workstation created. Any other
+/// machine is returned unchanged. Do not save the returned record, since it lacks the other ways to reach the machine.
 pub fn view(machine: Machine) -> Result<Machine, Failure> {
     let Some(origin) = Membership::of(&machine.record).and_then(|member| member.origin) else {
         return Ok(machine);

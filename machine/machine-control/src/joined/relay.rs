@@ -45,7 +45,8 @@ const LOCK: &str = "relay.lock";
 const PORTS: &str = "relay.json";
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often the relay looks for removed machines, and how long it waits for a line.
+/// How often the relay looks for removed machines. This is also how long it waits for a command to send a machine's
+/// name.
 const TICK: Duration = Duration::from_secs(1);
 const LONGEST_LINE: u64 = 1024;
 /// The maximum number of connections for each port.

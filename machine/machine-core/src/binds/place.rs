@@ -213,9 +213,10 @@ impl Workstation<'_> {
         }
     }
 
-    /// Returns each shared directory through which a container may have created this link. A link counts as the user's
-    /// own if it is older than the share, and so are the directories between the share and the link, which could have
-    /// been moved into place.
+    /// Returns each shared directory through which a container may have created this link.
+    ///
+    /// A share is ruled out if the link and all directories between the share and the link are older than the share.
+    /// The directories matter because a container could have moved a directory with an old link into place.
     fn suspects(&self, link: &Path) -> Vec<Suspect<'_>> {
         let around = link.ancestors().skip(1).filter_map(|dir| self.exposed.get_key_value(dir));
         let is_newer = |(dir, since): &(&PathBuf, &SystemTime)| {
@@ -236,7 +237,8 @@ fn is_of_the_machine(path: &Path) -> bool {
     is_whole || is_relocated || (is_below(path, MACHINE_TREES) && !is_below(path, USER_TREES))
 }
 
-/// Returns whether a path belongs to the system. Some systems keep home directories and temporary files below `/var`.
+/// Returns whether a path belongs to the system. Home directories, mounts and temporary files do not, even on systems
+/// that keep them below `/var`.
 fn is_system(path: &Path) -> bool {
     is_below(path, SYSTEM) && !is_below(path, &["/var/home", "/var/mnt", "/var/tmp"])
 }

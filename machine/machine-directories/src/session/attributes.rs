@@ -140,7 +140,8 @@ impl Session {
         self.tree.owners.write(object, wanted)
     }
 
-    /// Keeps the kernel's cache of a file valid after the machine itself has changed the file.
+    /// Records that the machine itself has changed a file from `before` to `after`. Its kernel already knows that
+    /// change, so the cached content still counts as valid.
     pub(super) fn changed_by_machine(&mut self, id: u64, before: &Stat, after: &Stat) {
         let Some(node) = self.tree.nodes.get_mut(id) else { return };
         if node.cached == Some(before.version()) {

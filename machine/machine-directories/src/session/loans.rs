@@ -29,8 +29,8 @@ struct Loan {
     uid: u32,
     /// When the temporary owner last did something that the mode allows only to the owner.
     needed: Option<Instant>,
-    /// Whether the loan has expired, so that the next reply to the replaying thread puts the true attributes back into
-    /// the cache.
+    /// Whether the temporary ownership has expired. If so, the next reply to the thread that replays changes puts the
+    /// true attributes back into the kernel's cache.
     is_due: bool,
 }
 
@@ -47,8 +47,8 @@ pub(super) struct Loans {
 }
 
 impl Loans {
-    /// Adapts the attributes of one of the user's files to the caller. Only the attributes in a `GETATTR` reply reach a
-    /// program directly.
+    /// Adapts the owner and mode of one of the user's files to the caller. `is_getattr` says whether the attributes are
+    /// for a `GETATTR` reply, the only kind of reply whose attributes a program sees directly.
     pub(super) fn adapt(
         &mut self,
         id: u64,
@@ -92,8 +92,9 @@ impl Loans {
         }
     }
 
-    /// Returns the nodes whose temporary ownership ends now. The kernel must refetch their attributes: until then it
-    /// caches nothing of these files, and does not let the user change their modes.
+    /// Returns the nodes whose temporary ownership ends now. The caller must make the kernel refetch their attributes.
+    /// Until then, the kernel still sees the temporary owner, so it caches nothing of these files and refuses the
+    /// user's `chmod`.
     pub(super) fn expire(&mut self) -> Vec<u64> {
         self.by_node.retain(|_, loan| !loan.is_due);
         let unneeded = self.by_node.iter_mut().filter(|(_, loan)| !loan.is_needed());

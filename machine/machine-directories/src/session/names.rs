@@ -111,8 +111,8 @@ impl Session {
         Ok((dir, name))
     }
 
-    /// Returns the directory in which a name is about to change, and refuses a change that could redirect the path to a
-    /// hidden directory.
+    /// Returns the directory in which `name` is about to change. Fails with `EACCES` if the name is on the path to a
+    /// hidden directory, since changing it could expose that directory.
     fn redirect_in(&mut self, parent: u64, name: &OsStr) -> Result<(Object, Name), Errno> {
         let (dir, name) = self.change_in(parent, name)?;
         if dir.export.leads_to_hidden(&dir.path.join(&name.1)) { Err(Errno::ACCESS) } else { Ok((dir, name)) }
@@ -275,8 +275,8 @@ impl Session {
         Ok(Done::Answered)
     }
 
-    /// Records a rename by the machine. The kernel moves its cached entry to the new name, even if a queued change was
-    /// about to correct that entry.
+    /// Handles a rename by the machine. If a change is still queued for the old name, queues a check of the new name
+    /// too, because the kernel moves its stale cached entry to the new name.
     fn renamed(&mut self, from: &Name, to: &Name) {
         if self.queue.mentions(from) {
             self.queue.push(What::Check, to.clone(), false);

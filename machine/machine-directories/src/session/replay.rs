@@ -225,8 +225,9 @@ impl Session {
         self.tree.nodes.at(name).is_some_and(|(_, node)| node.shown.is_dir()) && self.tree.is_current(name)
     }
 
-    /// Replies with the real file, which the kernel may know by another name, or else with a phantom node. A directory
-    /// always gets a phantom, so that no inotify watch is created for it needlessly.
+    /// Replies with the real file if it is a regular file, even though the kernel may know that file by another name.
+    /// Otherwise replies with a phantom node, a placeholder that has no real file. A directory always gets a phantom,
+    /// which avoids a needless inotify watch.
     fn file_or_phantom(&mut self, name: &Name, is_dir: bool, reply: &mut Reply) -> Outcome {
         match self.tree.at(name) {
             Ok(object) if object.stat.is_file() && !is_dir => {

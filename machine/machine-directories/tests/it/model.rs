@@ -132,8 +132,8 @@ fn seeds() -> Range<u64> {
     0..std::env::var("SHARE_SEEDS").map_or(3, |count| count.parse().expect("a number"))
 }
 
-/// Makes the machine look up a hard link that the workstation created, since a link causes no event for the file's
-/// other names.
+/// Makes the machine look up a hard link that the workstation created. Otherwise the machine would not notice the link
+/// under the file's other names, for which creating a link causes no event.
 fn show_link(dir: &Mounted, there: &Path, (path, op): &(PathBuf, Op)) {
     if matches!(op, Op::Link(_)) {
         dir.settle();
@@ -181,8 +181,8 @@ fn a_share_behaves_like_a_local_directory() {
     }
 }
 
-/// The machine does not wait for replays in this test, so its calls may fail or act on other files than intended. The
-/// cache must still be correct in the end.
+/// Checks that the cache is correct in the end when both sides change files at once. The machine does not wait for
+/// replays in this test, so its calls may fail or act on other files than intended.
 #[test]
 fn the_cache_is_right_after_both_sides_raced() {
     let Some(dir) = Mounted::virtiofs() else { return };
