@@ -213,9 +213,8 @@ impl Daemon {
         Ok(entries.next().is_none() && self.runtime.list().unwrap_or_default().is_empty())
     }
 
-    /// Sets up the initial bridges and firewall, and warms up the runtime. Processes started from here inherit the
-    /// calling thread's priority, and pass it on: this affects the DNS server, every shim and every container.
-    /// Blocking.
+    /// Sets up the initial bridges and firewall, and warms up the runtime. Take care which thread calls this: the DNS
+    /// server, every shim and every container inherit that thread's priority. Blocking.
     fn make_first_networks(&self) {
         self.make_bridges();
         self.make_firewall();

@@ -50,8 +50,8 @@ impl ImageConfig {
         }
     }
 
-    /// Returns a copy with a history entry for each layer, for use as a base. History is optional, but a partial
-    /// history is invalid.
+    /// Returns a copy with a history entry for each layer, for use as a base image. An image may have no history at
+    /// all, but a history that covered only the layers added by a build would be invalid.
     #[must_use]
     pub fn with_full_history(&self) -> ImageConfig {
         let mut config = self.clone();

@@ -256,8 +256,8 @@ impl Container {
         PathBuf::from(format!("/proc/{}/ns/{name}", self.inner.pid))
     }
 
-    /// Sends a request to the shim in a separate task. Otherwise a cancelled caller's reply would go to the next
-    /// caller.
+    /// Sends a request to the shim from a separate task, which reads the reply even if the caller is cancelled. An
+    /// unread reply would otherwise go to the next caller.
     async fn call(&self, request: &Request) -> Result<Reply, RuntimeError> {
         let inner = self.inner.clone();
         let request = request.clone();

@@ -1,8 +1,9 @@
 //! Keeps the shim's executable in a sealed memory file.
 //!
-//! A container can open the file behind `/proc/PID/exe` of a process that enters it, so shims never run from a writable
-//! file. The program is copied once into a sealed memory file. The copy is made when the first shim is needed, to keep
-//! the engine's start fast. A program on squashfs, as in our image, needs no copy, because squashfs is read-only.
+//! When a process enters a container, the container can open that process's executable through `/proc/PID/exe`. Shims
+//! therefore never run from a writable file. The executable is copied once into a sealed memory file. The copy is not
+//! made until the first shim is needed, to keep the engine's start fast. An executable on squashfs, as in our OS image,
+//! needs no copy, because squashfs is read-only.
 
 use std::fs::File;
 use std::io;

@@ -1,9 +1,9 @@
 //! Spawns shims from a thread with a descriptor table of its own.
 //!
-//! A new process copies its parent's descriptors and closes them one by one, and the engine has several descriptors for
-//! each container. The spawner thread has only four: the socket on which it receives a shim's stdin, the shim's stdout,
-//! stderr and the program. None of the engine's descriptors is valid on this thread, so the thread runs nothing else
-//! and does not log.
+//! A new process copies its parent's descriptors and closes them one by one. That would be slow with the engine's
+//! table, which has several descriptors for each container. The spawner thread has only four descriptors: the socket on
+//! which it receives a shim's stdin, the shim's stdout, stderr, and the shim's executable. None of the engine's
+//! descriptors is valid on this thread, so the thread runs nothing else and does not log.
 
 use std::ffi::OsStr;
 use std::fs::File;

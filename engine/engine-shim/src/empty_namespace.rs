@@ -1,10 +1,10 @@
 //! A mount namespace with nothing in it, which containers copy instead of the host's.
 //!
-//! The host's namespace has a mount for each container's network. Copying and dropping these mounts, and `pivot_root`'s
-//! walk over all processes, make a start slower with every running container. The engine therefore creates the empty
-//! namespace once and passes it to each shim as stdout. A container's first process opens the host paths it needs as
-//! detached mounts, enters a copy of the empty namespace, and mounts its root there. The copy never contains the host's
-//! tree.
+//! The host's namespace has a mount for each container's network. Starting from that namespace would get slower with
+//! every running container, because those mounts are copied and dropped, and because `pivot_root` walks over all
+//! processes. The engine therefore creates the empty namespace once and passes it to each shim as stdout. A container's
+//! first process opens the host paths it needs as detached mounts, enters a copy of the empty namespace, and mounts its
+//! root there. The copy never contains the host's tree.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -56,7 +56,8 @@ pub(crate) fn take_inherited(null: &OwnedFd) -> io::Result<Option<OwnedFd>> {
     Ok(Some(namespace))
 }
 
-/// Returns whether the root can be built without the host's tree, from [`rootfs::Sources`] and [`rootfs::Base`] alone.
+/// Returns whether the container can start from the empty namespace. This requires that its root can be built from
+/// [`rootfs::Sources`] and [`rootfs::Base`] alone, without the host's tree.
 pub(crate) fn suits(spec: &Spec, pod: Option<&PodOptions>) -> bool {
     let standard = &spec.standard_mounts;
     spec.namespaces.user.is_none()
@@ -66,11 +67,12 @@ pub(crate) fn suits(spec: &Spec, pod: Option<&PodOptions>) -> bool {
         && !pod.is_some_and(|pod| pod.sandbox)
 }
 
-/// Returns whether a start that failed with `failure` may succeed if it is retried from a copy of the host's mount
-/// namespace.
+/// Returns whether using the empty namespace may have caused `failure`, so that the start should be retried from a copy
+/// of the host's mount namespace.
 ///
-/// A bind mount of `/` or `/run` can include mount namespaces that are pinned to files, such as snapd's. The kernel
-/// refuses to attach such mounts with `ELOOP`, but leaves them out when it copies a namespace.
+/// A bind mount of `/` or `/run` can include mount namespaces that are pinned to files, such as snapd's. Attaching such
+/// a bind mount fails with `ELOOP`. When the kernel copies the host's namespace, it leaves the pinned namespaces out,
+/// so the retry succeeds.
 pub(crate) fn may_have_caused(failure: &Failure) -> bool {
     failure.message.ends_with(&sys::errno_text(&io::Error::from_raw_os_error(libc::ELOOP)))
 }

@@ -19,8 +19,9 @@ use crate::timestamp::Clock;
 
 /// The maximum number of bytes of a line that are written as one entry.
 const LONGEST: usize = 16 * 1024;
-/// The maximum length of a pod's log line whose parts are written consecutively. They are kept together because kubelet
-/// joins a part with whichever entry follows it, even if that entry belongs to the other stream.
+/// The maximum length of a pod's log line that is buffered, so that its parts can be written consecutively. The parts
+/// must stay together because kubelet joins a part with whichever entry follows it, even if that entry belongs to the
+/// other stream.
 const LONGEST_POD_LINE: usize = 16 * LONGEST;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,9 +1,9 @@
-//! Kills a command with the processes that it started, without leaving zombies.
+//! Kills a command and the processes that it started, without leaving zombies.
 //!
-//! A process that is killed together with its parent is reparented to the container's PID 1. Many programs never reap
-//! children, so a probe that keeps timing out would use up the pod's PIDs. Children are therefore killed first. Their
-//! parent must reap them without continuing its script, so it is traced and run one system call at a time until they
-//! are gone.
+//! A process that is killed together with its parent is reparented to the container's PID 1. Many programs that run as
+//! PID 1 never reap children, so a probe that keeps timing out would use up the pod's PIDs. Children are therefore
+//! killed first. Their parent must then reap them, but must not go on to run the rest of its script. To achieve that,
+//! the parent is traced and run one system call at a time until the children are gone.
 
 use std::io;
 use std::time::{Duration, Instant};

@@ -94,8 +94,9 @@ pub(crate) fn set_oom_score(score: Option<i32>) -> Option<String> {
 /// What a process does once it has dropped its privileges.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Then {
-    /// The process executes a program. It keeps the container's capabilities until `execve` clears them for non-root
-    /// users. This is necessary for a program to get its file capabilities under `no_new_privs`.
+    /// The process executes a program. It keeps the container's capabilities until `execve`, which clears them for
+    /// non-root users. If they were dropped earlier, the program could not get its file capabilities under
+    /// `no_new_privs`.
     Exec,
     /// The process continues in the shim's code without an exec.
     Stay,

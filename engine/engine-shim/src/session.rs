@@ -48,7 +48,8 @@ pub(crate) struct Session {
     enlarged: [bool; 2],
     ended: Option<(i32, Instant)>,
     pub linger: Linger,
-    /// Whether the process group still has members. The ID of an empty group may be reused.
+    /// Whether the process group still has members. Once the group is empty, its ID may be reused by unrelated
+    /// processes.
     has_group: bool,
     pub exit: Option<Exit>,
 }
@@ -204,7 +205,8 @@ impl Session {
         self.has_group = self.has_group && sys::kill(-self.pid, 0).is_ok();
     }
 
-    /// Returns whether the process has exited and an empty stream may be treated as finished.
+    /// Returns whether an output stream that has no data can be treated as finished. This is true once the process has
+    /// exited, or with a terminal, once [`TERMINAL_GRACE`] has passed since the exit.
     pub(crate) fn drained_when_empty(&self) -> bool {
         self.ended.is_some_and(|(_, at)| self.ends.master.is_none() || at.elapsed() > TERMINAL_GRACE)
     }

@@ -56,8 +56,8 @@ pub fn was_out_of_memory(cgroup: &Cgroup) -> bool {
         .any(|path| counter(&path, &["oom_kill"]) > 0)
 }
 
-/// Returns the cgroup's number of OOM kills, plus one while processes wait for memory because the OOM killer is
-/// disabled.
+/// Returns the number of OOM kills in the cgroup. If the OOM killer is disabled and processes are currently waiting for
+/// memory, that counts as one more.
 pub fn memory_shortages(cgroup: &Cgroup) -> u64 {
     let count = |path: std::path::PathBuf| counter(&path, &["oom_kill", "under_oom"]);
     let v1 = cgroup

@@ -4,7 +4,8 @@
 //! tunnel SPDY through a WebSocket. A plain WebSocket carries one connection for each port that was named beforehand,
 //! and each of its streams starts with the port number.
 //!
-//! Only a failure to connect is reported as an error, because kubectl then gives up all its connections.
+//! kubectl gives up all its connections when it receives an error. Only a failure to connect is therefore reported as
+//! an error.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -36,7 +37,8 @@ const BACKLOG: usize = 4;
 /// Connects to a port.
 pub type Dial = Arc<dyn Fn(u16) -> Pin<Box<dyn Future<Output = io::Result<TcpStream>> + Send>> + Send + Sync>;
 
-/// Upgrades the request and forwards until the client leaves. `ports` are those for a WebSocket, at most [`MOST_PORTS`].
+/// Upgrades the request and forwards connections until the client disconnects. `ports` lists the ports to forward if
+/// the client uses a plain WebSocket, and may have at most [`MOST_PORTS`] entries.
 pub async fn serve(exchange: &mut Exchange, ports: &[u16], dial: Dial) -> io::Result<()> {
     let Some(mut connection) = Connection::upgrade(exchange, &PROTOCOLS).await? else { return Ok(()) };
     let sender = connection.sender.clone();
@@ -160,8 +162,8 @@ fn are_pair(one: &Headers, other: &Headers) -> bool {
     one.request_id == other.request_id && one.port == other.port && one.stream_type != other.stream_type
 }
 
-/// Relays one connection in both directions until the server on the forwarded port has finished sending. Clients close
-/// the connection at that point.
+/// Relays one connection in both directions until the server on the forwarded port has finished sending. Nothing more
+/// needs to be relayed after that, because clients close the connection at that point.
 async fn carry(
     mut socket: TcpStream,
     mut pieces: mpsc::Receiver<Vec<u8>>,

@@ -1,7 +1,8 @@
 //! Queues outgoing frames for a single task that writes them to the client.
 //!
 //! The queue reserves room for control frames, so that the reader can answer a ping while output is blocked. An idle
-//! connection is pinged, because the reader cannot detect a lost client while the program is not consuming its input.
+//! connection is pinged to detect a lost client. The reader cannot always detect that, because it stops reading while
+//! the program is not consuming its input.
 
 use std::io;
 use std::sync::Arc;

@@ -59,7 +59,8 @@ pub fn extract<R: io::BufRead, W: Watch>(
     extract_all(root, reader, options, false)
 }
 
-/// Works like [`extract`], but fails for an entry below a link that has no target inside the root.
+/// Works like [`extract`], but fails if an entry's path leads through a symbolic link whose target does not exist
+/// inside the root.
 pub fn extract_strictly<R: io::BufRead, W: Watch>(
     root: BorrowedFd<'_>,
     reader: &mut Reader<R, W>,

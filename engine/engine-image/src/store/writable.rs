@@ -368,7 +368,7 @@ impl Record {
     }
 }
 
-/// Loads the writable layers from disk. A layer with an unreadable record counts as unfinished.
+/// Loads the writable layers from disk. A layer whose record is unreadable is treated as unfinished and left out.
 pub(super) fn read_all(root: &Path) -> Result<HashMap<String, Arc<Writable>>> {
     let mut writables = HashMap::new();
     for id in recover::list(&root.join("rw"))? {

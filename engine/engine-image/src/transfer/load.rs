@@ -79,8 +79,8 @@ impl Store {
     }
 
     /// Works like [`Store::load_for`]. If `protected` is given, the archive is treated as untrusted. The archive then
-    /// cannot assign an image name whose last component is in `protected`, that looks like a digest or ID, or that
-    /// already belongs to a pulled image.
+    /// cannot assign an image name that has its last component in `protected`, looks like a digest or ID, or was pulled
+    /// from a registry.
     pub fn load_protecting(
         &self,
         archive: impl BufRead + Send,

@@ -18,8 +18,8 @@ pub(super) fn compile(tables: &[Table]) -> Vec<Instruction> {
     program
 }
 
-/// Emits a binary search on the call number, followed by one copy of each verdict. When a filter is loaded, the kernel
-/// runs it for every call number, so the average path length adds to a container's start time.
+/// Emits a binary search on the call number, followed by one copy of each verdict. The search keeps paths short, which
+/// speeds up a container's start: when a filter is loaded, the kernel runs it once for every call number.
 fn section(table: &Table) -> Vec<Instruction> {
     const ALLOWED: usize = 0;
     const REFUSED: usize = 1;
@@ -50,7 +50,7 @@ fn section(table: &Table) -> Vec<Instruction> {
     out
 }
 
-/// A range of consecutive call numbers, and the offset of their common verdict. The range ends where the next run
+/// A range of consecutive call numbers, and the offset of their common verdict. The range ends where the next `Run`
 /// starts.
 struct Run {
     first: u32,

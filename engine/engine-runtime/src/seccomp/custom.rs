@@ -10,7 +10,8 @@ use super::abi::{Abi, FIRST_PRIVATE};
 use super::instruction::*;
 use super::profile::{Action, Comparison, Operator, Profile, ProfileError, Rule};
 
-/// The first system call number of the x32 ABI. Such calls need separate handling, because they would bypass the rules.
+/// The first system call number of the x32 ABI. x32 calls have different numbers from the native calls that the rules
+/// name, so they would bypass the rules unless handled separately.
 const X32: u32 = 0x4000_0000;
 /// A placeholder for a jump past the current alternative, used until the alternative's length is known.
 const MISMATCH: u8 = u8::MAX;
@@ -63,7 +64,8 @@ impl Profile {
     }
 }
 
-/// The alternative argument conditions and their verdicts for each system call number.
+/// For each system call number, a list of alternatives. Each alternative has conditions on the arguments, and the
+/// verdict that applies if they hold.
 type Calls<'a> = BTreeMap<u32, Vec<(&'a [Comparison], u32)>>;
 
 /// Groups rules by call number. Skips calls that this architecture lacks, because one profile serves all architectures.

@@ -35,7 +35,8 @@ pub(super) enum Condition {
 
 /// Namespace flags of `clone`.
 const NEW_NAMESPACES: u32 = 0x7e02_0000;
-/// The allowed arguments of `personality`, including the value that only queries it.
+/// The allowed arguments of the `personality` system call, including `u32::MAX`, which only queries the current
+/// personality.
 const PERSONALITIES: [u32; 5] = [0, 8, 0x20000, 0x20008, u32::MAX];
 /// The denied socket families, which have a large attack surface: kernel crypto and VM sockets.
 const FAMILIES: [u32; 2] = [38, 40];
@@ -57,8 +58,8 @@ const BPF: u64 = 1 << 39;
 /// The capability mask of a call that no capability allows.
 const NEVER: u64 = 0;
 
-/// Each denied call, with a mask of capabilities. Any capability in the mask allows the call. An architecture skips
-/// calls that it lacks.
+/// The denied system calls, each with a mask of capabilities. A container that has any capability in the mask may use
+/// the call. Calls that do not exist on an architecture are skipped there.
 const REFUSED: &[(&str, u64)] = &[
     ("_sysctl", NEVER),
     ("acct", SYS_PACCT),
@@ -137,7 +138,8 @@ const REFUSED: &[(&str, u64)] = &[
     ("vserver", NEVER),
 ];
 
-/// The private calls of 32-bit Arm that Docker allows. No C library starts without `set_tls`.
+/// The system calls specific to 32-bit Arm ("private" calls) that Docker allows. Every C library needs `set_tls` in
+/// order to start.
 const PRIVATE: [&str; 3] = ["breakpoint", "cacheflush", "set_tls"];
 
 /// The number of `mseal`, the newest known call. Later calls fail with `ENOSYS`.

@@ -49,7 +49,8 @@ pub fn new_mount(kind: &str, options: &str, attributes: u64) -> io::Result<Owned
 }
 
 /// Clones a mount from another mount namespace. The kernel clones only mounts of the current namespace, so this thread
-/// enters the other namespace and returns. The thread's root must be unshared, and must be the root of its namespace.
+/// temporarily enters the other namespace. The calling thread must not share its root directory with other threads, and
+/// that directory must be the root of its mount namespace.
 pub fn clone_tree_of(namespace: &Path, path: &str) -> io::Result<OwnedFd> {
     let open = |path: &Path, flags: i32| openat2(CWD, path, flags, 0, 0);
     let own = open(Path::new("/proc/thread-self/ns/mnt"), libc::O_RDONLY)?;

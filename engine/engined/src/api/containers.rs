@@ -57,7 +57,8 @@ pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> A
     call.ok_json(&body).await
 }
 
-/// The length of `{"a":1}`, the shortest JSON object with a field. A start request with a longer body is rejected.
+/// The length of `{"a":1}`, the shortest JSON object with a field. A request to start a container is rejected if its
+/// body is longer than this.
 const SHORTEST_JSON: u64 = 7;
 
 pub(super) async fn start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {

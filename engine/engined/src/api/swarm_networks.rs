@@ -15,14 +15,14 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::call::{ApiError, Call, encode_path};
 
-/// The timeout for reading the swarm's networks. It is longer than fleetd's own, because only fleetd can tell a slow
-/// store from one without a quorum.
+/// The timeout for reading the swarm's networks. It is longer than fleetd's own timeout, so that fleetd reports the
+/// failure first: only fleetd can distinguish a slow store from a store without a quorum.
 const READ_TIMEOUT: Duration = Duration::from_secs(130);
 
 type Response = Option<Result<Value, ApiError>>;
 
-/// The names of the networks that are being created. The engine and the swarm each enforce unique names separately, so
-/// this prevents the same name from being created in both at once.
+/// The names of the networks that are being created. The engine and the swarm each check only their own networks for
+/// duplicate names. Serialising requests by name prevents the same name from being created in both at once.
 #[derive(Default)]
 pub(super) struct PendingNames {
     locks: Mutex<BTreeMap<String, Weak<Mutex<()>>>>,

@@ -20,8 +20,8 @@ pub(super) async fn ping(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
     Ok(call.ex.reply(StatusCode::OK, "text/plain; charset=utf-8", body).await?)
 }
 
-/// Returns whether to advertise BuildKit to this client. Docker clients before version 23 switch to the advertised
-/// builder, which would break scripts that parse the classic builder's output.
+/// Returns whether to advertise BuildKit to this client. Returns false for Docker clients before version 23: they would
+/// switch to the advertised builder, which would break scripts that parse the classic builder's output.
 fn expects_buildkit(user_agent: &str) -> bool {
     let major = user_agent
         .strip_prefix("Docker-Client/")

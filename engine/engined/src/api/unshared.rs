@@ -1,5 +1,6 @@
-//! Warns a client on the workstation or in a container when the source of a bind mount is not shared with the machine.
-//! The container would get an empty directory, and its data would not be where the user expects.
+//! Warns a client when the source of a bind mount is not shared with the machine that runs the engine. This concerns
+//! clients on the workstation and clients in a container. The new container would get an empty directory, and its data
+//! would not be where the user expects.
 
 use std::path::Path;
 
@@ -9,7 +10,7 @@ use nix::sys::statfs::{FUSE_SUPER_MAGIC, statfs};
 
 /// The engine label that rmachine gives to machines that run on the workstation.
 const LOCAL_MACHINE: &str = "provider=qemu";
-/// The system directories, whose bind mounts are meant to refer to the machine's own files.
+/// The system directories, which cause no warning. A user who bind-mounts one of them means the machine's own files.
 const SYSTEM: &[&str] =
     &["/boot", "/dev", "/etc", "/home/core", "/lib", "/proc", "/run", "/sys", "/usr", "/var"];
 

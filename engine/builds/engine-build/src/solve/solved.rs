@@ -20,7 +20,8 @@ pub struct Solved {
     inline: InlineCache,
     /// Whether `BUILDKIT_INLINE_CACHE` is enabled.
     wants_inline: bool,
-    /// The open view of the result's files. For a result without layers, the view keeps the directory alive.
+    /// The open view of the result's files, created on first use. It is stored here because, for a result without
+    /// layers, the view owns the empty directory that represents the result.
     view: std::sync::OnceLock<Result<View, String>>,
     /// The platform as it was requested. Empty for the engine's platform.
     platform: String,
