@@ -44,7 +44,8 @@ pub(crate) fn give_up(reporter: &Reporter, failure: Failure) -> ! {
 /// The file that stores the reason of a failed boot for the next boot.
 const RECORD: &str = "/var/lib/hostos/last-failure";
 
-/// Stores the reason of a failure for the next boot. A machine without a state disk loses it.
+/// Stores the reason for a failure, so that the next boot can report it. On a machine without a state disk, the reason
+/// is lost.
 fn remember(failure: &Failure) {
     // Without /var there is nowhere to; the console has said it.
     let _ = keep::replace(Path::new(RECORD), &failure.message);
@@ -55,7 +56,7 @@ pub(crate) fn forget() {
     let _ = fs::remove_file(RECORD);
 }
 
-/// Takes the reason why the previous boot failed, so that it is reported only once.
+/// Returns the stored reason why the previous boot failed, and deletes it so that it is reported only once.
 pub(crate) fn last() -> Option<String> {
     let text = fs::read_to_string(RECORD).ok()?;
     let _ = fs::remove_file(RECORD);

@@ -1,10 +1,11 @@
 //! `hostos-guest-agent`: answers a hypervisor in the protocol of QEMU's guest agent.
 //!
 //! A request is a JSON object on a virtio port, `{"execute": NAME, "arguments": {…}}`, with or without a line end. The
-//! response is one line with `return` or `error`. The port outlives its clients, so a new client first sends the byte
-//! 0xFF, which discards half a request, and skips responses until `guest-sync` returns its number.
+//! response is one line with `return` or `error`. The port outlives its clients, so it may hold data from an earlier
+//! client. A new client therefore first sends the byte 0xFF, which discards any partial request. It then skips
+//! responses until `guest-sync` echoes the number that the client sent.
 //!
-//! The agent is a process of its own that writes no file, because it has to answer while `/var` is frozen. It has no
+//! The agent is a separate process that writes no file, because it has to answer while `/var` is frozen. It has no
 //! commands that run programs, access files or change logins.
 
 mod commands;

@@ -14,8 +14,8 @@ pub(crate) const PRODUCT: &str = "/sys/class/dmi/id/product_uuid";
 /// The placeholder UUID that many cheap boards share, in both byte orders.
 const PLACEHOLDERS: [&str; 2] = ["03000200040005000006000700080009", "00020003000400050006000700080009"];
 
-/// Creates the machine id if it is missing. An id that is stored on disk is random, since manufacturers' UUIDs are not
-/// always unique. Without a disk, the id comes from the hardware, so that it is the same at each boot.
+/// Creates the machine id if it is missing. If the id will be stored on disk, it is random, since manufacturers' UUIDs
+/// are not always unique. Without a disk, the id is derived from the hardware, so that it is the same at each boot.
 pub(crate) fn ensure_machine_id(is_kept: bool) -> io::Result<()> {
     let now = fs::read_to_string(MACHINE_ID).unwrap_or_default();
     if plain(&now).is_some() {

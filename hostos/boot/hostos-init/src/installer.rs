@@ -14,7 +14,7 @@ const HOST_KEY: &str = "/etc/ssh/ssh_host_ed25519_key.pub";
 const LOGIN_KEYS: &str = "/root/.ssh/authorized_keys.d/ignition";
 /// The number of network cards that fit into a response.
 const MAX_CARDS: usize = 16;
-/// The pause between two responses, so that a flood of requests leaves the CPU to the installation.
+/// The pause between two responses. It keeps a flood of requests from taking the CPU away from the installation.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Whether this boot is the installer.
@@ -35,7 +35,8 @@ pub(crate) fn banner() -> String {
     lines.join("\n")
 }
 
-/// Answers workstations' searches on a thread that ends with the process. The ssh server must be listening.
+/// Answers workstations' searches for installers, on a thread that runs until the process ends. Call it only once the
+/// ssh server is listening.
 pub(crate) fn answer_searches() -> io::Result<()> {
     if replaces_a_system() {
         // Its address is known, and faces the internet.

@@ -70,7 +70,7 @@ pub(crate) fn request(
     system::end(RebootMode::RB_AUTOBOOT)
 }
 
-/// Notes that the arguments are now correct, so that a later config may request another restart.
+/// Records that the kernel arguments now match the config, so that a later config may request another restart.
 pub(crate) fn settled() {
     // Mostly there is none.
     let _ = fs::remove_file(REQUESTED);

@@ -1,5 +1,5 @@
-//! Sends what PID 1 logs to the kernel's log, where `dmesg` and the journal find it and the console
-//! stays readable.
+//! Sends PID 1's log messages to the kernel's log. There, `dmesg` and the journal can find them, and they do not
+//! clutter the console.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};

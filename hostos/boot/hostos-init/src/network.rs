@@ -15,7 +15,8 @@ use crate::report::Reporter;
 /// How long to wait for the first address.
 const FIRST_ADDRESS: Duration = Duration::from_secs(45);
 
-/// How long a machine that needs the network but has no card waits for a card and its address.
+/// How long to wait for a network card to appear and get an address, on a machine that needs the network but has no
+/// card yet.
 const FIRST_CARD: Duration = Duration::from_secs(20);
 
 /// Whether a boot can continue without an address.

@@ -16,8 +16,8 @@ use crate::system::COMMAND_LINE;
 const EVENT_KEY: u16 = 1;
 const KEY_POWER: u16 = 116;
 
-/// The input devices that are a power button, best first. An Arm machine without ACPI has a GPIO key, or under QEMU a
-/// keyboard that rmachine adds for this key alone.
+/// The names of the input devices that can act as a power button, in order of preference. An Arm machine without ACPI
+/// has a GPIO key instead or, under QEMU, a keyboard that rmachine adds only for its power key.
 const BUTTONS: &[&str] = if cfg!(target_arch = "aarch64") {
     &["Power Button", "QEMU Virtio Keyboard", "gpio-keys", "pwr_button"]
 } else {
@@ -39,7 +39,8 @@ pub(crate) fn arm_wake_on_lan() {
     }
 }
 
-/// Starts a thread that sends a message for each press of the power button. The thread ends with the receiver.
+/// Starts a thread that sends a message for each press of the power button. The thread ends when the receiver is
+/// dropped.
 pub(crate) fn watch() -> mpsc::Receiver<()> {
     let (presses, receiver) = mpsc::channel(1);
     let _ = std::thread::Builder::new()

@@ -6,7 +6,8 @@ use std::time::Duration;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::{sleep, timeout};
 
-/// The pause between attempts. Each attempt takes CPU time from the starting daemons.
+/// The pause between attempts. It is not shorter because each attempt takes CPU time from the daemons that are
+/// starting.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Waits until something listens on this port of the machine, on loopback or on `address`.

@@ -7,8 +7,8 @@ pub(crate) mod memory;
 
 use std::fs;
 
-/// The number of checks for which small free blocks of memory are returned too. The kernel needs about half a minute to
-/// report all free pages.
+/// The length of a sweep, in checks. During a sweep, small free blocks of memory are returned to the hypervisor too.
+/// The kernel needs about half a minute to report all free pages.
 const SWEEP_CHECKS: u32 = 4;
 
 /// The state that is carried from one check to the next.

@@ -1,8 +1,8 @@
 //! Opens root shells without a password on the consoles of a machine that does not start its units.
 //!
 //! The kernel argument `rmachine.rescue`, which the boot menu passes, starts a shell instead of the boot.
-//! `rmachine.recovery` starts a shell after a failed boot. These are kernel arguments rather than files, because a
-//! failing config writes no files.
+//! `rmachine.recovery` starts a shell after a failed boot. These switches are kernel arguments rather than files,
+//! because a config that fails writes no files.
 #![allow(unsafe_code, reason = "a controlling terminal is taken by ioctl in the child")]
 
 use std::fs::{self, File};

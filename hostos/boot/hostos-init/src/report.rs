@@ -20,7 +20,8 @@ use crate::system::uptime_ms;
 /// Where the kernel lists the virtio-serial ports.
 pub(crate) const PORTS: &str = "/sys/class/virtio-ports";
 
-/// The capacity of the queue, which exceeds the reports of one boot. Without a reader, further reports are dropped.
+/// The capacity of the queue, which is more than the number of reports in one boot. If the queue fills up because the
+/// port has no reader, further reports are dropped.
 const QUEUE: usize = 256;
 
 /// How long to wait for the port to appear.

@@ -62,7 +62,8 @@ fn reserve_room() -> io::Result<()> {
     Ok(rustix::fs::fallocate(File::create(path)?, rustix::fs::FallocateFlags::empty(), 0, RESERVE)?)
 }
 
-/// Cancels a running copy of the root, because the disk cannot be unmounted while it is being written.
+/// Cancels any copying of the root image that is in progress, because the disk cannot be unmounted while it is being
+/// written.
 pub(crate) fn let_go() {
     ENDING.store(true, Ordering::Relaxed);
     drop(copying());

@@ -13,7 +13,8 @@ use crate::report::Reporter;
 const ROOT: &str = "/";
 const PARAMETERS: &str = "/proc/sys";
 
-/// How long to wait for missing parameters. Many appear with a module or an interface after the machine is ready.
+/// How long to keep retrying sysctl parameters that do not exist yet. Many appear only with a module or an interface,
+/// after the machine is ready.
 const APPEAR_WITHIN: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -12,7 +12,8 @@ use crate::{installer, keep, own_disk};
 
 const NETWORK_FILES: &str = "/etc/systemd/network";
 
-/// Whether the provider's user data and ssh keys were meant for a former system.
+/// Returns whether to ignore the provider's user data and ssh keys, because they were meant for the system that this
+/// machine replaced.
 pub(crate) fn ignores_provider(command_line: &str) -> bool {
     command_line.split_whitespace().any(|argument| argument == OWN_CONFIG)
 }
@@ -39,7 +40,8 @@ pub(crate) fn config(command_line: &str) -> Result<Option<Source>, ConfigError> 
     Ok(source)
 }
 
-/// Writes the network's files ahead of the rest of the config, which may have to be fetched without DHCP.
+/// Writes the config's network files before the rest of the config, because fetching the rest may need a network that
+/// has no DHCP.
 fn prepare_network(source: &Source) -> io::Result<()> {
     // An invalid config is reported when it is applied.
     let Ok((config, _)) = hostos_config::parse(&source.bytes, &source.name) else { return Ok(()) };

@@ -1,7 +1,7 @@
 //! Removes the machine's identity from its disk after the units have stopped, if `hostos template` requested that.
 //!
 //! Until the units have stopped, the request is only in memory, so a power cut or a snapshot of the disk before then
-//! leaves the machine as it was. After a later power cut, the next boot finishes the work.
+//! leaves the machine as it was. If the power fails after that point, the next boot finishes the removal.
 
 use std::path::Path;
 use std::{fs, io};
@@ -18,8 +18,8 @@ use crate::{identity, keep, own_disk};
 const UNFINISHED: &str = "/var/lib/hostos/template-unfinished";
 /// The file that records the firmware's UUID at the last boot.
 const COMPUTER: &str = "/var/lib/hostos/computer";
-/// The file that masks the image's presets. They would otherwise be applied along with the config of a machine copied
-/// from the template, and would disable the template's units.
+/// The file that masks the image's presets. Without it, a machine copied from the template would apply those presets
+/// along with its config, and they would disable the template's units.
 const PRESET: &str = "/etc/systemd/system-preset/90-rmachine.preset";
 
 pub(crate) fn at_shutdown() {
@@ -47,8 +47,8 @@ pub(crate) fn at_boot(reporter: &Reporter) {
     notice_move(reporter);
 }
 
-/// Removes the machine's identity. Continues after an error and always drops the request, so that no later boot removes
-/// a new identity.
+/// Removes the machine's identity. Continues after an error, and always deletes the pending request, so that a later
+/// boot cannot remove the machine's new identity.
 fn fulfil(request: &str) -> io::Result<BootDisk<Device>> {
     let mut result =
         keep::replace(Path::new(PRESET), "# Units stay enabled or disabled as they were in the template.\n");

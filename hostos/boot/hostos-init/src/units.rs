@@ -28,8 +28,8 @@ pub(crate) const FLEET: &str = "fleet.service";
 pub(crate) const FIREWALL: &str = "iptables-restore.service";
 pub(crate) const FIREWALL6: &str = "ip6tables-restore.service";
 
-/// The daemons whose own readiness notification is awaited. kvd is not listed: like etcd, it notifies only once it has
-/// a leader, which may need other machines. The fleet agent starts after kvd.
+/// The daemons whose readiness notification the boot waits for. kvd is not listed: like etcd, it notifies only once it
+/// has a leader, which may need other machines. The fleet agent is not listed either, because it starts after kvd.
 pub(crate) const NOTIFYING: [&str; 4] = [ENGINE, SSH, FIREWALL, FIREWALL6];
 
 /// A change in a unit's state.

@@ -24,7 +24,7 @@ const DEVICE_EXPECTED: Duration = Duration::from_secs(10);
 /// How long the disks may take to be written and unmounted after the supervisor has ended.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(600);
 
-/// The paths of the first watchdog, which is the software watchdog on a trial boot.
+/// The device paths of the first watchdog. While an update is on trial, the first watchdog is the software watchdog.
 const FIRST_DEVICE: [&str; 2] = ["/dev/watchdog0", "/dev/watchdog"];
 
 static DEVICE: Mutex<Option<File>> = Mutex::new(None);
@@ -58,8 +58,8 @@ pub(crate) fn stop() {
     }
 }
 
-/// Runs work that must not be interrupted, with the deadline of an update on trial suspended. The deadline starts again
-/// afterwards.
+/// Runs `work`, which must not be interrupted. If an update is on trial, its deadline is suspended during `work` and
+/// starts again afterwards.
 pub(crate) fn without_trial_deadline<T>(work: impl FnOnce() -> T) -> T {
     if trial_seconds().is_none() {
         return work();

@@ -68,7 +68,7 @@ pub fn leave_time_to_read() {
     }
 }
 
-/// Opens a terminal without waiting for it, and without making it the controlling one.
+/// Opens a terminal without blocking, and without making it the controlling terminal.
 pub fn open(path: &Path) -> io::Result<File> {
     File::options().read(true).write(true).custom_flags(libc::O_NOCTTY | libc::O_NONBLOCK).open(path)
 }

@@ -1,6 +1,7 @@
 //! Loads the drivers for a machine's devices, as udev does on other distributions.
 //!
-//! `images` writes the table `load.devices`: for each driver the files to load, a tab, and the patterns of its devices.
+//! The drivers are listed in the table `load.devices`, which `images` writes. Each line has a driver's files, a tab,
+//! and the patterns of the driver's devices.
 
 use std::collections::BTreeSet;
 use std::os::fd::{AsRawFd as _, OwnedFd};
@@ -125,7 +126,8 @@ fn without_driver() -> Vec<String> {
     devices.filter_map(|device| alias(device.path())).chain(cpu).collect()
 }
 
-/// The files of each driver that serves one of the devices. The table's order decides the numbers of interfaces.
+/// Returns the files of each driver that matches one of `devices`. The result keeps the table's order, because the
+/// order of loading decides how network interfaces are numbered.
 fn drivers_of<'a>(table: &'a str, devices: &[String]) -> Vec<&'a str> {
     let serves = |pattern: &str| devices.iter().any(|device| alias_matches(pattern, device));
     let drivers = table.lines().filter_map(|line| line.split_once('\t'));

@@ -14,7 +14,7 @@ use std::time::Duration;
 use install_api::takeover::DIRECTORY;
 use nix::sys::reboot::{RebootMode, reboot};
 
-/// The name of the directory that is appended to the initramfs to hand files over to the new system.
+/// The name of the directory that is appended to the initramfs in order to pass files to the new system.
 const APPENDED: &str = "takeover";
 /// How long to wait for a remount, which the kernel performs in the background.
 const REMOUNT_TIME: Duration = Duration::from_secs(3);

@@ -1,7 +1,7 @@
-//! Finds the disk that the machine booted from, and the root in its slot.
+//! Finds the disk that the machine booted from, and the root filesystem in the booted slot.
 //!
-//! The boot loader reads slowly, so it loads an initramfs without the root. The root is read from the slot as it is
-//! needed, which is safe because the running slot is never written.
+//! The boot loader reads slowly, so it loads an initramfs that does not contain the root filesystem. The root is read
+//! from the slot on demand, which is safe because the running slot is never written.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -52,7 +52,8 @@ pub fn attach_root(boot: &Boot, tree: &Path) -> Result<LoopDevice, OwnDiskError>
         .map_err(|error| OwnDiskError::Unusable(path, error))
 }
 
-/// The device of a local machine's [`root_drive`]. Loads drivers from the directory `tree` until it appears.
+/// Returns the device of a local machine's [`root_drive`]. Loads drivers from the directory `tree` until the drive
+/// appears.
 pub fn find_root_drive(tree: &Path) -> Result<PathBuf, OwnDiskError> {
     let class = Path::new("/sys/block");
     let is_root = |name: &String| {

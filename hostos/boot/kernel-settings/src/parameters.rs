@@ -103,7 +103,7 @@ impl Parameters {
     }
 
     /// Sets all parameters below `sys`, which is `/proc/sys` on a machine. Calls `set` for each success. Returns the
-    /// failures, except for assignments that may fail.
+    /// failures, except those of assignments that are marked as allowed to fail.
     pub fn apply(&self, sys: &Path, mut set: impl FnMut(&Parameter)) -> Vec<ParameterError> {
         let mut failed = Vec::new();
         for parameter in &self.list {

@@ -24,7 +24,7 @@ pub struct Sleeper {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// The machine was in use at the last observation, and may stay so until just before the next.
+    /// The machine was in use at the last observation. It may remain in use until just before the next observation.
     Used,
     UnusedSince(Duration),
     Asleep,

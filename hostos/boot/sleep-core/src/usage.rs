@@ -1,7 +1,8 @@
 //! Decides which activity counts as use of the machine.
 
 const SSH_PORT: [u8; 2] = 22_u16.to_be_bytes();
-/// The size limit of an ssh keepalive, which the session that forwards the ssh agent sends every few seconds.
+/// The largest ssh packet that counts as a keepalive rather than a request. The session that forwards the ssh agent
+/// sends a keepalive every few seconds.
 const MAX_SSH_KEEPALIVE: usize = 128;
 const SYN: u8 = 0x02;
 
@@ -21,7 +22,8 @@ pub fn is_work(group: &str, processes: impl FnOnce() -> usize) -> bool {
     }
 }
 
-/// Whether a TCP segment opens a connection or has data. `packet` has at least its IPv4 and TCP headers.
+/// Returns whether a TCP segment opens a connection or carries data. `packet` must contain at least the IPv4 and TCP
+/// headers.
 #[must_use]
 pub fn is_request(packet: &[u8]) -> bool {
     let Some(ip) = packet.first_chunk::<4>() else { return false };

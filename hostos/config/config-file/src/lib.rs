@@ -1,5 +1,5 @@
-//! Reads a machine's config from disk. The `local` files of a Butane config come from one directory, by default the
-//! config's own, and neither `..` nor a symbolic link leads out of it.
+//! Reads a machine's config from disk. The `local` files of a Butane config are read from one directory, by default the
+//! directory of the config. Neither `..` nor a symbolic link can lead out of that directory.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};

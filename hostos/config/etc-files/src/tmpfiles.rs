@@ -25,7 +25,8 @@ pub struct Line {
     pub path: String,
     /// The permissions.
     pub mode: Option<u32>,
-    /// Whether the mode starts with `~`, so that a kind of permission that the file entirely lacks is not added.
+    /// Whether the mode starts with `~`. If so, read, write or execute permission is set only if the file already has
+    /// that permission for at least one class of user.
     pub masked: bool,
     /// The owner's name or number.
     pub user: Option<String>,

@@ -1,5 +1,5 @@
-//! The network settings that a cloud announces only in its metadata: at Hetzner, a server's IPv6 address, and at
-//! OpenStack, the addresses in networks without DHCP.
+//! Fetches the network settings that a cloud announces only in its metadata. At Hetzner, that is a server's IPv6
+//! address. At OpenStack, it is the addresses in networks without DHCP.
 
 use std::net::{IpAddr, Ipv6Addr};
 

@@ -1,8 +1,8 @@
 //! Combines a machine's config from several parts. A cloud-init drive, for example, has metadata, network settings,
 //! vendor data and user data.
 //!
-//! A customer cannot correct what the provider writes. So only the user's parts can fail a boot, and any other part that
-//! cannot be used is skipped with a warning.
+//! A user cannot correct the parts that the cloud provider writes. So only the user's own parts can fail a boot, and
+//! any other part that cannot be used is skipped with a warning.
 
 use hostos_config::{Config, Diagnostic, Rejected, Resource, Severity, data_url, merge, validate};
 use hostos_translate::{Format, Parsed, parse_meta_data, parse_network_config, parse_network_data};
@@ -15,7 +15,7 @@ use crate::offline::needs_network;
 use crate::root::Root;
 use crate::sources::{CONFIG_DRIVES, Source, SourceError, USER_DATA, passed_in, read_files};
 
-/// The timeout for each download of vendor data. The machine allows no login while it waits.
+/// The timeout for each download of vendor data. It is needed because the machine allows no login while it waits.
 const VENDOR_TIMEOUT_SECONDS: i64 = 60;
 
 const CIDATA: [&str; 2] = ["/dev/disk/by-label/cidata", "/dev/disk/by-label/CIDATA"];
@@ -175,8 +175,8 @@ impl Layers {
         Ok(Self { network, sources: Vec::new(), ..source.into() })
     }
 
-    /// Tries to fetch the vendor data's resources with a short timeout. If that fails, returns the layers without the
-    /// vendor data. Blocks while fetching.
+    /// Tests whether the vendor data's resources can be fetched within a short timeout. Returns `None` if they can, or
+    /// if there is no vendor data. Otherwise returns the layers without the vendor data. Blocks while fetching.
     #[must_use]
     pub fn without_unavailable_vendor_data(&self) -> Option<Self> {
         let source = &self.sources[self.vendor_index?];
@@ -191,8 +191,8 @@ impl Layers {
         self.without_vendor_data(&error_causes::with_causes(&*fetch().err()?))
     }
 
-    /// Returns the layers without the vendor data, for a retry after a failure for `reason`. Returns `None` if there is
-    /// no vendor data.
+    /// Returns the layers without the vendor data, so that a failed attempt can be repeated. `reason` says why that
+    /// attempt failed. Returns `None` if there is no vendor data.
     #[must_use]
     pub fn without_vendor_data(&self, reason: &str) -> Option<Self> {
         let index = self.vendor_index?;

@@ -1,9 +1,8 @@
-//! Applies an Ignition config to a root: content is fetched and verified first, then disks, users, groups,
+//! Applies an Ignition config to a root directory. Content is fetched and verified first. Then disks, users, groups,
 //! files, directories, links, units and presets are written.
 //!
-//! The target is any directory, so the same code provisions a machine from its first process and an
-//! image in a build. What a config means is decided in `hostos-config`; starting units is the
-//! supervisor's work.
+//! The target can be any directory, so the same code provisions both a machine, from its PID 1, and an image during a
+//! build. `hostos-config` decides what a config means, and the supervisor starts the units.
 
 mod accounts;
 mod apply;

@@ -118,7 +118,8 @@ impl Root {
         filesystems.values().try_for_each(|directory| Ok(syncfs(directory)?))
     }
 
-    /// Closes the directories that are held for syncing, which would prevent unmounting their filesystems.
+    /// Closes the directories that are held open for syncing. While they are open, their filesystems cannot be
+    /// unmounted.
     pub(crate) fn let_go(&self) {
         self.filesystems.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
@@ -198,8 +199,8 @@ impl OpenedPath {
         Ok(content)
     }
 
-    /// Writes the file atomically, even if the power fails. Otherwise a repeated run could find a partial file and
-    /// refuse to overwrite it.
+    /// Writes the file atomically, even if the power fails. After a non-atomic write, a repeated run could find a
+    /// partial file and refuse to overwrite it.
     pub(crate) fn write(
         &self,
         access: Access,

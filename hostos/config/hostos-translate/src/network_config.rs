@@ -93,8 +93,8 @@ impl Link {
         text
     }
 
-    /// Adds a route. The gateway may be outside the link's subnet, as with the single addresses that hosting providers
-    /// assign.
+    /// Adds a route. The gateway may be outside the link's subnet, as happens when a hosting provider assigns a single
+    /// address without a subnet.
     fn route(
         &mut self,
         destination: Option<&str>,

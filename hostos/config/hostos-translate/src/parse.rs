@@ -164,8 +164,8 @@ impl Parsed {
     }
 
     /// Checks a translated config for unsupported settings now, while their lines in the original are still known. Two
-    /// kinds of config are checked only later, on the machine: an Ignition config, and a config whose merged configs
-    /// may override the settings.
+    /// kinds of config are checked only later, on the machine: a config that was written as Ignition JSON, and a config
+    /// that merges other configs, which may override its settings.
     ///
     /// # Errors
     /// Returns the errors of [`hostos_config::unsupported`].

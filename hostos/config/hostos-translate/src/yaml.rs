@@ -250,7 +250,7 @@ impl Node {
         Ok(entries.iter().filter(|(_, node)| !node.is_null()).map(|(name, node)| (name.as_str(), node)))
     }
 
-    /// The entries of a mapping that have no value, which [`Node::entries`] leaves out.
+    /// Returns the entries of a mapping that have no value. [`Node::entries`] leaves these out.
     pub fn empty_entries(&self) -> impl Iterator<Item = (&str, &Node)> {
         let entries = if let Value::Map(entries) = &self.value { entries.as_slice() } else { &[] };
         entries.iter().filter(|(_, node)| node.is_null()).map(|(name, node)| (name.as_str(), node))

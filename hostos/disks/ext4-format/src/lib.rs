@@ -64,8 +64,8 @@ impl Device for std::fs::File {
     }
 }
 
-/// Makes a filesystem of `size` bytes. The superblock is written last: an interrupted run leaves
-/// nothing that looks like a filesystem. The caller syncs.
+/// Creates a filesystem of `size` bytes. The superblock is written last, so an interrupted run leaves nothing that
+/// looks like a filesystem. The caller must sync the device afterwards.
 pub fn format<D: Device>(device: &mut D, size: u64, options: &Options) -> Result<(), FormatError> {
     if options.label.len() > 16 {
         return Err(FormatError::Label(options.label.clone()));

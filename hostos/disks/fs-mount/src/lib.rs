@@ -163,7 +163,8 @@ fn kinds_on(device: &Path) -> Result<Vec<String>, MountError> {
     }
 }
 
-/// Finds all devices of a btrfs filesystem. The kernel must be given all of them, which udev does on other systems.
+/// Finds all devices of a btrfs filesystem. They must all be registered with the kernel before the mount, which udev
+/// does on other systems.
 fn btrfs_members(device: &Path) -> Vec<PathBuf> {
     let identity = |device: &Path| block_devices::probe(device).ok().filter(|found| found.format == "btrfs");
     let Some(own) = identity(device) else { return Vec::new() };

@@ -75,7 +75,8 @@ fn says_little(errno: Errno) -> bool {
     matches!(errno, Errno::EPROTONOSUPPORT | Errno::ECONNREFUSED)
 }
 
-/// Returns the NFS versions to try, newest first. The version is empty if the options select it in another way.
+/// Returns the NFS versions to try, newest first. If a flag such as `v3` already selects the version, the result is a
+/// single empty string.
 fn versions(mount: &Mount) -> Vec<&str> {
     let has = |keys: &[&str]| mount.options.value(keys).is_some();
     match mount.options.value(&VERSION_KEYS) {

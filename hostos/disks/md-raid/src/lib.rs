@@ -1,8 +1,8 @@
 //! Creates and starts the kernel's software RAID arrays through sysfs, using mdadm's superblock format 1.2.
 //!
-//! Only the arrays that `/etc/mdadm.conf` lists are started at boot, so that a disk taken from another computer is not
-//! in use and can be an installation target. Arrays are not repaired or reshaped here: mdadm does that from a
-//! container.
+//! Only the arrays that `/etc/mdadm.conf` lists are started at boot. A disk taken from another computer therefore stays
+//! unused, and can be an installation target. Arrays are not repaired or reshaped here: run mdadm in a container for
+//! that.
 
 mod linear;
 mod superblock;
@@ -66,8 +66,8 @@ impl Array {
         })
     }
 
-    /// Starts the array as `/dev/md/NAME`, and returns its line for [`CONFIG`]. Members that form this array already
-    /// keep their data; otherwise all are overwritten.
+    /// Creates and starts the array as `/dev/md/NAME`, and returns its line for [`CONFIG`]. If the members already form
+    /// this array, they keep their data. Otherwise all members are overwritten.
     pub fn create(&self, members: &[PathBuf]) -> io::Result<String> {
         let found: Vec<_> = members.iter().filter_map(|member| Superblock::read(member)).collect();
         let same = found

@@ -1,6 +1,7 @@
 //! Assembles linear arrays with the device mapper on kernels that lack the linear RAID driver, such as Debian's 6.12.
 //!
-//! The superblocks are only read, so a kernel that has the driver still starts the array after a rollback.
+//! The superblocks are never modified, so after a rollback to a kernel that has the driver, that kernel can still start
+//! the array.
 
 use std::fs::{self, File};
 use std::io;

@@ -8,7 +8,8 @@ mod pages;
 pub use errors::explain;
 pub use pages::{Groups, guided};
 
-/// The environment variable that holds the command the user types, when a program is called through another program.
+/// The environment variable that holds the command as the user types it, such as `rmachine fleetctl`. It is set when
+/// one program is called through another.
 pub const CALLED_AS: &str = "RMACHINE_CALLED_AS";
 
 /// The words that the user types for this program: `rmachine fleetctl` on a workstation, `fleetctl` on a machine.

@@ -6,7 +6,8 @@ use clap::Command;
 
 use crate::called_as;
 
-/// The headings of a help page, each with its commands in the order in which to learn them.
+/// The headings of a help page, each with its commands. The commands are listed in the order in which a user should
+/// learn them.
 pub type Groups = &'static [(&'static str, &'static [&'static str])];
 
 const HEAD: &str = "{usage-heading} {usage}\n\n{about-with-newline}\n";

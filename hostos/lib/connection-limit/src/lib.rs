@@ -1,7 +1,7 @@
 //! Limits a listener's connections, and reserves file descriptors for a daemon's own files.
 //!
-//! The kernel always hands out the lowest free descriptor. So the number of an accepted socket shows how many are
-//! in use, by any part of the process, and nothing else has to be counted.
+//! The kernel always hands out the lowest free descriptor. So the descriptor number of an accepted socket shows how
+//! many descriptors the whole process is using, and nothing else has to be counted.
 
 mod refusal;
 #[cfg(test)]
@@ -20,7 +20,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// The desired soft limit of open files. It is kept moderate because child processes inherit it, and some programs size
 /// their allocations by it.
 const DESIRED_DESCRIPTORS: u64 = 65_536;
-/// The maximum number of reserved descriptors. Below this bound, a quarter of all descriptors is reserved.
+/// The maximum number of reserved descriptors. The reserve is a quarter of all descriptors, but no more than this.
 const MAX_RESERVE: u64 = 1024;
 /// The maximum number of refused clients that may be receiving an explanation at the same time. Further clients are
 /// just disconnected.
@@ -86,8 +86,8 @@ impl Limit {
         }
     }
 
-    /// Lets this listener use half of the reserved descriptors, so that other clients cannot lock out peers and local
-    /// administrators.
+    /// Lets this listener use half of the reserved descriptors, so that clients of other listeners cannot lock out
+    /// peers and local administrators.
     #[must_use]
     pub fn privileged(self) -> Self {
         Self { privileged: true, ..self }

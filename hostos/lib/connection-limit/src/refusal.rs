@@ -14,8 +14,8 @@ const HTTP2_SETTINGS: u8 = 4;
 const HTTP2_GOAWAY: u8 = 7;
 const HTTP2_REFUSED_STREAM: u32 = 7;
 
-/// Sends the refusal after the request arrives, because clients discard an earlier response. Then waits for the client
-/// to close, because closing with unread data resets the connection.
+/// Sends the refusal. It first waits for the request, because clients discard a response that arrives before their
+/// request is sent. It then waits for the client to close, because closing with unread data resets the connection.
 pub(crate) async fn send(mut socket: impl AsyncRead + AsyncWrite + Unpin, full: Full) {
     let exchange = async {
         let mut request = [0; 16];

@@ -225,7 +225,8 @@ fn title(text: &str) -> String {
     text.chars().map(raise).collect()
 }
 
-/// Joins values with spaces, like Go's `Sprintln`. Without `always`, omits the spaces next to strings, like `Sprint`.
+/// Joins values with spaces. If `always` is set, every pair of values is separated, as in Go's `Sprintln`. Otherwise
+/// there is no space next to a string, as in `Sprint`.
 fn spaced(values: &[Value], always: bool) -> String {
     let mut out = String::new();
     for (at, value) in values.iter().enumerate() {

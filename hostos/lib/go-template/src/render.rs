@@ -18,8 +18,8 @@ pub enum Missing {
     Error,
 }
 
-/// The bytes that one rendering may produce, in output and intermediate values. The limit stops runaway loops and
-/// strings that keep doubling.
+/// The maximum number of bytes that one rendering may produce, counting both output and intermediate values. The limit
+/// stops runaway loops and strings that keep doubling.
 const BUDGET: usize = 64 << 20;
 /// The bytes charged to the budget for each rendering step and for each element of a value, in addition to their own
 /// size.

@@ -1,5 +1,5 @@
-//! Returns the heap's free pages to the kernel. glibc otherwise keeps them after a burst of work: after a million new
-//! keys, half of a store's memory was free.
+//! Returns the heap's free pages to the kernel. glibc otherwise keeps them after a burst of work. For example, after a
+//! million keys were added to a store, half of its memory consisted of free pages.
 
 /// Returns every unused page of the heap to the kernel.
 #[allow(unsafe_code, reason = "std has no malloc_trim")]

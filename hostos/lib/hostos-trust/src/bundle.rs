@@ -1,7 +1,8 @@
-//! The layout of the bundle that `update-ca-certificates` writes: a generated part, and what was appended to it.
+//! The layout of the bundle that `update-ca-certificates` writes: a generated part, followed by anything that was
+//! appended later.
 //!
-//! Our own programs skip the generated part and read its sources instead, so a removed CA stops being trusted
-//! immediately.
+//! Our own programs skip the generated part and read the files that it was generated from, so a removed CA stops being
+//! trusted immediately.
 
 const HEAD: &[u8] = b"# Written by update-ca-certificates.\n";
 const TAIL: &[u8] = b"# What follows this line is kept.\n";

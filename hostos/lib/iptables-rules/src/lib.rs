@@ -67,7 +67,8 @@ pub struct Rule {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step {
-    /// Tests that the field's first bytes, once masked, are between `low` and `high`. `negated` inverts the test.
+    /// Masks the field's first bytes, and tests that the result is between `low` and `high`. `negated` inverts the
+    /// test.
     Test { field: Field, mask: Option<Vec<u8>>, low: Vec<u8>, high: Vec<u8>, negated: bool },
     /// Matches at most `rate` packets per `seconds`.
     Limit { rate: u32, seconds: u32, burst: u32 },

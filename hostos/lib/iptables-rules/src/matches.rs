@@ -100,8 +100,8 @@ impl Draft<'_> {
         Ok(true)
     }
 
-    /// Parses a condition on ports. A list of ports becomes one test for each gap in the list, so that it needs neither
-    /// an nftables set nor several rules.
+    /// Parses a condition on ports. A list of ports is expressed by excluding each gap between the listed ports, so
+    /// that it needs neither an nftables set nor several rules.
     fn ports(&mut self, offset: u32) -> Result<bool, String> {
         self.require_protocol(&[TCP, UDP, SCTP], "tcp` or `-p udp")?;
         let mut ranges: Vec<_> = self.value(|list| list.split(',').map(values::port_range).collect())?;
@@ -141,7 +141,7 @@ impl Draft<'_> {
         Ok(true)
     }
 
-    /// Parses an option of `limit` or `recent`, which changes the latest step that the match added.
+    /// Parses an option of the `limit` or `recent` match, and applies it to the last step that this match added.
     fn stateful_option(&mut self) -> Result<bool, String> {
         let option = self.option;
         let ipv6 = self.context.ipv6;

@@ -20,7 +20,8 @@ pub(crate) struct Context<'a> {
     pub(crate) interface: &'a dyn Fn(&str) -> String,
 }
 
-/// A partly parsed rule. Each condition is a list of steps, one of which must hold.
+/// A partly parsed rule. Each of its conditions is a list of alternative steps, and is met if any one of those steps
+/// holds.
 pub(crate) struct Draft<'a> {
     pub(crate) context: &'a Context<'a>,
     words: VecDeque<&'a str>,
@@ -29,8 +30,8 @@ pub(crate) struct Draft<'a> {
     /// Whether the option is preceded by a `!` that has not been consumed yet.
     negated: bool,
     pub(crate) protocol: Option<u8>,
-    /// The conditions on protocol, addresses and interfaces. They are tested before the matches, some of which count
-    /// packets.
+    /// The conditions on protocol, addresses and interfaces. They are tested before the matches, because some matches
+    /// count the packets that reach them.
     basic: Vec<Vec<Step>>,
     pub(crate) matches: Vec<Vec<Step>>,
     pub(crate) target: Option<Target<'a>>,

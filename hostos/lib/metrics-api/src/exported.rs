@@ -88,8 +88,8 @@ impl FromStr for Selector {
     }
 }
 
-/// Returns whether a metric is a counter. Without a matching `# TYPE` line the name's suffix decides, because the
-/// series of a histogram and OpenMetrics' counters have no such line under their own name.
+/// Returns whether a metric is a counter. If the page has no `# TYPE` line for `name`, the name's suffix decides. This
+/// is needed for the series of a histogram and for OpenMetrics' counters, whose `# TYPE` line has a different name.
 fn is_counter(name: &str, page: &str) -> bool {
     let prefix = format!("# TYPE {name} ");
     match page.lines().find_map(|line| line.trim().strip_prefix(&prefix)) {

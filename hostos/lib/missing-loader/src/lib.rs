@@ -6,7 +6,8 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
-/// The number of bytes read from a program. Linkers put the loader's name into the first page.
+/// The number of bytes that are read from the start of a program to find its loader. This is ample, because linkers put
+/// the loader's name into the first page.
 const HEAD: u64 = 64 * 1024;
 const PT_INTERP: usize = 3;
 

@@ -36,7 +36,7 @@ pub use files::{PEER_PROTOCOL, Tls, Trust, identity};
 pub use server_check::{Authorities, ServerCheck};
 pub use worker::is_worker_certificate;
 
-/// A client's configuration, which still needs its own certificate or `with_no_client_auth`.
+/// An unfinished client configuration. To finish it, add the client's certificate or call `with_no_client_auth`.
 pub type ClientBuilder = ConfigBuilder<ClientConfig, WantsClientCert>;
 
 /// A server's configuration, which still needs its own certificate.

@@ -20,7 +20,7 @@ pub enum ServerCheck {
     /// A certificate that one of these CAs issued for the server's name.
     Roots(Arc<RootCertStore>),
     /// Accepts the same certificates as `Roots`, and also a listed CA's own certificate if it has the server's name.
-    /// `openssl req -x509` creates a single certificate for both CA and server, which Go accepts.
+    /// This supports setups in which one certificate from `openssl req -x509` serves as both CA and server, as Go does.
     RootsOrOwnCa(Arc<Authorities>),
     /// Accepts the same certificates as `Roots`, and also any listed certificate that is currently valid for the
     /// server's name, regardless of its issuer.

@@ -1,7 +1,8 @@
 //! Recognises the certificate of a cluster's worker.
 //!
-//! A worker's certificate names the worker's address, and that address may have belonged to a manager before. So a
-//! client of the store cannot identify a member by the CA and the name alone.
+//! A worker's certificate names the worker's address, and that address may have belonged to a manager before. So
+//! checking the CA and the name is not enough for a client of the store: it must also reject workers' certificates, or
+//! a worker could pose as a member of the store.
 
 /// The organisational unit of a worker, as in Docker's swarm.
 const UNIT: &str = "swarm-worker";

@@ -1,7 +1,8 @@
 //! The HTTP/1 client. It does not add headers, not even `Host`, and does not follow redirects.
 //!
-//! [`exchange`] sends one request on a connection of its own. A [`Pool`] keeps [`Connection`]s to one server, since a TLS
-//! handshake costs more than most requests. Every call returns when the response begins; the caller sets the deadline.
+//! [`exchange`] sends one request on a dedicated connection. A [`Pool`] keeps [`Connection`]s to one server open, since
+//! a TLS handshake costs more than most requests. Every call returns when the response begins; the caller sets the
+//! deadline.
 
 use std::collections::VecDeque;
 use std::io;

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub enum Durability {
     /// Nothing is synced, so the file may contain anything or be empty.
     Unsynced,
-    /// The file is synced, so it has either the whole old or the whole new contents.
+    /// Only the file is synced, so after a power cut it has either the complete old or the complete new contents.
     OldOrNew,
     /// The file and its directory are synced, so the file has the new contents.
     Synced,

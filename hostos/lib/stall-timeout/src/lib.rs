@@ -1,7 +1,7 @@
 //! A timeout that restarts with each sign of progress, so that an upload never times out merely because the link is
 //! slow.
 //!
-//! A download does not need this: give each read a timeout.
+//! Downloads do not need this crate, because a timeout on each read has the same effect.
 
 use std::io;
 use std::pin::{Pin, pin};

@@ -44,8 +44,8 @@ impl Configuration {
         warnings
     }
 
-    /// Returns the exact names of virtual links that are configured as soon as they appear. Patterns do not qualify,
-    /// since they may also match the links of containers and VPNs.
+    /// Returns the names of the virtual links to configure as soon as they appear. Only exact names are returned, since
+    /// a pattern may also match the links of containers and VPNs.
     pub(crate) fn full_names(&self) -> Vec<&str> {
         let matched = self.files.iter().flat_map(|(file, _)| file.matching.full_names());
         matched.chain(self.netdevs.iter().map(|netdev| netdev.name.as_str())).collect()

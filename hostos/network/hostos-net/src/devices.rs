@@ -18,7 +18,8 @@ use crate::names;
 pub(crate) struct Device {
     pub(crate) link: Link,
     pub(crate) alternative_names: Vec<String>,
-    /// The permanent hardware address. The current address of a bond's port is that of the bond.
+    /// The permanent hardware address. It can differ from the current address, because a bond's port takes the address
+    /// of the bond.
     pub(crate) permanent: Vec<u8>,
     /// The kind of virtual link, such as `bond`. It is empty for hardware.
     pub(crate) kind: String,

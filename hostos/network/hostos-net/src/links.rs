@@ -49,8 +49,8 @@ pub struct Link {
     pub mac: Vec<u8>,
     /// Whether this is an Ethernet card, real or emulated, rather than a virtual link.
     pub physical: bool,
-    /// Whether the interface is up and has a carrier, so that packets can be sent. This can be true up to a second
-    /// before the kernel sets its running flag, because the kernel batches such events.
+    /// Whether the interface is up and has a carrier, so that packets can be sent. This can become true as much as a
+    /// second before the kernel sets the interface's running flag, because the kernel batches such events.
     pub carrier: bool,
 }
 
@@ -59,7 +59,8 @@ pub struct Link {
 pub struct Links {
     pub(crate) handle: Handle,
     connection: JoinHandle<()>,
-    /// The lock held during a dump. The kernel answers EBUSY to a second dump on the same socket.
+    /// The lock that is held during a netlink dump, because the kernel answers a concurrent dump on the same socket
+    /// with EBUSY.
     pub(crate) dumps: Mutex<()>,
 }
 

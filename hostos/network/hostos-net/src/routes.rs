@@ -159,8 +159,8 @@ fn with_mtu(mut message: RouteMessage, mtu: Option<u32>) -> RouteMessage {
     message
 }
 
-/// Sends one packet to the gateway's discard port to fill the neighbour tables. The first client behind the gateway
-/// then need not wait for address resolution.
+/// Sends one packet to the gateway's discard port, so that the machine and the gateway learn each other's hardware
+/// address. The first client that connects through the gateway then need not wait for address resolution.
 pub(crate) fn greet(from: IpAddr, router: IpAddr) {
     if let Ok(socket) = UdpSocket::bind(SocketAddr::from((from, 0))) {
         let _ = socket.send_to(&[0], SocketAddr::from((router, 9)));

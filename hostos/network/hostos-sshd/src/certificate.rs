@@ -1,5 +1,4 @@
-//! User certificates, as `ssh-keygen -s` signs them: whether a certificate may log in to an account, and with which
-//! rights.
+//! Decides whether a user certificate, as signed by `ssh-keygen -s`, may log in to an account, and with which rights.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -62,7 +61,8 @@ fn check_issuer(certificate: &Certificate, settings: &Settings, now: Timestamp) 
     Ok(())
 }
 
-/// Searches an `AuthorizedPrincipalsFile` for one of `principals`. Each line is a name, which key options may precede.
+/// Searches an `AuthorizedPrincipalsFile` for one of `principals`. Each line has a principal's name, optionally
+/// preceded by key options.
 fn search(list: &str, principals: &[String], peer: IpAddr, now: Timestamp) -> Option<Rights> {
     keys::entries(list).find_map(|line| {
         let line = line.split('#').next()?.trim_end();

@@ -148,8 +148,8 @@ impl Login {
             && self.settings.first(limit).is_none_or(|places| places == ["any"])
     }
 
-    /// Whether the client may set this variable. The default allows only variables that describe the client, and none
-    /// that changes what programs do.
+    /// Returns whether the client may set this environment variable. By default, only variables that describe the
+    /// client are allowed, and no variable that changes what programs do.
     pub(crate) fn may_set(&self, name: &str) -> bool {
         match self.settings.first("AcceptEnv") {
             Some(_) => self.settings.all("AcceptEnv").any(|pattern| is_like(pattern, name)),

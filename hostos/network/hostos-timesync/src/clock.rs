@@ -25,10 +25,10 @@ pub trait Clock {
     /// The clock cannot be adjusted.
     fn slew(&mut self, by: Duration, back: bool) -> io::Result<()>;
 
-    /// Adjusts the clock gradually like [`Clock::slew`], given that it is corrected once in each `interval`.
+    /// Adjusts the clock gradually like [`Clock::slew`]. `interval` is the time between two corrections.
     ///
     /// # Errors
-    /// The clock cannot be adjusted.
+    /// Fails if the clock cannot be adjusted.
     fn slew_over(&mut self, by: Duration, back: bool, _interval: Duration) -> io::Result<()> {
         self.slew(by, back)
     }

@@ -56,7 +56,8 @@ impl Config {
         Self { servers: merged.words("Time", "NTP"), fallback: given.then_some(fallback) }
     }
 
-    /// The servers to query, in this order; `network` are the servers that the network named.
+    /// Returns the servers to query, in order: the configured servers, and then those in `network`, which were learnt
+    /// from the network. If there are none, returns the fallback servers.
     #[must_use]
     pub fn choose(&self, network: &[String]) -> Vec<String> {
         let mut chosen: Vec<String> = self.servers.iter().chain(network).cloned().collect();

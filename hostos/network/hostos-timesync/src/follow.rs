@@ -172,7 +172,8 @@ async fn first_answer(
     Err(last)
 }
 
-/// Whether a server's reply was rejected, which is more informative than another server's silence.
+/// Returns whether an error means that a server replied but its reply was rejected. Such an error is more useful to
+/// report than another server's timeout.
 fn is_rejection(error: &QueryError) -> bool {
     matches!(error, QueryError::Early { .. } | QueryError::Bad { .. })
 }

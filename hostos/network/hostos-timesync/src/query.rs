@@ -167,8 +167,8 @@ pub async fn query(
     Err(QueryError::Silent { server })
 }
 
-/// Computes a sample from a reply. `wall` is the clock's time when the request was sent, and `round` the time since
-/// then.
+/// Computes a sample from a reply. `wall` is the clock's time when the request was sent, and `round` is the time that
+/// has passed since then.
 fn evaluate(
     server: SocketAddr,
     reply: packet::Reply,

@@ -62,7 +62,8 @@ impl Captures {
         Some(write)
     }
 
-    /// Assigns the new pipes to the process that was started, or closes them if none was.
+    /// Assigns the newly created pipes to the process that was just started. If no process was started, closes the
+    /// pipes.
     pub(crate) fn adopt(&mut self, pid: Option<&i32>, poller: &mut Poller) {
         for mut capture in std::mem::take(&mut self.pending) {
             let Some(pid) = pid else { continue };

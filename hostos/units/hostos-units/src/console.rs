@@ -1,5 +1,5 @@
-//! Copies the output of units with `journal+console` to each of the kernel's consoles. `/dev/console` would reach the
-//! screen or the serial port, not both.
+//! Copies the output of units with `journal+console` to each of the kernel's consoles. `/dev/console` is not used,
+//! because it reaches only the screen or only the serial port.
 //!
 //! A separate thread does the writing, because a terminal can be slow or stopped, and the supervisor must not wait for
 //! it.

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-/// Returns the init processes of other PID namespaces that handle SIGTERM. The kernel drops the signal for an init
-/// process without a handler, so waiting for that process is useless.
+/// Returns the init processes of other PID namespaces, but only those that have a handler for SIGTERM. The kernel drops
+/// the signal for an init process without a handler, so waiting for such a process is useless.
 pub(crate) fn that_can_stop() -> Vec<i32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());

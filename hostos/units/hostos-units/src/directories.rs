@@ -19,8 +19,8 @@ pub(crate) struct Owner {
     pub(crate) gid: Option<u32>,
 }
 
-/// Creates `base/name`. If the directory has the wrong owner, returns it for [`hand_over`], which may be too slow to
-/// run in the supervisor.
+/// Creates the directory `base/name`. If it has the wrong owner, returns the open directory so that the caller can pass
+/// it to [`hand_over`]. That step is separate because it may be too slow to run in the supervisor.
 pub(crate) fn create(base: &Path, name: &str, mode: u32, owner: Owner) -> io::Result<Option<OwnedFd>> {
     use std::os::unix::fs::DirBuilderExt as _;
     std::fs::DirBuilder::new().recursive(true).mode(0o755).create(base)?;

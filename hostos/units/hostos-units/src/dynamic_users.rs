@@ -2,7 +2,7 @@
 //! that UID.
 //!
 //! A UID is reserved while one of the user's units runs. If the user has persistent files, a symlink from the UID to
-//! the name reserves the UID permanently, so that no other unit can become their owner.
+//! the name reserves the UID permanently, so that no other unit can get the UID and with it those files.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -316,7 +316,8 @@ fn list_with(options: &Options, rules: &[PresetRule]) -> Vec<UnitFileState> {
 struct PresetRule {
     enable: bool,
     pattern: String,
-    /// The instances of the template that the pattern names. If empty, the rule applies to all matching units.
+    /// The instances to enable if the rule's pattern names a template. If the list is empty, the rule applies to all
+    /// matching units.
     instances: Vec<String>,
 }
 

@@ -12,7 +12,8 @@ const SYNC_DELIMITED: &str = "guest-sync-delimited";
 struct Command {
     name: &'static str,
     arguments: &'static [&'static str],
-    /// Whether the command could block on a frozen filesystem, which the agent would then never thaw.
+    /// Whether the command could block on a frozen filesystem. A blocked agent could never receive the command to thaw
+    /// that filesystem.
     may_block: bool,
     run: Run,
 }

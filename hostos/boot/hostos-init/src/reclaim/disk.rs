@@ -1,7 +1,7 @@
 //! Trims the state disk soon after files were removed.
 //!
-//! The mount option `discard` would cost every container start and removal some requests, and would miss the clusters
-//! of a disk image that become free a few blocks at a time.
+//! The mount option `discard` is not used. It would add disk requests to every start and removal of a container, and it
+//! would miss the clusters of a disk image that become free only a few blocks at a time.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -81,8 +81,8 @@ struct Watcher {
 }
 
 impl Watcher {
-    /// Returns whether to trim now. A trim comes one check after blocks were freed, when the journal has committed the
-    /// change.
+    /// Records a sample, and returns whether to trim now. The trim is delayed until the check after the one that found
+    /// freed blocks, because by then the journal has committed the change.
     fn observe(&mut self, now: Sample) -> bool {
         let freed = self.has_freed(now);
         if freed {

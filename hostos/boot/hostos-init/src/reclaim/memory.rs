@@ -65,8 +65,8 @@ impl Sample {
 
 #[derive(Debug, Default)]
 pub(super) struct Watcher {
-    /// The baseline: memory that the last release could not return, or that was read again. It drops whenever a later
-    /// sample is lower.
+    /// The baseline against which growth is measured. It is the memory that the last release could not return, or that
+    /// was read again afterwards. It is lowered whenever a later sample is lower.
     floor: Sample,
     last_cache: u64,
     quiet_checks: u32,

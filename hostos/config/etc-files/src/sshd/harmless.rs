@@ -1,5 +1,5 @@
-//! Decides which invalid lines can be skipped. Skipping must never grant more access than intended, so a line that may
-//! be an access rule, even a misspelt rule, is never skipped.
+//! Decides which invalid lines can be skipped. Skipping must never grant more access than intended, so a line is never
+//! skipped if it may be an access rule, even a misspelt one.
 
 use super::keywords::{self, Value};
 

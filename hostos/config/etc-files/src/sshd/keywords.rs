@@ -21,7 +21,7 @@ pub(super) enum Value {
     Words,
     /// The rest of the line, verbatim.
     Line,
-    /// The keyword cannot be configured. The listed values match the server's fixed behaviour.
+    /// The server's behaviour for this keyword is fixed. The string lists the values that match that behaviour.
     Fixed(&'static str),
 }
 

@@ -179,7 +179,8 @@ impl Settings {
         usual.split_whitespace().filter(|name| self.allows_algorithm(keyword, name)).chain(named).collect()
     }
 
-    /// Whether a keyword such as `PubkeyAcceptedAlgorithms` allows an algorithm that is allowed by default.
+    /// Returns whether the list of a keyword such as `PubkeyAcceptedAlgorithms` allows the algorithm `name`. `name`
+    /// must be an algorithm that is allowed by default.
     #[must_use]
     pub fn allows_algorithm(&self, keyword: &str, name: &str) -> bool {
         self.word(keyword).is_none_or(|list| match list.strip_prefix('-') {

@@ -8,7 +8,8 @@ pub fn is_like(pattern: &str, text: &str) -> bool {
     unit_file::glob::matches(&pattern.replace('[', "[[]").replace('\\', "[\\]"), text)
 }
 
-/// Whether one of `texts` matches a list separated by commas, and none matches an entry with `!`.
+/// Matches `texts` against a comma-separated list of patterns. Returns true if some text matches a plain pattern, and
+/// no text matches a pattern that is negated with `!`.
 #[must_use]
 pub fn matches_list(list: &str, texts: &[impl AsRef<str>]) -> bool {
     decide(list, |pattern| texts.iter().any(|text| is_like(pattern, text.as_ref())))

@@ -7,7 +7,7 @@ fn config(text: &str) -> Config {
     Config::read(&of(&[(PATH, text)]), PATH)
 }
 
-/// The settings for `ann`, of the groups `ann` and `ops`, who comes from 10.1.2.3.
+/// Returns the settings for the user `ann`, who is in the groups `ann` and `ops` and connects from 10.1.2.3.
 fn for_ann(config: &Config) -> (Settings, Option<&'static str>) {
     let groups = ["ann", "ops"].map(str::to_owned);
     let address = "10.1.2.3".parse().unwrap();

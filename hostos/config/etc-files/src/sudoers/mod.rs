@@ -1,7 +1,7 @@
-//! `sudoers` and `sudoers.d`: who may run which command as whom, with the semantics of sudoers(5).
+//! Evaluates `sudoers` and `sudoers.d`, which say who may run which command as whom, with the semantics of sudoers(5).
 //!
 //! The last matching rule decides. Passwords are never checked, so only `NOPASSWD` rules grant anything; administrators
-//! need no password. An unsupported construct never grants access, and denies access where it is negated.
+//! need no password. An unsupported construct never grants access. If such a construct is negated, it denies access.
 
 mod parse;
 #[cfg(test)]

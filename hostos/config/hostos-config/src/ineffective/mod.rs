@@ -1,4 +1,5 @@
-//! Warns about settings that work on other systems but have no effect on a machine. They are still written.
+//! Warns about settings that work on other systems but have no effect on a machine. The machine still writes the files
+//! that hold such settings.
 
 mod missing;
 mod table;
@@ -12,12 +13,12 @@ use unit_file::glob;
 use crate::diagnostic::Diagnostic;
 use crate::types::{Config, File, Resource, Unit};
 
-/// How deeply nested configs are examined here. The machine examines deeper configs.
+/// The maximum depth to which nested configs are examined here. Deeper configs are examined on the machine.
 const MAX_DEPTH: usize = 2;
 
-/// Returns all warnings about settings without effect, including those in merged configs. They cover
+/// Returns all warnings about settings without effect, including those in merged configs. The warnings cover
 /// [`ineffective_entries`], the lines of inline `sshd_config`, `sudoers` and `tmpfiles.d` files, and the programs,
-/// units and partitions that no machine has. `name` is the config's name in the warnings.
+/// units and partitions that no machine has. `name` identifies the config in the warnings.
 #[must_use]
 pub fn ineffective(config: &Config, name: &str) -> Vec<Diagnostic> {
     let mut is_whole = true;
@@ -82,8 +83,9 @@ pub fn ineffective_entries(config: &Config, name: &str) -> Vec<Diagnostic> {
     entry_warnings(config, name, true)
 }
 
-/// Implements [`ineffective_entries`]. `is_whole` is false if a part of the config has yet to be fetched. That part may
-/// add or enable any unit, so unknown units and firewall rules that are not enabled get no warning.
+/// Implements [`ineffective_entries`]. `is_whole` is false if a part of the config has yet to be fetched. Since that
+/// part may add or enable any unit, there is then no warning about unknown units, or about firewall rules whose unit is
+/// not enabled.
 fn entry_warnings(config: &Config, name: &str, is_whole: bool) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     let mut warn = |at: String, what: &str, reason: &str| {

@@ -3,7 +3,8 @@
 use super::text::Text;
 use super::{Member, Position, Spanned, SyntaxError, Value};
 
-/// The maximum nesting, which exceeds that of any real config and fits on every stack.
+/// The maximum nesting depth. It is more than any real config needs, and small enough that the recursion cannot
+/// overflow a stack.
 const MAX_DEPTH: usize = 200;
 
 /// Parses a whole document.

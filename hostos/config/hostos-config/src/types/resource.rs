@@ -33,7 +33,8 @@ section! {
 }
 
 impl Resource {
-    /// The decompressed contents of a `data:` URL. `None` if they have to be fetched, are damaged, or expand to 32 MiB.
+    /// Returns the decompressed contents of a `data:` URL. Returns `None` if the contents have to be fetched, are
+    /// damaged, or expand to 32 MiB or more.
     #[must_use]
     pub fn inline_bytes(&self) -> Option<Vec<u8>> {
         let bytes = crate::data_url::decode(self.source.as_deref()?).ok()?;

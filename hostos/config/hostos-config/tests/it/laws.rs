@@ -140,13 +140,15 @@ fn config() -> impl Strategy<Value = Config> {
         })
 }
 
-/// Clears the concatenated lists. They grow with every merge, so merging is idempotent only without them.
+/// Clears the lists that merging concatenates. These lists grow with every merge, so merging is idempotent only if they
+/// are ignored.
 fn without_joined_lists(mut config: Config) -> Config {
     config.storage.files.iter_mut().for_each(|file| file.append.clear());
     config
 }
 
-/// Drops headers without a value. Such a header disappears in the merge in which it removes another header.
+/// Drops the headers that have no value. Merging does not preserve such a header: it disappears when it removes the
+/// parent's header of the same name.
 fn without_removed_headers(mut config: Config) -> Config {
     for file in &mut config.storage.files {
         file.contents.http_headers.retain(|header| header.value.is_some());

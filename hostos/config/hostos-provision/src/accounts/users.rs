@@ -101,8 +101,8 @@ impl Accounts {
     }
 
     /// Returns whether a new user may adopt an existing group of the same name. This is allowed only for the unused
-    /// groups of daemons, which the image ships without their users. Other groups grant rights, which a user must not
-    /// gain just by having the same name.
+    /// groups of daemons, which the image ships without the matching users. Other groups grant rights, and a user must
+    /// not gain those rights just by having the group's name.
     fn is_unused_group(&self, name: &str, gid: u32) -> bool {
         const DAEMONS: [&str; 2] = ["etcd", "fleet"];
         DAEMONS.contains(&name)

@@ -105,8 +105,8 @@ fn run(config: &str, root: &Path) -> Result<(), String> {
     apply(&loaded.config, &root).map(|_| ()).map_err(|error| error.to_string())
 }
 
-/// Finds Ignition's executable, which is not in `PATH` itself, by looking for [`REFERENCE`] next to each directory in
-/// `PATH`.
+/// Finds Ignition's executable, which is not in `PATH`. It looks for [`REFERENCE`] below the parent of each directory
+/// in `PATH`.
 fn reference() -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path)

@@ -13,8 +13,8 @@ use serde_json::json;
 use crate::output::{FILES, LINKS, Output};
 use crate::yaml::{Node, Place, Result, hint};
 
-/// The minor version of the Ignition spec that a cloud-config is translated to. This version keeps the setuid, setgid
-/// and sticky bits of `permissions`.
+/// The minor version of the Ignition spec that a cloud-config is translated to. It is chosen because it preserves the
+/// setuid, setgid and sticky bits of `permissions`.
 pub(crate) const MINOR: u32 = 6;
 
 const SUPPORTED: [&str; 13] = [

@@ -47,8 +47,8 @@ fn coreos(out: &mut Output, coreos: &Node) -> Result<()> {
     Ok(())
 }
 
-/// Translates an item of `coreos.units`. The key `runtime` is ignored, since CoreOS rewrote runtime units at every
-/// boot, which made them permanent in effect.
+/// Translates an item of `coreos.units`. The key `runtime` is ignored: CoreOS rewrote runtime units at every boot, so
+/// they behaved like permanent units.
 fn unit(out: &mut Output, node: &Node) -> Result<()> {
     check_keys(out, node, &["name", "content", "command", "enable", "mask", "runtime", "drop_ins"])?;
     let name = node.require("name")?.text()?;
@@ -137,8 +137,8 @@ fn add_service(out: &mut Output, name: &str, contents: &str, at: &Place) {
 }
 
 /// Adds a unit that replaces `$private_ipv4` and `$public_ipv4` before other units start, since only the machine knows
-/// its addresses. The unit is added only if the config has a `coreos` section. In a config for cloud-init, the two
-/// names are ordinary shell variables.
+/// its addresses. The unit is added only if the config has a `coreos` section, because in a config for cloud-init the
+/// two names are ordinary shell variables.
 fn addresses(out: &mut Output, root: &Node) -> Result<()> {
     let has_placeholder =
         |node: &&Node| node.text().is_ok_and(|text| PLACEHOLDERS.iter().any(|it| text.contains(it)));

@@ -54,8 +54,8 @@ pub(super) fn add(out: &mut Output, entry: &Node) -> Result<()> {
     Ok(())
 }
 
-/// Decodes a file's content, and returns whether it is still compressed. Large contents are checked but left
-/// compressed.
+/// Decodes a file's content. Returns the bytes, and whether they are still compressed. Large contents are checked but
+/// left compressed.
 fn decode(content: &Node, encoding: Option<&Node>) -> Result<(Vec<u8>, bool)> {
     let bytes = content.bytes()?;
     let at = &content.at;
@@ -75,7 +75,8 @@ fn decode(content: &Node, encoding: Option<&Node>) -> Result<(Vec<u8>, bool)> {
     Ok(if plain.len() > 64 << 10 { (packed, true) } else { (plain, false) })
 }
 
-/// Parses a mode as octal, except for the decimal numbers that YAML generators write, such as 420 for 0644.
+/// Parses a file mode as octal. YAML generators write modes in decimal, such as 420 for 0644, so a number is read as
+/// decimal if only that reading gives a usual mode.
 fn mode(node: &Node) -> Result<i64> {
     let text = node.text()?;
     let octal = i64::from_str_radix(text.trim_start_matches("0o"), 8).ok();

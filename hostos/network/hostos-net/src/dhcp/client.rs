@@ -13,7 +13,8 @@ use crate::backoff::{Backoff, Pace};
 use crate::lease::Grant;
 use crate::lifetime::Lifetime;
 
-/// How long the client requests its previous address. A server that does not know the address may stay silent.
+/// How long the client tries to get its previous address confirmed. A limit is needed because a server that does not
+/// know the address may stay silent.
 const CONFIRMATION: Duration = Duration::from_secs(2);
 /// How long the client keeps requesting an offered address.
 const SELECTION: Duration = Duration::from_secs(4);
@@ -40,7 +41,8 @@ enum Phase {
         address: Ipv4Addr,
         until: Instant,
     },
-    /// The client is looking for a server. Meanwhile it keeps a lease that no server has confirmed or refused.
+    /// The client is looking for a server. Meanwhile it keeps any earlier lease that no server has confirmed or refused
+    /// yet.
     Discovering,
     Selecting {
         address: Ipv4Addr,
@@ -66,7 +68,7 @@ pub(crate) struct Client {
     held: Option<(Grant, Lifetime)>,
     transaction: u32,
     begun: Instant,
-    /// The backoff for discoveries. An offer that leads to no lease does not reset it.
+    /// The backoff for DHCPDISCOVER messages. An offer that does not lead to a lease does not reset the backoff.
     search: Backoff,
     /// The backoff for requests in all other phases.
     repeat: Backoff,

@@ -45,8 +45,8 @@ const ANSWERS: [sock_filter; 10] = [
 pub(crate) struct Socket {
     /// A packet socket, wrapped as a `UdpSocket` for reading.
     packets: Option<UdpSocket>,
-    /// The socket for renewals, which need routing. Keeping it open stops the kernel from rejecting the server's
-    /// replies with ICMP.
+    /// The UDP socket for renewals, which are unicast and so must be routed. Keeping the socket open also stops the
+    /// kernel from rejecting the server's replies with ICMP.
     unicast: Option<std::net::UdpSocket>,
 }
 

@@ -14,7 +14,8 @@ pub(crate) struct Stacking {
     pub(crate) vlans: Vec<String>,
     /// `ConfigureWithoutCarrier=`: whether to configure the link before it has a carrier.
     pub(crate) without_carrier: bool,
-    /// The DHCP client identifier. It is here because no field can be added to the public `NetworkFile`.
+    /// The DHCP client identifier. It is unrelated to stacking, and is stored here only because adding a field to the
+    /// public `NetworkFile` would break its API.
     pub(crate) client_id: ClientId,
 }
 

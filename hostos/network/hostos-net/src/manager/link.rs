@@ -1,4 +1,5 @@
-//! The task of one link: it feeds events, packets and the time to the link's state machine, and performs its actions.
+//! The task that manages one link. It feeds events, packets and the time to the link's state machine, and performs the
+//! actions that the state machine returns.
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
@@ -44,8 +45,9 @@ pub(super) struct Shared {
 
 impl Shared {
     /// Records a link's leased address. If several cards are on the same network, makes the kernel ignore a card's
-    /// routes while it is unplugged, so that another card takes the traffic. A card that is alone on its network keeps
-    /// its routes, because packets for a private network would otherwise go to the default gateway.
+    /// routes while that card is unplugged, so that another card takes the traffic. A card that is alone on its network
+    /// keeps its routes even when unplugged, because packets for a private network would otherwise go to the default
+    /// gateway.
     fn note_network(&self, link: &str, lease: &Lease) {
         let mut leased = self.leased.lock().unwrap_or_else(PoisonError::into_inner);
         leased.insert(link.to_owned(), lease.address);

@@ -62,7 +62,7 @@ fn set_parameter(family: &str, link: &str, name: &str, value: &str) {
     }
 }
 
-/// Removes the static routes and addresses of a link's old plan that its new one does not have.
+/// Removes the static routes and addresses that are in a link's old plan but not in its new plan.
 pub(super) async fn withdraw(links: &Links, old: &Plan, new: Option<&Plan>) {
     // The link itself may be gone.
     for route in old.file.routes.iter().filter(|it| new.is_none_or(|new| !new.file.routes.contains(it))) {

@@ -128,8 +128,8 @@ impl Client {
     }
 }
 
-/// Runs our manager with the files in /run/network and this kernel command line. /run/thread is a link to the manager's
-/// thread in /proc, and /run/changed holds the address from its latest report of a change.
+/// Runs our network manager with the files in /run/network and this kernel command line. /run/thread is a link to the
+/// manager's thread in /proc, and /run/changed holds the address that the manager last reported as changed.
 pub(crate) fn ours(command_line: &str) -> Running {
     let (mut configuration, mut warnings) = Configuration::below(&["/run/network".into()]);
     warnings.extend(configuration.add_command_line(command_line));

@@ -1,5 +1,5 @@
-//! The machine's side of the old scp protocol: clients before OpenSSH 9.0, and later ones with `-O`, run
-//! `scp -t` here to send files and `scp -f` to get them.
+//! The machine's side of the old scp protocol. Clients before OpenSSH 9.0 use it, as do later clients with `-O`. They
+//! run `scp -t` here to upload files and `scp -f` to download them.
 //!
 //! Each record is answered by one byte: 0 for success, 1 for an error or 2 for a fatal error. A line of text follows an
 //! error. `C0644 5 name` is a file of 5 bytes, `D0755 0 name` begins a directory, `E` ends it, and `T1700000000 0

@@ -41,7 +41,8 @@ pub(super) fn take<R: BufRead, W: Write>(peer: &mut Peer<R, W>, options: &Option
 }
 
 impl Sink {
-    /// Receives records until the client has no more, or ends the directory `target`.
+    /// Receives records until the client has sent them all, or until it sends the record that ends the directory
+    /// `target`.
     fn take<R: BufRead, W: Write>(&self, peer: &mut Peer<R, W>, target: &Path) -> io::Result<()> {
         peer.accept()?;
         let mut times = None;

@@ -14,7 +14,8 @@ fn start() -> Option<Server> {
     Some(server)
 }
 
-/// Signs the key with `flags`, and returns the output of `echo in` if that succeeds.
+/// Signs the client's key by running `ssh-keygen` with `flags`, and logs in to run `echo in`. Returns the command's
+/// output, or `None` if the login fails.
 fn log_in(server: &Server, flags: &str, config: &str, options: &str) -> Option<String> {
     let mut sign = Command::new("ssh-keygen");
     stdout(

@@ -30,7 +30,8 @@ pub(crate) fn next_message(log: &mut File) -> Option<Entry> {
     None
 }
 
-/// Parses a record such as `6,339,5140900,-;message`. Ignores messages from processes other than PID 1.
+/// Parses a record of the kernel's log, such as `6,339,5140900,-;message`. Only messages from the kernel and from PID 1
+/// are kept.
 fn parse(text: &str) -> Option<Entry> {
     let (prefix, message) = text.split_once(';')?;
     let mut fields = prefix.split(',');

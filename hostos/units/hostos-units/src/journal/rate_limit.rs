@@ -23,8 +23,8 @@ pub(crate) struct RateLimit {
 #[derive(Debug)]
 struct Window {
     ends: Moment,
-    /// The number of error messages. Errors are counted separately, so that a flood of other messages does not get them
-    /// dropped.
+    /// The number of error messages. Errors are counted separately, so that a flood of other messages does not cause
+    /// errors to be dropped.
     errors: u32,
     others: u32,
     dropped: u64,

@@ -11,7 +11,7 @@ use super::record::Entry;
 use super::settings::{Settings, Space};
 use super::{HEADER, MAGIC};
 
-/// The maximum size of a journal file. A reader holds one whole file in memory.
+/// The maximum size of a journal file. It is small because a reader holds one whole file in memory.
 const LARGEST_FILE: u64 = 8 << 20;
 
 #[derive(Debug)]

@@ -14,7 +14,8 @@ pub(super) struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// Collects the fields that locate the record, and the `wanted` fields. An empty `wanted` selects all fields.
+    /// Collects the `wanted` fields of a record, plus its cursor, timestamps and boot ID, which are always included. An
+    /// empty `wanted` selects all fields.
     pub(super) fn of(stored: &'a Stored, host: &str, wanted: &[String]) -> Self {
         let entry = &stored.entry;
         // What is said about a unit is not said by it.

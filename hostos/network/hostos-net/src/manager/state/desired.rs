@@ -20,9 +20,11 @@ pub(crate) enum Setting {
     Mtu(u32),
     StaticRoute(StaticRoute),
     LeasedRoute(StaticRoute),
-    /// A route of a lease that is unconfirmed, or whose cable is pulled. It ranks behind the routes of other links.
+    /// A route from a lease that is unconfirmed, or whose link is unplugged. The route ranks behind the routes of other
+    /// links.
     DoubtedRoute(StaticRoute),
-    /// The route to the subnet of an unconfirmed or unplugged lease. It ranks behind the routes of other links.
+    /// The route to the subnet of a lease that is unconfirmed, or whose link is unplugged. The route ranks behind the
+    /// routes of other links.
     DoubtedNetwork(Prefix),
 }
 

@@ -44,9 +44,10 @@ const RETRIES: u32 = 5;
 pub(super) struct Status {
     pub(super) is_up: bool,
     pub(super) has_carrier: bool,
-    /// The number of carrier changes, which reveals a loss that was too short to observe.
+    /// The kernel's count of carrier changes. It reveals a loss of carrier that was too short to observe directly.
     pub(super) carrier_changes: u32,
-    /// Whether the link is a port. Its bond or bridge receives its packets, so it must not request addresses.
+    /// Whether the link is a port of a bond or bridge. The bond or bridge receives a port's packets, so a port must not
+    /// request addresses.
     pub(super) is_port: bool,
     pub(super) mac: Vec<u8>,
 }
@@ -107,7 +108,8 @@ pub(super) struct LinkState {
     dhcp: dhcp::client::Client,
     dhcp6: dhcp6::client::Client,
     routers: Routers,
-    /// Whether no server has confirmed the lease, in which case the cable may now lead to another network.
+    /// Whether the lease is still unconfirmed by a server. Until it is confirmed, the link may be connected to a
+    /// different network than the lease's.
     is_lease_doubted: bool,
     /// The address of the stored lease, which an earlier configuration may have left on the link.
     inherited: Option<Ipv4Addr>,

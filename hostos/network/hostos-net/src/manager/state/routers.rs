@@ -88,7 +88,8 @@ impl Routers {
         self.doubt(now);
     }
 
-    /// Gives routers a last chance to confirm what they advertised before the carrier was lost.
+    /// Solicits routers again if something that they advertised before the carrier was lost is still unconfirmed, and
+    /// sets the deadline after which it is forgotten.
     pub(super) fn doubt(&mut self, now: Instant) {
         let Heard { wanted, names, routes } = &self.earlier;
         let is_unconfirmed = *wanted > self.current.wanted || !names.is_empty() || !routes.is_empty();
