@@ -1,5 +1,5 @@
 //! Embeds the source path and commit in a plain cargo build, so that `rmachine image build` can build the matching
-//! image. Builds that keep this computer's paths out of their programs, as xtask's do, get neither.
+//! image. Neither is embedded in builds that keep this computer's paths out of their programs, such as xtask's.
 
 use std::env;
 use std::path::{Path, PathBuf};

@@ -20,8 +20,8 @@ use tokio::time::{Instant, sleep, timeout};
 const TRUSTED_FOR: Duration = Duration::from_secs(1);
 /// How long a server has to answer before the next is asked too.
 const HEAD_START: Duration = Duration::from_millis(500);
-/// The timeout of a probe. Together with connecting, it stays below the ten seconds that kubectl allows for a
-/// handshake.
+/// The timeout of a readiness probe. The probe and the connection that follows it must fit into the ten seconds that
+/// kubectl allows for a handshake.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_CONNECTIONS: usize = 4096;

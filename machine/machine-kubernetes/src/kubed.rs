@@ -1,7 +1,8 @@
 //! Runs kubed on a manager over ssh, and uploads the Kubernetes programs.
 //!
-//! Files are sent uncompressed. An emulated machine would take longer to unpack or hash them than to receive them, and
-//! they come over ssh or the workstation's loopback, so the machine checks only their lengths.
+//! Files are sent uncompressed, and the machine checks only their lengths, because an emulated machine would take
+//! longer to unpack or hash a file than to receive it. The length check suffices because the files arrive over ssh or
+//! the workstation's loopback.
 
 use std::path::Path;
 use std::time::Duration;
@@ -24,8 +25,9 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 const INSTALL_ATTEMPTS: usize = 3;
 /// The time allowed from the last progress of an upload until the machine has stored the file.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
-/// The script that prints the architecture, the memory, `kubed` if kubed is installed, and `rules` if kv's access rules
-/// protect Kubernetes' keys. A worker has no store to protect, so it prints `rules` too.
+/// The script that inspects a machine. It prints the architecture and the memory, then the word `kubed` if kubed is
+/// installed, and the word `rules` if kv's access rules protect Kubernetes' keys. A worker has no store to protect, so
+/// it always prints `rules`.
 const INSPECT: &str = "uname -m; grep MemTotal /proc/meminfo; command -v kubed >/dev/null && echo kubed; \
     test -e /etc/kv.env || test -e /var/lib/kv || echo rules; \
     rules=$(grep ^ETCD_CLIENT_CERT_RULES_FILE= /etc/kv.env | tail -n 1 | cut -d= -f2); \

@@ -1,5 +1,6 @@
-//! Offers a file to a local machine over plain HTTP on loopback. An emulated CPU takes minutes to decrypt Kubernetes'
-//! programs, and over loopback they never leave the workstation.
+//! Offers a file to a local machine over plain HTTP on loopback. Encryption is avoided because an emulated CPU takes
+//! minutes to decrypt Kubernetes' programs. It is also unnecessary, since loopback traffic never leaves the
+//! workstation.
 
 use std::io;
 use std::net::Ipv4Addr;

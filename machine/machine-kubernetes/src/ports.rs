@@ -20,7 +20,8 @@ use crate::{Directory, Result, block_on};
 const LOCK: &str = "ports.lock";
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const PING_INTERVAL: Duration = Duration::from_secs(5);
-/// The number of pings that may go unanswered, since Services keep working while an API server restarts.
+/// The number of consecutive unanswered pings after which the API server counts as hung. A few misses are tolerated
+/// because Services keep working while an API server restarts.
 const MISSED_PINGS: u32 = 3;
 
 /// Keeps `ports` up to date with the Services, as long as this machine is responsible for forwarding their ports. Never

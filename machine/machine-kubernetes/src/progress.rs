@@ -76,8 +76,8 @@ impl Progress {
 mod tests {
     use super::*;
 
-    /// Returns the minute in which the wait for node `b` is given up. `b` never makes progress, and `report` gives the
-    /// reason and byte count that node `a` reports in each minute.
+    /// Returns the minute in which node `b`, which never makes progress, counts as stalled. `report` gives the reason
+    /// and byte count that node `a` reports in each minute.
     fn end(has_failed: bool, report: impl Fn(u64) -> (String, u64)) -> Option<u64> {
         let mut progress = Progress::default();
         let problem = |reason, failed| Problem { part: "kubed".into(), reason, failed };

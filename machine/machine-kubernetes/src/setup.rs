@@ -32,8 +32,8 @@ const MIN_DISK: u64 = 4000;
 const KERNEL_MEMORY: u32 = 200;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const LONGEST_POLL_INTERVAL: Duration = Duration::from_secs(15);
-/// How long to wait for kubelet to delete finished pods. Without this wait they stay listed for a minute. A finalizer
-/// may keep them anyway.
+/// How long a drain waits for kubelet to delete the pods that have finished. Without this wait, those pods would stay
+/// listed for a minute. The wait is limited because a finalizer may keep a pod listed anyway.
 const DELETION_GRACE: Duration = Duration::from_secs(10);
 const API_SILENCE: Duration = Duration::from_secs(20);
 
@@ -260,8 +260,8 @@ pub fn problems(managers: &[Manager], limit: Duration) -> Vec<String> {
 
 /// Waits until a node that is being drained runs only DaemonSet pods and static pods.
 ///
-/// kubed does not evict pods without a controller, since nothing would replace them. This function evicts them after
-/// all other pods.
+/// kubed does not evict pods that have no controller, since nothing would replace them. This function evicts such pods
+/// itself, once all other pods have left.
 pub fn wait_until_drained(client: &Client, node: &str, limit: Duration, cancel: &Cancel) -> Result<()> {
     let path = format!("{}?fieldSelector={}", Pod::PATH, escape(&format!("spec.nodeName={node}")));
     let must_leave = |pod: &&Pod| {

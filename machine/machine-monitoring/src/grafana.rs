@@ -29,7 +29,8 @@ const PANELS: &[[&str; 4]] = &[
     ["Store: sync time, 99th percentile", "s", "instance", "histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{}[]))"],
 ];
 
-/// Returns the JSON that Grafana imports or provisions. The data source is a variable, so it needs no editing.
+/// Returns the dashboard as JSON that Grafana can import or provision. The data source is a dashboard variable, so the
+/// user does not have to edit the JSON.
 pub fn dashboard(cluster: &str) -> String {
     let dashboard = json!({
         "title": format!("rmachine: {cluster}"),

@@ -1,10 +1,11 @@
-//! The scrape configuration. Its targets are in a file of their own, which Prometheus follows without a reload.
+//! Generates Prometheus' scrape configuration. The targets are in a separate file, whose changes Prometheus picks up
+//! without a reload.
 
 use serde_json::{Value, json};
 
 /// A daemon to scrape.
 pub struct Target {
-    /// The label `job`: `fleet` or `etcd`, which etcd's own dashboards and alerts look for.
+    /// The value of the `job` label: `fleet` or `etcd`. etcd's own dashboards and alerts expect the job name `etcd`.
     pub job: &'static str,
     /// The label `instance`. It is the machine's name, which stays the same when forwarded ports change.
     pub machine: String,

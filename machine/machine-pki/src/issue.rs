@@ -81,7 +81,7 @@ pub fn server(
     sign(authority, server_params(organization, names, now)?)
 }
 
-/// Issues a certificate for a classic swarm's master that docker-machine created. The swarm manager presents the
+/// Issues a certificate for the master of a classic swarm that docker-machine created. The swarm manager presents the
 /// machine's certificate to the other engines, so this certificate is also valid for client authentication.
 pub fn swarm_master(
     authority: &Pair,

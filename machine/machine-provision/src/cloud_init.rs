@@ -1,5 +1,5 @@
-//! Waits for cloud-init. A host admits logins long before the user's scripts have run, and those may mount the engine's
-//! disk, add a CA or reboot.
+//! Waits for cloud-init to finish. A host accepts logins long before the user's cloud-init scripts have run, and those
+//! scripts may still mount the engine's disk, add a CA or reboot the host.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,8 @@ use crate::Shell;
 const LIMIT: Duration = Duration::from_secs(900);
 /// How long each poll waits. It is short, so that Ctrl-C is noticed.
 const WAIT: Duration = Duration::from_secs(5);
-/// The command that detects a host which booted without running cloud-init. Waiting there would never end.
+/// A command that succeeds if the host has finished booting without running cloud-init. On such a host, waiting for
+/// cloud-init would never end.
 const NEVER_RAN: &str = "cloud-init status 2>&1 | grep -Eq 'not (run|started)' \
     && systemctl is-system-running | grep -Eqx 'running|degraded'";
 

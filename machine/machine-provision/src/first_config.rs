@@ -1,4 +1,5 @@
-//! The Ignition config of an installed disk's first boot: the machine's identity, its logins, and the user's config.
+//! Builds the Ignition config for the first boot of an installed disk. It holds the machine's identity, its logins, and
+//! the user's config.
 
 use machine_core::driver::{DriverError, MachineDir};
 use machine_core::ignition::{SPEC_VERSION, data_url};

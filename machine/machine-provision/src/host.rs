@@ -21,7 +21,7 @@ pub(crate) fn set_name(shell: &Shell, session: &Session<'_>) {
 }
 
 /// Links the client programs that the host lacks, and lets the login user access the engine without `sudo`. That user
-/// may already run `sudo`, so this grants no new rights.
+/// is already allowed to run `sudo`, so this grants no new rights.
 pub(crate) fn add_clients(shell: &Shell, session: &Session<'_>) {
     // Units name /usr/bin/docker, and some distributions keep /usr/local/bin from sudo's PATH.
     let script = format!(

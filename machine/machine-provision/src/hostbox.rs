@@ -77,8 +77,8 @@ fn file_name(arch: Arch) -> String {
     format!("hostbox-{arch}")
 }
 
-/// Returns whether a program is built for `arch`, judging by its ELF header. A file without one, such as a script, is
-/// taken to be for this workstation.
+/// Returns whether a program is built for `arch`, judging by its ELF header. A file without an ELF header, such as a
+/// script, is assumed to have this workstation's architecture.
 fn runs_on(path: &Path, arch: Arch) -> bool {
     let mut head = Vec::new();
     if File::open(path).and_then(|file| file.take(20).read_to_end(&mut head)).is_err() {

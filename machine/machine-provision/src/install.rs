@@ -16,8 +16,8 @@ use crate::{Shell, cloud_init, host, our_image, settings};
 pub(crate) const BIN: &str = "/opt/rmachine/bin";
 pub(crate) const UNIT: &str = "rmachine-engine.service";
 pub(crate) const DROP_INS: &str = "/etc/systemd/system/docker.service.d/";
-/// The maximum number of attempts to provision a host. A host that is shutting down may accept several more logins
-/// before it goes down.
+/// The maximum number of attempts to provision a host. It is high because a host that is shutting down may accept
+/// several more logins before it goes down.
 const ATTEMPTS: u32 = 20;
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 
@@ -53,8 +53,9 @@ pub fn claim_and_provision(
     attempt(&login()?, claim, hostbox, ignition, session)
 }
 
-/// Installs the engine with the keys and settings in `ignition`, and starts it. Without `hostbox`, the programs that the
-/// host has are kept. A machine that docker-machine created keeps Docker's engine and only gets new certificates.
+/// Installs the engine with the keys and settings in `ignition`, and starts it. If no `hostbox` is given, the host
+/// keeps its current programs. A machine that docker-machine created keeps Docker's engine and only gets new
+/// certificates.
 pub fn provision(
     shell: &Shell,
     hostbox: Option<&Path>,

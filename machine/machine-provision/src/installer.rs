@@ -1,5 +1,5 @@
-//! The key with which this workstation logs in to installers. Boot media and PXE servers carry only the public key, and
-//! installed machines do not accept this key.
+//! Manages the ssh key with which this workstation logs in to installers. Boot media and PXE servers carry only the
+//! public key, and installed machines do not accept this key.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -16,8 +16,8 @@ use crate::shell::quote;
 const CLOCK_TOLERANCE: Duration = Duration::from_mins(30);
 /// The empty file in a machine's directory that marks the machine as running our image.
 const MARK: &str = "hostos";
-/// The copy of the engine's settings from before the adoption. The machine's settings are merged into these each time
-/// they are installed.
+/// The path of a backup of the engine's settings from before the computer was adopted. Each time the machine's settings
+/// are installed, they are merged over the settings in this backup.
 const FORMER_SETTINGS: &str = "/etc/docker/daemon.json.before-rmachine";
 
 /// Returns whether a machine that is reached over ssh runs our image, instead of our daemons on another system.
@@ -72,8 +72,8 @@ pub(crate) fn adopt(
     Ok(())
 }
 
-/// Corrects the host's clock. With an empty battery and no time server, a computer would reject every new certificate
-/// as not yet valid.
+/// Corrects the host's clock. A computer with a dead clock battery and no time server would otherwise reject every new
+/// certificate as not yet valid.
 fn correct_clock(shell: &Shell, session: &Session<'_>) -> Result<(), DriverError> {
     let own = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     if holds(shell, &format!("test $(date +%s) -lt {}", own.saturating_sub(CLOCK_TOLERANCE.as_secs())))? {
@@ -85,8 +85,9 @@ fn correct_clock(shell: &Shell, session: &Session<'_>) -> Result<(), DriverError
     Ok(())
 }
 
-/// Drops the remote files from an Ignition config if the computer was installed with that config (`has_config`), and so
-/// has already fetched them. For an adopted computer the remote files stay in the config, and are rejected later.
+/// Removes the files with remote sources from an Ignition config if the computer was installed with that config
+/// (`has_config`), because the computer has already fetched them. For an adopted computer, such files stay in the
+/// config and are rejected later.
 fn without_fetched_files(ignition: &[u8], has_config: bool) -> Vec<u8> {
     let Ok(mut config) = serde_json::from_slice::<serde_json::Value>(ignition) else {
         return ignition.to_vec();
@@ -108,8 +109,8 @@ fn without_fetched_files(ignition: &[u8], has_config: bool) -> Vec<u8> {
     config.to_string().into_bytes()
 }
 
-/// Gives the host the machine's identity. The cluster knows a machine by the id in its certificate, and its updater
-/// takes the restart lock under that id.
+/// Sets the host's name and `/etc/machine-id` to those of the machine. The id must match because the cluster knows a
+/// machine by the id in its certificate, and the host's updater has to take the restart lock under that same id.
 fn set_identity(shell: &Shell, machine: &MachineDir) -> Result<(), DriverError> {
     let name = quote(&machine.name.host_name());
     shell.root(&format!("echo {name} > /etc/hostname && hostname {name}"))?;

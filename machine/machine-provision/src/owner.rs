@@ -1,8 +1,8 @@
-//! Finds out which machine owns a host before anything is written to it.
+//! Finds out which machine owns a host before anything is written to the host.
 //!
-//! Anyone with root's login can reach a host from another storage path, or under another name. This module prevents
-//! accidents, not attacks. An installation records its machine in [`OWNER_FILE`]. Releases up to 0.4.0 did not write
-//! that file, so the engine's certificates decide whether a host is free for a new machine.
+//! This module prevents accidents, not attacks: anyone who can log in as root can reach a host from another storage
+//! path, or under another name. An installation records its machine in [`OWNER_FILE`]. Releases up to 0.4.0 did not
+//! write that file, so the engine's certificates decide whether a host is free for a new machine.
 
 use std::fs;
 use std::path::Path;
@@ -13,18 +13,17 @@ use crate::Shell;
 use crate::install::{BIN, UNIT};
 use crate::login::is_from_docker_machine;
 
-/// The file that holds the id of the machine that the host was last installed as.
+/// The file on a host that holds the id of the machine that was last installed there.
 const OWNER_FILE: &str = "/opt/rmachine/owner";
-/// The directory in the storage path that holds an empty file for each machine id given to an existing host. The file
-/// stays after its machine is removed. That distinguishes a machine removed here from a machine that was created in a
-/// copy of this storage path.
+/// The directory in the storage path that records each adopted host as an empty file, named after its machine id. The
+/// file outlives `rm`, so we can tell a host that we once adopted from one that a copy of this storage path adopted.
 const ADOPTED: &str = "adopted";
 
 /// The basis on which a machine may be installed on a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Claim {
-    /// A driver has just created the host. What it inherited from a disk image does not count.
+    /// A driver has just created the host. Any signs of an owner were inherited from a disk image, and are ignored.
     Created,
     /// The machine was installed there before, and gets new keys or settings.
     Installed,
@@ -81,8 +80,8 @@ impl Installation {
         Ok(found)
     }
 
-    /// Returns why the host is taken, if it is. A host is free if it has no engine of ours, or if this storage path has
-    /// removed its machine.
+    /// Returns the reason why the host is not free, or `None` if it is free. A host is free if it has no engine of
+    /// ours, or if the machine that owned it has been removed from this storage path.
     fn conflict(&self, id: &str, name: &str, ca: &str) -> Option<Conflict> {
         let is_interrupted_create = self.owner_id == id || self.known_as.as_deref() == Some(name);
         if is_interrupted_create {
@@ -218,13 +217,14 @@ fn holder_of(certificate: &str, machine: &MachineDir) -> Option<String> {
     Some(holder.file_name().to_string_lossy().into_owned())
 }
 
-/// Evaluates a shell condition on the host. The result is printed, because an exit code could be confused with a broken
-/// session.
+/// Evaluates a shell condition on the host. The remote command prints the result instead of returning it as an exit
+/// code, because a failure code could be confused with a broken session.
 pub(crate) fn holds(shell: &Shell, condition: &str) -> Result<bool, DriverError> {
     Ok(shell.root(&format!("if {condition} >/dev/null; then echo yes; else echo no; fi"))?.ends_with("yes"))
 }
 
-/// Returns the certificate in a file, without what login scripts print. It is empty if the file is missing.
+/// Returns the certificate in a file on the host, ignoring any output of login scripts. Returns an empty string if the
+/// file is missing.
 fn read_certificate(shell: &Shell, path: &str) -> Result<String, DriverError> {
     let output = shell.root(&format!("test ! -e {path} || cat {path}"))?;
     Ok(from_pem_start(&output).to_owned())

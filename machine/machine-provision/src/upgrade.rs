@@ -15,7 +15,8 @@ pub fn has_daemons(shell: &Shell) -> bool {
     shell.root(&format!("test -x {BIN}/hostbox")).is_ok()
 }
 
-/// Returns the SHA-256 of the host's `hostbox` in hex, and whether the upgrade to it is unfinished.
+/// Returns the SHA-256 of the host's `hostbox` in hex, and whether the upgrade that installed this program is still
+/// unfinished.
 pub fn installed_daemons(shell: &Shell) -> Result<(String, bool), DriverError> {
     let output = shell.root(&format!("cd {BIN} && sha256sum hostbox && ls"))?;
     let digest = output.split_whitespace().next().unwrap_or_default();

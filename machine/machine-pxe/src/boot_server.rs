@@ -41,7 +41,8 @@ pub trait Host: Send + Sync {
     /// Returns a message that says why the machine gets no config.
     fn config(&self, known: &Known) -> Result<Value, String>;
 
-    /// The name of a machine on a real network, where the cluster does not choose the address.
+    /// Returns the name for a machine on a physical network, where the cluster chooses only the name and not the
+    /// address.
     ///
     /// # Errors
     /// Returns a message that says why the machine gets no name.
@@ -57,7 +58,8 @@ pub trait Host: Send + Sync {
         Ok(Vec::new())
     }
 
-    /// Whether this computer is a machine that was installed in another way, and must be left to its disk.
+    /// Returns whether this computer is a machine that was installed by other means than this server, and must
+    /// therefore boot from its own disk.
     fn is_installed(&self, _mac: Mac) -> bool {
         false
     }
@@ -137,8 +139,9 @@ impl BootServer {
         self
     }
 
-    /// Gives each unapproved machine one of these addresses, and a script that retries every few seconds. Use this only
-    /// where machines have nothing else to boot, since they would never reach their disks.
+    /// Makes the server give each unapproved machine one of these addresses, and a script that retries every few
+    /// seconds. Use this only where machines have nothing else to boot, since a retrying machine never falls back to
+    /// its disk.
     #[must_use]
     pub fn holding(mut self, addresses: Vec<Ipv4Addr>) -> Self {
         self.hold = Some(Mutex::new(Hold::new(addresses)));
@@ -158,8 +161,9 @@ impl BootServer {
         self.dhcp_on(67, message)
     }
 
-    /// Answers a DHCP message on this port. On port 67 a proxy answers only discovers, since a request there is meant
-    /// for the network's own server. On port 4011 it answers the clients that return for the boot file.
+    /// Answers a DHCP message that arrived on `port`. On port 67 a proxy answers only DHCPDISCOVER, since a DHCPREQUEST
+    /// there is meant for the network's own server. On port 4011 a proxy answers the clients that come back to ask for
+    /// the boot file.
     #[must_use]
     pub fn dhcp_on(&self, port: u16, message: &[u8]) -> Option<Vec<u8>> {
         let Some(mut question) = Question::parse(message) else { return self.system_lease(message) };
@@ -227,7 +231,8 @@ impl BootServer {
         });
     }
 
-    /// Records a server-side failure for `pxe ls`, until the machine retries or makes progress.
+    /// Records why the server failed to serve a machine. `pxe ls` shows the failure until the machine retries or makes
+    /// progress.
     fn note_failure(&self, mac: Mac, trouble: String) {
         tracing::warn!(%mac, trouble, "a machine was not served");
         self.update(|inventory| {
@@ -254,7 +259,8 @@ impl BootServer {
         })?
     }
 
-    /// The address that a machine got while it waited, and may still use after its approval.
+    /// Returns the temporary address that a machine got while it waited for approval. The machine may still use that
+    /// address after its approval.
     fn waiting_address(&self, mac: Mac) -> Option<Ipv4Addr> {
         self.hold.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner).assigned(mac)
     }
@@ -355,7 +361,8 @@ impl BootServer {
         read.map_or_else(Answer::not_found, Answer::binary)
     }
 
-    /// Answers only a machine that may boot and that sends the request from its own address.
+    /// Calls `answer` for the machine that the request names, but only if that machine may boot and the request comes
+    /// from the machine's own address.
     fn for_machine(
         &self,
         request: &Request,
@@ -401,8 +408,8 @@ impl BootServer {
         })
     }
 
-    /// Chooses what a machine loads. Unless its profile names a config, the kernel command line gets the URL of the
-    /// member's config, with a fresh secret.
+    /// Chooses what a machine boots. Unless the machine's profile names its own Ignition config, the kernel command
+    /// line gets the URL of a config that makes the machine a cluster member. That URL contains a fresh secret.
     fn boot(&self, known: &Known, request: &Request) -> Result<Boot, String> {
         let base = &self.config.base;
         let selected = self.groups.choose(&request.labels).map_err(|error| error.to_string())?;
@@ -456,7 +463,8 @@ impl BootServer {
         Ok(Answer::text(200, text))
     }
 
-    /// Serves only the Ignition config of a machine's profile, for profiles whose kernel arguments request that config.
+    /// Serves the Ignition config of a machine's profile, without adding anything to it. This is for profiles whose
+    /// kernel arguments request that config.
     fn profile_ignition(&self, known: &Known, request: &Request) -> Result<Answer, String> {
         let text = self.template(request)?.ok_or("the machine's profile has no Ignition config")?;
         self.update(|inventory| inventory.served(known.mac, now()));

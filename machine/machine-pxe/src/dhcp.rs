@@ -100,8 +100,8 @@ impl Question {
         })
     }
 
-    /// Returns the request if a DHCP proxy should answer it on this port. A DHCPREQUEST on port 67 is meant for the
-    /// network's own server.
+    /// Returns the request if a DHCP proxy should answer it on this port. A proxy ignores a DHCPREQUEST on port 67,
+    /// which is meant for the network's own server.
     pub(crate) fn for_proxy(self, port: u16) -> Option<Self> {
         match (port, self.kind) {
             (4011, _) => Some(Self { kind: Kind::Request, ..self }),
@@ -150,8 +150,9 @@ impl Question {
         }
     }
 
-    /// Whether the client is UEFI itself, not iPXE. A proxy sends such a client no option 43, since some firmware
-    /// ignores offers that skip the discovery. The client then asks again on port 4011.
+    /// Returns whether the client is UEFI firmware itself, not iPXE. A proxy omits option 43 (skip boot server
+    /// discovery) for such a client, because some firmware ignores offers with that option. The client then asks for
+    /// its boot file on port 4011.
     fn is_plain_uefi(&self) -> bool {
         !self.is_ipxe && !self.is_http && self.arch >= 6
     }

@@ -1,5 +1,5 @@
-//! Encodes and decodes UDP datagrams in Ethernet frames, and builds the router advertisement that ends iPXE's wait for
-//! IPv6. This module does no I/O.
+//! Encodes and decodes UDP datagrams in Ethernet frames. Also builds the router advertisement that stops iPXE from
+//! waiting for an IPv6 router. This module does no I/O.
 
 use std::net::Ipv4Addr;
 

@@ -11,7 +11,8 @@ pub(crate) struct FileCache {
     contents: Mutex<BTreeMap<Version, Arc<[u8]>>>,
 }
 
-/// Identifies a version of a file. A replaced file is read again, while running downloads finish with the old contents.
+/// The cache key, which identifies one version of a file. A replaced file has a new key and so is read again, while
+/// running downloads finish with the old contents.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Version {
     path: PathBuf,
@@ -20,7 +21,8 @@ struct Version {
 }
 
 impl FileCache {
-    /// The file's contents. Files that no download uses any longer are dropped first.
+    /// Returns the file's contents, from the cache if possible. First evicts the files that no download is using any
+    /// longer.
     pub(crate) fn read(&self, path: &Path) -> io::Result<Arc<[u8]>> {
         let metadata = std::fs::metadata(path)?;
         // Reading a pipe would hold the lock for ever.

@@ -211,8 +211,8 @@ impl Groups {
             .ok_or_else(|| GroupsError::NoProfile { group: group.id.clone(), profile: group.profile.clone() })
     }
 
-    /// Whether a group names this machine by its MAC address or UUID, which counts as an approval. The group's other
-    /// selectors may match only a later request.
+    /// Returns whether a group selects this machine by its MAC address or UUID, which counts as an approval. The
+    /// group's other selectors are ignored here, because they may match only a later request of the machine.
     #[must_use]
     pub fn names(&self, labels: &Labels) -> bool {
         self.groups.iter().any(|group| {

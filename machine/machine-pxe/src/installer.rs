@@ -1,4 +1,5 @@
-//! Boots picked computers into the installer, beside the network's own DHCP server. The driver `metal` embeds this server.
+//! Boots the computers that were picked for installation into the installer, working alongside the network's own DHCP
+//! server. The driver `metal` embeds this server.
 //!
 //! Every computer that requests a network boot is listed, but only picked computers get an answer. Once a computer is
 //! installed it is ignored again, so its firmware boots from the disk. Everything served is public, and nothing is
@@ -22,8 +23,8 @@ use crate::Mac;
 use crate::interface::Interface;
 use crate::sockets::Sockets;
 
-/// The TCP port for HTTP. A firewall must allow the same number for UDP anyway, and it does not clash with a web server
-/// on the workstation.
+/// The TCP port for HTTP. This number was chosen because a firewall must already allow it for UDP (the DHCP proxy), and
+/// because it does not clash with a web server on the workstation.
 const HTTP_PORT: u16 = 4011;
 
 /// What a [`Server`] serves, and where.

@@ -61,11 +61,12 @@ pub struct Known {
     /// The machine's id. Entries from 0.4.0 and earlier have none, and use their firmware's UUID instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     id: Option<Uuid>,
-    /// The digest of the last boot's secret, which stays valid for reporting an installation.
+    /// The digest of the secret that the last boot has spent. That secret can still be used to report a finished
+    /// installation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     spent: Option<String>,
-    /// The group's `install_again` value (possibly empty) when the machine reported its installation, or `None` before
-    /// that report.
+    /// The value (possibly empty) that the group's `install_again` had when the machine reported its installation.
+    /// `None` if the machine has not reported an installation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) installed: Option<String>,
 }

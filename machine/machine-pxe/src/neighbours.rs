@@ -1,5 +1,5 @@
-//! Reads the kernel's ARP table. When a router serves DHCP, only this table shows which network card has a given IP
-//! address.
+//! Reads the kernel's ARP table. When the network's router assigns the addresses instead of this server, that table is
+//! the only way to learn which network card has a given IP address.
 
 use std::net::IpAddr;
 

@@ -72,8 +72,8 @@ pub(crate) fn asset(name: &str, arch: Arch) -> String {
     if arch.is_amd64() { name.to_owned() } else { format!("{name}-{arch}") }
 }
 
-/// Returns the directories to search for iPXE: first the storage path, where the user can put a build that the
-/// distribution lacks, then the directories where packages install it.
+/// Returns the directories to search for iPXE, in order. The storage path comes first, so that the user can supply an
+/// iPXE build that the distribution lacks. It is followed by the directories where packages install iPXE.
 #[must_use]
 pub fn loader_dirs(store_root: &Path) -> Vec<PathBuf> {
     vec![store_root.join("ipxe"), "/usr/lib/ipxe".into(), "/boot".into(), "/usr/share/ipxe".into()]

@@ -68,8 +68,8 @@ impl Boot {
     }
 }
 
-/// GRUB's first script, which fetches the machine's menu entry. If that or a download fails, the machine restarts instead of
-/// waiting at a prompt.
+/// GRUB's first script, which fetches the machine's menu entry. If fetching the entry or downloading a file fails, the
+/// machine restarts instead of waiting at a prompt.
 pub(crate) const FIRST_FOR_GRUB: &str = r#"source "/grub?mac=$net_default_mac&secure_boot=$lockdown"
 menuentry "restart" {
   sleep 30

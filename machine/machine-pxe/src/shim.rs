@@ -18,7 +18,8 @@ use crate::{Answer, script};
 /// The name under which firmware loads shim.
 const SHIM: &str = "shimx64.efi";
 pub(crate) const LOADER: Loader = Loader::Tftp(SHIM);
-/// The network GRUB in a release. The GRUB for disks does not look for a script on the network.
+/// The file in a release that holds GRUB's build for network boot. The build for disks cannot be used, because it does
+/// not look for a script on the network.
 const GRUB_FILE: &str = "grub-net-efi.zst";
 
 /// Whether this is a kernel or an initramfs, which only GRUB requests by TFTP.
@@ -50,7 +51,8 @@ impl SignedLoaders {
         Ok(Some(Self { shim: unpack(SHIM_FILE)?, grub: unpack(GRUB_FILE)?, http_root }))
     }
 
-    /// Returns the file that firmware, shim or GRUB requests. The menu and its files come from `http`.
+    /// Returns the file that firmware, shim or GRUB requests over TFTP. GRUB's menu and the files that it names are
+    /// obtained by calling `http` with their HTTP path.
     pub(crate) fn file(&self, name: &str, http: impl Fn(&str) -> Answer) -> Option<Arc<[u8]>> {
         let fetch = || {
             let answer = http(&format!("/{name}"));

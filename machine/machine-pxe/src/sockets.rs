@@ -59,7 +59,7 @@ pub(crate) trait Service: Sync {
     fn http(&self, target: &str, peer: Ipv4Addr) -> Answer;
 }
 
-/// Sockets that are bound already, so that a port that is taken is reported at once.
+/// The server's sockets. They are bound before serving starts, so that a port that is in use is reported at once.
 pub struct Sockets {
     address: Ipv4Addr,
     dhcp: UdpSocket,
@@ -81,11 +81,11 @@ pub struct BindError {
 }
 
 impl Sockets {
-    /// Binds the sockets. DHCP listens on the whole interface that has `address`, since clients without an address
-    /// broadcast.
+    /// Binds the sockets. DHCP listens on the whole interface that has `address`, because clients that have no address
+    /// yet send broadcasts.
     ///
     /// # Errors
-    /// No interface has the address, a port is taken, or needs privileges.
+    /// No interface has the address, or a port is in use or needs privileges.
     pub fn bind(address: Ipv4Addr, http_port: u16, proxy: bool) -> Result<Self, BindError> {
         let failed = |what: String| move |source| BindError { what, source };
         let udp = |port: u16| {
@@ -186,8 +186,8 @@ impl Sockets {
     }
 }
 
-/// Opens a broadcast socket. It is bound to the interface before the port, so that it conflicts only with servers on
-/// the same interface.
+/// Opens a broadcast socket. The socket is bound to the interface first and to the port second, so that it conflicts
+/// only with servers on the same interface.
 fn broadcast_socket(interface: &str, own: SocketAddrV4) -> io::Result<UdpSocket> {
     let fd = socket(AddressFamily::Inet, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None)?;
     setsockopt(&fd, sockopt::BindToDevice, &interface.into())?;

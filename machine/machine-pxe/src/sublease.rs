@@ -1,9 +1,10 @@
 //! Lets GRUB find our DHCP proxy, by offering the router's lease to the firmware as our own. This module does no
 //! network I/O.
 //!
-//! Debian's signed GRUB loads its script from the server that the lease names, and ignores proxies. So for a computer that
-//! is to start GRUB, we repeat the router's broadcast offer with our boot data added. Firmware prefers such a complete offer.
-//! When it accepts, we request that address from the router for the computer, so that no other client gets it.
+//! Debian's signed GRUB loads its script from the server that the lease names, and ignores proxies. So for a computer
+//! that is to start GRUB, we repeat the router's broadcast offer with our boot data added. Firmware prefers such a
+//! complete offer. When the firmware accepts it, we request the offered address from the router on the computer's
+//! behalf, so that no other client gets that address.
 //!
 //! If we do not hear the router's offer, the firmware uses our ordinary proxy offer and starts iPXE.
 
@@ -15,8 +16,8 @@ use dhcp_packet::{MessageType, Packet, option};
 use crate::dhcp::{Kind, Question};
 use crate::{Mac, shim};
 
-/// The number of tracked DHCP exchanges at which all are forgotten. That is harmless, because firmware repeats an
-/// unfinished exchange.
+/// The maximum number of tracked DHCP exchanges. When it is reached, all exchanges are forgotten. That is harmless,
+/// because firmware repeats an unfinished exchange.
 const MAX_EXCHANGES: usize = 4096;
 const COPIED: [u8; 4] = [option::SUBNET_MASK, option::ROUTER, option::DNS, option::LEASE_TIME];
 

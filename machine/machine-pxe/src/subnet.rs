@@ -88,8 +88,8 @@ impl Subnet {
         })
     }
 
-    /// Returns the DHCP options of a lease. The lease never expires, since the address stays reserved and the server
-    /// does not always run.
+    /// Returns the DHCP options of a lease. The lease never expires, because the address stays reserved for the machine
+    /// anyway, and this server may not be running when a renewal is due.
     pub(crate) fn settings(&self) -> Vec<(u8, Vec<u8>)> {
         let gateway = [self.gateway];
         let name_servers = if self.name_servers.is_empty() { &gateway[..] } else { &self.name_servers };

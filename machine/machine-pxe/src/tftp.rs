@@ -127,8 +127,9 @@ impl Transfer {
         (transfer, first)
     }
 
-    /// Allows several unacknowledged blocks, which saves most round trips. This goes beyond RFC 1350: use it only for a
-    /// client that accepts blocks in order and drops others, as GRUB does.
+    /// Lets the transfer send several blocks before they are acknowledged, which saves most round trips. This goes
+    /// beyond RFC 1350: use it only for a client that accepts blocks in order and drops out-of-order blocks, as GRUB
+    /// does.
     pub(crate) fn pipelined(self) -> Self {
         Self { window: Some(WINDOW), ..self }
     }

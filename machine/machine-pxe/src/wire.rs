@@ -34,10 +34,10 @@ const IDLE: Duration = Duration::from_secs(30);
 const ADVERTISE: Duration = Duration::from_secs(3);
 const QUEUE: usize = 4096;
 
-/// Serves until `stop` is set, or the switch is gone, which is an error.
+/// Serves until `stop` is set.
 ///
 /// # Errors
-/// The switch ended or cannot be written to.
+/// The switch has exited or cannot be written to.
 pub fn serve(boot_server: &BootServer, stream: UnixStream, stop: &AtomicBool) -> io::Result<()> {
     let frames = receive(stream.try_clone()?);
     let mut server = Server::new(boot_server, stream);

@@ -22,7 +22,8 @@ pub enum Exit {
 }
 
 impl Exit {
-    /// Returns the exit code as a shell would give it: 128 and more for signals, 255 for a lost connection.
+    /// Returns the exit code as a shell would report it: 128 plus the signal's number after a signal, and 255 for a
+    /// lost connection.
     #[must_use]
     pub fn code(&self) -> u8 {
         match self {
@@ -50,7 +51,8 @@ pub struct Pty {
 }
 
 impl Session {
-    /// Runs `command`, or a shell without one, until it ends; passes the streams on unchanged.
+    /// Runs `command`, or a shell if there is no command, and waits until it ends. Its input and output are passed on
+    /// unchanged.
     pub async fn run<I, O, E>(
         &self,
         command: Option<&str>,

@@ -146,7 +146,8 @@ impl Files {
         check_complete(skipped)
     }
 
-    /// Returns the files that a path with `*`, `?` or `[…]` names, as a shell there would find them.
+    /// Expands a path that contains `*`, `?` or `[…]` to the matching files on the machine, as the machine's shell
+    /// would.
     async fn matching(&self, path: &str) -> Result<Vec<String>, CopyError> {
         // A file may really be called so.
         if !path.contains(['*', '?', '[']) || self.sftp.metadata(path).await.is_ok() {
@@ -362,7 +363,7 @@ fn fits(pattern: &Pattern, name: &str) -> bool {
     ![".", ".."].contains(&name) && pattern.matches_with(name, options)
 }
 
-/// Rejects a file name from a machine that could lead outside the target directory.
+/// Checks a file name that the machine has sent, and rejects it if it could lead outside the target directory.
 fn checked_name(name: &str) -> Result<&str, CopyError> {
     if name.is_empty() || name == "." || name == ".." || name.contains(['/', '\0']) {
         return Err(CopyError::Insane(name.to_owned()));

@@ -55,8 +55,8 @@ impl HostKey {
         Ok(Self { key })
     }
 
-    /// Parses the first entry of a `known_hosts` file. The entry's host names are ignored, and are there only for other
-    /// programs: the file belongs to one machine, whose ports may change.
+    /// Parses the first entry of a `known_hosts` file. The entry's host names are ignored, because the file belongs to
+    /// a single machine, whose ports may change. The names are written only for other programs.
     pub fn from_known_hosts(text: &str) -> Result<Self, KeyError> {
         let entry = text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'));
         let (_, key) = entry.and_then(|line| line.split_once(' ')).ok_or(KeyError::Missing)?;

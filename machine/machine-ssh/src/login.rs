@@ -22,17 +22,17 @@ const TRIES: usize = 5;
 pub enum LoginKey {
     /// The key has no passphrase.
     Open(Box<PrivateKey>),
-    /// The key has a passphrase. Its public half is known where the format has it in the clear.
+    /// The key has a passphrase. Holds the public key if the file format stores it unencrypted.
     Locked(Option<PublicKey>),
     /// There is no key file, so any key of ssh-agent may be used.
     Agent,
 }
 
 impl LoginKey {
-    /// Reads the text of a private key file. An empty text stands for the keys of ssh-agent.
+    /// Parses the text of a private key file. An empty text means that the keys of ssh-agent are to be used.
     ///
     /// # Errors
-    /// The text is not a private key, or of a kind that is not supported.
+    /// The text is not a private key, or the key's type is not supported.
     pub fn parse(text: &str) -> Result<Self, SshError> {
         if text.trim().is_empty() {
             return Ok(Self::Agent);
@@ -82,8 +82,8 @@ async fn with_key(handle: &mut Handle<Client>, user: &str, key: &PrivateKey) -> 
     Ok(false)
 }
 
-/// Returns the hashes to try for signing. Since 8.8, OpenSSH accepts RSA signatures only with SHA-2. A server that does
-/// not advertise what it accepts may be too old for SHA-2, so both kinds are tried.
+/// Returns the hash algorithms to try for signing. Since 8.8, OpenSSH accepts RSA signatures only with SHA-2. A server
+/// that does not advertise what it accepts may be too old for SHA-2, so both SHA-2 and SHA-1 are tried.
 async fn hashes(handle: &Handle<Client>, algorithm: &Algorithm) -> Result<Vec<Option<HashAlg>>, SshError> {
     if !matches!(algorithm, Algorithm::Rsa { .. }) {
         return Ok(vec![None]);

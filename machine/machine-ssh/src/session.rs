@@ -107,8 +107,8 @@ impl Session {
         Self::connect_with(target, agent.as_deref()).await
     }
 
-    /// Opens a session whose [`Self::output`] and [`Self::files`] work as root. Where root may not log in, as under
-    /// `PermitRootLogin no`, the target's user does and uses `sudo`.
+    /// Opens a session whose [`Self::output`] and [`Self::files`] work as root. If the server denies root's login, as
+    /// with `PermitRootLogin no`, the session logs in as the target's user and uses `sudo`.
     pub async fn connect_as_root(target: &Target) -> Result<Self, SshError> {
         match Self::connect(&Target { user: "root".into(), ..target.clone() }).await {
             Err(SshError::Denied { .. }) if target.user != "root" => {

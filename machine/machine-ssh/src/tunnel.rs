@@ -15,8 +15,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 const BUFFER: usize = 64 << 10;
 
 impl Session {
-    /// Forwards every connection to `listener` through this session to `host:port`. Ends with the session; dropping it
-    /// ends the connections.
+    /// Forwards every connection that `listener` accepts to `host:port`, through this session. Returns when the session
+    /// ends. Dropping the future closes the forwarded connections.
     pub async fn tunnel(&self, listener: TcpListener, host: &str, port: u16) {
         let mut connections = JoinSet::new();
         while !self.handle.is_closed() {

@@ -13,7 +13,8 @@ use sha2::{Digest as _, Sha256};
 /// The name of the last entry, which has the format of `sha256sum`.
 const SUMS: &str = "SHA256SUMS";
 const LARGEST_SUMS: u64 = 1 << 20;
-/// The compression level, which is zstd's own default: disks are more often written than read.
+/// The compression level. zstd's fast default is used, because archives of disks are written more often than they are
+/// read.
 const LEVEL: i32 = 3;
 
 /// Why an archive cannot be written or read.

@@ -35,7 +35,8 @@ pub fn copy_file(from: &Path, to: &Path, give_up: &dyn Fn() -> bool) -> Result<(
     })
 }
 
-/// Fails if `bytes` would fill the disk that `dir` is on, because machines halt when their disks cannot grow.
+/// Fails if writing `bytes` more bytes would fill the file system that `dir` is on. A full file system halts the
+/// running machines, because their disk files cannot grow.
 pub fn check_room(dir: &Path, bytes: u64) -> Result<(), StoreError> {
     let stat = statvfs(dir).map_err(io::Error::from);
     stat.and_then(|stat| enough(&stat, bytes))

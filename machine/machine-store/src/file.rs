@@ -35,8 +35,8 @@ pub fn sync_files(dir: &Path, largest: u64) -> Result<(), StoreError> {
     sync_dir(dir).map_err(failed)
 }
 
-/// Syncs these files and their directories in parallel, because a disk needs hardly longer for several commits than for
-/// one.
+/// Syncs these files and their directories in parallel, because a disk completes several concurrent syncs almost as
+/// quickly as a single sync.
 pub fn sync_paths(files: &[PathBuf]) -> Result<(), StoreError> {
     let sync = |path: &Path| {
         let synced = File::open(path).and_then(|file| file.sync_all());

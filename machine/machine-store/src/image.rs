@@ -202,7 +202,8 @@ impl Image {
         if stamp.is_some() && stamp == self.stamps().ok() { Ok(()) } else { self.verify() }
     }
 
-    /// Checks the manifest against the image's id, which holds the manifest's digest from when the image was added.
+    /// Checks that the manifest is unchanged. The image's id contains the digest that the manifest had when the image
+    /// was added.
     fn check_manifest(&self) -> Result<(), ImageError> {
         let (bytes, manifest) = read_manifest(&self.dir)?;
         if id_of(&manifest, &bytes) == self.id {

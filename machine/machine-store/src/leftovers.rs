@@ -1,7 +1,8 @@
-//! Stores the data that `rmachine gc` needs: the store's id, and the machines that could not be removed at their
-//! provider.
+//! Stores the data that `rmachine gc` needs: the store's id, and the leftovers, which are machines that could not be
+//! removed at their provider.
 //!
-//! Each leftover is a store with one machine, so that its driver finds every file where it expects it.
+//! Each leftover is kept as a separate store that contains only that machine, so that the machine's driver finds every
+//! file in its usual place.
 
 use std::fs;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Locks between rmachine processes: `flock` on files in `locks/`, freed by the kernel when their holder dies. They are
-//! outside the machines' directories, so that removing a machine keeps its lock.
+//! Locks between rmachine processes: `flock` on files in `locks/`, which the kernel releases when the holder dies. The
+//! lock files are outside the machines' directories, so that removing a machine does not delete its lock.
 //!
 //! `create` locks its machines before they have records. Otherwise another `create` for the same cluster would treat
 //! those machines as abandoned.

@@ -24,7 +24,8 @@ pub struct Snapshot {
     pub name: String,
     /// The creation time, in RFC 3339 format.
     pub created: String,
-    /// Whether the machine was running during the snapshot. If so, the disk is as after a power cut.
+    /// Whether the machine was running when the snapshot was taken. If so, the snapshot's disk is in the same state as
+    /// after a power cut.
     pub running: bool,
     /// The bytes that the snapshot occupies on this workstation.
     #[serde(skip)]

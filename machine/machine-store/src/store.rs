@@ -30,7 +30,8 @@ impl Store {
         Ok(Self { root, on_wait: |_| {} })
     }
 
-    /// Sets a callback that gets a description of the locked object when waiting for another rmachine takes a while.
+    /// Sets a callback that is called when this process has waited a while for a lock that another rmachine holds. The
+    /// callback gets a description of the locked object.
     #[must_use]
     pub fn on_wait(mut self, on_wait: fn(&str)) -> Self {
         self.on_wait = on_wait;
@@ -104,8 +105,9 @@ impl Store {
         matches!(self.lock_machine(name, Duration::ZERO, &|| false), Err(StoreError::Busy { .. }))
     }
 
-    /// Announces that this machine is being created, even before it has a record, for as long as the returned lock is
-    /// held. Returns `None` if another rmachine has already announced it.
+    /// Announces to other processes that this machine is being created, even before it has a record. The announcement
+    /// lasts as long as the returned lock is held. Returns `None` if another rmachine has already announced the
+    /// machine.
     pub fn announce(&self, name: &MachineName) -> Result<Option<Lock>, StoreError> {
         match self.lock(&format!("making-{name}"), &format!("machine `{name}`"), Duration::ZERO, &|| false) {
             Ok(lock) => Ok(Some(lock)),
@@ -209,8 +211,8 @@ impl Store {
         Ok(names)
     }
 
-    /// Returns whether a machine of this name exists, finished or not. Use [`Self::has`] to detect a store that cannot
-    /// be read.
+    /// Returns whether a machine of this name exists, finished or not. Returns `false` if the store cannot be read;
+    /// [`Self::has`] reports that as an error instead.
     #[must_use]
     pub fn exists(&self, name: &MachineName) -> bool {
         self.has(name).unwrap_or(false)
@@ -272,8 +274,8 @@ impl Store {
 
     /// Writes the record of a machine. The caller holds the machine's lock.
     ///
-    /// The record of an unfinished machine need not survive a crash of the workstation, because the local processes do
-    /// not survive it either.
+    /// Until the driver may have created something, the record is not synced to disk. It need not survive a crash of
+    /// the workstation, because the local processes do not survive that crash either.
     pub fn save(&self, record: &Record) -> Result<(), StoreError> {
         // This name refers to this machine from now on.
         let _ = fs::remove_file(self.root.join(RENAMED).join(record.name.as_str()));
@@ -392,7 +394,8 @@ fn reject_newer(path: &Path, record: &[u8]) -> Result<(), StoreError> {
     }
 }
 
-/// Sorts `w` before `w2` before `w10`, as docker-machine does: numbers count by their value.
+/// Returns a sort key that compares the numbers in a name by value, as docker-machine does: `w` sorts before `w2`, and
+/// `w2` before `w10`.
 fn natural_key(name: &MachineName) -> (Vec<(String, Option<(usize, String)>)>, usize, MachineName) {
     let lower = name.as_str().to_lowercase();
     let mut key = Vec::new();

@@ -11,7 +11,8 @@ use crate::lease::{Leases, Network};
 const ETHERNET: usize = 14;
 const IP: usize = 20;
 const UDP: usize = 8;
-/// The lease time. Machines keep their addresses anyway, so a long lease only saves requests.
+/// The lease time. Machines keep their addresses however short the lease is, so the only effect of a long lease is
+/// fewer renewal requests.
 const LEASE_SECONDS: u32 = 24 * 3600;
 
 /// The switch's own hardware address.

@@ -1,4 +1,4 @@
-//! Chooses a frame's output port, by learning where each MAC address last sent from.
+//! Chooses a frame's output port. To do so, it learns the port on which each MAC address last sent a frame.
 
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Longest frame that passes: QEMU's virtio devices may send up to 64 KiB with offloads.
+/// The maximum length of a frame. With offloads enabled, QEMU's virtio devices may send up to 64 KiB.
 pub const MAX_FRAME: usize = 68 * 1024;
 const HEADER: usize = 14;
 

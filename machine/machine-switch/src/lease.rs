@@ -59,7 +59,7 @@ impl Leases {
         Self { given: text.lines().filter_map(line).collect() }
     }
 
-    /// Applies reservations: these machines get these addresses, even if they are leased to others.
+    /// Gives each machine in `reserved` its reserved address, even if that address is leased to another machine.
     pub fn reserve(&mut self, reserved: &Leases) {
         self.given.retain(|mac, last| {
             reserved.given.get(mac) == Some(last) || !reserved.given.values().any(|taken| taken == last)

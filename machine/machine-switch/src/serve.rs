@@ -26,8 +26,8 @@ const QUEUE: usize = 1024;
 /// The maximum number of connections, which exceeds the number of addresses in a network.
 const MAX_PORTS: usize = 256;
 
-/// The value that is sent instead of a frame's length to signal that no machine will reconnect. The switch then exits
-/// once it has no connection, unless a new connection arrives first.
+/// A special value that a client sends in place of a frame's length, to signal that no machine will reconnect. The
+/// switch then exits as soon as its last connection closes. A new connection cancels the signal.
 pub const DISMISS: u32 = u32::MAX;
 
 /// The settings of a switch.

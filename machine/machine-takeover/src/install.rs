@@ -14,7 +14,7 @@ use crate::{refused, step, survey, warn};
 const DIRECTORY: &str = "/run/takeover";
 /// How long to wait for the disk, which may appear after the ssh server has started.
 const DISK_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long to wait for DHCP. A further card may get its lease after the ssh server has started.
+/// How long to wait for DHCP. A second network card may get its lease only after the ssh server has started.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The time in which the user can react to a warning, before the disk is written.
 const READING_TIME: Duration = Duration::from_secs(15);
@@ -54,8 +54,8 @@ pub(crate) fn install(shell: &Shell, record: &mut Record, session: &Session<'_>)
     }
 }
 
-/// Returns the error for an installer that is idle after the connection broke. An installer without a result file never
-/// received the command.
+/// Returns the error to report when the connection broke during the installation and the installer is now idle. The
+/// error comes from the installer's result file. If that file is missing, the installer never received the command.
 pub(crate) fn failure(shell: &Shell, record: &mut Record, session: &Session<'_>) -> DriverError {
     let read = format!("cd {DIRECTORY} && cat result log || printf 'untouched\\nthe connection broke'");
     let concluded = shell.run(&read).and_then(|output| conclude(&output, record, session));
@@ -75,8 +75,8 @@ fn conclude(output: &str, record: &mut Record, session: &Session<'_>) -> Result<
         .evidence(lines.map(str::to_owned).collect()))
 }
 
-/// Finds the disk's path under our kernel, and checks by the kernel's driver names that our system can boot from the
-/// disk.
+/// Finds the path that the disk has under our kernel. Also checks, from the names of the kernel drivers in use, that
+/// our system can boot from the disk.
 fn find_disk(shell: &Shell, record: &Record) -> Result<String, DriverError> {
     let start = Instant::now();
     let disk = loop {

@@ -49,7 +49,8 @@ pub trait Request {
     /// Receives the old system's uptime. It is called before any check can fail.
     fn note_uptime(&self, uptime: std::time::Duration) -> Result<(), DriverError>;
 
-    /// Fails unless the user confirms this data loss or the server is too new to hold any data.
+    /// Asks the user to confirm the data loss that `loss` describes, and fails if the user does not. No confirmation is
+    /// needed if the server is too new to hold any data.
     fn confirm(&self, loss: &str) -> Result<(), DriverError>;
 }
 
@@ -96,7 +97,8 @@ pub fn run(request: &dyn Request, session: &Session<'_>) -> Result<bool, DriverE
     }
 }
 
-/// Whether the old system was stopped, so that only the machine's directory gives access to the server.
+/// Returns whether the takeover has stopped the old system. From then on, the server can be accessed only with the
+/// files in the machine's directory.
 #[must_use]
 pub fn has_begun(machine: &MachineDir) -> bool {
     Record::path(machine).exists()
@@ -108,7 +110,8 @@ pub fn closing_note(machine: &MachineDir) -> Result<String, DriverError> {
         .map_or_else(|| Stage::Untouched.note(0), |record| record.stage.note(record.deadline)))
 }
 
-/// Determines where an interrupted command left the server, if it got past the beginning.
+/// Finds out which system the server runs after an interrupted takeover. Returns `None` if the takeover must start from
+/// the beginning, because there is no record, or the old system runs and its disk has not been written.
 fn resume(
     earlier: Option<Record>,
     request: &dyn Request,

@@ -102,8 +102,8 @@ fn settled_login(request: &dyn Request, session: &Session<'_>) -> Result<Shell, 
     }
 }
 
-/// Returns the machine's key and all keys that the login accepts without restrictions, which include an ssh-agent's
-/// key.
+/// Returns the machine's public key, and all keys that the login user's account accepts without restrictions. If the
+/// user logs in through ssh-agent, the agent's key is among them.
 fn login_keys(shell: &Shell, session: &Session<'_>) -> Result<BTreeSet<String>, DriverError> {
     let listed = shell.run("cat ~/.ssh/authorized_keys; echo; cat ~/.ssh/authorized_keys2 || true")?;
     let own = generate_login_key(session.place)?;

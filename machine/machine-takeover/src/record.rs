@@ -1,4 +1,5 @@
-//! The state that a repeated command needs. It is first stored just before the kexec, and holds no secret.
+//! The state that a repeated command needs to resume a takeover. It is first stored just before the kexec, and holds no
+//! secret.
 
 use std::path::PathBuf;
 

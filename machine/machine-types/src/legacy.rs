@@ -1,7 +1,7 @@
 //! Converts version 3 of `config.json`, which docker-machine's last release wrote, into our record.
 //!
-//! Such a machine is finished, its lists may be `null`, and its paths are absolute. Unknown fields stay in the driver's
-//! data, because a token or a key's id is needed to remove the machine.
+//! In that format, a machine is always fully created, lists may be `null`, and paths are absolute. Unknown fields stay
+//! in the driver's data, because they may hold a token or a key's id that is needed to remove the machine.
 
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
@@ -47,7 +47,8 @@ pub(crate) fn upgrade(mut record: Value, text: &[u8]) -> Value {
     record
 }
 
-/// Converts a droplet's data, in which docker-machine stores the tags as one string and has no machine id.
+/// Converts the driver data of a DigitalOcean droplet: splits the tags, which docker-machine stores as one string, and
+/// adds the machine id, which docker-machine does not store.
 fn droplet(driver: &mut Map<String, Value>, id: Uuid) {
     let tags = driver.get("Tags").and_then(Value::as_str).unwrap_or_default();
     let tags: Vec<&str> = tags.split(',').map(str::trim).filter(|tag| !tag.is_empty()).collect();

@@ -36,7 +36,8 @@ impl MachineName {
         &self.text
     }
 
-    /// Returns the name as a host name, also for certificates. No label is empty, or begins or ends with `-`.
+    /// Returns the name in the form of a valid host name, which certificates use too. None of its labels is empty, or
+    /// begins or ends with `-`.
     #[must_use]
     pub fn host_name(&self) -> String {
         let labels =

@@ -1,5 +1,5 @@
-//! Decides when to poll for the next request instead of sleeping. Waking a thread takes about as long as most requests, and a
-//! guest that waits that long halts its CPU, which must then be woken too.
+//! Decides when to poll for the next request instead of sleeping. Sleeping is costly: waking a thread takes about as
+//! long as serving most requests, and a guest that waits that long halts its CPU, which must then be woken too.
 //!
 //! Polling helps only while a CPU is free. On a busy workstation a polling thread waits for a whole time slice of
 //! another program, whereas a woken thread runs at once.
@@ -8,9 +8,11 @@ use std::time::{Duration, Instant};
 
 /// How long to poll: longer than an emulated guest needs between two requests.
 const WINDOW: Duration = Duration::from_micros(750);
-/// The number of requests in quick succession that start a burst. Reading a single file takes fewer requests.
+/// The number of requests in quick succession that start a burst. It is high enough that reading a single file does not
+/// start a burst.
 const THRESHOLD: u32 = 8;
-/// After losing the CPU, polling is suspended for this multiple of the lost time.
+/// The factor for suspending polling. When the polling thread loses its CPU to another program, polling is suspended
+/// for the lost time multiplied by this factor.
 const PENALTY: u32 = 50;
 const LONGEST_SUSPENSION: Duration = Duration::from_secs(1);
 

@@ -19,16 +19,16 @@ use crate::workers::Workers;
 
 const INDIRECT_DESCRIPTORS: u64 = 1 << 28;
 const EVENT_INDEX: u64 = 1 << 29;
-/// The feature bit for protocol extensions. We offer no extension, but without this bit QEMU 7.2 allows a back end no
-/// memory regions.
+/// The feature bit that announces protocol extensions. We set it although we offer no extension, because QEMU 7.2
+/// otherwise assumes that the back end supports no memory regions.
 const PROTOCOL_FEATURES: u64 = 1 << 30;
 const VERSION_1: u64 = 1 << 32;
 
 /// The number of rings: one for `FORGET`, and one for all other requests.
 const RINGS: usize = 2;
 const FORGETS: usize = 0;
-/// How long `FORGET` requests are left to accumulate without kicks or interrupts. Each removed file causes such a
-/// request, and no program waits for it.
+/// How long `FORGET` requests are left to accumulate, so that they need no kick or interrupt each. Every removed file
+/// causes such a request. The delay is harmless, since no program waits for these requests.
 const FORGET_DELAY: Duration = Duration::from_millis(20);
 /// The number of requests served from one ring before the other rings get a turn.
 const BATCH: usize = 64;
@@ -50,7 +50,8 @@ pub(crate) struct Device<H> {
     busy: [bool; RINGS],
     /// When the waiting `FORGET`s are served.
     forgets_due: Option<Instant>,
-    /// The polling state, or `None` if there is only one CPU, which the guest needs.
+    /// The polling state. It is `None` if there is only one CPU, because polling would take that CPU away from the
+    /// guest.
     burst: Option<Burst>,
     deferred: Workers<Finished>,
 }

@@ -4,8 +4,8 @@
 //! A single thread does everything, so a request costs one wake-up and QEMU never sees a half-served queue. This crate
 //! does not interpret the requests.
 //!
-//! One device carries all shares, as entries of a virtual root, because a PCI device for each could not be added on
-//! demand. virtiofsd is not used, because it needs root to show owners.
+//! One device carries all shares, as entries of a virtual root directory, because a separate PCI device for each share
+//! could not be added on demand. virtiofsd is not used, because it needs root to show the files' owners.
 
 mod burst;
 mod device;

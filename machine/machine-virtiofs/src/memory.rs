@@ -37,7 +37,8 @@ impl Memory {
         Ok(Self { guest: GuestMemoryMmap::from_ranges_with_files(ranges).map_err(invalid)?, regions })
     }
 
-    /// Translates an address in QEMU's process, by which QEMU names the rings, to a guest address.
+    /// Translates an address in QEMU's process to a guest address. QEMU uses its own addresses when it tells us where
+    /// the rings are.
     pub(crate) fn translate(&self, qemu_address: u64) -> io::Result<GuestAddress> {
         let within = |region: &Region| {
             let offset =

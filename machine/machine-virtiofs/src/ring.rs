@@ -46,7 +46,8 @@ impl Ring {
         self.kick = None;
     }
 
-    /// Takes the next request. Once this has returned `None`, the guest kicks when it queues another.
+    /// Takes the next request from the ring. Once this has returned `None`, the guest sends a kick when it queues
+    /// another request.
     pub(crate) fn pop(&mut self, memory: &Memory) -> io::Result<Option<Chain>> {
         let guest = &memory.guest;
         let mut next = self.queue.iter(guest).map_err(invalid)?.next();

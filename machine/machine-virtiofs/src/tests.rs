@@ -77,8 +77,8 @@ impl Backend {
         }
     }
 
-    /// Stops the ring as QEMU does when the machine pauses, shuts the back end down, and returns the number of requests
-    /// that it took.
+    /// Stops the ring as QEMU does when the machine pauses, and shuts the back end down. Returns the number of requests
+    /// that the back end took from the ring.
     fn stop(mut self) -> u8 {
         self.send(GET_VRING_BASE, &[1], None);
         let mut reply = [0; 20];

@@ -111,7 +111,8 @@ pub fn report_missing(machine: &Machine, observer: &dyn Observer) {
     }
 }
 
-/// Makes a machine load its virtiofs driver now, so that mounting its first share is as fast as mounting later shares.
+/// Makes a machine load its virtiofs driver ahead of time, so that mounting its first share is as fast as mounting
+/// later shares.
 pub(crate) fn warm_up(context: &Context, name: &MachineName) {
     if let Ok(machine) = Machine::load(context, name) {
         // Without it the first share takes a little longer.
@@ -292,7 +293,8 @@ impl Change<'_> {
         result
     }
 
-    /// Updates the shares in the machine's record. Returns the added shares with their numbers.
+    /// Removes and adds shares in the machine's record. Returns the added shares, with the numbers that the driver has
+    /// assigned to them.
     fn record(
         &self,
         machine: &mut Machine,

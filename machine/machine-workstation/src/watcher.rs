@@ -2,9 +2,9 @@
 //! stops.
 //!
 //! At logout and shutdown every process gets SIGTERM, which QEMU treats as a power cut. So QEMU, the file server and
-//! the watcher start with that signal blocked. The signal stays pending, the watcher sees it and shuts the machine
-//! down, and the init system waits as it would for any other process. That needs no unit, and works for a plain `kill`
-//! too.
+//! the watcher start with that signal blocked. The watcher sees the pending signal and shuts the machine down cleanly,
+//! while the init system waits as it would for any other process. This approach needs no systemd unit, and works for a
+//! plain `kill` too.
 //!
 //! The watcher also resumes a machine once a full disk has room again, and passes network changes on to the machine.
 
@@ -31,13 +31,14 @@ use workstation_os::Notifications;
 use crate::settings::network::Follower;
 
 const TICK_MILLISECONDS: u16 = 500;
-/// The polling interval. Polling is needed because no event announces a signal that only QEMU gets, freed disk space,
-/// or new name servers.
+/// The polling interval while nothing happens. Polling is needed because the watcher is not notified when only QEMU
+/// gets a signal, when disk space is freed, or when the name servers change.
 const IDLE_MILLISECONDS: u16 = 5000;
-/// How long the watcher polls quickly after an event. QEMU's signal arrives after the watcher's, and name servers
-/// change after routes.
+/// How long the watcher polls at a faster rate after an event, to catch the changes that follow it. QEMU gets its
+/// signal after the watcher does, and name servers change after routes.
 const ALERT: Duration = Duration::from_secs(5);
-/// The interval at which QEMU is queried even if nothing points to a full disk.
+/// The interval at which the watcher asks QEMU whether the machine has halted for lack of disk space, even if there is
+/// no sign of a full disk.
 const QUERY_INTERVAL: Duration = Duration::from_secs(60);
 const SYNC_LIMIT: Duration = Duration::from_secs(3);
 /// The number of free bytes at which a halted machine is resumed.
@@ -135,7 +136,8 @@ fn has_room() -> bool {
     stat.is_ok_and(|stat| stat.blocks_available().saturating_mul(stat.fragment_size()) >= ROOM)
 }
 
-/// Calls the driver. Unlike [`Machine::drive`] it never writes the record, of which the watcher has an old copy.
+/// Calls the driver. Unlike [`Machine::drive`], it never writes the machine's record, because the watcher's copy of the
+/// record may be outdated.
 fn drive(
     machine: &mut Machine,
     call: impl FnOnce(&mut dyn Driver, &Session<'_>) -> Result<(), DriverError>,

@@ -90,7 +90,8 @@ fn selected_driver(command: &Command, args: &[&str]) -> Option<String> {
     values.last().or(from_env.as_deref()).or(default).map(str::to_owned)
 }
 
-/// Adds this driver's flags. Those of other drivers stay valid, but are hidden and ignore their variables.
+/// Adds this driver's flags to the command. The flags of other drivers are still accepted, but are hidden from help and
+/// no longer read their environment variables.
 fn select(command: Command, kind: &dyn DriverKind) -> Result<Command, Failure> {
     let own = kind.add_flags(Command::new("driver"))?;
     let mut command =
@@ -130,8 +131,9 @@ fn is_of_a_driver(flag: &Arg) -> bool {
     flag.get_help_heading().is_some_and(|it| it.starts_with("Driver "))
 }
 
-/// Removes driver flags with empty values, which docker-machine's drivers treat as unset and which templates write for
-/// every unused flag. A flag with a default keeps its empty value, which disables the default.
+/// Removes driver flags with empty values from the command line. docker-machine's drivers treat such flags as unset,
+/// and users' templates write them for every unused flag. A flag that has a default is kept, because its empty value
+/// disables the default.
 fn drop_empty_values(command: Command, line: &mut Vec<OsString>) -> Command {
     command.mut_args(|flag| {
         if !is_of_a_driver(&flag) {
@@ -151,8 +153,8 @@ fn drop_empty_values(command: Command, line: &mut Vec<OsString>) -> Command {
     })
 }
 
-/// Lets boolean flags accept Go's `--flag=true`. Only flags that are written with a value change, so that help pages
-/// stay as they are.
+/// Lets boolean flags accept Go's `--flag=true`. A flag's definition is changed only if `args` gives that flag a value,
+/// so that help pages stay as they are.
 fn accept_boolean_values(command: Command, args: &[&str]) -> Command {
     let with_value: Vec<&str> = args.iter().filter_map(|arg| Some(arg.split_once('=')?.0)).collect();
     command.mut_args(|flag| {

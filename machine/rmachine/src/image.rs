@@ -36,8 +36,8 @@ pub(crate) fn choose(context: &Context, wanted: Option<&str>, arch: Option<Arch>
     hold(find(context, wanted, arch)?, arch)
 }
 
-/// Chooses an image as [`choose`] does, but for real computers. Only `wanted` can select an image of another flavor
-/// than `metal`.
+/// Chooses an image as [`choose`] does, but for real computers. The image has the flavor `metal`, unless `wanted` names
+/// an image of another flavor.
 pub(crate) fn choose_metal(
     context: &Context,
     wanted: Option<&str>,
@@ -87,8 +87,8 @@ pub(crate) fn of_release(
     hold(fetch(context, &machine_release::image_url(&server, release, &directory), Some(arch))?, Some(arch))
 }
 
-/// Chooses the image that computers boot as the installer, as [`choose_metal`] does. The installer checks its own
-/// signature before it installs.
+/// Chooses the image that computers boot as the installer, as [`choose_metal`] does. Fails if the image has no
+/// installer or no signature, because the installer checks its own signature before it installs.
 pub(crate) fn choose_installer(
     context: &Context,
     wanted: Option<&str>,
@@ -126,7 +126,7 @@ pub(crate) fn arch_of(image: &Image) -> Result<Arch, Failure> {
     check_arch(&image.manifest, None)
 }
 
-/// Returns the architecture of a release, which must be `needed` if that is given.
+/// Returns the architecture of a release. Fails if `needed` is given and differs from it.
 fn check_arch(manifest: &Manifest, needed: Option<Arch>) -> Result<Arch, Failure> {
     let arch = needed.or(Arch::from_name(manifest.arch_name())).unwrap_or(Arch::NATIVE);
     match manifest.check_arch(arch) {
@@ -140,7 +140,8 @@ pub(crate) fn has_version(image: &Image, version: &str) -> bool {
     image.manifest.version == version || image.manifest.version.split('+').next() == Some(version)
 }
 
-/// Returns whether another rmachine has chosen this image and is still running.
+/// Returns whether the image is in use by another running rmachine. A process locks the manifest of the image that it
+/// has chosen.
 pub(crate) fn is_held(image: &Image) -> bool {
     let manifest = std::fs::File::open(image.dir.join(MANIFEST_FILE));
     manifest.is_ok_and(|file| matches!(file.try_lock(), Err(std::fs::TryLockError::WouldBlock)))
@@ -205,8 +206,8 @@ fn by_prefix<'a>(images: &'a [Image], prefix: &str, arch: Arch) -> Option<&'a Im
     images.iter().rfind(|image| image.id.starts_with(prefix) && image.manifest.check_arch(arch).is_ok())
 }
 
-/// Returns the last of `images` that has this architecture, and `version` if given. It prefers an image for virtual
-/// machines, so that installing a real computer does not change what virtual machines boot.
+/// Returns the last of `images` that has this architecture, and `version` if given. Images for virtual machines are
+/// preferred, so that adding a `metal` image for a real computer does not change what virtual machines boot.
 fn newest_usable<'a>(images: &'a [Image], version: Option<&str>, arch: Arch) -> Option<&'a Image> {
     let usable = images.iter().filter(|image| image.manifest.check_arch(arch).is_ok());
     let fitting = usable.filter(|image| version.is_none_or(|version| has_version(image, version)));

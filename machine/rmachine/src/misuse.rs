@@ -54,7 +54,8 @@ pub(crate) fn report(mut error: clap::Error, command: &mut clap::Command) -> Exi
     }
 }
 
-/// Returns whether a help text is for the program itself rather than for a subcommand. The program may have any name.
+/// Returns whether a help text is for the program itself rather than for a subcommand. This works whatever name the
+/// program is installed under.
 fn is_of_the_program(help: &str) -> bool {
     let usage = help.lines().next().unwrap_or_default().trim_start_matches("Usage:").trim();
     usage.split(' ').nth(1).is_some_and(|word| word.starts_with(['[', '<']))

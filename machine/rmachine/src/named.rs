@@ -1,5 +1,6 @@
 //! Looks up the machines that a command names before the command runs, because a machine may have joined a cluster or
-//! moved since the last command. No cluster's store is queried for machines that rmachine created.
+//! changed its address since the last command. Machines that rmachine itself created are resolved without querying any
+//! cluster's store.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +11,8 @@ use machine_control::context::Context;
 use machine_control::machine::Machine;
 use machine_types::{MachineName, State};
 
-/// The commands that work on a machine which joined by itself, or may have moved.
+/// The commands whose machine names are looked up first, because they also work on a machine that joined a cluster by
+/// itself or has changed its address.
 const COMMANDS: [&str; 21] = [
     "config",
     "env",

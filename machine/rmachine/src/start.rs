@@ -61,7 +61,7 @@ pub(crate) fn bring_up(
     Ok(())
 }
 
-/// Makes the processes of a local machine end with the login, not with the terminal.
+/// Makes the processes of a local machine end when the user logs out, and not when the terminal closes.
 pub(crate) fn tie_to_login(machine: &Machine) {
     if machine.kind.hypervisor().is_some() {
         autostart::session::enter();

@@ -23,8 +23,8 @@ const DEFAULT_HOST: &str = "tcp://0.0.0.0:3376";
 const PING_TIMEOUT: Duration = Duration::from_secs(30);
 const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Returns the URL of the Docker endpoint that a machine serves. That is its cluster's endpoint, or the endpoint of a
-/// swarm master that is managed elsewhere.
+/// Returns the URL of the swarm endpoint that a machine serves. For a cluster member, that is the cluster's Docker
+/// endpoint. For the master of a swarm that rmachine does not manage, it is the port from the machine's swarm options.
 pub(crate) fn url(context: &Context, machine: &Machine) -> Option<String> {
     if cluster_of(context, machine).is_some() {
         return Some(format!("tcp://{}", cluster::endpoint(machine, FLEET_PORT)?));
@@ -43,7 +43,8 @@ fn cluster_of(context: &Context, machine: &Machine) -> Option<machine_core::clus
     cluster.members.contains_key(&machine.record.name).then_some(cluster)
 }
 
-/// Returns what a client needs for the endpoint of this machine or cluster, after a check that it answers.
+/// Returns the connection details for the swarm endpoint of this machine or cluster, after checking that the endpoint
+/// answers.
 pub(crate) fn reach(context: &Context, name: &MachineName) -> Result<Reach, Failure> {
     let machine = match Machine::load(context, name) {
         Err(_) if cluster::find(context, name)?.is_some() => any_manager(context, name)?,

@@ -25,8 +25,8 @@ use yaml::Node;
 
 use crate::{Result, could_not};
 
-/// The lifetime of a credential. After it, a long-running client calls rmachine again, which restarts the forwarder if
-/// needed.
+/// The lifetime of a credential. When the credential expires, a long-running client calls rmachine again, which
+/// restarts the forwarder if needed.
 const CREDENTIAL_LIFE: Duration = Duration::from_secs(300);
 const EXEC_API: &str = "client.authentication.k8s.io/v1";
 const CURRENT: &str = "current-context";
@@ -55,7 +55,8 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// Creates a remote server. `namespace` becomes the context's namespace, unless the user has chosen one.
+    /// Describes a remote API server. `namespace` becomes the context's namespace, unless the user has chosen a
+    /// namespace already.
     #[must_use]
     pub fn new(url: String, namespace: Option<String>) -> Self {
         Self { url, namespace }
@@ -159,7 +160,8 @@ pub fn select_at(
     Ok(vec![files[index].clone(), files[selecting].clone()])
 }
 
-/// If one of our contexts is selected, selects the previous context, and returns its name, which may be empty.
+/// If one of rmachine's contexts is selected, switches back to the context that was selected before it. Returns that
+/// earlier context's name, which may be empty.
 pub fn unselect(files: &[PathBuf]) -> Result<Option<String>> {
     // A file that cannot be read has none of ours.
     let configs: Vec<Node> = files.iter().map(|file| read(file).unwrap_or(Node::Map(Vec::new()))).collect();
@@ -194,7 +196,8 @@ pub fn remove(file: &Path, cluster: &str, directory: &Path) -> Result<()> {
     })
 }
 
-/// Gives this storage path's entry of a cluster a new CA. The selected context stays.
+/// Replaces the CA in a cluster's kubeconfig entry, if the entry belongs to this storage path. Does not change which
+/// context is selected.
 pub fn set_ca(file: &Path, cluster: &str, directory: &Path, ca: &str) -> Result<()> {
     let name = context_name(cluster);
     if mark(&read(file)?, &name).is_none_or(|mark| Path::new(mark.get("directory").text()) != directory) {
@@ -240,8 +243,9 @@ fn find<'a>(config: &'a Node, list: &str, name: &str) -> Option<&'a Node> {
     config.get(list).items().iter().find(|item| item.get("name").text() == name)
 }
 
-/// Returns whether any context refers to this name. `kubectl config delete-context` leaves a cluster and a user that no
-/// context needs.
+/// Returns whether a context has this name, or a context that is not ours refers to a cluster or user of this name. If
+/// not, entries of this name may be overwritten: they are unused leftovers, such as those of `kubectl config
+/// delete-context`.
 fn is_referred_to(config: &Node, name: &str) -> bool {
     config.get("contexts").items().iter().any(|item| {
         let is_ours = mark(config, item.get("name").text()).is_some();

@@ -1,8 +1,8 @@
 //! Finds the programs of one version, in the user's directory or by a download, and the libraries that they need.
 //!
-//! Machines have no dynamic loader, so a dynamically linked program is copied together with its loader and libraries.
-//! They all come from `lib/` beside the programs if that has a loader, and otherwise all from this workstation, because
-//! a loader works only with its own C library.
+//! Machines have no dynamic loader, so a dynamically linked program is copied together with its loader and libraries. A
+//! loader works only with its own C library, so these files all come from one place: the `lib/` directory beside the
+//! programs if it contains a loader, and otherwise this workstation's system.
 
 mod download;
 mod elf;
@@ -84,7 +84,8 @@ impl Request {
         Ok(settings)
     }
 
-    /// Finds and checks the programs for the machines' architecture, if that is known yet.
+    /// Finds the programs of `version`, downloading them if necessary. If the machines' architecture `arch` is known,
+    /// checks that the programs are built for it.
     pub fn programs(
         &self,
         version: Version,

@@ -1,7 +1,7 @@
 //! The URLs from which Debian's packages are downloaded.
 //!
-//! The crate `images` includes this file by its path. If it depended on this crate instead, every first build would
-//! have to compile an ssh client.
+//! The crate `images` includes this file by its path. If `images` depended on this crate instead, every first build
+//! would have to compile an ssh client.
 
 const MIRROR: &str = "https://deb.debian.org/debian";
 pub(super) const MIRROR_VARIABLE: &str = "RMACHINE_DEBIAN_MIRROR";
@@ -19,7 +19,7 @@ pub(super) fn security_archive() -> String {
     format!("{MIRROR}-security")
 }
 
-/// Returns the snapshot archive's URL for a file, which still works after mirrors have dropped the file.
+/// Returns a file's URL in Debian's snapshot archive. That URL still works after the mirrors have dropped the file.
 #[allow(dead_code, reason = "`images` does not use it")]
 pub(super) fn snapshot(sha1: &str) -> String {
     format!("{SNAPSHOTS}/{sha1}")

@@ -40,15 +40,16 @@ fn guests(host: Arch) -> [Guest; 2] {
 }
 
 impl Guest {
-    /// Returns the emulator's path on the host. The suffix `-binfmt-P` tells Debian's QEMU that the kernel passes
-    /// `argv[0]` on, and works with any kernel version.
+    /// Returns the emulator's path on the host. The name's suffix `-binfmt-P` tells Debian's QEMU that the kernel
+    /// passes the original `argv[0]`. This way of signalling it works with any kernel version.
     fn path(&self) -> String {
         format!("{DIRECTORY}/{}-binfmt-P", self.name)
     }
 
     /// Returns the binfmt_misc rule, which matches little-endian executables and shared objects of any OS ABI. With the
     /// flag `F`, the kernel keeps the emulator open, so containers need no copy of it. The flag `C` is omitted so that
-    /// set-uid programs gain no privileges, because the caller's environment controls QEMU.
+    /// set-uid programs gain no privileges. That would be unsafe, since the caller can control QEMU through environment
+    /// variables.
     fn rule(&self) -> String {
         let escaped = |bytes: [u8; 20]| bytes.map(|byte| format!("\\x{byte:02x}")).concat();
         let mut magic = [0; 20];

@@ -1,8 +1,8 @@
 //! Lets installed machines boot from their disks, even if the network comes first in their boot order.
 //!
 //! `hostos install` reports a finished installation, identifying itself with the secret of that boot. From then on the
-//! server ignores the machine's firmware. The server stays silent because all firmware copes with getting no answer,
-//! whereas some firmware does not cope with a boot loader that exits.
+//! server ignores the machine's firmware. The alternative would be to send a boot loader that exits, but some firmware
+//! does not cope with that, whereas all firmware copes with getting no answer.
 
 use super::{BootServer, UNREADABLE, now};
 use crate::{Answer, Known, install};

@@ -56,7 +56,8 @@ impl BootServer {
         placed.ok_or(UNREADABLE)?
     }
 
-    /// Returns the DHCP reply for the operating system of a machine whose address this server has leased.
+    /// Returns the reply to a DHCP request from a machine's operating system, if this server has leased an address to
+    /// that machine.
     pub(super) fn system_lease(&self, message: &[u8]) -> Option<Vec<u8>> {
         let subnet = self.subnet.as_ref()?;
         let request = Packet::decode(message)?;

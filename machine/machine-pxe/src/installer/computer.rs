@@ -10,7 +10,7 @@ use uuid::Uuid;
 use crate::Mac;
 use crate::dhcp::Question;
 
-/// The number of tracked computers beyond which those that are not picked are forgotten.
+/// The maximum number of tracked computers. When it is reached, all computers that have not been picked are forgotten.
 const MAX_COMPUTERS: usize = 4096;
 
 /// A computer that has requested a network boot.
@@ -25,7 +25,8 @@ pub struct Computer {
     pub firmware: &'static str,
     /// The stage that the computer's last boot reached.
     pub stage: Stage,
-    /// The installer's address from [`Stage::Started`] on. Before that it is the firmware's, which may differ.
+    /// The computer's IP address. From [`Stage::Started`] on, this is the installer's address. Before that stage it is
+    /// the firmware's address, which may be different.
     pub address: Option<Ipv4Addr>,
     /// Why the server cannot boot the computer.
     pub failure: Option<String>,

@@ -86,7 +86,8 @@ impl Installer {
         read.ok()
     }
 
-    /// Answers the picked computer that the query names, which has thereby reached `stage`.
+    /// Calls `answer` for the computer that the query names, and records that the computer has reached `stage`.
+    /// Responds with 403 if the computer was not picked for installation.
     fn for_picked(
         &self,
         query: &str,

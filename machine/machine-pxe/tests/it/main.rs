@@ -20,8 +20,9 @@ const CLIENTS: &str = "MACHINE_PXE_CLIENTS";
 const SERVER: Ipv4Addr = Ipv4Addr::new(10, 9, 0, 2);
 const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 9, 0, 20);
 
-/// The script that sets up the network. The server has the second address of `lab`, and `net` has the default route.
-/// The far ends of both links are in a separate namespace.
+/// The script that sets up two links, `lab` and `net`. The interface `lab` has two addresses, of which the server uses
+/// the second, and the default route goes through `net`. The clients' ends of both links are in a separate network
+/// namespace.
 const SETUP: &str = "set -e
 unshare --net sleep 60 >/dev/null 2>&1 &
 clients=$!

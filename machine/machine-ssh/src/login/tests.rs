@@ -1,4 +1,4 @@
-//! Tests the common key formats against a server that accepts what OpenSSH accepts since 8.8: no RSA with SHA-1.
+//! Tests the common key formats against a server that rejects RSA signatures with SHA-1, as OpenSSH does since 8.8.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

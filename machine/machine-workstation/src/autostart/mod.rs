@@ -1,7 +1,7 @@
 //! Starts machines when the user logs in.
 //!
-//! A machine is marked by a file in its directory, so the mark follows a rename and ends with the machine. A store with
-//! marked machines has one login `entry`, which runs the hidden command `autostart`.
+//! A machine is marked for autostart by a file in its directory, so the mark survives a rename and is removed with the
+//! machine. A store with marked machines has one login `entry`, which runs the hidden command `autostart`.
 
 mod entry;
 pub mod session;
@@ -24,7 +24,8 @@ use machine_types::{MachineName, State};
 pub(crate) const LOGIN_LIMIT: Duration = Duration::from_secs(600);
 /// The file that marks a machine for autostart. It holds the [`VARIABLES`] as JSON.
 const MARK: &str = "autostart.json";
-/// The variables that a start reads from the environment. A login does not have the variables of the user's shell.
+/// The environment variables that affect the start of a machine. They are saved for autostart, because a command that
+/// runs at login does not get the variables of the user's shell.
 const VARIABLES: [&str; 13] = [
     "PATH",
     "DOCKER_CONFIG",
@@ -42,7 +43,8 @@ const VARIABLES: [&str; 13] = [
 ];
 const STATE_LIMIT: Duration = Duration::from_secs(10);
 
-/// Returns whether the machine starts at login, by its own mark or with its cluster.
+/// Returns whether the machine starts at login, either because it is marked for autostart or because its cluster starts
+/// at login.
 pub fn is_enabled(context: &Context, name: &MachineName) -> bool {
     wanted(context).iter().any(|machine| machine.record.name == *name)
 }
@@ -159,7 +161,8 @@ fn wanted(context: &Context) -> Vec<Machine> {
     all
 }
 
-/// Loads the local machines. A machine that cannot be loaded must not keep the others from starting; `ls` reports it.
+/// Loads the local machines. A machine that cannot be loaded is skipped, so that it does not keep the others from
+/// starting. `ls` reports such a machine.
 pub(crate) fn local_machines(context: &Context) -> Vec<Machine> {
     let names = context.store.names().unwrap_or_default();
     let all = names.iter().filter_map(|name| Machine::load(context, name).ok());

@@ -1,9 +1,9 @@
 //! Ties local machines to the user's login, if systemd manages the login.
 //!
 //! A command that starts machines first moves itself into a scope of the user's systemd manager. Unlike a service, a
-//! scope keeps the groups and variables of the shell. The scope outlives the terminal or editor, and is stopped after
-//! the user's last session. The `watcher` then shuts the machine down. Every background process belongs in such a
-//! scope, because a process that stays in a session keeps the user logged in.
+//! scope keeps the groups and variables of the shell. The scope outlives the terminal or editor, and is stopped when
+//! the user's last session ends. The `watcher` then shuts the machine down. Every background process must move into
+//! such a scope, because a process that stays in a session keeps the user logged in.
 
 use std::path::Path;
 use std::process::Stdio;

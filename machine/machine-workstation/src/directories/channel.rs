@@ -28,7 +28,7 @@ struct Dialogue {
     session: Option<u64>,
     /// The serial number of the latest mount order.
     serial: u64,
-    /// The failures that the machine reported for the latest order, once it has answered.
+    /// The mount failures that the machine reported for the latest request, or `None` until the machine has answered.
     failures: Option<BTreeMap<u32, String>>,
     /// The orders that wait to be sent: at most one order of each kind.
     outbox: VecDeque<Order>,
@@ -99,7 +99,8 @@ impl Channel {
         });
     }
 
-    /// Returns the state of an entry once the machine has answered the latest order, or after `limit`.
+    /// Waits up to `limit` for the machine to answer the latest request for bind mounts, and returns the state of
+    /// `entry`.
     pub(super) fn wait(&self, entry: u32, limit: Duration) -> State {
         let waited =
             self.changed.wait_timeout_while(self.lock(), limit, |dialogue| dialogue.failures.is_none());

@@ -20,7 +20,8 @@ pub(super) const REPLY_LIMIT: Duration = MOUNT_LIMIT.saturating_add(Duration::fr
 pub(super) enum Request {
     /// Report the state of the share with this number.
     State { number: u32 },
-    /// Serve what the record lists now, and reply when the machine has applied the change. The store may have moved.
+    /// Asks the server to serve the shares that the machine's record lists now, and to reply once the machine has
+    /// applied the change. The store's path is included because the store may have moved.
     Sync { store: PathBuf, number: u32 },
     /// Have the machine mount the device.
     Prepare,

@@ -29,8 +29,8 @@ const IDLE: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long to wait for a server to connect to its machine.
 const START_LIMIT: Duration = Duration::from_secs(10);
-/// The marker file that enables the mounting unit. Without it, the unit does not start on a machine that booted without
-/// shared directories.
+/// The marker path on the machine that enables the unit which mounts shared directories. Without the marker, that unit
+/// does not start on a machine that booted without shared directories.
 const WANTED: &str = "/run/directories";
 
 /// Returns the path of the file in which a server writes its [`State`]. The server keeps the file locked.
@@ -51,7 +51,7 @@ pub(super) fn state(machine: &Machine, number: u32) -> State {
     read.unwrap_or(State::Off)
 }
 
-/// Has a running machine mount a directory that was plugged in, and waits for the outcome.
+/// Makes a running machine mount a directory whose serial port was just plugged in, and waits for the outcome.
 pub(super) fn mount(context: &Context, machine: &Machine, directory: &Directory) -> Result<State, Failure> {
     let name = &machine.record.name;
     ensure(context, machine, directory)?;

@@ -99,8 +99,8 @@ struct Entry {
 }
 
 impl Entry {
-    /// Returns whether the entry's source has changed between file and directory. An entry follows its path, but a
-    /// mount cannot turn from a file into a directory.
+    /// Returns whether the entry's source has changed from a file to a directory, or the reverse. An entry serves
+    /// whatever is at its path, but an existing mount cannot change its kind.
     fn has_changed_kind(&self) -> bool {
         self.share.source.symlink_metadata().is_ok_and(|found| found.is_dir() != self.is_directory)
     }
@@ -173,7 +173,8 @@ impl Shares {
         }
     }
 
-    /// Serves what the record lists, and has the machine try the share `number` again if it failed.
+    /// Serves the shares that the machine's record lists. If mounting the share `number` has failed, makes the machine
+    /// try again.
     fn sync(&self, store: &Path, number: u32) -> Result<(), Failure> {
         let mut table = self.table();
         let store =

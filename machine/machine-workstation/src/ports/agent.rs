@@ -23,8 +23,8 @@ use tokio::time::{sleep, timeout};
 
 use super::{Request, call_companion};
 
-/// The file in a machine's directory that holds the path of the agent's socket. Its presence records the user's
-/// consent, so clones and exports leave it out.
+/// The file in a machine's directory that holds the path of the agent's socket. Its presence records the user's consent
+/// for this one machine, so it is not copied into clones and exports.
 const FILE: &str = "ssh-agent";
 const LIMIT: Duration = Duration::from_secs(30);
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -59,8 +59,8 @@ pub fn allow(dir: &Path) -> Result<(), Failure> {
     Ok(machine_store::write_atomic(&dir.join(FILE), of_environment()?.as_os_str().as_bytes(), 0o600)?)
 }
 
-/// Returns whether a machine that is about to start gets the agent, and records the current socket, which a new login
-/// may have changed.
+/// Returns whether the user has enabled the agent for a machine that is about to start. If so, also records the agent's
+/// current socket, whose path may have changed with a new login.
 pub(crate) fn renew(dir: &Path) -> bool {
     let is_allowed = recorded(dir).is_some();
     if is_allowed {
@@ -109,8 +109,8 @@ pub fn set(context: &Context, machine: &Machine, is_wanted: bool) -> Result<(), 
     Ok(())
 }
 
-/// Returns the command that starts the machine's agent socket. An earlier `-v` of the missing socket may have left a
-/// directory in its place.
+/// Returns the command that starts the agent socket on the machine. The command first removes any directory at the
+/// socket's path, which an earlier `docker run -v` creates if the socket is missing.
 fn start_command() -> String {
     format!(
         "if [ -d {SOCKET} ]; then rmdir {SOCKET} $(dirname {SOCKET}); fi; \

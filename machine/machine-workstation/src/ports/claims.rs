@@ -15,7 +15,8 @@ use super::engine::{Answer, Engine};
 use super::taken::{self, Conflict};
 use super::{Request, request_from};
 
-/// The timeout for another machine's companion. It is shorter than the engine's timeout for a claim.
+/// The timeout for querying another machine's companion. It is shorter than the time that the engine waits for the
+/// answer to a claim.
 const COMPANION_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(super) struct Claim {
@@ -25,8 +26,9 @@ pub(super) struct Claim {
     pub(super) conflicts: Vec<Conflict>,
 }
 
-/// Answers the claims. `others` holds the directories of the other machines. This must run beside the companion's main
-/// loop, because two companions may query each other.
+/// Answers the engine's claims, which ask whether starting containers may publish their ports. `others` holds the
+/// directories of the other machines. This must run concurrently with the companion's main loop, because two companions
+/// may query each other at the same time.
 pub(super) async fn answer(engine: Engine, claims: Vec<Claim>, taken: Vec<u16>, others: Vec<PathBuf>) {
     let is_contested = claims.iter().any(|claim| !claim.conflicts.is_empty());
     let forwards = if is_contested { forwards_of(others).await } else { Vec::new() };
@@ -55,8 +57,9 @@ async fn forwards_of(machines: Vec<PathBuf>) -> Vec<Forward> {
     queries.join_all().await.into_iter().flatten().map(|port| port.forward).collect()
 }
 
-/// Returns whether the port is fixed and one of `forwards` occupies it. For a port that is not fixed, a conflict makes
-/// the engine choose another number.
+/// Returns whether a conflicting port may get another number on the workstation. It may if the user chose its number
+/// (it is in `fixed`) and the conflict is with one of `forwards`. For a port that is not fixed, a conflict makes the
+/// engine choose another number instead.
 fn may_move((port, address): &Conflict, fixed: &Bindings, forwards: &[Forward]) -> bool {
     let occupies = |forward: &Forward| {
         let is_on_all = forward.host_address.is_unspecified() || address.ip().is_unspecified();

@@ -102,8 +102,8 @@ struct State {
     /// The task that is answering claims, if any.
     answers: JoinSet<()>,
     name: MachineName,
-    /// Whether the machine is in a cluster. Members run the same units and so publish the same ports, which is why a
-    /// taken port is moved to another number.
+    /// Whether the machine is in a cluster. If so, a port that is in use is opened under another number, because
+    /// members run the same units and so publish the same ports.
     is_member: bool,
     table: Table,
     store: Store,

@@ -22,8 +22,8 @@ const LIMIT: Duration = Duration::from_secs(10);
 /// The initial pause between attempts to reconnect to an engine.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
-/// The events to follow. A starting container gets its network before its program runs, which leaves time to open its
-/// ports.
+/// The engine events to follow. They include network events, because a starting container gets its network before its
+/// program runs, which leaves time to open its ports.
 const EVENTS: &[(&str, &[&str])] = &[
     ("type", &["container", "network"]),
     ("event", &["start", "die", "rename", "connect", "disconnect", "update"]),

@@ -14,10 +14,10 @@ use machine_driver::PortTable;
 
 use super::listener::{Backend, Listener};
 
-/// The address on which QEMU listens when the companion relays to it. Users' forwards never have this address, so a new
-/// companion can recognise these forwards.
+/// The address on which QEMU listens for connections that the companion relays to it. Users' forwards never use this
+/// address, so a new companion can recognise the forwards of its predecessor by it.
 pub(super) const BACKEND: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 82, 77, 1));
-/// The number of attempts to get a free port, which another program may take first.
+/// The number of attempts to make QEMU listen on a free port. An attempt fails if another program takes the port first.
 const ATTEMPTS: usize = 8;
 
 /// The companion's listeners for one forward.
@@ -31,7 +31,7 @@ pub(super) struct Front {
 }
 
 impl Front {
-    /// Creates the listeners that complement a forward which QEMU keeps serving itself.
+    /// Creates the IPv6 listeners that complement an IPv4 forward, which QEMU keeps serving itself.
     pub(super) fn beside(forward: &Forward) -> Self {
         let address = if forward.host_address.is_unspecified() { LOCALHOST } else { forward.host_address };
         let mut front = Self::default();
@@ -39,8 +39,8 @@ impl Front {
         front
     }
 
-    /// Takes a forward's port over from QEMU, and relays it to a backend port of QEMU. On failure, QEMU's forward is
-    /// restored.
+    /// Listens on a forward's port instead of QEMU, and relays the traffic to a backend port on which QEMU listens. On
+    /// failure, QEMU's forward is restored.
     pub(super) fn instead(ports: &mut dyn PortTable, forward: &Forward) -> Result<Self, DriverError> {
         let backend = open_backend(ports, forward)?;
         let listen = listen(forward.protocol, SocketAddr::new(BACKEND, backend.host_port));
@@ -107,7 +107,7 @@ fn listen(protocol: Protocol, to: SocketAddr) -> impl Fn(SocketAddr) -> io::Resu
     }
 }
 
-/// Binds and releases a port, which yields its number or the reason why it is unavailable.
+/// Binds a port and releases it at once. Returns the port's number, or the reason why the port is unavailable.
 pub(crate) fn probe(protocol: Protocol, address: SocketAddr) -> io::Result<u16> {
     let bound = match protocol {
         Protocol::Tcp => std::net::TcpListener::bind(address)?.local_addr(),

@@ -9,8 +9,8 @@ use machine_control::machine::Machine;
 
 use super::{Request, call_companion};
 
-/// The setting's marker file in a machine's directory. Its presence records the user's consent, so clones and exports
-/// leave it out.
+/// The marker file in a machine's directory that turns the setting on. Its presence records the user's consent for this
+/// one machine, so it is not copied into clones and exports.
 const FILE: &str = "lan-ports";
 
 /// Returns whether the machine in this directory has the setting.

@@ -20,7 +20,8 @@ static CONNECTIONS: LazyLock<Limit> = LazyLock::new(|| Limit::new("forwarded por
 const BUFFER: usize = 64 << 10;
 /// The pause before retrying an `accept` that failed for lack of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The timeout of one connection attempt. On loopback a connection is made at once, or its SYN was dropped.
+/// The timeout of one connection attempt. It can be this short because a loopback connection succeeds at once unless
+/// its SYN was dropped, and then a new attempt is faster than waiting.
 const ATTEMPT: Duration = Duration::from_millis(2);
 const CONNECT_LIMIT: Duration = Duration::from_secs(60);
 /// The maximum number of UDP clients of one port; datagrams of further clients are dropped.
@@ -97,8 +98,8 @@ async fn accept<F: Future<Output = ()> + Send + 'static>(
 /// A loopback port that connections are relayed to. Its listen backlog may be as small as 1.
 pub(super) struct Backend {
     address: SocketAddr,
-    /// The lock that serialises connecting. Handshakes that overlap could be half completed, and then wait a second for
-    /// the kernel's retransmission.
+    /// The lock that allows only one connection attempt at a time. Overlapping handshakes could be left half completed,
+    /// and would then wait a second for the kernel's retransmission.
     turn: Mutex<()>,
 }
 
@@ -173,8 +174,8 @@ mod tests {
     use super::*;
 
     const ANY: &str = "127.0.0.1:0";
-    /// The connect time below which no SYN can have been dropped, since the kernel repeats a dropped SYN only after a
-    /// second.
+    /// The time limit for connecting. A connection that is faster than this cannot have lost a SYN, since the kernel
+    /// repeats a dropped SYN only after a second.
     const NOT_DROPPED: Duration = Duration::from_millis(950);
 
     /// Starts an echo server that has a backlog of 1, like QEMU. It answers once the client has stopped sending.

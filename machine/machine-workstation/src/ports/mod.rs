@@ -46,7 +46,8 @@ use crate::autostart;
 /// The ports of a machine that rmachine itself uses.
 pub const OWN: [u16; 4] = [SSH_PORT, ENGINE_PORT, KV_PORT, FLEET_PORT];
 
-/// The start of the note on a port that needs root. Companions of earlier releases report that cause only by this text.
+/// The prefix of the note for a port that only root may open. Companions of earlier releases report that cause only
+/// through this text.
 pub const NEEDS_ROOT: &str = "only root may open port";
 
 const SOCKET: &str = "ports.sock";
@@ -101,8 +102,8 @@ impl ContainerPort {
     }
 }
 
-/// Keeps the QEMUs that this process starts among its descendants, even though they daemonize. On systems where only
-/// ancestors may trace a process, this process can then still raise the backlog of QEMU's ports.
+/// Keeps the QEMU processes that this process starts among its descendants, even though they daemonize. Raising the
+/// backlog of QEMU's ports needs permission to trace QEMU, which some systems give only to its ancestors.
 pub fn adopt_hypervisors() {
     // Otherwise ssh and the engine keep QEMU's backlog there.
     let _ = workstation_os::adopt_descendants();
@@ -136,9 +137,9 @@ pub fn launch(context: &Context, machine: &Machine) -> Result<(), Failure> {
     command.spawn().map(drop).map_err(failed)
 }
 
-/// Waits, after [`launch`], until the engine has stopped every container that started with the machine and publishes a
-/// port that another program uses. Returns a warning for each stopped container, and for each port that is known to
-/// have moved because its number is taken.
+/// Waits until the engine has stopped the containers that started with the machine but publish a port that another
+/// program uses. Call it after [`launch`]. Returns a warning for each stopped container, and for each port that is
+/// known to have got another number because its own was taken.
 pub fn await_review(machine: &Machine) -> Vec<String> {
     let may_conflict = machine.forwards_published_ports() && machine.record.host_options.cluster.is_none();
     if !may_conflict || !machine.record.is_complete() {
@@ -192,8 +193,8 @@ pub fn call_companion(
     }
 }
 
-/// Returns a warning for each of a machine's ports that is closed or has another number, without waiting for the
-/// engine.
+/// Returns a warning for each port of a machine that is closed on the workstation, or open under another number. Does
+/// not wait for the engine.
 pub fn warnings(machine: &Machine) -> Vec<String> {
     let ports = known(machine);
     // A user who closed a port knows it.

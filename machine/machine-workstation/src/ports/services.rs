@@ -1,4 +1,5 @@
-//! The companion's part in opening the ports of Kubernetes' Services. Without Kubernetes it only waits.
+//! The companion's task that opens the ports of Kubernetes' Services. On a machine without Kubernetes, the task stays
+//! idle.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

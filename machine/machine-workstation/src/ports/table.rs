@@ -67,8 +67,9 @@ impl Table {
         self.published.iter().map(|(binding, opened)| opened.shown(*binding)).collect()
     }
 
-    /// Returns whether this machine is the only user of the port's number on the workstation. That includes a port that
-    /// was moved to this number, because it moves again when the number is published.
+    /// Returns whether this machine is the only user of the port's number on the workstation. The number also counts as
+    /// ours if another of the machine's ports was moved to it, because that port moves away again when a container
+    /// publishes the number.
     pub(super) fn holds(&self, port: MachinePort, recorded: &[Forward]) -> bool {
         // A front has a note if another program listens on IPv6.
         let whole = self.published.values().filter(|opened| opened.front.note.is_empty());
@@ -151,7 +152,8 @@ impl Table {
         self.published.is_empty() && self.added.is_empty() && self.left.is_empty()
     }
 
-    /// Opens the wanted ports that are not open yet. `notes` holds the notes of ports that were closed before.
+    /// Opens the wanted ports that are not open yet. `notes` holds the earlier notes of ports that were just closed, so
+    /// that an unchanged note is not printed again.
     fn open_new(
         &mut self,
         ports: &mut dyn PortTable,
@@ -303,7 +305,7 @@ impl Opened {
     }
 }
 
-/// Returns whether this forward was moved to a number that a published port needs.
+/// Returns whether this forward uses a substitute number on the workstation that a published port now needs for itself.
 fn is_in_the_way(forward: &Forward, published: &Bindings) -> bool {
     let occupied = MachinePort { protocol: forward.protocol, port: forward.host_port };
     let owners = published.keys().filter(|(port, _)| *port == occupied);
@@ -320,8 +322,8 @@ fn front(
     if is_served_by_qemu { Ok(Front::beside(forward)) } else { Front::instead(ports, forward) }
 }
 
-/// Returns the recorded forwards except rmachine's own, which come first in the record. QEMU keeps serving rmachine's
-/// own forwards, so that a machine is reachable without its companion.
+/// Returns the forwards that the user has added. It skips rmachine's own forwards, which come first in the record. QEMU
+/// always serves rmachine's own forwards itself, so that a machine is reachable without its companion.
 fn added_by_user(recorded: &[Forward]) -> Vec<Forward> {
     let mut own = BTreeSet::from(OWN);
     let is_own = |it: &Forward| it.protocol == Protocol::Tcp && it.host_address.is_ipv4();

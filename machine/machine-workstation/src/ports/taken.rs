@@ -47,8 +47,8 @@ pub(super) fn message((port, address): &Conflict) -> String {
     )
 }
 
-/// Returns the TCP ports that the engine should not choose. A second machine or a local Docker starts choosing from the
-/// same numbers, so they would otherwise clash.
+/// Returns the TCP ports that the engine should avoid when it chooses a port number. A second machine or a local Docker
+/// chooses from the same range, so their ports would otherwise clash.
 pub(crate) fn list(is_own: impl Fn(MachinePort) -> bool) -> Vec<u16> {
     let all = BTreeSet::from_iter(workstation_os::listening_ports()).into_iter();
     all.filter(|&port| !is_own(MachinePort { protocol: Protocol::Tcp, port })).take(MAX_LISTED).collect()

@@ -13,8 +13,8 @@ use workstation_os::WriteWatch;
 /// Returns a channel with the number of times that the engine has started since the machine was started. The channel
 /// closes when QEMU exits.
 ///
-/// After the machine restarts, connections to its previous engine hang without an error, because QEMU keeps its end
-/// open.
+/// Callers need this to notice a restart: connections to the previous engine hang without an error, because QEMU keeps
+/// its end open.
 pub(super) fn engine_starts(process: OwnedFd, report: &Path) -> io::Result<Receiver<usize>> {
     let writes = WriteWatch::new(report)?;
     let (sender, receiver) = channel(count(&fs::read(report)?));

@@ -7,8 +7,8 @@ use hostos_api::names::Names;
 use hostos_api::workstation::ADDRESS;
 
 const HOSTS: &str = "/etc/hosts";
-/// The maximum size of the names in bytes of JSON, which is roughly 400 names. The machine's kernel reads them slowly
-/// at every boot.
+/// The maximum size of the host entries, in bytes of JSON, which is roughly 400 names. The limit exists because the
+/// machine's kernel reads this data at every boot, and does so slowly.
 const BUDGET: usize = 16 << 10;
 /// The maximum bytes that an entry with one IPv4 address needs besides its name.
 const OVERHEAD: usize = 24;
@@ -33,7 +33,8 @@ pub(super) fn search_domains() -> Vec<String> {
     hostos_names::search_domains().into_iter().filter(|domain| is_name(domain)).collect()
 }
 
-/// Returns the entries as the machine must see them, and the first name that does not fit.
+/// Translates the entries of a hosts file for use on the machine. Also returns the first name that exceeds the size
+/// limit, if any.
 fn translate(text: &str, own: &str) -> (BTreeMap<String, Vec<IpAddr>>, Option<String>) {
     let is_blocked = |(_, address): &(String, IpAddr)| address.is_unspecified();
     let cost = |(name, _): &(String, IpAddr)| name.len() + OVERHEAD;

@@ -14,10 +14,12 @@ use machine_types::State;
 
 /// QEMU's user network.
 pub const USER_NETWORK: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 2, 0), 24);
-/// The maximum number of routes. The machine's kernel reads them slowly at every boot.
+/// The maximum number of routes that are passed on. The limit exists because the machine's kernel reads them at every
+/// boot, and does so slowly.
 const MAX_ROUTES: usize = 512;
 const MAX_NAME_SERVERS: usize = 8;
-/// The shortest prefix that is passed on. A VPN replaces the default route with a few routes that are wider than this.
+/// The shortest prefix length of a route that is passed on. Wider routes are skipped, because a VPN uses them merely to
+/// replace the default route.
 const MIN_PREFIX: u8 = 8;
 const LIMIT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
@@ -56,7 +58,8 @@ fn is_dockers(interface: &str) -> bool {
     interface.starts_with("docker") || interface.strip_prefix("br-").is_some_and(is_id)
 }
 
-/// Returns the servers of a `resolv.conf` that a machine can reach, except the first IPv4 server, which QEMU queries.
+/// Returns the name servers in a `resolv.conf` that a machine can reach. The first IPv4 server is left out, because
+/// QEMU already forwards the machine's queries to it.
 fn further_servers(text: &str) -> Vec<IpAddr> {
     let server = |line: &str| line.strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok();
     let mut servers: Vec<IpAddr> = text.lines().filter_map(server).collect();
@@ -108,8 +111,8 @@ fn boots(machine: &Machine) -> usize {
     String::from_utf8_lossy(&reports).lines().filter(is_ready).count()
 }
 
-/// Returns whether real hosts in [`USER_NETWORK`] need a route through the gateway. The machine otherwise treats that
-/// whole network as on-link.
+/// Returns whether one of the workstation's routes overlaps QEMU's [`USER_NETWORK`]. Real hosts in that range then need
+/// a route through the gateway, because the machine otherwise treats the whole range as on-link.
 fn needs_detour(network: &Network) -> bool {
     let mut routes =
         network.routes.iter().filter_map(|(address, prefix)| Ipv4Net::new(*address, *prefix).ok());

@@ -13,11 +13,13 @@ use super::message::Response;
 use super::pool::{Connection, MAX_AGE};
 use super::server::Server;
 
-/// The delay before spare connections are opened. By then most requests have returned their connection to the pool.
+/// The delay before spare connections are opened. Most requests return their connection to the pool within this time,
+/// which makes a new connection unnecessary.
 const REFILL_DELAY: Duration = Duration::from_secs(1);
 const COLLECT_DELAY: Duration = Duration::from_secs(30);
 const SUBSCRIBE_LIMIT: Duration = Duration::from_secs(20);
-/// The events `destroy`, `remove` and `update`, after which a share may be unused.
+/// The HTTP request that subscribes to the events `destroy`, `remove` and `update`. After any of these events, a share
+/// may no longer be in use.
 const REMOVALS: &[u8] =
     b"GET /events?filters=%7B%22event%22%3A%5B%22destroy%22%2C%22remove%22%2C%22update%22%5D%7D \
       HTTP/1.1\r\nHost: docker\r\n\r\n";

@@ -53,7 +53,8 @@ impl Contexts {
         Some(if self.meta(&previous).is_some() { previous } else { DEFAULT.to_owned() })
     }
 
-    /// Fails unless a context of this name can be written and selected without damage.
+    /// Fails if the Docker configuration cannot be read, or if it has a context of this name that rmachine did not
+    /// create and would overwrite.
     pub(super) fn check(&self, name: &str) -> Result<(), Failure> {
         self.config()?;
         if self.meta(name).is_some() && self.previous(name).is_none() {

@@ -11,14 +11,15 @@ pub(super) const ENGINE_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/dock
 /// The id of the group `docker` in the image's `/etc/group`.
 const MACHINE_GROUP: &str = "233";
 
-/// Returns the group ids of the machine's `socket`, of a local Docker's socket, and of root, which recipes for Docker
-/// Desktop use.
+/// Returns the group ids that users pass to give a container access to the engine: the group of the machine's `socket`,
+/// the group of a local Docker's socket, and root's group, which instructions for Docker Desktop use.
 pub(super) fn of_sockets(socket: &Path) -> Vec<u32> {
     let files = [socket, Path::new(ENGINE_SOCKETS[0])].into_iter().flat_map(Path::metadata);
     files.map(|file| file.gid()).chain([0]).collect()
 }
 
-/// Adds the machine's group to a request that names one of `groups`. Returns whether it did.
+/// Adds the group of the machine's engine socket to a container's create request, if the request names the group
+/// `docker` or one of `groups`. Returns whether it changed the request.
 pub(super) fn add(request: &mut Value, groups: &[u32]) -> bool {
     let mut added = request["HostConfig"]["GroupAdd"].as_array().cloned().unwrap_or_default();
     let primary = request["User"].as_str().and_then(|user| Some(user.split_once(':')?.1));

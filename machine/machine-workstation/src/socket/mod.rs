@@ -1,8 +1,9 @@
 //! Exposes a machine's engine on a unix socket of this workstation, and manages the Docker context that points to the
 //! socket.
 //!
-//! This module is the interface for commands: selecting a machine, and following its start, rename and removal. The
-//! socket's `server` passes requests on to the engine and first shares what they bind.
+//! This module is the interface for commands: it selects a machine, and reacts when that machine is started, renamed or
+//! removed. The socket's `server` passes requests on to the engine, after sharing the directories that their bind
+//! mounts need.
 
 mod advice;
 mod chores;
@@ -51,7 +52,8 @@ const USAGE: &str = "docker-context.json";
 const MAX_PATH: usize = 107;
 const START_LIMIT: Duration = Duration::from_secs(10);
 
-/// The places where the socket's path was written, so that a shell with other variables can find them again.
+/// Records the directories whose configuration files point to the socket. A later command can then find those files,
+/// even if it runs with other environment variables.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Usage {
@@ -156,8 +158,8 @@ pub fn ensure(context: &Context, machine: &Machine) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Restarts the socket server for a machine that has just started. The previous server may be an older version of
-/// rmachine, and its connections to the engine are dead.
+/// Restarts the socket server for a machine that has just started. The running server is not reused, because it may be
+/// an older version of rmachine and its connections to the engine are dead.
 pub fn restart(context: &Context, machine: &Machine) -> Result<(), Failure> {
     if variable(first_start::VARIABLE).is_none() {
         retire(&machine.place.dir);
@@ -238,8 +240,8 @@ fn write_context(contexts: &Contexts, name: &MachineName, dir: &Path, previous: 
     contexts.write(&context_name(name), &format!("rmachine {name}"), &url(&path(dir)), previous)
 }
 
-/// Stops a machine's socket server by removing its socket file. It also connects once, because the server checks its
-/// socket file whenever a connection ends.
+/// Stops a machine's socket server by removing its socket file. This function also opens and closes a connection,
+/// because the end of a connection makes the server check whether its socket file still exists.
 fn retire(dir: &Path) {
     let _connection = UnixStream::connect(path(dir));
     match fs::remove_file(path(dir)) {

@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use super::message::{MAX_BODY, Response, malformed};
 use super::reader::Reader;
 
-/// The number of spare connections. `docker run` has three requests open at once.
+/// The number of spare connections. It is chosen for `docker run`, which has three requests open at once.
 const SPARE: usize = 3;
 const MAX_IDLE: usize = 16;
 /// The maximum idle time of a connection. It is below the idle timeouts of the engine and of providers' NAT.
@@ -114,7 +114,8 @@ impl Pool {
         self.state().prune();
     }
 
-    /// Opens spare connections. If the engine is gone, it is looked up again only when a client needs it.
+    /// Opens spare connections. If the engine is gone, this does not look up its endpoint again; that happens only when
+    /// a client needs the engine.
     pub(super) async fn refill(&self) {
         self.prune();
         for _ in 0..SPARE {

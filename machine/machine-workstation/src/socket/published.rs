@@ -1,6 +1,6 @@
 //! Checks that the ports that a container publishes are free on this workstation. If a port is in use, the start fails
-//! as it does with dockerd. Otherwise the companion would choose a different port, and `localhost` would reach the
-//! other program.
+//! as it does with dockerd. Without this check the companion would choose a different port, and `localhost` would reach
+//! the other program.
 //!
 //! The engine makes the same check for every start, except in a cluster or with an image of 0.4.0 or earlier. The
 //! engine's check allows a port that another machine publishes.
@@ -167,8 +167,9 @@ pub(super) fn conflict(server: &Server, bindings: &Bindings, tolerated: &[Forwar
     taken::conflict(bindings, is_on_lan, is_own)
 }
 
-/// Returns the hint for a port that is published on one of the workstation's addresses. The port is not opened
-/// automatically: only the user, never a report from an engine, may open a port to other computers.
+/// Returns the hint for a port that is published on an address of the workstation, which the machine does not have. We
+/// only give a hint and do not open the port, because opening a port to other computers must be the user's decision,
+/// and never the result of an engine's report.
 fn address_hint(server: &Server, (port, only_at): Binding) -> Option<(&'static str, String)> {
     let address = only_at.filter(|address| !address.is_loopback())?;
     probe(port.protocol, SocketAddr::new(address, 0)).ok()?;

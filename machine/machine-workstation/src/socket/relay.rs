@@ -29,10 +29,11 @@ use super::{published, services};
 
 /// The timeout between two requests, and for reading a body that is searched for binds.
 const IDLE_LIMIT: Duration = Duration::from_secs(600);
-/// How long a client that is still sending gets to notice its response, and how long a client gets to read the head of
-/// a stream.
+/// The longest wait for a client in two situations: for a client that is still sending to notice its response, and for
+/// a client to read the head of a raw stream.
 const LINGER: Duration = Duration::from_millis(500);
-/// The timeout for a ping on an open connection. A machine that is paused keeps its connections, and never answers.
+/// The timeout for a ping on an open connection. It is needed because a paused machine keeps its connections open but
+/// never answers.
 const PING_LIMIT: Duration = Duration::from_secs(3);
 
 struct Client {
@@ -169,7 +170,7 @@ async fn share_binds(
     Ok(prepared)
 }
 
-/// Reads a whole request, and removes it from the client's buffer. Returns its head and its body.
+/// Reads a whole request, and removes it from the client's buffer. Returns the request's head and body.
 async fn take_request(client: &mut Client, request: &Request) -> Result<(Vec<u8>, Vec<u8>), Rejection> {
     let head: Vec<u8> = client.reader.buffer.drain(..request.length).collect();
     if request.expects_continue {
@@ -192,7 +193,7 @@ fn put_request(client: &mut Client, request: &mut Request, head: &[u8], body: &[
     client.reader.buffer.splice(..0, whole);
 }
 
-/// Sends a request that is whole in the client's buffer, and adds advice to its response.
+/// Sends a request that is already complete in the client's buffer to the engine, and adds advice to the response.
 async fn exchange_with(
     advice: &Advice,
     server: &Server,

@@ -34,10 +34,10 @@ const TICK: Duration = Duration::from_secs(1);
 pub(super) struct Server {
     pub(super) context: Arc<Context>,
     pub(super) name: MachineName,
-    /// Whether the next request starts the machine. It is locked during that start.
+    /// Whether the next request starts the machine. The mutex stays locked while the machine starts.
     starts_machine: Mutex<bool>,
-    /// Why the machine's automatic start failed. It is kept for later requests, because clients begin with a ping and
-    /// do not show the ping's error.
+    /// Why the machine's automatic start failed. The reason is kept for later requests, because the request that
+    /// triggers the start is usually a ping, whose error clients do not show.
     start_failure: OnceLock<String>,
     pub(super) pool: Pool,
     pub(super) shares: Shares,
@@ -118,7 +118,8 @@ async fn serve(context: &Context, server: Arc<Server>, path: &Path) -> io::Resul
     Ok(())
 }
 
-/// Notifies whenever the socket file may no longer be ours. The thread ends with the process.
+/// Starts a thread that sends a notification whenever the socket file may have been removed or replaced. The thread
+/// runs until the process ends.
 fn watch_file(path: &Path) -> io::Result<Arc<Notify>> {
     let events = Notifications::of_displacement(path);
     let displaced = Arc::new(Notify::new());
@@ -145,8 +146,8 @@ fn inherited(path: &Path) -> Option<std::os::unix::net::UnixListener> {
     (listener.local_addr().ok()?.as_pathname() == Some(path)).then_some(listener)
 }
 
-/// Returns the inode of systemd's socket, or `None` if `rmachine start` has replaced that socket. Our own sockets are
-/// recognised by the address under which they were bound.
+/// Returns the inode of the socket file that systemd created, or `None` if `rmachine start` has replaced that socket.
+/// The two are told apart by their bound address: systemd binds `path` itself, whereas rmachine binds a temporary name.
 fn inherited_inode(path: &Path) -> Option<u64> {
     let inode = fs::symlink_metadata(path).ok()?.ino();
     let address = std::os::unix::net::UnixStream::connect(path).ok()?.peer_addr().ok()?;
@@ -178,7 +179,8 @@ async fn keep_warm(server: Arc<Server>) {
 }
 
 impl Server {
-    /// Starts the machine if this is the first request after a login. Other requests wait for that.
+    /// Starts the machine if this is the first request after a login. Concurrent requests wait until that start has
+    /// finished.
     pub(super) async fn start_machine_once(&self) {
         let mut starts_machine = self.starts_machine.lock().await;
         if !*starts_machine {

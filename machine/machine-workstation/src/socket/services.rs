@@ -42,7 +42,8 @@ pub(super) async fn check_create(server: &Arc<Server>, body: &[u8]) -> io::Resul
     check(server, bindings(&parse(body))).await
 }
 
-/// Checks the ports that an update adds. The service's other ports must not keep it from being scaled or changed.
+/// Checks only the ports that an update adds. The service's existing ports are not checked, so that they cannot prevent
+/// scaling or changing the service.
 pub(super) async fn check_update(
     server: &Arc<Server>,
     engine: &mut Connection,
@@ -72,13 +73,14 @@ async fn check(server: &Arc<Server>, bindings: Bindings) -> io::Result<Result<Ad
     Ok(tokio::task::spawn_blocking(decide).await?)
 }
 
-/// Parses a request's body. An invalid body has no ports here, and the engine rejects it.
+/// Parses a request's body. An invalid body becomes `null`, which passes the port check, so that the engine gets to
+/// reject the request.
 fn parse(body: &[u8]) -> Value {
     serde_json::from_slice(body).unwrap_or_default()
 }
 
-/// Returns the ports that a service's spec publishes under a fixed number. A port in host mode is open only while the
-/// service has a task.
+/// Returns the ports that a service's spec publishes under a fixed number. Ports in host mode are left out if the
+/// service has no replicas, because such a port is open only while the service has a task.
 fn bindings(spec: &Value) -> Bindings {
     let ports = spec["EndpointSpec"]["Ports"].as_array().into_iter().flatten();
     let has_tasks = spec["Mode"]["Replicated"]["Replicas"] != 0;

@@ -29,8 +29,8 @@ use serde_json::Value;
 use super::{exposed, group, warnings};
 use crate::{directories, ports};
 
-/// How long a share is kept after a request for it. The container may not exist yet, and the next container benefits
-/// from warm caches.
+/// How long a share is kept after it was requested, even if no container uses it. The requesting container may not
+/// exist yet, and the next container benefits from warm caches.
 const GRACE: Duration = Duration::from_secs(60);
 const ENGINE_LIMIT: Duration = Duration::from_secs(20);
 
@@ -39,7 +39,8 @@ pub(super) struct Shares {
     name: MachineName,
     are_possible: bool,
     started: Instant,
-    /// The machine paths that were recently given to requests. The mutex is held while shares change.
+    /// The paths on the machine that recent requests have bound, each with the time of the request. The mutex is also
+    /// held while shares change.
     recent: Mutex<BTreeMap<PathBuf, Instant>>,
 }
 
@@ -194,8 +195,8 @@ impl Shares {
         directories::share(&self.context, &self.name, path, read_only)
     }
 
-    /// Restores those shares of a container whose directory was deleted or whose server has exited. It is called before
-    /// the container starts again.
+    /// Restores a container's shares if their directory was deleted or their file server has exited. It is called
+    /// before the container starts again.
     fn repair(&self, call: &Call, container: &str) -> Result<(), Failure> {
         let machine = Machine::load(&self.context, &self.name)?;
         failure::warn(ports::ensure(&self.context, &machine));
@@ -225,7 +226,7 @@ impl Shares {
     }
 
     /// Removes the on-demand shares that no container (running or not), volume or service uses. Returns `false` if some
-    /// were too new to judge.
+    /// shares were requested too recently to tell whether they are used.
     pub(super) fn collect(&self) -> Result<bool, Failure> {
         let now = Instant::now();
         self.recent().retain(|_, requested| now.saturating_duration_since(*requested) < GRACE);

@@ -31,8 +31,8 @@ use machine_control::context::{Context, variable};
 use machine_control::failure::Failure;
 use machine_types::MachineName;
 
-/// The maximum number of planning rounds. Repairs take up to four, and a new machine may reveal further differences
-/// from the file.
+/// The maximum number of planning rounds. Repairs take up to four rounds, and a new machine may need more because it
+/// can reveal further differences from the file.
 const MAX_PLANS: usize = 8;
 const DEFAULT_TIMEOUT: u32 = 600;
 /// How long to wait for replicas to return to a machine that has just restarted.
@@ -205,8 +205,8 @@ fn exit_code(run: &Run<'_>, has_problem: bool) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Fails if a plan repeats an earlier step, so that no machine is replaced twice. Only an unfinished machine may be
-/// created and labelled again.
+/// Fails if a plan repeats a step that this run has already performed, so that no machine is replaced twice. Steps that
+/// create or label a machine may repeat, because an unfinished machine needs them again.
 fn refuse_repetition(plan: &Plan, done: &[Step]) -> Result<(), Failure> {
     let mut once = plan.steps.iter().filter(|step| !matches!(step, Step::Create { .. } | Step::Label { .. }));
     match once.find(|step| done.contains(step)) {

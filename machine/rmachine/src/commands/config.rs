@@ -47,8 +47,9 @@ pub(crate) fn run(context: &Context, args: &Config) -> Result<ExitCode, Failure>
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns whether Docker's client would keep quotes in its arguments. A shell leaves the quotes in `$(rmachine
-/// config)`. Until release 28, Docker's client removed them itself.
+/// Returns whether the installed Docker client treats quotes in its arguments as part of the value. This matters
+/// because a shell does not remove the quotes in the output of `$(rmachine config)`. Up to release 28, Docker's client
+/// removed them itself.
 fn client_keeps_quotes() -> bool {
     let text = output(Command::new("docker").arg("--version")).unwrap_or_default();
     let major = text.strip_prefix("Docker version ").and_then(|it| it.split('.').next()?.parse::<u32>().ok());
@@ -85,7 +86,8 @@ pub(crate) fn reach_at(context: &Context, machine: &Machine, url: String) -> Res
     })
 }
 
-/// Returns the error for an unusable engine in docker-machine's words, which scripts look for.
+/// Returns the error for an unusable engine. The message uses docker-machine's wording, because scripts look for that
+/// text.
 fn unusable(machine: &Machine, url: &str, why: &Failure) -> Failure {
     let host = url.split_once("://").map_or(url, |(_, host)| host);
     let name = &machine.record.name;

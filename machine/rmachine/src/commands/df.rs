@@ -20,7 +20,7 @@ use serde_json::Value;
 use crate::table::align;
 
 const STATE_LIMIT: Duration = Duration::from_secs(5);
-/// The timeout for querying an engine's disk usage, which makes the engine walk through all volumes.
+/// The timeout for querying an engine's disk usage. It is long because the engine has to walk through all volumes.
 const ENGINE_LIMIT: Duration = Duration::from_secs(60);
 
 /// Flags of `df`.

@@ -62,7 +62,8 @@ fn create_args(driver: &str, flags: &[OsString]) -> Result<Create, Failure> {
     Create::from_words(driver, &name, flags)
 }
 
-/// Runs the conformance suite. The machine is in the store meanwhile, so that `rm` finds it if this command is killed.
+/// Runs the conformance suite. The test machine is recorded in the store while the suite runs, so that `rm` can find it
+/// if this command is killed.
 fn check(context: &Context, args: &Create) -> Result<(), Failure> {
     let kind = drivers::find(&args.driver)?;
     let name = args.check(kind)?.remove(0);

@@ -191,7 +191,8 @@ fn with_address(list: &str, address: &str) -> String {
     }
 }
 
-/// Returns this invocation's command line, for the comment that reports how to use its output.
+/// Returns the command line of this invocation. It appears in the shell comment that tells the user how to apply the
+/// output.
 fn command_line() -> String {
     let quoted = |word: String| if word.contains([' ', '\\']) { format!("\"{word}\"") } else { word };
     std::env::args().map(quoted).collect::<Vec<_>>().join(" ")

@@ -68,8 +68,8 @@ pub(crate) fn run(context: &Context, args: &Import) -> Result<ExitCode, Failure>
     Ok(ExitCode::SUCCESS)
 }
 
-/// An import in progress. After the first file has described the machine, the import gets a directory, which is removed
-/// unless the import succeeds.
+/// An import in progress. Once the archive's first file, the machine's description, has been read, the import gets a
+/// directory. That directory is removed unless the import succeeds.
 struct PendingImport<'a> {
     context: &'a Context,
     wanted: Option<MachineName>,

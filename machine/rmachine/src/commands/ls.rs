@@ -42,8 +42,8 @@ pub(crate) struct Ls {
 
 const DEFAULT_FORMAT: &str = "table {{.Name}}\t{{.Active}}\t{{.DriverName}}\t{{.State}}\t{{.URL}}\t{{.Swarm}}\t{{.DockerVersion}}\t{{.Error}}";
 
-/// The number of days before a certificate's expiry at which `ls` begins to warn. A start renews the certificate long
-/// before that.
+/// The number of days before a certificate's expiry at which `ls` begins to warn. Starting a machine renews its
+/// certificate much earlier than this.
 const SOON: i64 = 30;
 /// The longest time by which a cluster without a quorum can delay the list.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);

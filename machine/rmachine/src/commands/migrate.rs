@@ -48,7 +48,8 @@ struct Migration<'a> {
     source: Engine,
     target: Engine,
     journal: Journal,
-    /// The name of the temporary container on each engine. It is the same in every run for one machine.
+    /// The name of the temporary container on each engine. All runs for one machine use the same name, so a run can
+    /// remove the containers that an earlier run left behind.
     container_name: String,
     printer: Printer,
     cancel: &'a Cancel,

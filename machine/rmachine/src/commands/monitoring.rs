@@ -1,7 +1,7 @@
 //! `rmachine monitoring`: writes what Prometheus and Grafana need to watch a cluster.
 //!
-//! Prometheus gets a read-only certificate of its own. It scrapes no engine, whose certificate would make it root:
-//! fleetd reports the containers.
+//! Prometheus gets its own read-only certificate. It does not scrape the engines, because a certificate for an engine
+//! would give it root access. Instead, fleetd reports the containers' metrics.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -193,7 +193,7 @@ pub(crate) fn resolve(context: &Context, text: &str, user: &str) -> Result<Direc
     Ok(Directory { number: 0, target: target.to_owned(), source, read_only: wanted.read_only })
 }
 
-/// Makes a path absolute, and expands `~`. Shells leave `~` as it is after an equals sign.
+/// Makes a path absolute, and expands `~`, which shells do not expand after an equals sign.
 fn absolute(text: &str) -> Result<PathBuf, Failure> {
     let home = || std::env::var_os("HOME").map(PathBuf::from);
     let path = match text.strip_prefix('~') {
@@ -206,7 +206,7 @@ fn absolute(text: &str) -> Result<PathBuf, Failure> {
     Ok(normalize(&path))
 }
 
-/// Returns the working directory under the name that the user's shell has for it.
+/// Returns the working directory as the user's shell shows it, without resolving symbolic links.
 fn here() -> Result<PathBuf, Failure> {
     let real =
         std::env::current_dir().map_err(|error| Failure::because("there is no working directory", &error))?;

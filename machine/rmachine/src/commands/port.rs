@@ -226,7 +226,8 @@ fn rm(context: &Context, change: &Change) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Finds the open forward that an argument names: by its HERE or THERE column, or by the argument that opened it.
+/// Finds the open forward that `text` refers to. `text` is a value from the listing's HERE or THERE column, or the
+/// argument with which the forward was opened.
 fn chosen(open: &[Forward], text: &str) -> Result<Forward, Failure> {
     let here = |it: &Forward| here(it).to_string();
     let (place, protocol) = text.split_once('/').map_or((text, None), |(place, it)| (place, Some(it)));

@@ -25,7 +25,8 @@ use uuid::Uuid;
 
 use super::create::{self, Create, prepare};
 
-/// The file that holds the plan. It exists in the machine's directory, from the confirmation until the machine is back.
+/// The file in the machine's directory that holds the reinstallation plan. It exists from the user's confirmation until
+/// the reinstallation is complete.
 const PLAN: &str = "reinstall.json";
 
 /// Flags of `reinstall`.
@@ -59,7 +60,8 @@ pub(crate) struct Reinstall {
     metal_address: Option<String>,
 }
 
-/// The facts that a repeated command could no longer discover after an interruption.
+/// The facts that are saved for resuming an interrupted reinstallation, because a repeated command could no longer
+/// discover them.
 #[derive(Serialize, Deserialize)]
 struct Plan {
     former_id: Uuid,
@@ -201,7 +203,8 @@ fn remove_file(path: &Path) -> Result<(), Failure> {
 }
 
 impl Reinstall {
-    /// Returns the `create` that finishes the machine. The engine's settings are in its record.
+    /// Builds the `create` command that completes the reinstallation. It needs no engine flags, because the engine's
+    /// settings are in the machine's record.
     fn for_create(&self, machine: &Machine, plan: &Plan) -> Result<Create, Failure> {
         let membership = plan.membership.as_ref();
         let values = [

@@ -88,7 +88,8 @@ pub(crate) fn refuse_taken(context: &Context, name: &MachineName) -> Result<(), 
     Ok(())
 }
 
-/// Writes what depends on the name: the record, the certificate, and what the machine receives at its next start.
+/// Rewrites everything that depends on the machine's name: the record, the certificate, and the settings that the
+/// machine receives at its next start.
 fn take_name(context: &Context, name: &MachineName) -> Result<Machine, Failure> {
     let machine = Machine::load(context, name)?;
     let driver = machine.driver.renamed(name)?;
@@ -118,7 +119,8 @@ pub(crate) fn in_directory_of(mut record: Record, name: &MachineName) -> Record 
     record
 }
 
-/// Applies the new name on a running machine. Anything that fails now takes effect at the machine's next start.
+/// Applies the new name on a running machine. If a step fails, that part of the rename takes effect at the machine's
+/// next start instead.
 fn apply_name(context: &Context, machine: &mut Machine, printer: &Printer) {
     let name = machine.record.name.clone();
     let host = name.host_name();

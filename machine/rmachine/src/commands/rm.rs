@@ -99,7 +99,7 @@ impl Removal {
         Ok(Self { machines, departures, errors, force, erase: false })
     }
 
-    /// Returns the names of the machines whose servers may still exist at a provider.
+    /// Performs the removal. Returns the names of the machines whose servers may still exist at a provider.
     fn perform(mut self, context: &Context) -> Result<Vec<String>, Failure> {
         self.departures.iter().try_for_each(|it| kubernetes::departure::drain(context, it, self.force))?;
         let departing =

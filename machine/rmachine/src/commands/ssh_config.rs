@@ -62,8 +62,8 @@ fn entry_of(machine: &Machine, program: &Path) -> Result<String, Failure> {
     Ok(format!("{}{}", entry.text()?, alias.unwrap_or_default()))
 }
 
-/// Returns the address under which a host key is pinned. The key of a host that runs another Linux is pinned only under
-/// the address that the host first had.
+/// Returns the address under which the host key is pinned in `known_hosts`. For a host that runs another Linux, this is
+/// the host's original address, even if its address has changed since.
 fn pinned_address(known_hosts: &str) -> Option<&str> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".:[]".contains(&byte);
     known_hosts.split_whitespace().next().filter(|names| names.bytes().all(is_allowed))

@@ -102,8 +102,8 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
     Ok(if seen["Healthy"] == true { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Returns a machine's kernel. A machine with a boot disk may have updated itself, so its engine's answer takes
-/// precedence over its record.
+/// Returns a machine's kernel. A machine with a boot disk may have updated itself, so the kernel that its engine
+/// reports takes precedence over the one in its record.
 fn kernel_of(machine: &Machine, state: State) -> Option<Kernel> {
     if state == State::Running {
         Kernel::of(health::engine_info(machine)["OSVersion"].as_str()?)
@@ -302,7 +302,8 @@ pub(super) fn look(context: &Context, name: &MachineName) -> Result<Value, Failu
     Ok(seen)
 }
 
-/// Returns one part of the status, or warns and returns a default, since the other parts are still worth showing.
+/// Returns one part of the status. If fetching that part failed, prints a warning and returns a default, since the
+/// other parts are still worth showing.
 fn or_warn<T: Default>(part: &str, result: Result<T, Failure>) -> T {
     result.unwrap_or_else(|failure| {
         eprintln!("warning: {part} are not shown: {}", failure.message);
@@ -330,7 +331,8 @@ fn role(member: Option<&KvMember>, leader: Option<u64>) -> &'static str {
     }
 }
 
-/// Queries a machine for the days left on its certificate, since the machine renews the certificate itself.
+/// Queries a machine for the days left on its certificate. The workstation's copy may be outdated, because the machine
+/// renews the certificate itself.
 fn days_left_in_use(context: &Context, cluster: &MachineName, machine: &Machine) -> Option<i64> {
     let at = cluster::endpoint(machine, machine_core::ports::FLEET_PORT)?;
     let cert = engine::server_certificate(&at, &context.store.cluster(cluster), Duration::from_secs(4))?;

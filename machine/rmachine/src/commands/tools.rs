@@ -1,8 +1,9 @@
 //! `rmachine fleetctl`, `kvctl` and `etcdctl`: run the client of that name against a cluster, and exit with its exit
 //! code. The client is looked for beside rmachine, then in a hostbox beside rmachine, then in PATH.
 //!
-//! Members know each other by addresses of the cluster's own network. From here they are reached by forwarded ports
-//! only, so arguments that would make a client dial those addresses are handled here.
+//! Members know each other by their addresses on the cluster's own network, but the workstation can reach them only
+//! through forwarded ports. This module therefore intercepts the arguments that would make a client dial the members'
+//! own addresses.
 
 mod fleet_ssh;
 
@@ -63,8 +64,8 @@ pub(super) fn for_cluster(context: &Context, program: &str, name: &MachineName) 
     Ok(command)
 }
 
-/// Returns whether the arguments only ask for help, which needs no cluster. A help flag after a command's own arguments
-/// may be meant for a remote command.
+/// Returns whether the arguments only ask for help, which needs no cluster. A help flag that follows a command's own
+/// arguments does not count, because it may be meant for a remote command.
 fn requests_help(words: &[String]) -> bool {
     let is_help = |word: &String| ["--help", "-h"].contains(&word.as_str());
     match words {
@@ -89,8 +90,8 @@ fn help(program: &str, words: &[String]) -> Result<ExitCode, Failure> {
     Ok(ExitCode::from(u8::try_from(status.code().unwrap_or(1)).unwrap_or(1)))
 }
 
-/// Replaces this process with the program, so that it completes its own arguments. Returns only if the program cannot
-/// be started.
+/// Replaces this process with the client program, which then prints the shell completions for its own arguments.
+/// Returns only if the program cannot be started.
 pub(crate) fn complete(
     context: &Context,
     program: &str,
@@ -110,8 +111,9 @@ pub(crate) fn complete(
     tracing::debug!(%error, program, "cannot complete its words");
 }
 
-/// Removes `--cluster` from `endpoint …` and `defrag`, where it would ask the members for each other's addresses. The
-/// given endpoints already include all running members.
+/// Removes the flag `--cluster` from `endpoint …` and `defrag`, because it would make the client ask the members for
+/// addresses that the workstation cannot reach. The flag is not needed, since the given endpoints already include all
+/// running members.
 fn without_cluster_flag(words: &[String]) -> Vec<String> {
     let goes_round = words.iter().any(|word| ["endpoint", "defrag"].contains(&word.as_str()));
     let drops = |word: &&String| goes_round && (*word == "--cluster" || word.starts_with("--cluster="));

@@ -62,7 +62,8 @@ struct Job<'a> {
     release: &'a ReleaseId,
     machine: Machine,
     printer: Printer,
-    /// Whether to take the restart lock, which is granted only if the cluster's store works without this machine.
+    /// Whether to take the cluster's restart lock. The lock is granted only if the cluster's store keeps working
+    /// without this machine.
     takes_lock: bool,
 }
 
@@ -203,7 +204,8 @@ impl Job<'_> {
     }
 }
 
-/// Returns whether the machine boots from its own disk, so that its updater changes its release instead of its driver.
+/// Returns whether the machine boots from its own disk. Such a machine is upgraded by its own updater, not through its
+/// driver.
 fn boots_from_disk(machine: &Machine) -> bool {
     machine.driver.image().is_none() || machine.record.driver["Boot"].is_string()
 }
@@ -223,7 +225,7 @@ fn check_upgradable(machine: &Machine) -> Result<(), Failure> {
     }
 }
 
-/// Returns the machines of these clusters that can go down without the store losing its majority.
+/// Returns those machines of these clusters that can go down without the store losing its majority.
 fn spare_machines<'a>(
     context: &Context,
     clusters: impl Iterator<Item = &'a MachineName>,

@@ -1,5 +1,5 @@
-//! `rmachine use`: selects the machine that this user's Docker clients talk to, in every terminal and editor.
-//! If the machine runs Kubernetes, kubectl follows.
+//! `rmachine use`: selects the machine that this user's Docker clients talk to, in every terminal and editor. If the
+//! machine runs Kubernetes, kubectl is pointed to it too.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,5 @@
-//! Builds the host image from rmachine's source, for a program that came without one, as after `cargo install`.
+//! Builds the host image from rmachine's source. This is for an rmachine that was installed without an image, for
+//! example by `cargo install`.
 //!
 //! `cargo xtask image` does the build. This module finds the source, and keeps the build out of Cargo's cache.
 
@@ -24,7 +25,8 @@ const OWN_SOURCE: Option<&str> = option_env!("RMACHINE_SOURCE");
 const LOCK_LIMIT: Duration = Duration::from_hours(4);
 const COST: &str = "about half an hour on two cores, and 5 GB of disk";
 
-/// Builds the image from `source`, or else from this program's own, and adds it to the store.
+/// Builds the image from the `source` directory, which defaults to this program's own source, and adds the image to the
+/// store.
 pub(crate) fn build(
     context: &Context,
     source: Option<&Path>,
@@ -59,7 +61,8 @@ pub(crate) fn build(
     Ok(image)
 }
 
-/// Builds the missing image if the user at the terminal agrees. Otherwise the error names the command.
+/// Offers to build the missing image, and builds it if the user at the terminal agrees. Otherwise returns an error that
+/// names the command for building it.
 pub(super) fn offer(context: &Context, arch: Arch) -> Result<Image, Failure> {
     let has_source = own_source().is_ok();
     let has_terminal = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
@@ -83,8 +86,8 @@ pub(super) fn offer(context: &Context, arch: Arch) -> Result<Image, Failure> {
     Err(failure.code(Failure::CHECK_FAILED))
 }
 
-/// Warns if the image was built from a different commit than this program. All commits between two releases have the
-/// same version, so the version does not show that this program was replaced.
+/// Warns if the image was built from a different commit than this program. The versions cannot reveal this, because all
+/// commits between two releases have the same version.
 pub(super) fn warn_if_of_other_commit(context: &Context, image: &Image) {
     let built_from = fs::read_to_string(commit_file(context, image)).unwrap_or_default();
     if !built_from.is_empty() && is_other_commit(&built_from) {

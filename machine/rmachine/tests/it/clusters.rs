@@ -24,9 +24,10 @@ struct Member {
     serves: bool,
     /// The leader that this member names, if not the real one.
     stale_leader: Option<u64>,
-    /// The number of requests that a real member would have left unanswered until it had a leader.
+    /// The number of requests that this mock member has refused for lack of a leader. A real member would have kept
+    /// those requests waiting.
     held_requests: u32,
-    /// Whether this member's fleet responds only after another member got a request.
+    /// Whether this member's fleet API delays its responses until some member has counted a request in `held_requests`.
     is_slow: bool,
     /// The problems that this member's fleetd and kv report.
     problems: Vec<Value>,

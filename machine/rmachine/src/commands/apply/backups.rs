@@ -1,6 +1,8 @@
-//! The key `backups` of a cluster's file. Unlike the flags of `cluster backups set`, it describes all settings.
+//! Handles the key `backups` of a cluster's file. The key describes all backup settings, whereas the flags of `cluster
+//! backups set` change only some.
 //!
-//! The credentials have no default: managers store them, and AWS's usual variables may hold the key that creates servers.
+//! The credentials do not default to AWS's usual variables: managers store the credentials, and those variables may
+//! hold the more powerful key that creates servers.
 
 use std::time::Duration;
 

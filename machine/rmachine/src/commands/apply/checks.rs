@@ -45,8 +45,8 @@ pub(super) fn before_plan(run: &Run<'_>, plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Checks a step that creates machines. `are_on_switch` says whether the machines of earlier steps will be on the
-/// switch.
+/// Checks a step that creates machines. `are_on_switch` records whether the plan's new machines will be on the
+/// cluster's switch. The first machine sets it, and all later machines must agree.
 fn creation(
     run: &Run<'_>,
     group: &Group,

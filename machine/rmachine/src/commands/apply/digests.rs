@@ -1,4 +1,5 @@
-//! Compares machines' options by digest. That works on any workstation, and also for options that no record stores.
+//! Compares machines' options by their digests. Digests can be compared on any workstation, and also cover options that
+//! no record stores.
 //!
 //! When `apply` creates a machine, it saves the digests of the machine's entry in the machine's directory. The creating
 //! workstation publishes these digests in the cluster's store, together with the digests of the machine's record. An
@@ -38,7 +39,7 @@ struct Published {
     replace: Digests,
     creator: Digests,
     never: Digests,
-    /// Whether `apply` created the machine, in which case these are all of its options.
+    /// Whether `apply` created the machine. If so, these digests cover all of the machine's options.
     is_complete: bool,
 }
 
@@ -133,7 +134,8 @@ fn for_others(machine: &Machine) -> Result<Published, Failure> {
     Ok(published)
 }
 
-/// Returns the options of a machine that was created here, and whether they are complete.
+/// Returns the option digests of a machine that was created on this workstation, and whether they cover all of its
+/// options.
 fn of_own(machine: &Machine, lacks_image: bool) -> Result<(Observed, bool), Failure> {
     let mut found = options::observed(machine, lacks_image)?;
     for (value, _) in found.values_mut() {
@@ -150,7 +152,8 @@ fn of_own(machine: &Machine, lacks_image: bool) -> Result<(Observed, bool), Fail
     Ok((found, true))
 }
 
-/// Returns the options of a machine that was not created here, and whether they are complete.
+/// Returns the option digests of a machine that was created elsewhere, and whether they cover all of its options.
+/// `text` is the JSON that the creating workstation has published.
 fn of_other(member: &Membership, text: Option<&String>) -> (Observed, bool) {
     let Some(origin) = &member.origin else { return (Observed::new(), false) };
     let mut published: Published = text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();

@@ -15,9 +15,10 @@ use super::options::SIZES;
 use crate::commands::create::Create;
 use crate::kubernetes_flags;
 
-/// The `driver` of machines that are members already, and that the file cannot create.
+/// The `driver` value for machines that have joined the cluster by other means, and that `apply` cannot create.
 pub(super) const JOINED: &str = "joined";
-/// Flags of `create` that follow from other keys, or that make no sense in a file.
+/// The flags of `create` that a cluster file may not use, because their values follow from other keys or they make no
+/// sense in a file.
 const EXCLUDED: [&str; 5] = ["driver", "cluster", "managers", "discovery", "yes"];
 const MAX_FILE: u64 = 4 << 20;
 

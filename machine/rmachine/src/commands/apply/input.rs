@@ -58,7 +58,8 @@ impl Input {
         in_file(&self.path, Diagnostic { hint: failure.hint, ..place.error(failure.message) })
     }
 
-    /// Adds a setting's position to a failure, or the entry's position if the entry lacks that setting.
+    /// Adds to a failure the position in the file where `flag` is set. If the machine's entry does not set that flag,
+    /// adds the position of the entry.
     pub(super) fn at_setting(&self, group: &Group, flag: &str, failure: Failure) -> Failure {
         self.at(group.setting(flag).map_or(&group.at, |setting| &setting.at), failure)
     }
@@ -96,7 +97,7 @@ fn in_file(path: &str, error: Diagnostic) -> Failure {
     Failure::new(error.to_string()).hint(error.hint).code(Failure::CHECK_FAILED)
 }
 
-/// Returns the first paragraph of an error about flags that do not go together.
+/// Shortens an error about conflicting flags to its first paragraph, which drops the usage text.
 pub(super) fn without_usage(failure: &Failure) -> Failure {
     let lines = failure.message.trim_start_matches("error: ").lines().map(str::trim);
     Failure::new(lines.take_while(|line| !line.is_empty()).collect::<Vec<_>>().join(" "))

@@ -1,5 +1,5 @@
-//! Compares, stores and removes a cluster's objects other than machines. A kind whose key the file leaves out is not
-//! even read.
+//! Compares, stores and removes a cluster's objects other than machines. If the file has no key for a kind of object,
+//! objects of that kind are not even read from the cluster.
 
 use apply_core::file::flags::Setting;
 use apply_core::{Desired, Kind, Object};

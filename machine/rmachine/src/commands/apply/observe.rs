@@ -112,8 +112,8 @@ pub(super) fn has_record(context: &Context, name: &MachineName) -> Result<bool, 
     Ok(context.store.has(name)? && !context.store.is_unrecorded(name))
 }
 
-/// Returns whether the cluster can report its objects. A cluster has no objects until one of its managers has been
-/// fully created.
+/// Returns whether the cluster can report its objects. That needs a majority of the voters to be serving, and at least
+/// one serving machine that has been fully created.
 fn is_serving(observed: &Observed) -> bool {
     cluster_core::quorum::is_majority(observed.serving, observed.voters)
         && observed.machines.iter().any(|found| found.serves && found.state != State::Unfinished)
@@ -146,8 +146,8 @@ fn listed_members(run: &Run<'_>) -> Result<Vec<MachineName>, Failure> {
     Ok(names)
 }
 
-/// Returns the name that the file uses for a machine which has another name in this storage path. Such a machine must
-/// not count as surplus.
+/// Returns a machine's original name if the file lists it under that name, but this storage path knows it as `name`.
+/// Such a machine must not be mistaken for one that the file does not list.
 fn name_in_file(run: &Run<'_>, name: &MachineName) -> Option<MachineName> {
     let original = roster::original_name(run.context, name)?;
     (run.input.group_of(name).is_none() && run.input.group_of(&original).is_some()).then_some(original)

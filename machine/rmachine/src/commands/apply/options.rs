@@ -1,7 +1,8 @@
-//! Normalises a machine's options from the file and from its record, and classifies how each can be changed.
+//! Normalises a machine's options from the file and from its record, and classifies how each option can be changed.
 //!
-//! Built-in drivers store their flags under similar names, but may complete or convert the values. A spurious
-//! difference must not destroy a machine, so only the options in [`DEFINING`] lead to a replacement.
+//! Built-in drivers store their flags under similar names, but may complete or convert the values, which then seem to
+//! differ from the file. Such a spurious difference must not destroy a machine, so only the options in [`DEFINING`]
+//! lead to a replacement.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -70,8 +71,8 @@ pub(super) fn desired(
     options
 }
 
-/// Returns the content of the file at `path`. If it is not a readable file, returns the path relative to `directory`,
-/// which is the same in every checkout.
+/// Returns a value for the file at `path` that is the same in every checkout: the file's content, or its path relative
+/// to `directory` if it is not a readable file.
 fn portable(path: &str, directory: &Path) -> String {
     let path = Path::new(path);
     if path.is_file()
@@ -82,7 +83,8 @@ fn portable(path: &str, directory: &Path) -> String {
     path.strip_prefix(directory).unwrap_or(path).display().to_string()
 }
 
-/// Returns the flag of `set` that a driver's flag stands for, or else the same flag.
+/// Returns the name of the `set` flag that has this driver flag as an alias. Returns `flag` itself if there is no such
+/// alias.
 pub(super) fn canonical(flag: &str) -> String {
     let flags = flags_of::<Set>();
     let found = flags.iter().find(|it| it.get_all_aliases().is_some_and(|aliases| aliases.contains(&flag)));
@@ -134,7 +136,8 @@ pub(super) fn observed(
     Ok(options)
 }
 
-/// Returns whether our daemons are installed on another system. False if the machine does not answer.
+/// Returns whether the machine runs our daemons on its own Linux instead of on our image. Returns `false` if the
+/// machine does not answer.
 pub(super) fn has_own_linux(machine: &Machine) -> bool {
     let may_have = machine.driver.has_own_ssh() && !machine_provision::runs_our_image(&machine.place);
     may_have && shell(machine).is_ok_and(|login| machine_provision::has_daemons(&login))
@@ -163,8 +166,8 @@ pub(super) fn sizes(machine: &Machine) -> Vec<(&'static str, u64)> {
     }
 }
 
-/// Returns the driver's flags that the record has, with their values. A plugin's data is not read: it may hold any
-/// secret.
+/// Returns the driver's flags that are stored in the machine's record, with their values. The data of a driver plugin
+/// is not read, because it may hold arbitrary secrets.
 pub(super) fn stored_flags(machine: &Machine) -> Vec<(Arg, Vec<String>)> {
     let kind = drivers::BUILT_IN.iter().find(|kind| kind.info().name == machine.record.driver_name);
     let Some(Ok(command)) = kind.map(|kind| kind.add_flags(Command::new("driver"))) else {

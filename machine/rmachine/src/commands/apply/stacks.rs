@@ -1,4 +1,4 @@
-//! The stacks of a cluster's file, deployed by the code of the machines' `docker stack deploy`.
+//! Deploys the stacks of a cluster's file, using the same code as the machines' `docker stack deploy`.
 //!
 //! A swarm fills in the specs that it receives and never returns secrets, so its state cannot be compared with the
 //! files. Instead, a digest of a stack's files, pushed images and services is stored once the stack runs. Any change
@@ -115,7 +115,7 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
     Ok(objects)
 }
 
-/// Returns the file's services that are pinned to the machine with their data, and have no running task.
+/// Returns the file's services that have no running task and are pinned to the machine that holds their data.
 pub(super) fn stranded(run: &Run<'_>) -> Result<Vec<String>, Failure> {
     let is_bound = |spec: &Value| {
         let restarts =
@@ -134,8 +134,8 @@ pub(super) fn stranded(run: &Run<'_>) -> Result<Vec<String>, Failure> {
     Ok(services.iter().map(|service| name_of(service).to_owned()).collect())
 }
 
-/// Fails if a service seems to have been renamed. Without `--prune`, a renamed service would start beside its
-/// predecessor, on an empty volume or as a second writer.
+/// Fails if a service seems to have been renamed. Without `--prune`, the renamed service would start while the old
+/// service still runs, and would either get an empty volume or write to the same volume.
 pub(super) fn refuse_renaming(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     let stack = find(run, name).expect("only the file's stacks are deployed");
     let services = manager(run)?.list("/services")?;
@@ -190,8 +190,8 @@ pub(super) fn stack_of(service: &Value) -> Option<&str> {
     service["Spec"]["Labels"][NAMESPACE_LABEL].as_str()
 }
 
-/// Stores an empty digest before a deploy, so that the next run finds the stack even if it has only networks or secrets
-/// so far.
+/// Prepares a deploy by storing an empty digest for the stack, and returns a swarm manager. The empty digest lets the
+/// next run find the stack even if the deploy stops after creating only networks or secrets.
 fn begin(run: &Run<'_>, name: &str) -> Result<Manager, Failure> {
     let manager = manager(run)?;
     set_digest(run, name, Some(String::new()))?;

@@ -95,7 +95,7 @@ pub(super) fn group<'a>(run: &Run<'a>, name: &MachineName) -> &'a Group {
     run.input.group_of(name).expect("only the file's machines are created or changed")
 }
 
-/// Returns the arguments of the `set` that gives these options the file's values.
+/// Builds the arguments for an `rmachine set` that changes the options in `keys` to the values in the file.
 pub(super) fn set_arguments(run: &Run<'_>, name: &MachineName, keys: &[String]) -> Result<Set, Failure> {
     let present = run.context.store.load(name)?.host_options.engine_options;
     let mut words = vec![name.to_string()];
@@ -110,7 +110,8 @@ pub(super) fn set_arguments(run: &Run<'_>, name: &MachineName, keys: &[String]) 
     arguments(words)
 }
 
-/// Waits for the voters that the plan relies on, and returns how many voters still do not answer.
+/// Waits until the store has a majority and at most `allowed` voters do not answer. Returns how many voters still do
+/// not answer.
 fn wait_for_voters(run: &Run<'_>, allowed: usize) -> Result<usize, Failure> {
     if cluster::find(run.context, run.cluster)?.is_none() {
         return Ok(0);
@@ -143,8 +144,9 @@ fn start(run: &Run<'_>, names: &[MachineName]) -> Result<(), Failure> {
     Ok(run.context.cancel().check()?)
 }
 
-/// Removes a local machine whose join was interrupted, as Ctrl-C would have done. The machine kept booting after its
-/// command was killed, so its kv is running as the member that a repeated `create` would replace.
+/// Removes a local machine whose join was interrupted because `create` was killed. Ctrl-C would have removed it too.
+/// The machine kept booting after the kill, so its kv is already running as the member that a repeated `create` would
+/// replace.
 fn undo_interrupted_entry(run: &Run<'_>, name: &MachineName) -> Result<(), Failure> {
     let Some(record) = cluster::find(run.context, run.cluster)? else { return Ok(()) };
     let was_joining =
@@ -185,8 +187,8 @@ fn set_role(run: &Run<'_>, name: &MachineName, role: Role) -> Result<(), Failure
     })
 }
 
-/// Sets a field of a machine's swarm node. The swarm lists a new machine a moment after the fleet does, so the request
-/// is repeated.
+/// Sets a field of a machine's swarm node. The request is retried, because the swarm lists a new machine a moment later
+/// than fleet does.
 fn set_on_node(run: &Run<'_>, name: &MachineName, field: &str, value: &Value) -> Result<(), Failure> {
     let id = fleet_id(run.context, &cluster::load(run.context, run.cluster)?, name);
     let id = swarm_api::node_id(&id.ok_or_else(|| Failure::new(format!("`{name}` is not a member")))?);

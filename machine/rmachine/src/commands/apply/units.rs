@@ -149,8 +149,8 @@ pub(super) fn fleetctl(run: &Run<'_>, words: &[&str]) -> Result<(), Failure> {
     })
 }
 
-/// Returns whether a unit needs an update. A rollout stores the new content first, so an unfinished or failed rollout
-/// counts too.
+/// Returns whether a unit needs an update, because its content differs from the stored content or its rollout is
+/// unfinished or has failed. The rollout is checked because it stores the new content before it updates anything.
 fn needs_update(kv: &Kv, unit: &Unit, stored: &UnitOptions) -> bool {
     if !unit.options.same_as(stored) {
         return true;

@@ -1,5 +1,5 @@
-//! Applies the users of a cluster file. A user whose credential has expired still counts as present. A new token must
-//! be handed over by a person, so one is issued only if the file has changed.
+//! Applies the users of a cluster file. A user whose credential has expired still counts as present. A person has to
+//! hand each new token to its user, so a token is issued only if the file has changed.
 
 use apply_core::file::User;
 use apply_core::{Kind, Object};
@@ -32,7 +32,8 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
         .collect())
 }
 
-/// Returns one user record for each name. A restore may have added a second record, under a former CA.
+/// Returns the cluster's user records, one for each name. After a restore, the store may hold a second record for a
+/// name, which belongs to a former CA.
 pub(super) fn current(context: &Context, cluster: &MachineName) -> Result<Vec<Listed>, Failure> {
     let mut listed = users::list(context, cluster)?;
     listed.sort_by_key(|user| (user.name.clone(), has_ended(user)));

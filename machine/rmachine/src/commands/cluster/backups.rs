@@ -107,7 +107,8 @@ pub(super) fn run(context: &Context, Backups { action }: &Backups) -> Result<Exi
     Ok(ExitCode::SUCCESS)
 }
 
-/// Generates the key for uploaded backups. It never replaces a file, which could be the only key of existing backups.
+/// Generates the encryption key for uploaded backups. It never replaces an existing file, because that file could be
+/// the only key for existing backups.
 fn keygen(path: &Path) -> Result<(), Failure> {
     let (text, recipient) = backup_store::encryption::generate();
     let created = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path);

@@ -50,8 +50,8 @@ pub(super) fn from_environment(location: &Location, present: Option<&Bucket>) ->
     Ok(bucket)
 }
 
-/// Returns a bucket for reading. The cluster's own bucket needs no environment variables, which might belong to another
-/// account.
+/// Returns the bucket from which to read `location`. If that is the cluster's own bucket (`present`), its stored
+/// credentials are used, because those in the environment might belong to another account.
 pub(super) fn for_reading(location: &Location, present: Option<Bucket>) -> Result<Bucket, Failure> {
     match present {
         Some(mut own) if own.location.bucket() == location.bucket() => {

@@ -64,7 +64,8 @@ pub(super) fn run(context: &Context, Port { action }: &Port) -> Result<ExitCode,
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints the sources that can reach the ports after the change, since other rules may cover the same ports.
+/// Prints which sources can reach the ports after the change. The result may differ from what the user requested, since
+/// other rules may cover the same ports.
 fn report(context: &Context, change: &Change) -> Result<(), Failure> {
     let rules: Rules = ports::list(context, &change.cluster)?.into_values().flatten().collect();
     for ports in &change.ports {

@@ -1,4 +1,5 @@
-//! `create --kubernetes --managers` for machines that exist: the surplus managers are demoted as by `docker node demote`.
+//! Handles `create --kubernetes --managers` for machines that already exist, by demoting the surplus managers as
+//! `docker node demote` would.
 
 use std::time::Duration;
 
@@ -13,10 +14,12 @@ use machine_types::MachineName;
 use super::Create;
 use crate::manager::Manager;
 
-/// How long to wait for the cluster to accept a demotion, and again for the machine to follow it.
+/// The timeout for each of the two phases of a demotion: until the cluster accepts the request, and until the machine
+/// reports that it is a worker.
 const DEMOTION_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Demotes the machines that follow the managers in `names`, one at a time. It is safe to repeat.
+/// Demotes the surplus machines to workers, one at a time. The first `--managers` machines in `names` stay managers. It
+/// is safe to repeat.
 pub(super) fn demote(context: &Context, args: &Create, names: &[MachineName]) -> Result<(), Failure> {
     let Some(cluster) = args.cluster_name() else { return Ok(()) };
     let workers = &names[args.manager_count()..];

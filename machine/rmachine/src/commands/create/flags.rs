@@ -186,8 +186,8 @@ impl Create {
             .map_err(|error| Failure::compat(error.to_string().trim_end()))
     }
 
-    /// Returns the cluster to join. docker-machine's swarm flags name the cluster after their discovery URL, and
-    /// `--kubernetes` names it after the first machine.
+    /// Returns the name of the cluster to join. With docker-machine's swarm flags, the name is derived from the
+    /// discovery URL. With `--kubernetes`, the cluster is named after the first machine.
     pub(crate) fn cluster_name(&self) -> Option<MachineName> {
         let swarm = || {
             let url = self.swarm_discovery()?;

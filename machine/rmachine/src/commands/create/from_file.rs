@@ -35,7 +35,8 @@ pub(crate) struct FromFile {
 }
 
 impl FromFile {
-    /// Saves a machine's option digests. An unfinished machine keeps the options with which it began.
+    /// Saves a machine's option digests, unless they were saved before. A resumed create therefore keeps the digests of
+    /// the options with which it began.
     pub(super) fn save_options(&self, machine: &machine::Machine) -> Result<(), Failure> {
         let path = machine.place.dir.join(OPTIONS_FILE);
         if let Some(text) = self.options.get(&machine.record.name)

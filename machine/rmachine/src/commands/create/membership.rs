@@ -55,8 +55,8 @@ pub(super) fn announce(context: &Context, args: &Create, cluster: &MachineName) 
     }
 }
 
-/// Returns the cluster that a machine is to join. If the machine's engine is not ours, docker-machine's swarm flags are
-/// recorded but join no cluster.
+/// Returns the cluster that a machine is to join. A machine whose engine is not ours joins no cluster through
+/// docker-machine's swarm flags; those flags are only recorded.
 fn to_join(args: &Create, machine: &Machine) -> Option<MachineName> {
     let name = args.cluster_name()?;
     if args.cluster.is_none() && machine.driver.has_own_engine() {

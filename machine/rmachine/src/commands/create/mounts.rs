@@ -8,8 +8,8 @@ use machine_core::directory::Directory;
 use super::Create;
 use crate::commands::mount::resolve;
 
-/// The variable that names the directory to share with each new machine that has no `--mount`. Setting it is the user's
-/// standing consent.
+/// The environment variable that names a directory to share with each new machine that has no `--mount`. By setting it,
+/// the user consents to that share for all new machines.
 const DEFAULT: &str = "RMACHINE_MOUNT";
 
 /// Validates and returns the shared directories of a new machine.

@@ -28,8 +28,9 @@ pub(crate) struct Prepared {
     resumed: bool,
 }
 
-/// Returns the machines that are still to be created. Finished machines are an error, except that a repeated create
-/// skips them after an interruption.
+/// Returns the machines in `names` that are still to be created. A machine that is already finished is an error, unless
+/// other machines in `names` are unfinished. The command then resumes an interrupted create, and skips the finished
+/// machines.
 pub(super) fn left_to_create(
     context: &Context,
     args: &Create,
@@ -161,8 +162,8 @@ pub(super) fn request<'a>(
     })
 }
 
-/// Applies the flags that differ between a repeated create and the interrupted create, or warns that it is too late to
-/// change them.
+/// Handles a resumed create whose flags differ from those of the interrupted create. Stores the new flags if the
+/// machine is not configured yet, and otherwise warns that it keeps the old flags.
 fn follow_changed_flags(args: &Create, stored: &mut HostOptions, is_configured: bool, printer: &Printer) {
     let mut desired = stored.clone();
     if args.engine_options() != EngineOptions::default() {

@@ -26,12 +26,14 @@ use super::Create;
 use super::workstation::for_driver;
 use crate::image;
 
-/// The lock that lets machines, which are created in parallel, add images and ask questions one at a time.
+/// The lock under which a machine adds an image or prompts the user. Machines are created in parallel, but must do
+/// these things one at a time.
 static TURN: Mutex<()> = Mutex::new(());
 /// The login timeout for an existing host, whose sshd may be restarting. It is short, because hosts ban clients that
 /// keep trying a wrong key.
 const EXISTING_HOST_TIMEOUT: Duration = Duration::from_secs(2);
-/// The empty file in a machine's directory that marks its server as having existed before the machine.
+/// The empty file in a machine's directory that records that the machine's server already existed before the machine
+/// was created.
 const OLDER_SERVER: &str = "older-server";
 
 /// Returns whether the driver provides a system that is not ours.

@@ -12,7 +12,8 @@ use machine_core::files;
 
 /// The number of lines of a unit's log that are shown.
 const LINES: usize = 8;
-/// The number of log lines to read. It allows for a unit being restarted several times before it counts as failed.
+/// The number of log lines to read. It is large enough for a unit that was restarted several times before it counted as
+/// failed.
 const READ: usize = 60;
 /// The timeout for reading the journal of a machine that just failed.
 const JOURNAL_LIMIT: Duration = Duration::from_secs(20);
@@ -63,8 +64,8 @@ fn explain(machine: &Machine, failure: &mut Failure) {
     }
 }
 
-/// Returns the last distinct lines that the unit's programs wrote. The supervisor's own lines, which dominate after a
-/// few restarts, are used only if the programs wrote nothing.
+/// Returns the last distinct lines that the unit's programs wrote. The supervisor's own lines are returned only if the
+/// programs wrote nothing, because after a few restarts they would crowd out the programs' lines.
 fn relevant_lines(log: &str, unit: &str) -> Vec<String> {
     let prefix = format!("{unit}: ");
     let last = |own: bool| {

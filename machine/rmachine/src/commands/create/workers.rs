@@ -38,7 +38,8 @@ pub(super) fn role(args: &Create, name: &MachineName) -> MemberRole {
     if managers.any(|manager| manager == name.as_str()) { MemberRole::Manager } else { MemberRole::Worker }
 }
 
-/// Counts the managers that are still being created. Workers boot beside them, and join after them.
+/// Counts the managers that are still being created. Workers boot in parallel with the managers, but wait for them
+/// before joining.
 #[derive(Default)]
 pub(super) struct PendingManagers {
     count: Mutex<usize>,
@@ -56,7 +57,8 @@ impl PendingManagers {
         PendingManager { all: self }
     }
 
-    /// Waits until no manager is pending. The managers' own timeouts and Ctrl-C end this wait.
+    /// Waits until no manager is pending. This wait needs no timeout of its own, because each manager's creation ends
+    /// at its timeout or on Ctrl-C.
     pub(super) fn wait(&self) {
         let count = self.count.lock().unwrap_or_else(PoisonError::into_inner);
         drop(self.changed.wait_while(count, |count| *count > 0));

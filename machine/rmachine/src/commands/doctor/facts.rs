@@ -275,8 +275,8 @@ fn subnets(machine: &Machine) -> Option<Vec<(String, Ipv4Net)>> {
     Some(subnets)
 }
 
-/// Returns the seconds by which an engine's clock is ahead. The engine read its clock at some time during the request,
-/// so only a reading outside that span counts.
+/// Returns the seconds by which an engine's clock is ahead of ours. The engine reads its clock at an unknown moment
+/// during the request, so a reading between the request's start and end counts as no offset.
 fn clock_offset(url: &str, keys: &Path) -> Result<i64, ProbeError> {
     let before = OffsetDateTime::now_utc();
     let start = Instant::now();

@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::facts::{Answer, Facts, Kvm, MachineFacts, ProbeError, QEMU};
 
 const QEMU_FOR_CLUSTERS: (u32, u32) = (7, 2);
-/// The tolerated clock offset in seconds, which exceeds a day's drift of an unsynchronized clock.
+/// The tolerated clock offset in seconds. It is more than an unsynchronized clock drifts in a day.
 const MAX_CLOCK_OFFSET: i64 = 5;
 const GB: u64 = 1_000_000_000;
 const SYNCHRONIZE: &str = "synchronize this workstation's clock: `sudo timedatectl set-ntp true`";
@@ -49,7 +49,8 @@ fn verdict(
     Verdict { check, status, detail: detail.into(), remedy: remedy.into() }
 }
 
-/// Returns the verdict for a check that timed out, which says nothing about its subject.
+/// Returns the verdict for a check that timed out. A timeout does not show that anything is wrong with the checked
+/// `subject`.
 fn too_busy(check: &'static str, subject: &str) -> Verdict {
     let remedy = "this workstation may be too busy: run `rmachine doctor` again when it is idle";
     verdict(Level::Warning, check, format!("{subject} does not answer in time"), remedy)

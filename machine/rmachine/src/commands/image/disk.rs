@@ -52,7 +52,8 @@ pub(super) struct Disk {
 /// The largest disk size that the state filesystem supports, in MB.
 const LARGEST: u64 = 17_000_000;
 
-/// Ignition's platforms on which a user can pass a config by the kernel command line, the firmware or a drive.
+/// The Ignition platforms that need no metadata service, because the user can pass a config through the kernel command
+/// line, the firmware or a drive.
 const WITHOUT_SERVICE: [&str; 9] =
     ["metal", "qemu", "proxmoxve", "kubevirt", "nutanix", "vmware", "hyperv", "virtualbox", "applehv"];
 

@@ -1,8 +1,8 @@
 //! Rewrites a `docker save` archive without the layers that the receiving engine already has.
 //!
 //! Such a layer becomes an empty file, named by its digest. Our engine and Docker's classic store check whether they
-//! have a layer before they read its file, and verify the digest of every layer that they do read. So wrongly omitting
-//! a layer makes the load fail, but damages nothing.
+//! have a layer before they read its file, and verify the digest of every layer that they do read. So if a layer is
+//! omitted by mistake, the load fails but damages nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

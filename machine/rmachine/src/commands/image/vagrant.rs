@@ -56,8 +56,9 @@ fn append(archive: &mut tar::Builder<&mut File>, name: &str, bytes: &[u8]) -> io
     archive.append_data(&mut header, name, bytes)
 }
 
-/// Builds the box's Ignition config. The keys go into `authorized_keys` itself, the only file from which Vagrant
-/// removes them. Vagrant writes `.network` files only if `systemd-networkd.service` is active.
+/// Builds the box's Ignition config. Vagrant's public keys are written directly to `authorized_keys`, because Vagrant
+/// removes them only from that file. The config also starts `systemd-networkd.service`, because Vagrant writes
+/// `.network` files only if that unit is active.
 fn config(users: Option<&[u8]>) -> String {
     let core = json!({ "name": "core" });
     let merged = Vec::from_iter(users.map(|bytes| json!({ "source": Resource::inline(bytes).source })));

@@ -1,7 +1,8 @@
-//! Records which copies of volumes have not finished, so that a later run never takes a partial copy for a whole one.
+//! Records which volume copies have not finished, so that a later run never mistakes a partial copy for a complete one.
 //!
-//! Each copy has a random id, which labels its volume. A file with that name is in the machine's directory for as long
-//! as the copy is unfinished. A marker inside the engine would not do, because `docker system prune` could remove it.
+//! Each copy has a random id, which is set as a label on the new volume. While the copy is unfinished, a file named
+//! after that id exists in the machine's directory. A marker inside the engine would not be reliable, because `docker
+//! system prune` could remove it.
 
 use std::fs::{self, File, TryLockError};
 use std::io;

@@ -92,8 +92,8 @@ fn csv_field(text: &str) -> String {
     format!(",\"{}\"", text.replace('"', "\"\""))
 }
 
-/// Removes a temporary container and the empty volumes that its image declares. Podman's `rm --volumes` would also
-/// remove the user's volume, if that was created without a name.
+/// Removes a temporary container and the empty volumes that its image declares. The volumes are removed one by one,
+/// because Podman's `rm --volumes` would also remove the volume being copied if that volume is anonymous.
 fn remove_container(engine: &Engine, container: &str) -> Result<(), Failure> {
     let format = "--format={{range .Mounts}}{{println .Name .Destination}}{{end}}";
     let mounts = engine.lines(&["container", "inspect", format, container]);

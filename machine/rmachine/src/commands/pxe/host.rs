@@ -1,5 +1,6 @@
 //! Assigns a bare machine its name, its address, and the config that makes it a worker. The config travels unencrypted,
-//! so it holds no key. The machine generates its own key, and a single-use invitation lets a member certify it.
+//! so it holds no key. Instead, the machine generates its own key and presents a single-use invitation to a member,
+//! which issues the certificate.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use machine_pxe::{Host, Known, Mac};
 use machine_types::{EngineOptions, MachineName};
 use serde_json::Value;
 
-/// The lifetime of an invitation, which lets the slowest machine get from fetching its config to joining.
+/// The lifetime of an invitation. It is long enough for the slowest machine to get from fetching its config to joining
+/// the cluster.
 const INVITED: Duration = Duration::from_secs(15 * 60);
 
 /// Makes bare machines workers of one cluster.
@@ -136,7 +138,7 @@ pub(super) fn installed_as(context: &Context, mac: Mac) -> Option<MachineName> {
     records.find(|record| record.driver_name == "metal" && has_card(&record.driver)).map(|record| record.name)
 }
 
-/// Returns the name that the machine has in the cluster, or else the one that it is to get.
+/// Returns the machine's name in the cluster or, if it is not a member yet, the name that it will get.
 fn name_in(cluster: &Cluster, known: &Known) -> Result<MachineName, Failure> {
     let mac = Some(known.mac.to_string());
     if let Some((name, member)) = cluster.members.iter().find(|(_, member)| member.mac == mac) {

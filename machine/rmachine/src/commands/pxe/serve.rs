@@ -28,7 +28,8 @@ use crate::image;
 
 /// The last byte of the boot server's address on the switch. The switch itself has 1.
 const HOST: u8 = 2;
-/// The ranges of the last address byte for machines that await approval. Members use the range between the two.
+/// The address ranges, given by their last byte, for machines that await approval. Members use the addresses between
+/// these two ranges.
 const WAITING: [RangeInclusive<u8>; 2] = [3..=9, 251..=254];
 
 /// Serves until Ctrl-C or until `stop` is set.

@@ -161,7 +161,9 @@ fn key(pair: &str) -> &str {
     pair.split_once('=').map_or(pair, |(key, _)| key)
 }
 
-/// Returns the part of an option that a new value must share to replace it: `mtu`, `log-opt=max-size`, `dns=10.0.0.1`.
+/// Returns the key of an engine option. A new option replaces an existing option that has the same key. The key is
+/// `mtu` for `mtu=1400`, `log-opt=max-size` for `log-opt=max-size=1m`, and the whole text for a list item such as
+/// `dns=10.0.0.1`.
 fn option_key(text: &str) -> &str {
     let text = bare(text);
     let name = key(text);

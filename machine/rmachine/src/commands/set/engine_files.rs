@@ -44,7 +44,8 @@ struct File {
 }
 
 impl Plan {
-    /// Reads the machine's present settings, which may have been edited there, and checks what they would become.
+    /// Reads the machine's present engine settings, which the user may have edited on the machine, and validates the
+    /// settings that would result from the change.
     pub(super) fn new(
         machine: &Machine,
         options: EngineOptions,
@@ -148,7 +149,8 @@ impl Plan {
     }
 }
 
-/// Returns the machine's settings with our part changed from `old` to `new`. All other settings stay.
+/// Returns the machine's engine `settings` after changing the settings that rmachine generates from `old` to `new`. All
+/// other settings are kept.
 fn changed(settings: Map<String, Value>, old: &Value, new: &Value) -> Value {
     let mut old = old.clone();
     let mut new = new.clone();
@@ -188,7 +190,8 @@ fn merge(present: Value, old: &Value, new: &Value) -> Value {
     }
 }
 
-/// Returns why containers would not survive an engine restart from the settings `before` to `after`, if they would not.
+/// Returns the reason why containers would not survive an engine restart that changes the settings from `before` to
+/// `after`, or `None` if they would survive.
 fn disruption(before: &Value, after: &Value) -> Option<String> {
     if [before, after].iter().any(|settings| settings["live-restore"] == false) {
         return Some("`live-restore` is off".to_owned());

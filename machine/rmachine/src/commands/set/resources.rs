@@ -44,7 +44,8 @@ impl ResourceFlags {
         Ok(())
     }
 
-    /// Stores the change, and returns whether the next start has other resources than the last.
+    /// Stores the change, and returns whether the machine's resources at its next start will differ from those at its
+    /// last start.
     pub(super) fn apply(&self, context: &Context, machine: &mut Machine) -> Result<bool, Failure> {
         if self.is_empty() {
             return Ok(false);

@@ -62,7 +62,8 @@ pub(crate) fn has_no_image(name: &str) -> Failure {
         .hint("give its entry `release: current`, for the daemons of this rmachine")
 }
 
-/// Returns whether `release` is this id or its version, with or without the kernel.
+/// Returns whether `release` refers to the image with this id. It may be the whole id, or the image's version with or
+/// without the kernel suffix.
 fn is_of(id: &str, release: &str) -> bool {
     let version = id.rsplit_once('-').map_or(id, |(version, _)| version);
     id == release || version == release || version.split('+').next() == Some(release)

@@ -1,5 +1,5 @@
-//! Accesses a cluster's restart lock and its list of rejected releases through fleetd. Every request succeeds if the
-//! machine has no cluster or the cluster's release lacks these routes.
+//! Accesses a cluster's restart lock and its list of rejected releases through fleetd. If the machine has no cluster,
+//! or the cluster's release lacks these API routes, every request is treated as granted.
 
 use std::time::Duration;
 
@@ -20,10 +20,11 @@ use serde::Serialize;
 use super::Job;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout for the restart lock, which is longer than the server waits for units.
+/// The timeout for acquiring the restart lock. It is longer than the time for which the server waits for units before
+/// it answers.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
-/// The interval between requests. Each request makes the server read the whole cluster's state, at a time when its
-/// machine is busy starting tasks.
+/// The interval between requests. It is not shorter because each request makes the server read the whole cluster's
+/// state, while the server's machine is busy starting tasks.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Default)]
@@ -42,8 +43,9 @@ impl Coordinator {
         })
     }
 
-    /// Returns a coordinator that uses only the machines that already run the job's image, if one of them answers
-    /// within `limit`. They are preferred because older releases check less: 0.3.0 does not wait for swarm tasks.
+    /// Returns a coordinator that sends its requests only to machines that already run the job's image, provided that
+    /// one of them answers within `limit`. Those machines are preferred because older releases make fewer checks. For
+    /// example, 0.3.0 does not wait for swarm tasks.
     pub(super) fn newest(&self, job: &Job<'_>, limit: Duration) -> Self {
         let cluster =
             if self.endpoints.is_empty() { None } else { job.machine.record.host_options.cluster.as_ref() };
@@ -57,7 +59,8 @@ impl Coordinator {
         if answers && !upgraded.endpoints.is_empty() { upgraded } else { self.clone() }
     }
 
-    /// Refuses a release that failed in this cluster, or lifts the rejection for `--retry`.
+    /// Fails if the cluster has rejected the job's release because it failed there. With `--retry`, lifts the rejection
+    /// instead.
     pub(super) fn admit(&self, job: &Job<'_>) -> Result<(), Failure> {
         let answer = repeat(job, job.timeout(), || self.call(&Method::GET, "", &()))?;
         let overview: Overview = serde_json::from_str(&answer).unwrap_or_default();
@@ -75,7 +78,8 @@ impl Coordinator {
         kv::retry(3 * REQUEST_TIMEOUT, || self.call(&Method::PUT, &path, rejection)).map(drop)
     }
 
-    /// Repeats a FleetLock request for the job's machine until it is granted, and shows what it waits for.
+    /// Repeats a FleetLock request for the job's machine until it is granted, and shows the user why the request has to
+    /// wait.
     pub(super) fn wait_for(&self, job: &Job<'_>, path: &str) -> Result<(), Failure> {
         let request =
             LockRequest { client_params: LockClient { id: machine_id(job), group: DEFAULT_GROUP.into() } };

@@ -18,7 +18,8 @@ const UPLOAD: &str = "/var/lib/hostos/update/upload";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(15);
 /// The interval between status polls. Each poll is a login, which takes time from a slow machine that is still booting.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// The timeout for each step after the upload. It covers three boot attempts that the watchdog ends.
+/// The timeout for each step after the upload. It is long enough for three boot attempts that each hang until the
+/// watchdog resets the machine.
 const STEP_TIMEOUT: Duration = Duration::from_secs(40 * 60);
 
 pub(super) fn status(machine: &Machine) -> Result<Status, Failure> {
@@ -27,7 +28,8 @@ pub(super) fn status(machine: &Machine) -> Result<Status, Failure> {
         .map_err(|error| Failure::because("its updater gave an unexpected answer", &error))
 }
 
-/// Returns whether the machine runs the `metal` image. In every release, only the `vm` image has Debian's cloud kernel.
+/// Returns whether the machine runs the `metal` image, judging by its kernel. In every release, only the `vm` image has
+/// Debian's cloud kernel.
 pub(super) fn is_metal(machine: &Machine) -> Result<bool, Failure> {
     Ok(!output_as_root(machine, "uname -r", STATUS_TIMEOUT)?.contains("-cloud-"))
 }
@@ -76,8 +78,8 @@ fn upload(job: &Job<'_>) -> Result<(), Failure> {
     })
 }
 
-/// Has the machine's updater apply the uploaded release. Root vouches for the release by its digest, so the machine
-/// need not know the key that signed it.
+/// Makes the machine's updater apply the uploaded release. The command runs as root and names the release's digest, so
+/// the machine trusts the release without knowing the key that signed it.
 fn apply(job: &Job<'_>) -> Result<(), Failure> {
     let mut command = format!("hostos update apply {UPLOAD} --digest {}", job.release.digest);
     // A machine may have updated itself past this program's image: only a named image may be older.
@@ -98,7 +100,8 @@ fn apply(job: &Job<'_>) -> Result<(), Failure> {
     printed.split_once("error: ").map_or(Ok(()), |(_, reason)| Err(Failure::new(reason)))
 }
 
-/// Shows each change of the updater's status until `is_done`. The machine may be unreachable for `silence`.
+/// Prints each change of the updater's status until `is_done` returns true. Tolerates the machine being unreachable for
+/// up to `silence`.
 fn follow(job: &Job<'_>, silence: Duration, is_done: impl Fn(&Status) -> bool) -> Result<Status, Failure> {
     let name = &job.machine.record.name;
     let mut shown = String::new();

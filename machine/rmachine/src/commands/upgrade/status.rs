@@ -47,7 +47,8 @@ impl Updates {
         self.overview.holders.iter().any(|holder| holder.client.id == id)
     }
 
-    /// Returns notes on the holders of the restart lock, and rejections that no machine shows.
+    /// Returns a note for each holder of the restart lock, and for each rejected release that does not already appear
+    /// in a machine's status.
     pub(crate) fn notes(&self) -> Vec<String> {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let holders = self.overview.holders.iter().map(|holder| match (&holder.name, now.saturating_sub(holder.since) / 60) {

@@ -1,4 +1,5 @@
-//! Removes what looks like a secret from text. The replaced text never includes one of JSON's quotation marks.
+//! Removes anything that looks like a secret from text. A replacement never removes a quotation mark of JSON, so JSON
+//! stays valid.
 
 use std::sync::LazyLock;
 

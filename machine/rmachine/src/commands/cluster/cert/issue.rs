@@ -1,5 +1,5 @@
 //! `rmachine cluster cert issue`. A certificate is handed out only after a member has accepted it and the store has
-//! recorded it, so each one works and can be revoked.
+//! recorded it. Every certificate that a user gets therefore works and can be revoked.
 
 use std::error::Error;
 use std::path::PathBuf;
