@@ -1,7 +1,7 @@
-//! The page on fleetd's port, below `/dashboard/`. It costs nothing until a browser opens it.
+//! Serves the dashboard on fleetd's port, below `/dashboard/`. It uses no resources until a browser opens it.
 //!
-//! The page calls fleet's API directly, with the browser's certificate. Engines and keys are reached with the member's
-//! certificate, so only administrators may use them.
+//! The page calls fleet's API directly, with the browser's certificate. Requests for engines and for the store's keys
+//! are instead made with this member's certificate, so only administrators may send them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};

@@ -28,7 +28,8 @@ const PING: &str = "/discovery";
 /// the same `Arc`.
 #[derive(Clone, Default)]
 pub struct Topology {
-    /// The machines by id, which for a member is its fleet id. Members missing here are shown without their containers.
+    /// The machines by id. A cluster member's id is its fleet machine id. Members that are missing from this map are
+    /// still shown, but without their containers.
     pub machines: BTreeMap<String, Arc<Machine>>,
     /// The source of units and keys.
     pub cluster: Option<Arc<Cluster>>,
@@ -91,8 +92,8 @@ impl Cluster {
         self.name.is_empty()
     }
 
-    /// Sends a read request to one member. The request is never repeated at another member, because a slow answer
-    /// usually means a slow store, which all members share.
+    /// Sends a read request to one member. The request is never retried on another member, because a slow response
+    /// usually means that the store is slow, and all members use the same store.
     pub(crate) async fn get(&self, request: Request) -> Result<Response<Incoming>> {
         let index = self.find_member().await?;
         let response = self.fleet[index].call_fleet(request).await;

@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 
 use crate::Status;
 
-/// The owner of the machines. `machine` is a [`Machine::name`](crate::Machine::name). The methods may block.
+/// The workstation that owns the machines. In each method, `machine` is a [`Machine::name`](crate::Machine::name). The
+/// methods may block.
 pub trait Workstation: Send + Sync {
     /// How a browser here reaches the ports that containers on the machine publish.
     fn ports(&self, machine: &str) -> PortAccess;
@@ -62,6 +63,7 @@ impl PowerAction {
 pub enum PortAccess {
     /// Each port is reachable under its own number at this host name or address.
     Direct(String),
-    /// These ports of the machine are forwarded from these addresses. The others are closed.
+    /// Only the listed ports are reachable. Each entry holds a port of the machine and the address that is forwarded to
+    /// that port.
     Forwarded(Vec<(u16, SocketAddr)>),
 }

@@ -14,7 +14,8 @@ pub(crate) struct Awaited {
     hash: String,
     steady: Duration,
     running_since: Option<Instant>,
-    /// Whether the unit already ran with this content, and so need not be watched for an early exit.
+    /// Whether the unit has already run with this content, in which case there is no need to watch it for an early
+    /// exit.
     proven: bool,
     was_launched: bool,
     /// Whether the unit is expected to exit.

@@ -67,8 +67,8 @@ fn definition<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
     })
 }
 
-/// Returns whether a single-dash word is neither a long flag nor a group of short flags. clap would report only its
-/// first letter.
+/// Returns whether a word with a single dash is neither a long flag nor a group of short flags. The caller passes such
+/// a word to clap as a long flag, because clap's error would otherwise name only its first letter.
 fn is_misspelt(command: &Command, text: &str) -> bool {
     let letters = text.trim_start_matches('-');
     let is_known = |letter: char| command.get_arguments().any(|arg| arg.get_short() == Some(letter));

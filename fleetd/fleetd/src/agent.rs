@@ -84,7 +84,8 @@ impl<M: UnitManager> Agent<M> {
         }
     }
 
-    /// Runs the agent once the store's format is verified. A removed machine can never read the format.
+    /// Runs the agent once the store's format is verified. While it waits, it also stops this machine's units if the
+    /// machine turns out to have been removed, because a removed machine can never read the format.
     pub(crate) async fn run_checked(mut self, format: crate::format::FormatGate) {
         let mut interruption = None;
         while let Err(error) = format.check().await {
@@ -179,7 +180,8 @@ impl<M: UnitManager> Agent<M> {
         }
     }
 
-    /// Detects a restart of the unit manager, which then knows nothing of the earlier units.
+    /// Checks whether the unit manager has restarted, and so has forgotten the units that were loaded. If so, marks
+    /// those units in the ledger to be loaded again.
     async fn follow_manager(&mut self) {
         let Ok(Some(instance)) = self.manager.instance().await else { return };
         match self.ledger.set_manager(instance) {
@@ -465,7 +467,8 @@ impl<M: UnitManager> Agent<M> {
 /// The result of one pass over the machine's units.
 #[derive(Default)]
 struct Convergence {
-    /// Whether a unit is waiting for its previous machine, for its own stop, or to be resumed.
+    /// Whether any unit is still waiting: for its previous machine to release it, for its own stop to finish, or to be
+    /// started again after its dependencies.
     waits: bool,
     /// Some unit was started.
     started: bool,
@@ -505,7 +508,8 @@ impl Owned {
         }
     }
 
-    /// Returns the fence of a unit that should run here, or `None` if its assignment has changed since it was checked.
+    /// Returns the fence (the revision of the assignment) of a unit that should run here. Returns `None` if the
+    /// assignment has changed since [`Owned::is_still_elsewhere`] checked it.
     async fn fence(
         &mut self,
         registry: &Registry,

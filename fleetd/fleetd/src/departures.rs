@@ -1,8 +1,8 @@
-//! Tracks the machines that units have left, and on which they may still be stopping.
+//! Tracks the machines that units have left, and on which those units may still be stopping.
 //!
-//! A unit's assignment names the previous machine, which must release the unit before the new agent starts it. The
-//! schedule alone cannot identify that machine if the unit was briefly unassigned, was destroyed and submitted again,
-//! or moved twice.
+//! A unit's assignment names the unit's previous machine, and the new machine's agent waits until that machine has
+//! released the unit. This module remembers the previous machines, because the schedule no longer shows them if the
+//! unit was briefly unassigned, was destroyed and submitted again, or moved twice.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,8 +25,8 @@ impl Departures {
         self.by_unit.entry(unit.clone()).or_default().push((machine.to_owned(), Instant::now()));
     }
 
-    /// Makes each newly assigned unit wait for the earliest of its former machines that still reports the unit, and
-    /// records the machines that units leave in `moves`.
+    /// Amends `moves` so that each newly assigned unit waits for the earliest of its former machines that still reports
+    /// the unit. Also remembers the machine that each of these moves takes a unit from.
     pub(crate) async fn amend(
         &mut self,
         moves: &mut [Move],

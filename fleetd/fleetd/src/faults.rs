@@ -1,7 +1,8 @@
-//! Notices when this machine cannot run work: its disk has failed, or its unit manager is gone.
+//! Notices when this machine cannot run work because its disk has failed or its unit manager is gone.
 //!
-//! The machine then gives up its registration, and counts as lost until the fault ends. Schedulers of every release
-//! know how to handle a lost machine. As soon as it can, the agent stops the units that have moved elsewhere.
+//! The machine then gives up its registration, and counts as lost until the fault ends. The fault is signalled this way
+//! because schedulers of every release know how to handle a lost machine. As soon as it can, the agent stops the units
+//! that have moved elsewhere.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -65,8 +66,8 @@ pub(crate) async fn watch(faults: watch::Sender<Faults>, directories: Vec<PathBu
     }
 }
 
-/// Returns whether the error means that no manager is listening. A manager that is only slow or busy still runs its
-/// units.
+/// Returns whether the error means that no unit manager is listening. A unit manager that is merely slow or busy does
+/// not count as gone, because it still runs its units.
 fn is_gone(error: &ManagerError) -> bool {
     let ManagerError::Unreachable { source, .. } = error else { return false };
     matches!(source.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused)
@@ -83,7 +84,8 @@ fn failed_disk(directories: &[PathBuf]) -> Option<Problem> {
     Some(Problem::new("filesystem", cause, "`dmesg` shows them; restart the machine to check the disk"))
 }
 
-/// Runs `work` whenever no fault `prevents` it, and runs `withdraw` each time a fault interrupts it.
+/// Runs `work` as long as there is no fault for which `prevents` returns true. Each time such a fault interrupts
+/// `work`, runs `withdraw`, and starts `work` again once the fault has ended.
 pub(crate) async fn unless<W: Future<Output = ()>, C: Future<Output = ()>>(
     mut faults: watch::Receiver<Faults>,
     prevents: fn(&Faults) -> bool,

@@ -70,8 +70,9 @@ impl Checks {
         problems
     }
 
-    /// Checks that the advertised address still exists. Behind NAT no interface ever has it, so it counts as gone only
-    /// if an interface once had it, or if the machine now has a neighbouring address, as after a new DHCP lease.
+    /// Checks that this machine still has its advertised address. An address that is on no interface is not always a
+    /// problem, because that is normal behind NAT. It counts as lost only if an interface once had it, or if the
+    /// machine now has a neighbouring address, as happens after a new DHCP lease.
     fn address(&self, address: &str) -> Option<Problem> {
         let address: IpAddr = address.parse().ok()?;
         let mut local = self.local_address.lock().expect("no holder of this lock panics");

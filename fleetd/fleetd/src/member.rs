@@ -75,8 +75,8 @@ async fn hold(
     }
 }
 
-/// Waits until the store is restored to a state in which the machine's record is missing, or is attached to an old
-/// lease that will expire.
+/// Waits until a restore of the store has invalidated this machine's registration. That is the case if the machine's
+/// record is missing, or is attached to an old lease that will expire.
 async fn until_reverted(
     registry: &Registry,
     id: &str,

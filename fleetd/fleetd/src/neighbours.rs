@@ -1,5 +1,5 @@
-//! Asks other machines' daemons whether this machine was removed. The store rejects a revoked certificate without
-//! giving a reason.
+//! Asks other machines' daemons whether this machine was removed. The store cannot answer that, because it rejects a
+//! revoked certificate without giving a reason.
 
 use std::time::Duration;
 

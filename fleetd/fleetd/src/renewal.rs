@@ -1,8 +1,8 @@
-//! Renews this machine's certificate before it runs out, without a restart. Nodes that follow their swarm have
-//! `swarm::certificate` instead.
+//! Renews this machine's certificate before it expires, without a restart. Nodes whose certificates are managed by
+//! swarm mode use `swarm::certificate` instead.
 //!
-//! Only a certificate obtained by joining, and so stored in an [`Identity`] directory, is renewed. A manager signs for
-//! itself; a worker asks the managers.
+//! Only a certificate that was obtained by joining, and is therefore stored in an [`Identity`] directory, is renewed. A
+//! manager signs its own new certificate, and a worker requests one from the managers.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,11 +1,12 @@
 //! The cluster's scheduler, which runs while this machine is the leader. It applies changes to the view and writes the
-//! resulting moves. One loop places units and swarm tasks in turn, so that neither takes capacity that the other has
-//! just reserved. Both placements respect the capacity that nodes report for the cluster endpoint's containers.
+//! resulting moves. A single loop alternates between placing units and placing swarm tasks, so that neither takes
+//! capacity that the other has just reserved. Both also respect the capacity that nodes report as reserved for the
+//! cluster endpoint's containers.
 //!
-//! The scheduler's lease (3 s) expires before a machine's lease (5 s, renewed four times in that period) can. So if an
-//! outage of the store is long enough to expire a machine's lease, the scheduler has already lost its leadership, and
-//! the next scheduler waits for machines to return. That is why a kv outage moves no units. Changing one TTL without
-//! the other breaks this guarantee.
+//! The scheduler's lease lasts 3 s. A machine's lease lasts 5 s and is renewed four times in that period, so it always
+//! outlasts the scheduler's lease. If an outage of the store is long enough to expire a machine's lease, the scheduler
+//! has therefore already lost its leadership, and the next scheduler waits for machines to return. That is why a kv
+//! outage moves no units. Changing one TTL without the other breaks this guarantee.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,13 +20,15 @@ use crate::departures::Departures;
 use crate::metrics::Metrics;
 use crate::view::View;
 
-/// The TTL of the leader's lease, which is shorter than the minimum time left on a machine's lease. A dead leader is
-/// therefore replaced before its machine counts as lost, and an outage ends the leadership first.
+/// The TTL of the leader's lease. It is shorter than the minimum time left on a machine's lease. A dead leader is
+/// therefore replaced before its machine counts as lost, and a store outage ends the leadership before any machine's
+/// lease expires.
 const LEAD_TTL: Duration = Duration::from_secs(3);
 /// The longest TTL that [`longer_lead_ttl`] chooses. No unit is scheduled for this long after a leader has died.
 const MAX_LEAD_TTL: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(500);
-/// The window in which changes are batched. A batch of units costs a machine little more than a single unit.
+/// The window in which changes are batched. Batching saves work, because a machine handles a batch of units almost as
+/// cheaply as a single unit.
 const DEBOUNCE: Duration = Duration::from_millis(5);
 /// The longest that a change waits when changes arrive continuously.
 const LONGEST_DEBOUNCE: Duration = Duration::from_millis(500);
@@ -150,7 +153,8 @@ async fn schedule(
     }
 }
 
-/// The machines that are drained only for a restart. The reason for each drain is read once.
+/// Returns the machines that are being drained for a restart rather than by an operator. The reason for each drain is
+/// read from the store only once, and then cached in `view`.
 async fn restarting(registry: &Registry, view: &mut View) -> Result<BTreeSet<String>, RegistryError> {
     for machine in &view.draining {
         if !view.is_restart.contains_key(machine) {

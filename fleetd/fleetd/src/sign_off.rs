@@ -1,6 +1,6 @@
-//! Shuts down a daemon that is stopped for good. Other machines would start this machine's units while they still run
-//! here, so the daemon stops the units first and then deregisters the machine. A daemon that is restarted or killed
-//! leaves everything in place for its successor.
+//! Shuts down a daemon whose service is being stopped rather than restarted. The daemon stops this machine's units
+//! before it deregisters the machine, because other machines would otherwise start those units while they still run
+//! here. A daemon that is restarted or killed leaves everything in place for its successor.
 
 use std::time::Duration;
 
@@ -33,7 +33,8 @@ pub(crate) async fn if_stopped_for_good(config: &Config, session: &Session) {
     }
 }
 
-/// Deregisters this machine. A clone that was rejected for its duplicate id must not deregister the original machine.
+/// Deregisters this machine. Fails on a cloned machine that was rejected for its duplicate id, because the registration
+/// belongs to the original machine.
 async fn sign_off(config: &Config, session: &Session) -> Result<(), RegistryError> {
     if let Some(registered) = session.registry.machine(&config.machine_id).await? {
         registered.makes_room_for(&session.record.borrow())?;

@@ -1,5 +1,5 @@
-//! This machine's part of the cluster's CA: the certificate, and on managers the key. Together with the certificate
-//! presented to the store, it determines whether the machine is a worker.
+//! The files of the cluster's CA that this machine has: the CA certificate and, on managers, the CA key. These files
+//! and the machine's client certificate for the store determine whether the machine is a worker.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

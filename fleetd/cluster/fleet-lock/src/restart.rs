@@ -18,8 +18,8 @@ pub(crate) struct Restart {
     pub(crate) holder: Holder,
     /// The holder's address, if it is a machine of the cluster.
     pub(crate) address: Option<String>,
-    /// Whether the machine is drained on behalf of this restart, which then also ends the drain. False if an
-    /// administrator drained the machine.
+    /// Whether this restart begins and ends a drain of the machine. It is false if, for example, an administrator had
+    /// already drained the machine.
     pub(crate) drains: bool,
     /// The units that were active on the machine.
     units: Vec<String>,

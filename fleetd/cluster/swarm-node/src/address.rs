@@ -111,7 +111,8 @@ pub(crate) fn own_addresses() -> Result<Vec<IpAddr>> {
     Ok(interfaces()?.iter().map(|it| it.address).collect())
 }
 
-/// Returns the hint for an error when a manager cannot be reached from a local virtual machine.
+/// Returns a hint to append to the error when a manager cannot be reached. The hint is empty unless this host is a
+/// virtual machine behind NAT.
 #[must_use]
 pub fn advice() -> &'static str {
     if own_addresses().is_ok_and(|all| all.contains(&BEHIND_NAT)) {

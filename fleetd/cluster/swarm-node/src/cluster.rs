@@ -80,7 +80,8 @@ impl Cluster {
         self.put(MANAGERS, machine, &address).await
     }
 
-    /// Returns the id of the store member that each machine has claimed. Releases up to 0.4.0 make no claims.
+    /// Returns, for each machine, the id of the store member that the machine has recorded as its own. Releases up to
+    /// 0.4.0 do not record this.
     pub(crate) async fn claims(&self) -> Result<BTreeMap<String, u64>> {
         self.table(MEMBERS).await
     }
@@ -127,8 +128,8 @@ impl Cluster {
         Ok(stores)
     }
 
-    /// Returns the nodes' trust reports. A node reports only if it supports changes to its role, the root certificate
-    /// and autolock.
+    /// Returns each node's report of the root CAs that it trusts. Only nodes that support role changes, root rotation
+    /// and autolock write such a report.
     pub async fn reports(&self) -> Result<BTreeMap<String, TrustReport>> {
         self.table(REPORTS).await
     }
@@ -145,7 +146,8 @@ impl Cluster {
         Ok(self.client().txn(Txn::new().then(deletes)).await.map(drop)?)
     }
 
-    /// Notifies `changed` whenever the record or a public key may have changed. Runs until it is cancelled.
+    /// Notifies `changed` whenever the swarm's record or another store key under the public prefix may have changed.
+    /// Runs until it is cancelled.
     pub async fn watch(&self, changed: &watch::Sender<()>) {
         loop {
             if let Ok((_, mut watcher)) = self.client().read_and_watch(WatchOptions::prefix(PUBLIC)).await {

@@ -15,13 +15,13 @@ use tokio::sync::watch;
 
 use crate::kvd::Ports;
 
-/// The number of endpoints: the node's own member and six others. Six are enough because, with up to eleven managers,
-/// any six managers include at least one from every majority.
+/// The number of endpoints: the node's own member and six others. Six are enough to reach a working member as long as
+/// there is a quorum, because with up to eleven managers, any six include at least one member of every majority.
 const SLOTS: u16 = 7;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The delay after each refused connection, until a member has been reached for the first time. Without it, every
-/// caller would try all slots five times a second at boot, and take CPU time from the local member that is trying to
-/// start.
+/// The delay after each refused connection, which applies only until a member has been reached for the first time.
+/// Without this delay, every caller would try all slots five times a second at boot, and take CPU time from the local
+/// member that is trying to start.
 const STARTUP_DELAY: Duration = Duration::from_millis(100);
 
 /// Creates a client whose endpoints track the current values of `own` and `others`.

@@ -91,7 +91,7 @@ impl Record {
         Key::parse(&Key::of(own).open_text(DATA_KEY, &root.data_key)?).context("the data key is damaged")
     }
 
-    /// Returns the CAs of [`Record::roots`], of which there is at least one. `own` must be among them.
+    /// Returns the CAs of [`Record::roots`]. The list is never empty, and must include the caller's CA `own`.
     ///
     /// # Errors
     /// The CA `own` does not belong to this swarm.

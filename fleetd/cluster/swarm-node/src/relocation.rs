@@ -1,8 +1,8 @@
 //! Handles a host that loses its node's address, for example after a new DHCP lease.
 //!
 //! An address that was chosen automatically or by interface name is chosen again. An explicit address is kept, and its
-//! loss is reported. Detecting a loss requires a record of the addresses that the host once had, because a host behind
-//! NAT never has its advertised address.
+//! loss is reported. An address counts as lost only if a record shows that the host once had it, because a host behind
+//! NAT never has its advertised address on any interface.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;

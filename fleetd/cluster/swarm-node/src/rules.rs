@@ -14,15 +14,17 @@ use serde::{Deserialize, Serialize};
 
 /// The same rules that rmachine gives a new cluster.
 pub const RULES: &str = include_str!("../../../../machine/machine-core/src/store-rules.json");
-/// The key whose presence restricts the units that workers submit to running on workers.
+/// The store key that, if it exists, restricts units submitted by workers so that they run only on workers.
 pub const CONFINED_WORKERS: &str = "/_rmachine/cluster/confined-workers";
 /// A configuration line that only the store of an rmachine cluster has.
 pub(crate) const OF_A_CLUSTER: &str = "ETCD_TRUSTED_CA_FILE=/var/lib/fleet/tls/ca.pem";
 const RULES_VARIABLE: &str = "ETCD_CLIENT_CERT_RULES_FILE=";
 const SWARM_KEYS: &str = "/_rmachine/swarm/*";
-/// The keys that were restricted after swarm mode was added: Kubernetes' keys, and all future keys of rmachine.
+/// The key patterns that were closed to workers in releases after the one that added swarm mode. They cover Kubernetes'
+/// keys, and all keys that rmachine may add in the future.
 const LATER_KEYS: [&str; 3] = ["/registry/*", "compact_rev_key", "/_rmachine/*"];
-/// The keys of units. They are restricted because a unit runs as root on any machine, and so can read any secret.
+/// The patterns of the keys that hold units. They are closed to workers because a worker could otherwise submit a unit
+/// that runs as root on any machine and reads any secret.
 const UNIT_KEYS: [&str; 3] =
     ["/_coreos.com/fleet/unit/*", "/_coreos.com/fleet/global/*", "/_coreos.com/fleet/previous/*"];
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -51,7 +53,8 @@ impl Keys {
     }
 }
 
-/// Adds the rules of later releases to the configuration in `etc`, once. What an administrator added stays.
+/// Upgrades kvd's access rules in the directory `etc` by adding the rules that newer releases introduced, unless they
+/// are already present. Rules that an administrator added are preserved.
 ///
 /// # Errors
 /// Fails if a file cannot be read or written.

@@ -1,7 +1,7 @@
 //! Makes `$(rmachine ip NAME)` usable in `docker swarm init` and `join` on local QEMU machines.
 //!
-//! `rmachine ip` prints 127.0.0.1, where the workstation reaches a machine. Other machines reach it on rmachine's
-//! switch.
+//! `rmachine ip` prints 127.0.0.1, because that is where the workstation reaches a machine. Other machines must use the
+//! machine's address on rmachine's virtual switch instead, so this module translates the address.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -15,9 +15,10 @@ use crate::wire::EntryRequest;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Replaces 127.0.0.1 in a request on a local QEMU machine. An advertised address becomes the machine's address on the
-/// switch. A manager's address becomes the addresses of all neighbours that listen on its port, and the token's digest
-/// then selects the right swarm among them.
+/// Replaces the address 127.0.0.1 in a request, if this host is a local QEMU machine. As the advertised address,
+/// 127.0.0.1 becomes this machine's address on the virtual switch. As a manager's address, it becomes the addresses of
+/// all neighbours that listen on the given port. The digest in the join token then selects the right swarm among those
+/// neighbours.
 pub async fn translate(request: &mut EntryRequest) -> Result<()> {
     let Some(own) = address_on_switch(&own_addresses()?) else { return Ok(()) };
     for address in [&mut request.listen_addr, &mut request.advertise_addr, &mut request.data_path_addr] {

@@ -41,8 +41,8 @@ pub(crate) async fn addresses(client: &Client) -> Result<Vec<SocketAddr>> {
     Ok(client.members().await?.iter().filter(|it| !it.is_learner).filter_map(address).collect())
 }
 
-/// Adds a node without data as a learner, in place of any former member at its address. Returns its
-/// `--initial-cluster`.
+/// Adds a node without data to the store as a learner, replacing any former member at the node's address. Returns the
+/// value for the node's `--initial-cluster` flag.
 pub async fn add(client: &Client, id: &str, address: SocketAddr) -> Result<String> {
     let peer = ports(id, address).peers;
     let claims = Cluster(client.clone()).claims().await?;

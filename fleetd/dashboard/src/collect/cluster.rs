@@ -17,7 +17,8 @@ use crate::Cluster;
 use crate::endpoint::decode;
 use crate::observed::Observation;
 
-/// The ids of the registered machines, kept by the watch so that no poll has to read them.
+/// The ids of the registered machines. The registry watch keeps this set current, so that the polling tasks need not
+/// read it from the store.
 pub(super) type Registered = watch::Sender<BTreeSet<String>>;
 
 const KUBERNETES_INTERVAL: Duration = Duration::from_secs(5);
@@ -149,8 +150,9 @@ impl Collector {
     }
 }
 
-/// Reads the metadata that was set at run time. It is read separately because, although a snapshot merges it into the
-/// machine records, a machine that registers again writes a record without it.
+/// Reads the machine metadata that was set at run time. A snapshot has this metadata only merged into the machine
+/// records, so it would be lost when a machine registers again and its record is replaced. It is therefore read
+/// separately.
 async fn metadata(registry: &Registry) -> Result<Vec<Change>, RegistryError> {
     let pairs = registry.client().get_prefix(registry.keys().settings()).await?.kvs;
     let changes = pairs.iter().filter_map(|pair| match registry.keys().parse(&pair.key)? {

@@ -55,7 +55,7 @@ impl StoreLoad {
 }
 
 /// The pause between attempts at an expensive operation. The pause doubles after each failure, and is reset once an
-/// attempt has kept working for a while.
+/// attempt has run for a while without failing.
 pub(crate) struct Backoff {
     delay: Duration,
     started: Instant,
@@ -72,8 +72,8 @@ impl Backoff {
         self.started = Instant::now();
     }
 
-    /// Pauses after a failed read of the store. A read that failed during an outage is retried as soon as the outage
-    /// ends.
+    /// Pauses after a failed read of the store. If the store was responding promptly (`was_prompt`), the usual growing
+    /// pause applies. Otherwise the failure is blamed on an outage, and the read is retried as soon as the outage ends.
     pub(super) async fn wait_for(&mut self, store: &StoreLoad, was_prompt: bool) {
         if was_prompt {
             self.wait().await;

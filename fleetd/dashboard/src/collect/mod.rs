@@ -19,7 +19,8 @@ use crate::observed::Observation;
 use crate::{Cluster, Machine, Topology, Workstation};
 
 pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The maximum number of engines to follow. Each takes about three of a process's default 1,024 descriptors.
+/// The maximum number of engines to monitor. Each engine needs about three file descriptors, and a process has only
+/// 1,024 by default.
 const MAX_ENGINES: usize = 200;
 /// The path of the metrics history, which both engines and fleetd serve.
 const HISTORY: &str = "/metrics/history";

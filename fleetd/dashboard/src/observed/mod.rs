@@ -1,5 +1,5 @@
-//! The latest report from every source. A report is kept when its source fails, so that unreachable objects stay on the
-//! page.
+//! The latest report from every source. When a source fails, its last report is kept, so that unreachable objects stay
+//! on the page.
 
 mod fleet;
 
@@ -66,7 +66,8 @@ pub(crate) struct Observed {
 #[derive(Default)]
 pub(crate) struct Engine {
     pub(crate) connected: bool,
-    /// The reason why the engine does not answer. It is also `None` during the first attempt.
+    /// The reason why the engine does not answer. It is `None` if the engine answers, and also while the first attempt
+    /// to reach it is in progress.
     pub(crate) error: Option<String>,
     /// The time of the engine's last answer, if it no longer answers.
     pub(crate) last_seen: Option<Millis>,

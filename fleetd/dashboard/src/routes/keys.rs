@@ -96,7 +96,8 @@ pub(super) async fn list(store: &Client, uri: &Uri) -> Result<Reply> {
     Ok(reply::json(&Page { next: Some(hex::encode(from)), ..page }))
 }
 
-/// Streams one byte at once, and another whenever a key below the prefix changes.
+/// Streams a change notification for a key prefix. The response contains one byte immediately, and another byte
+/// whenever a key below the prefix changes.
 pub(super) async fn watch(store: &Client, uri: &Uri) -> Result<Reply> {
     let (key, range_end) = range_of(&bytes_parameter(uri, "prefix")?);
     let mut watcher = store.watch(WatchOptions { key, range_end, ..WatchOptions::default() }).await?;

@@ -47,8 +47,9 @@ fn find_roots<'a>(
     is_explained
 }
 
-/// Returns whether `cause` explains `effect`. A registered machine that is only short of disk space does not explain
-/// why a unit waits.
+/// Returns whether the problem of the row `cause` explains the problem of the row `effect`. A machine counts as a cause
+/// only if it is absent, or if it has failed and `effect` is a store member. For example, a machine that is merely
+/// short of disk space does not explain why a unit waits.
 fn explains(cause: &Row, effect: &Row) -> bool {
     cause.kind != Kind::Machine
         || cause.traits.contains(&"absent")

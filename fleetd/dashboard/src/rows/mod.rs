@@ -140,7 +140,8 @@ pub(crate) struct Row {
     pub(crate) name: String,
     #[serde(flatten)]
     pub(crate) status: Status,
-    /// The ids of the row's machines, worst state first. For a service, this is the manager to query.
+    /// The ids of the machines that the row's object is on, worst state first. For a service, the list instead holds
+    /// the manager to query about the service.
     pub(crate) on: Vec<String>,
     /// The id of the parent row.
     #[serde(skip_serializing_if = "Option::is_none")]

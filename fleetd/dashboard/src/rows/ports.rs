@@ -22,7 +22,8 @@ pub(super) struct Port {
     pub(super) url: Option<String>,
 }
 
-/// Returns how a machine's ports are reached. On a member, this is the machine's advertised address.
+/// Returns how a browser reaches a machine's ports. If the dashboard runs on a cluster member, they are reached at the
+/// machine's advertised address.
 pub(super) fn access(observed: &Observed, machine: &str) -> PortAccess {
     let is_inside = observed.topology.cluster.as_ref().is_some_and(|it| it.is_inside());
     let advertised = observed.fleet.machines.get(machine).map(|it| &it.public_ip);

@@ -25,9 +25,11 @@ pub struct Scaler {
     readings: BTreeMap<String, Reading>,
     /// When each number of instances was last needed, within the delay.
     needed_at: BTreeMap<u32, Duration>,
-    /// The number of instances that the previous round needed, unless that round scaled.
+    /// The number of instances that the previous round found to be needed, or 0 if that round changed the number of
+    /// instances.
     needed_before: u32,
-    /// The number of instances after the previous round. A different number means that a user changed it.
+    /// The number of instances after the previous round. If the next round finds a different number, a user has scaled
+    /// in between.
     expected: Option<u32>,
     troubled_rounds: u32,
 }

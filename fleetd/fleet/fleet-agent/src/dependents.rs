@@ -32,15 +32,15 @@ impl<'a> Dependents<'a> {
         Self::by_settings(&PULLING, &PULLED_BY, units)
     }
 
-    /// Reads the dependencies that make one unit's start wait for another unit's start, because the first unit triggers
-    /// the second or is ordered after it.
+    /// Collects the dependencies under which one unit's start waits for another unit's start. A unit waits for the
+    /// units that it pulls in, and for the units that it is ordered after.
     pub fn waiting(units: impl IntoIterator<Item = (&'a UnitName, &'a UnitOptions)>) -> Self {
         let inverse = [&PULLED_BY[..], &[("Unit", "Before")]].concat();
         Self::by_settings(&[&PULLING[..], &["After"]].concat(), &inverse, units)
     }
 
-    /// Reads the dependencies in the given settings. `inverse` lists the sections and settings that declare them in the
-    /// opposite direction.
+    /// Collects the dependencies that the given `settings` declare, in which a unit names the units that it depends on.
+    /// `inverse` lists the sections and settings in which a unit instead names the units that depend on it.
     fn by_settings(
         settings: &[&str],
         inverse: &[(&str, &str)],

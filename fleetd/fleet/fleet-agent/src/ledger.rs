@@ -19,10 +19,11 @@ const MANAGER_FILE: &str = "ledger.manager";
 pub struct Ledger {
     path: PathBuf,
     units: BTreeMap<UnitName, Loaded>,
-    /// The units that were stopped because other units stopped. Each maps to those other units that have not been
-    /// started again yet.
+    /// The units that were stopped because units that they depend on stopped. Each entry lists those dependencies that
+    /// have not been started again yet.
     interrupted: BTreeMap<UnitName, BTreeSet<String>>,
-    /// The ordering of each unit. It is kept here because the store no longer has the text of a departing unit.
+    /// The `After=` and `Before=` ordering of each unit. It is recorded here because it is needed to stop a unit that
+    /// is leaving this machine, when the store no longer provides that unit's text.
     orders: BTreeMap<UnitName, Order>,
     revived: BTreeSet<UnitName>,
     /// The instance of the unit manager that has the units.
@@ -164,8 +165,9 @@ impl Ledger {
 
     /// Records that a unit's start is about to be requested.
     ///
-    /// Until [`Self::set`] confirms the start, the unit counts as both launched and resumable. A restarted daemon
-    /// cannot know whether the request arrived, so it must either repeat the request or stop the unit.
+    /// Until [`Self::set`] confirms the start, the unit counts both as launched and as still needing a start. If the
+    /// daemon restarts in between, it cannot know whether the request arrived. This record makes it either repeat the
+    /// request or, if the unit should no longer run, stop the unit.
     ///
     /// # Errors
     /// Fails if the file cannot be written.
@@ -189,8 +191,9 @@ impl Ledger {
         self.write()
     }
 
-    /// Records that a unit that is loaded but not launched was started again, because it was running before an update.
-    /// Unless the unit is a job, it should keep running, so a rollback must also start it if it has exited.
+    /// Records that the agent has restarted a unit whose target state is only `loaded`, because the unit was running
+    /// before an update. The record lets a rollback start the unit again even if the new version has exited. Jobs are
+    /// not recorded, since they are expected to exit.
     ///
     /// # Errors
     /// Fails if the file cannot be written.
@@ -205,7 +208,7 @@ impl Ledger {
         self.revived.contains(name)
     }
 
-    /// Returns whether the unit is waiting to restart after the units that interrupted it.
+    /// Returns whether the unit was stopped together with its dependencies, and is waiting to be started again.
     #[must_use]
     pub fn is_interrupted(&self, name: &UnitName) -> bool {
         self.interrupted.contains_key(name)

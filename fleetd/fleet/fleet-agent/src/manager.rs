@@ -54,8 +54,8 @@ pub trait UnitManager: Send {
     /// Stops a unit and removes its file; returns when it has stopped.
     fn unload(&mut self, name: &UnitName) -> impl Future<Output = Result<(), ManagerError>> + Send;
 
-    /// Requests a start. `fence` grows each time the unit is assigned to a machine. If two machines run the unit, the
-    /// one with the lower fence is stale. Global units have the fence 0.
+    /// Requests the start of a unit. `fence` is a fencing token that grows each time the unit is assigned to a machine,
+    /// so if two machines run the unit, the copy with the lower fence is stale. Global units have the fence 0.
     fn start(&mut self, name: &UnitName, fence: i64)
     -> impl Future<Output = Result<(), ManagerError>> + Send;
 

@@ -25,7 +25,7 @@ pub struct Autoscaler {
     pub policy: BTreeMap<String, String>,
     /// The requested number of instances.
     pub instances: u32,
-    /// The latest mean load per instance. Only the leader knows it; it is not stored.
+    /// The latest mean load per instance. It is not written to the store, so only the leader knows it.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub usage: String,
     /// What an operator should look at; empty if all is well.

@@ -23,7 +23,7 @@ use crate::round::{Job, Round};
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 const INVALID_POLICY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The latest load by the name of its template or service; known on the leader only.
+/// The latest load of each autoscaled template or service, by name. Only the leader has this data.
 pub type Usage = watch::Sender<BTreeMap<String, String>>;
 
 /// Runs until it is cancelled. Without `control` only templates are scaled.
@@ -87,7 +87,8 @@ impl State {
         }
     }
 
-    /// Makes the jobs match the policies, and returns the ids of records that have no service any more.
+    /// Updates the autoscaling jobs to match the current policies. Returns the ids of the stored records whose service
+    /// no longer exists or is no longer autoscaled.
     fn refresh(&mut self, services: Option<BTreeMap<String, Settings>>) -> Vec<String> {
         let templates = self.records.iter().filter(|(_, record)| record.autoscaler.kind == Kind::Template);
         let templates = templates.map(|(id, record)| (id, Kind::Template, &record.autoscaler.policy));

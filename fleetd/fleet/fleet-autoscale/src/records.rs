@@ -44,7 +44,7 @@ pub async fn list(registry: &Registry) -> Result<Vec<Autoscaler>, Error> {
     Ok(all)
 }
 
-/// Gives a template a policy, in place of any that it had. Its earlier steps are kept.
+/// Sets a template's autoscaling policy, replacing any existing policy. The recorded history of scaling steps is kept.
 pub async fn set(registry: &Registry, template: &str, policy: Settings) -> Result<(), Error> {
     Policy::parse(&policy)?;
     let name = crate::template::name(template)?;

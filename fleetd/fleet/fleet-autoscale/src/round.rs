@@ -137,7 +137,8 @@ impl<M: Machines> Round<'_, M> {
 }
 
 impl Job {
-    /// Skips a round, so that time without measurements does not count towards the delay before scaling down.
+    /// Skips a round and resets the scaler, so that time without measurements does not count towards the delay before
+    /// scaling down.
     pub(crate) fn pause(&mut self, usage: &str) {
         usage.clone_into(&mut self.usage);
         if let Ok(scaler) = &mut self.scaler {

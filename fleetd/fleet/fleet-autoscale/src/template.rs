@@ -26,8 +26,8 @@ pub(crate) struct Template<'a> {
     name: UnitName,
     unit: &'a StoredUnit,
     snapshot: &'a Snapshot,
-    /// The instances and their machines. Scaling down removes from the end: first those not running, then the highest
-    /// numbers.
+    /// The instances and their machines, sorted so that scaling down can remove from the end. Instances that are not
+    /// running are removed first, and then the instances with the highest numbers.
     instances: Vec<(&'a UnitName, Option<&'a String>)>,
 }
 

@@ -41,7 +41,8 @@ impl Client {
         self.call(request.with_body(serde_json::to_vec(unit)?)).await.map(drop)
     }
 
-    /// Replaces a unit without saving the replaced content as its previous version. An older fleetd saves it anyway.
+    /// Replaces a unit without saving the replaced content as the unit's previous version. An older fleetd does not
+    /// support this, and saves the replaced content anyway.
     pub async fn roll_back(&self, unit: &Unit) -> Result<(), Error> {
         let request = Request::new(Method::PUT, &format!("/units/{}?rollback=true", unit.name));
         self.call(request.with_body(serde_json::to_vec(unit)?)).await.map(drop)

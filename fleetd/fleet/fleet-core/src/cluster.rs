@@ -40,11 +40,12 @@ impl MachineEntry {
 pub(crate) struct UnitEntry {
     pub(crate) spec: UnitSpec,
     pub(crate) slot: Option<Slot>,
-    /// The machine that the store assigns the unit to, if that machine is not in the cluster.
+    /// The machine to which the store still assigns the unit, if that machine is no longer in the cluster.
     pub(crate) lost_machine: Option<MachineId>,
 }
 
-/// What the scheduler knows. Feed it every change; [`crate::reconcile`] returns what to do about them.
+/// The scheduler's knowledge of the cluster. The caller must apply every change to it, and then call
+/// [`crate::reconcile`] to get the resulting actions.
 #[derive(Debug, Default)]
 pub struct Cluster {
     pub(crate) slots: Vec<Option<MachineEntry>>,

@@ -28,7 +28,7 @@ pub enum Obstacle {
     PeerUnscheduled(String),
     /// `MachineID` names a machine that is not in the cluster.
     MachineGone(String),
-    /// This unit and an already placed unit replace each other. The placed unit stays.
+    /// This unit and an already placed unit each name the other in `Replaces=`. The placed unit stays.
     Rival(String),
 }
 

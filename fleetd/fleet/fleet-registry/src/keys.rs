@@ -138,7 +138,8 @@ impl Keys {
         format!("{}join/revoked/", self.prefix)
     }
 
-    /// Returns the key that exists while all valid certificates of a machine are known to be worker certificates.
+    /// Returns the name of a machine's marker key. The key exists as long as all of that machine's valid certificates
+    /// are known to be worker certificates.
     pub(crate) fn only_worker(&self, id: &str) -> String {
         format!("{}join/only-worker/{id}", self.prefix)
     }

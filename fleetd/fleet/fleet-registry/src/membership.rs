@@ -63,7 +63,8 @@ impl Registry {
         Ok(pair.and_then(|pair| Some((read(&pair)?, pair.mod_revision))))
     }
 
-    /// Uses an invitation up; returns false if another writer was faster.
+    /// Consumes an invitation, so that it cannot be used again. Returns false if another writer changed or consumed it
+    /// first.
     ///
     /// # Errors
     /// Fails if the store does not answer.
@@ -127,8 +128,8 @@ impl Registry {
         Ok(self.client.get(self.keys.text(&Key::Machine(id.to_owned()))).await?.as_ref().and_then(read))
     }
 
-    /// Returns whether the store's rules forbid this client to change units. The probe deletes the empty name, which no
-    /// unit has.
+    /// Returns whether the store's rules forbid this client to change units. It finds out by trying to delete the unit
+    /// with the empty name, which cannot exist.
     pub async fn units_are_closed(&self) -> bool {
         match self.client.delete(self.keys.units()).await {
             Err(kv_client::Error::Etcd(kind)) => kind == ErrorKind::PermissionDenied,
@@ -161,9 +162,10 @@ impl Registry {
         self.put_member(&Member { certificates, ..member }.holding(issued, now), false).await.map(drop)
     }
 
-    /// Revokes a worker's earlier certificates once it has presented its newest certificate, unless they are known to
-    /// be worker certificates too. They cannot be revoked at the time of a demotion, because the machine needs its
-    /// manager certificate to request its worker certificate.
+    /// Revokes the manager certificates of a demoted machine, once the machine has presented its newest certificate as
+    /// a worker. All earlier certificates are revoked, unless they are known to be worker certificates. This cannot be
+    /// done at the time of the demotion, because the machine needs its manager certificate to request its worker
+    /// certificate.
     ///
     /// # Errors
     /// The store does not answer, or every attempt conflicts with a renewal.

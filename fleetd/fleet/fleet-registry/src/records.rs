@@ -87,11 +87,12 @@ impl MachineRecord {
         !self.boot.is_empty() && !other.boot.is_empty() && self.boot != other.boot
     }
 
-    /// Checks that the record `own` may replace this existing registration, which has the same id.
+    /// Checks that the new record `own` may replace `self`, an existing registration with the same machine id.
     ///
     /// # Errors
-    /// The existing registration belongs to another boot. If it has the same address and name, it is the machine's own
-    /// record from before a power loss, which remains until its lease expires.
+    /// The existing registration belongs to another boot. The error is [`RegistryError::Restarted`] if it has the same
+    /// address and name, since it is then this machine's own record from before a power loss, which remains until its
+    /// lease expires. Otherwise the error is [`RegistryError::Twin`].
     pub fn makes_room_for(&self, own: &Self) -> Result<(), RegistryError> {
         if !self.is_twin_of(own) {
             return Ok(());

@@ -173,8 +173,8 @@ impl Registry {
         self.change_unit(name, Expects::Something, |old| old.map(|_| None).ok_or(RegistryError::NoUnit)).await
     }
 
-    /// Changes a unit by compare-and-swap. If the caller `expects` a new unit, which is the common case, the first read
-    /// is skipped.
+    /// Changes a unit by compare-and-swap. If `expects` says that the unit is new, which is the common case, the first
+    /// attempt skips reading the unit.
     async fn change_unit(
         &self,
         name: &UnitName,

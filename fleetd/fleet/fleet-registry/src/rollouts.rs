@@ -1,4 +1,5 @@
-//! The records of rolling updates. The caller defines their content, and each changes by compare-and-swap.
+//! Stores the records of rolling updates. The caller defines the content of a record, and every write is a
+//! compare-and-swap.
 
 use fleet_unit::{UnitName, UnitOptions};
 use kv_client::{Txn, compare, op};

@@ -45,8 +45,9 @@ pub struct ChangeWatch {
 }
 
 impl Registry {
-    /// Returns everything that [`Registry::watch_all`] covers, as changes to an empty cluster. Unlike a snapshot, this
-    /// keeps run-time metadata separate from the machine records, which later changes replace.
+    /// Returns everything that [`Registry::watch_all`] covers, as a list of changes to an empty cluster. Unlike a
+    /// snapshot, this keeps run-time metadata separate from the machine records, so that the metadata survives when a
+    /// later change replaces a record.
     ///
     /// # Errors
     /// Fails if the store does not answer.

@@ -37,8 +37,8 @@ pub struct Figures {
     pub storm_s: f64,
     /// The seconds from losing the leading scheduler until a unit submitted at that moment runs.
     pub leader_loss_s: f64,
-    /// The number of units started while still running on a machine that was too slow to keep its lease. It is zero on
-    /// a host with enough capacity.
+    /// The number of units that were started on one machine while they still ran on another machine, which had been too
+    /// slow to renew its lease. It is zero if the simulation's host has enough capacity.
     pub overlaps: usize,
 }
 

@@ -30,8 +30,8 @@ pub(crate) fn required(options: &UnitOptions) -> Option<String> {
     }
 }
 
-/// Returns whether the conditions can hold on `architecture`. All plain conditions must hold, and at least one `|`
-/// condition. An empty condition resets the list.
+/// Returns whether the unit's conditions can hold on `architecture`. All plain conditions must hold, and so must at
+/// least one of the conditions prefixed with `|`, if there are any. An empty condition resets the list.
 fn may_hold(options: &UnitOptions, kind: &str, architecture: &str) -> bool {
     let mut all = true;
     let mut any = None;

@@ -210,7 +210,8 @@ mod tests {
         }
     }
 
-    /// A real unit had an empty value substituted into its template. As in fleet, it still runs.
+    /// Tests that, as in fleet, a requirement without a value does not keep a unit from running. This happens in real
+    /// units when an empty value is substituted into a template.
     #[test]
     fn a_key_without_a_value_demands_nothing() {
         for line in ["ip=", "\"ip=\"", "ram>=", "zone!=", "zone=="] {

@@ -15,8 +15,8 @@ use crate::start::Start;
 const STEADY: Duration = Duration::from_secs(2);
 /// How long a dependent that was down before an update gets to return.
 const RECOVERY: Duration = Duration::from_secs(10);
-/// The maximum number of recorded neighbours. A global unit has neighbours on every machine, but the record must fit
-/// into a transaction.
+/// The maximum number of neighbouring units that a check records. The limit is needed because a global unit has
+/// neighbours on every machine, but the record must fit into one transaction.
 const MAX_NEIGHBOURS: usize = 1000;
 
 /// A record of what was running before a unit was changed, against which the result of the change is checked.

@@ -13,8 +13,8 @@ use crate::{Check, Timers};
 
 const MAX_WARNINGS: usize = 100;
 
-/// The stored state of a rolling update. It deploys the stored template's content, so it stops if anything else
-/// replaces the template.
+/// The stored state of a rolling update. The rollout deploys the content of the stored template, so it stops if another
+/// writer replaces that template.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -51,7 +51,8 @@ pub struct Replacement {
     pub name: UnitName,
     /// The new content.
     pub options: UnitOptions,
-    /// Whether the stored previous version is kept, because the replaced content is not worth rolling back to.
+    /// Whether to keep the unit's stored previous version instead of overwriting it with the replaced content. This is
+    /// set if the replaced content is not worth rolling back to.
     pub keeps_previous: bool,
 }
 
@@ -208,7 +209,8 @@ impl Rollout {
     }
 }
 
-/// Adapts a check for a repeated update, so that the failure of an unrelated neighbour does not stop it again.
+/// Adapts a check for an update that the user has repeated, so that the failure of an unrelated neighbouring unit does
+/// not stop the update a second time.
 fn repeated(mut check: Check) -> Check {
     check.is_repeated = true;
     check.watched.clear();

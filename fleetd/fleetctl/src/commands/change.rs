@@ -24,11 +24,11 @@ const ATTEMPT: Duration = Duration::from_millis(500);
 const REPORT_AFTER: Duration = Duration::from_secs(2);
 /// How long a service must keep running for its start to count as successful.
 const STEADY: Duration = Duration::from_millis(500);
-/// How long to wait for a unit's first result, which equals systemd's start timeout. A unit without a timeout may take
-/// longer, and then counts as launched, as in fleet.
+/// How long to wait for a started unit to run, finish or fail. This equals systemd's default start timeout. A unit that
+/// has no start timeout may still be starting after this time. As in fleet, it then counts as launched.
 const RESULT_LIMIT: Duration = Duration::from_secs(90);
-/// How long a restart waits for all machines to stop a global unit. An unresponsive machine keeps the unit down on all
-/// other machines for this long.
+/// How long a restart waits for all machines to stop a global unit. If one machine does not respond, the unit stays
+/// down on all other machines for this long.
 const GLOBAL_STOP_LIMIT: Duration = Duration::from_secs(15);
 
 const BUSY: &str = "a filesystem stays mounted while a process uses it";
@@ -110,8 +110,8 @@ fn refuse_signing(args: &SubmittingUnits) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Returns the states in which `--replace` may replace a unit. These are the states up to the command's own `target`,
-/// in the order inactive, loaded, launched.
+/// Returns the states in which `--replace` may replace a unit, or `None` without that flag. They are the command's own
+/// `target` state and the states before it, in the order inactive, loaded, launched.
 fn replaceable(args: &SubmittingUnits, target: TargetState) -> Option<&'static [TargetState]> {
     let states: &[TargetState] = match target {
         TargetState::Inactive => &[TargetState::Inactive],
@@ -176,8 +176,8 @@ async fn warn_if_mounted(client: &Client, name: &str) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Warns if a unit is running without having been launched. As in fleet, machines stop only launched units, so such a
-/// unit keeps running.
+/// Warns if a unit is running although it was never launched through fleet. As in fleet, machines stop only launched
+/// units, so the command will not stop such a unit.
 async fn warn_if_started_otherwise(client: &Client, name: &str, action: &str) -> Result<(), CliError> {
     let runs = |state: &UnitState| {
         ["active", "activating", "reloading"].contains(&state.systemd_active_state.as_str())
@@ -282,7 +282,8 @@ async fn stop_and_launch(client: &Client, unit: &Unit, blocking: &Blocking) -> R
     Ok(outcome)
 }
 
-/// Waits until all machines have begun to stop a global unit, and names those that do not.
+/// Waits until all machines have begun to stop a global unit, and returns whether they have. Prints the names of any
+/// machines that have not.
 async fn stops_everywhere(client: &Client, name: &str) -> bool {
     let began = Instant::now();
     loop {
@@ -332,8 +333,8 @@ pub(crate) async fn destroy(client: &Client, args: &Units) -> Result<u8, CliErro
     Ok(code)
 }
 
-/// Returns the named units that exist, or `None` if there is nothing to do. As in fleet, an unknown name is not an
-/// error, since it is already in the desired state.
+/// Returns those of the named units that exist, or `None` if there is nothing to do. As in fleet, an unknown name is
+/// not an error, since a unit that does not exist needs no stopping or removal.
 async fn found(client: &Client, args: &[String]) -> Result<Option<Vec<Unit>>, CliError> {
     let mut units = Vec::new();
     for arg in given(args) {
@@ -453,8 +454,8 @@ async fn wait_for_all(
     }
 }
 
-/// Warns about global units that have already failed. As in fleet, the command does not wait for global units, but most
-/// mistakes make a unit fail immediately.
+/// Warns about global units that have already failed. As in fleet, the command does not wait for global units. A single
+/// check is still useful, because most mistakes make a unit fail immediately.
 async fn warn_of_failed_globals(client: &Client, units: &[Unit]) {
     let first_results = tokio::time::Instant::now() + STEADY * 2;
     for unit in units.iter().filter(|unit| is_global(unit)) {

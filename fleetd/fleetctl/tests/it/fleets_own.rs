@@ -26,8 +26,8 @@ fn with<'a>(first: &[&'a str], rest: &'a [String]) -> Vec<&'a str> {
     first.iter().copied().chain(rest.iter().map(String::as_str)).collect()
 }
 
-/// TestUnitSubmit, TestUnitLoad, TestUnitStart: a batch is created from the template's file, undone and created again,
-/// without any `Error` in the output.
+/// Corresponds to fleet's TestUnitSubmit, TestUnitLoad and TestUnitStart. A batch of instances is created from the
+/// template's file, removed and created again, without any `Error` in the output.
 #[test]
 fn batches_are_made_undone_and_made_again() {
     let Some(world) = World::start() else { return };
@@ -107,7 +107,8 @@ fn contents_come_back_and_lists_are_in_order() {
     assert_eq!(listed.lines().collect::<Vec<_>>(), units);
 }
 
-/// TestRunStopUnits and similar tests: unknown names among existing units are not an error.
+/// Corresponds to fleet's TestRunStopUnits and similar tests. A command succeeds even if some of the named units do not
+/// exist.
 #[test]
 fn some_of_the_named_units_may_not_be_there() {
     let Some(world) = World::start() else { return };

@@ -1,4 +1,4 @@
-//! Applies a person's role to each request of the Docker API, and records changes and refusals.
+//! Checks each Docker API request against the user's role, and records changes and denied requests in the audit log.
 
 use std::sync::Arc;
 
@@ -60,8 +60,8 @@ fn segments(path: &str) -> Vec<&str> {
     path.split('/').skip(1).collect()
 }
 
-/// Describes a request for the log, adding the name of its object, which clients often give only in the body or as an
-/// id.
+/// Describes a request for the audit log. The description includes the name of the request's object, because the path
+/// often lacks that name or has only an id.
 pub(crate) fn describe(node: &Node, method: &str, path: &str, body: &[u8]) -> String {
     let name = match segments(path)[..] {
         ["services" | "networks" | "secrets" | "configs" | "volumes", "create"] => {

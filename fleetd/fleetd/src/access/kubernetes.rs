@@ -1,7 +1,8 @@
 //! Serves the Kubernetes API to users, under `/kubernetes` on a manager's port.
 //!
-//! Kubernetes can neither revoke a certificate nor end a watch, so users get none of its certificates. fleetd passes their
-//! requests to this machine's API server as its authenticating proxy, and RBAC and Pod Security decide them.
+//! Users get no Kubernetes certificates, because Kubernetes could neither revoke such a certificate nor end a removed
+//! user's watches. Instead, fleetd acts as an authenticating proxy and passes the users' requests to this machine's API
+//! server, where RBAC and Pod Security authorize them.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -159,7 +160,8 @@ async fn prepare(prepared: &Prepared, user: &NewUser) -> Result<Result<(), Strin
     Ok(Ok(()))
 }
 
-/// Adds the images of all workloads outside the namespaces of the role `deploy`.
+/// Adds to `protected` the images of all Kubernetes workloads, except the workloads in namespaces that belong to users
+/// with the role `deploy`.
 pub(crate) async fn protect_images(api: &Api, protected: &mut Protected) -> Result<()> {
     const WORKLOADS: [&str; 6] = [
         "/api/v1/pods",

@@ -1,8 +1,8 @@
 //! Maintains this machine's copy of the cluster's users. `access-core` makes the access decisions, and `api::users`
 //! serves the routes.
 //!
-//! Requests are decided from a copy in memory, which is also on disk. So they cost no call to the store, and without a
-//! quorum an administrator still gets in, while a removed one does not.
+//! Requests are authorized against a copy in memory, which is also saved on disk. Authorization therefore needs no call
+//! to the store. Even without a quorum, current administrators are accepted and removed administrators are rejected.
 
 pub(crate) mod audit;
 pub(crate) mod docker;
@@ -161,7 +161,7 @@ impl Api {
         self.identity().map(|identity| identity.roots.to_vec()).unwrap_or_default()
     }
 
-    /// Reads the store's document into this machine's copy, and returns it with its revision.
+    /// Reads the user list from the store and updates this machine's copy. Returns the list and its revision.
     pub(crate) async fn read_users(&self) -> Result<(Users, i64)> {
         let Some(pair) = self.registry.client().get(KEY).await? else { return Ok((Users::default(), 0)) };
         let stored: Users =
@@ -233,7 +233,8 @@ impl Drop for Keeper {
     }
 }
 
-/// Follows the store, and writes files and the audit log, until it is cancelled.
+/// Keeps this machine's user list, and the files derived from it, in sync with the store. Also writes the audit log.
+/// Runs until it is cancelled.
 pub(crate) async fn keep(api: Api) {
     let keeper = Keeper { api };
     let api = &keeper.api;

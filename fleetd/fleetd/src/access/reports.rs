@@ -1,7 +1,8 @@
 //! Adds the users' ssh logins and store requests, which other programs serve, to the audit log.
 //!
-//! kvd and our ssh server send a datagram of four lines: user, address, action and refusal. OpenSSH's logins are read from
-//! systemd's journal. Neither waits for fleetd, so what happens while it is down is only in the journal.
+//! kvd and our ssh server report each event in a datagram of four lines: the user, the address, the action, and the
+//! reason if it was denied. OpenSSH's logins are read from systemd's journal. None of these programs waits for fleetd,
+//! so events that happen while fleetd is down appear only in the journal.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -20,7 +21,8 @@ use crate::api::Api;
 
 const SOCKET: &str = "/run/fleet-audit.sock";
 const LONGEST_REPORT: usize = 2048;
-/// The socket by which systemd's journal is detected. Our image has neither that journal nor OpenSSH.
+/// The socket whose existence shows that systemd's journal is running. Our own image lacks this socket, but it also has
+/// no OpenSSH whose logins would need to be read.
 const SYSLOG_SOCKET: &str = "/run/systemd/journal/dev-log";
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 

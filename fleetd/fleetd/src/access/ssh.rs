@@ -1,4 +1,5 @@
-//! Keeps the administrators' keys in `authorized_keys`, so that their ssh depends on neither fleetd nor the store.
+//! Keeps the administrators' keys in `authorized_keys`, so that they can log in by ssh even when fleetd or the store is
+//! down.
 
 use std::fs::{self, DirBuilder};
 use std::io::{ErrorKind, Write as _};
@@ -56,8 +57,8 @@ fn update(account: &Account, users: &Users, roots: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Ends all OpenSSH connections of an account, because OpenSSH neither rechecks a key nor shows which key opened a
-/// connection. Servers in containers are left alone.
+/// Ends all OpenSSH connections of an account. This is the only way to cut off a removed key, because OpenSSH neither
+/// rechecks a key nor shows which key opened a connection. OpenSSH servers in containers are left alone.
 fn end_openssh_sessions(account: &str) -> Result<()> {
     let own = namespaces(Path::new("/proc/self"));
     for process in fs::read_dir("/proc")?.flatten() {

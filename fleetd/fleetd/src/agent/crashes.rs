@@ -1,4 +1,5 @@
-//! Notices services that crash and restart. With the default `RestartSec=` their state says `active` nearly all the time.
+//! Detects services that keep crashing and restarting. Their state alone does not show this, because with the default
+//! `RestartSec=` they are `active` nearly all the time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +9,8 @@ use fleet_registry::StateRecord;
 use fleet_unit::UnitName;
 use tokio::time::Instant;
 
-/// How long a service is watched after a start or a crash. Each check costs a request.
+/// How long a service's restart count is polled after a start or a crash. The time is limited because each poll costs a
+/// request to the unit manager.
 const PROBATION: Duration = Duration::from_secs(10);
 
 /// The crash history of the launched services.

@@ -1,6 +1,7 @@
 //! Waits for units to stop without blocking the agent, and records which other units stop with them.
 //!
-//! The agent must keep publishing states meanwhile, because a unit's next machine starts it as soon as its state is gone.
+//! The agent must keep publishing states during the wait, because a moved unit's next machine starts the unit only once
+//! this machine no longer reports a state for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -80,8 +81,9 @@ impl<M: UnitManager> Agent<M> {
         tasks
     }
 
-    /// Records a unit's dependents in the ledger, because the supervisor stops them with the unit but does not start
-    /// them with it. This includes dependents that could not start because they arrived before the unit.
+    /// Records in the ledger which dependent units must be started again later. This is needed because the supervisor
+    /// stops dependents together with a unit, but does not start them together with it. Dependents that failed to start
+    /// because they arrived on this machine before the unit are recorded too.
     async fn note_interrupted(
         &mut self,
         tasks: &[Task],
@@ -167,8 +169,9 @@ impl<M: UnitManager> Agent<M> {
         }
     }
 
-    /// Returns whether a mount unit is still mounted. The unit of a busy filesystem must stay loaded. Otherwise the
-    /// next machine would mount the filesystem too, or a new version of the unit would adopt the old mount.
+    /// Returns whether a mount unit is still mounted, for example because its filesystem is busy. Such a unit must stay
+    /// loaded. Otherwise the next machine would mount the filesystem too, or a new version of the unit would adopt the
+    /// old mount.
     async fn is_still_mounted(&mut self, name: &UnitName, tries_again: bool) -> bool {
         if name.unit_type() != "mount" {
             return false;
@@ -184,8 +187,8 @@ impl<M: UnitManager> Agent<M> {
         is_mounted
     }
 
-    /// Returns whether any of the units has a pending stop. A start could cancel the stop, so that a restart would do
-    /// nothing.
+    /// Returns whether any of the units has a pending stop. The caller must not start such a unit yet, because the
+    /// start could cancel the stop, and the unit would then never be restarted.
     pub(super) async fn any_is_stopping(&mut self, names: &[UnitName]) -> bool {
         let statuses = self.manager.states(names).await;
         statuses.is_ok_and(|statuses| statuses.iter().any(|status| status.job == "stop"))

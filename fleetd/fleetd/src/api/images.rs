@@ -1,5 +1,5 @@
-//! `images`, an extension to fleet's API: records which build of a tag all machines have received, so that the next
-//! deploy of that tag replaces its tasks.
+//! `images`, an extension to fleet's API. It records which build of an image tag all machines have received, so that
+//! the next deploy of that tag replaces the tasks that run another build.
 
 use fleet_join::CertificateRole;
 use fleet_registry::RegistryError;

@@ -33,10 +33,11 @@ use crate::signer::Signer;
 
 const HEADER_LIMIT: Duration = Duration::from_secs(30);
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
-/// How long a revoked machine's connection stays open. A leaving machine revokes its own certificate, and still needs
-/// the response.
+/// How long a machine's connection stays open after its certificate is revoked. A leaving machine revokes its own
+/// certificate, and must still receive the response to that request.
 const LAST_ANSWER_LIMIT: Duration = Duration::from_secs(10);
-/// How long a removed user's connection stays open. A user's streams must end within ten seconds.
+/// How long a removed user's connection stays open. It is short because all of a removed user's streams must end within
+/// ten seconds.
 const USERS_LAST_ANSWER_LIMIT: Duration = Duration::from_secs(4);
 /// The maximum number of connections that one listener serves at once. Each machine of a cluster keeps a few
 /// connections open to a manager.

@@ -1,6 +1,6 @@
-//! Requests that only managers can serve, because the store denies workers access to membership and machine settings. A
-//! worker forwards such a request with its own certificate. It can therefore list members, leave and be drained, but
-//! cannot act on another machine.
+//! Handles the requests that only managers can serve, because the store denies workers access to membership and machine
+//! settings. A worker forwards such a request to a manager, authenticating with its own certificate. Through a worker,
+//! a client can therefore list the members and drain or remove that worker, but cannot act on another machine.
 
 use anyhow::Context as _;
 use http::{Method, Request};
@@ -13,8 +13,8 @@ use super::peer::{PASSED_ON, PeerRequest};
 use super::reply::Reply;
 use super::units::LONGEST_BODY;
 
-/// Returns whether a worker must forward this request. Join requests are forwarded separately, after their token is
-/// examined.
+/// Returns whether a worker must forward this request to a manager. Join requests are not included, because they are
+/// forwarded separately after their token has been examined.
 pub(super) fn must_do(method: &Method, inside: &str) -> bool {
     let resource = inside.trim_start_matches('/');
     let is_of =

@@ -103,9 +103,9 @@ impl Api {
         Ok(json(&reply))
     }
 
-    /// Checks that a machine with a worker token may join under this id. An id that is already in use may be claimed
-    /// only if it belongs to a worker that joined by itself, since such a worker may have no disk on which to keep its
-    /// key.
+    /// Checks that a machine with a worker token may join under this id. An id that is already in use is accepted only
+    /// if it belongs to a worker that rmachine did not create. Such a worker may have no disk on which to keep its key,
+    /// and must then join again under the same id after each boot.
     async fn check_vacant(&self, id: &str) -> Result<(), ApiError> {
         let members = self.registry.members().await?;
         let Some(member) = members.iter().find(|it| it.machine_id == id) else { return Ok(()) };

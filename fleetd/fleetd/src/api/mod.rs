@@ -109,7 +109,8 @@ pub(crate) struct Api {
     pub(crate) access: Arc<Access>,
     pub(crate) revoked: Revoked,
     pub(crate) floating: Arc<Floating>,
-    /// The floating address that the client has called, in the clone that serves its connection.
+    /// The floating address to which the client connected, if any. It is set only in the clone of `Api` that serves
+    /// that connection.
     called: Option<std::net::Ipv4Addr>,
 }
 
@@ -254,8 +255,8 @@ impl Api {
         self.route(inside, &role, request).await.unwrap_or_else(ApiError::into_reply)
     }
 
-    /// Fails if the client's certificate is revoked. The id alone cannot show that, because a machine that rejoins
-    /// keeps its id.
+    /// Fails if the client's certificate is revoked. This checks the serial number rather than the machine id, because
+    /// a removed machine that rejoins keeps its id.
     pub(crate) async fn check_serial(&self) -> Result<(), String> {
         match &self.serial {
             Some(serial) => self.revoked.check(serial).await,

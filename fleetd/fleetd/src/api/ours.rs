@@ -97,7 +97,8 @@ impl Facts {
     }
 }
 
-/// Explains a swarm service or task; clients append `.service` to every name without a unit type.
+/// Explains the placement of a swarm service or task. The suffix `.service` is removed from `name` first, because
+/// clients append it to every name that has no unit type.
 async fn why_service(control: &swarm_control::Control, name: &UnitName, view: &View) -> Option<Reply> {
     let why = control.why(name.as_str().strip_suffix(".service")?, &view.for_swarm().reserved).await.ok()?;
     let machines = view.cluster.machines().count();

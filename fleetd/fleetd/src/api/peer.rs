@@ -67,8 +67,9 @@ async fn exchange(request: PeerRequest<'_>, identity: Identity) -> anyhow::Resul
     Ok(net_transport::client::exchange(stream, request).await?)
 }
 
-/// Streams a body from a channel. Without `trailers`, it ends before the trailer frame: if the client did not request
-/// trailers, hyper would write neither them nor the end of the body.
+/// Streams a response body from a channel. If `trailers` is false, the body ends before the trailer frame. This is
+/// needed for clients that did not request trailers, because hyper would otherwise write neither the trailers nor the
+/// end of the body.
 pub(crate) fn streaming(receive: mpsc::Receiver<Frame<Bytes>>, trailers: bool) -> Body {
     let frames = ReceiverStream::new(receive).filter(move |frame| trailers || frame.is_data());
     let frames = frames.map(Ok::<_, Infallible>);

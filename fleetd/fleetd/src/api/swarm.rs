@@ -70,8 +70,8 @@ impl Api {
         inside.starts_with(PEER_PATH).then_some(Ok(()))
     }
 
-    /// Returns whether a worker must submit this unit change through a manager. The stores of older clusters accept it
-    /// directly.
+    /// Returns whether this machine is a worker that must send this unit change through a manager. This is not the case
+    /// in older clusters, whose stores let workers write units directly.
     pub(super) async fn must_submit_by_manager(&self, method: &Method, inside: &str) -> bool {
         changes_unit(method, inside) && self.signer().is_worker() && self.registry.units_are_closed().await
     }

@@ -52,7 +52,8 @@ impl Api {
         })
     }
 
-    /// Probes this machine's workloads. That sends requests to their ports, so it needs more than read access.
+    /// Probes this machine's workloads by sending requests to their ports. Because of those requests, the client needs
+    /// more than read access.
     pub(super) async fn probe(&self, role: &Role, request: &Request<Incoming>) -> Result<Reply, ApiError> {
         let Role::Known(CertificateRole::Admin | CertificateRole::Machine { role: MemberRole::Manager, .. }) =
             role

@@ -84,7 +84,8 @@ impl Api {
         }
     }
 
-    /// Returns the CA and its digest. A worker fails instead of forwarding the request, since it must not see tokens.
+    /// Returns the CA and its digest. On a worker this fails, and the request is not forwarded to a manager, because
+    /// workers must not see users' tokens.
     fn users_authority(&self) -> Result<(std::sync::Arc<Authority>, String), ApiError> {
         let authority = self.signer().into_authority();
         let authority =
@@ -148,8 +149,8 @@ impl Api {
         Ok(empty(if is_removed { StatusCode::NO_CONTENT } else { StatusCode::NOT_FOUND }))
     }
 
-    /// Removes again the users that a workstation reports as removed. After the loss of all managers, only a
-    /// workstation knows who was removed since the backup.
+    /// Removes the users that a workstation reports as already removed. This is needed after all managers were lost and
+    /// a backup was restored, because only a workstation then knows which users were removed after that backup.
     async fn repeat_removals(&self, client: &Role, ids: BTreeSet<String>) -> Result<Reply, ApiError> {
         let mut known = Users::default();
         known.removed = ids;

@@ -22,8 +22,8 @@ use crate::api::Api;
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// The poll interval right after a start, when the store may not answer yet or have no leader.
 const FIRST_POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// The delay before a new manager's first backup: it has more urgent work, and a new cluster has nothing to save. A
-/// restart does not reset the delay.
+/// The delay before a new manager's first backup. A new manager has more urgent work, and a new cluster has nothing to
+/// save yet. Restarting fleetd does not reset the delay.
 const WARM_UP: Duration = Duration::from_mins(10);
 
 /// The state that the backup task shares with the API.
@@ -47,14 +47,14 @@ struct State {
     bucket: Option<Schedule>,
     /// An upload was requested, and has not succeeded yet.
     owes_upload: bool,
-    /// The name of the last upload, until the uploads that it replaces are deleted.
+    /// The name of the last upload, if the older uploads that it replaces have not been deleted yet.
     unpruned: Option<String>,
     /// How many backups were requested. `served` counts how many of those requests have been handled.
     requested: u64,
     served: u64,
 }
 
-/// Takes scheduled backups until it is cancelled. It is restarted when the machine's role changes.
+/// Takes scheduled backups until it is cancelled. The caller restarts this task when the machine's role changes.
 pub(crate) async fn keep(api: Api) {
     if api.signer().is_worker() {
         // It may have been a manager.

@@ -1,7 +1,8 @@
-//! The certificate that the API shows to clients of a floating address.
+//! The certificate that the API presents to clients that connect to a floating address.
 //!
-//! A machine's own certificate omits the floating address, because peers attribute all its names to that machine. The
-//! holder has the CA's key, so it signs a second certificate, whose key stays in memory.
+//! A machine's own certificate omits the floating address, because peers treat every name in that certificate as
+//! identifying that one machine. The manager that holds the address has the CA's key, so it signs a second certificate
+//! for the address. That certificate's key stays in memory.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

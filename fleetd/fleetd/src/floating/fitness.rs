@@ -14,8 +14,8 @@ use crate::api::Api;
 use crate::swarm::Node;
 
 const INTERVAL: Duration = Duration::from_secs(4);
-/// The number of consecutive failed checks that make a machine unhealthy. An election in the store or a restart of the
-/// engine is over before that many checks have failed.
+/// The number of consecutive failed checks that make a machine unhealthy. It is high enough that a leader election in
+/// the store or a restart of the engine does not make the machine unhealthy.
 const FAILURES: u32 = 3;
 
 /// Checks this machine's fitness whenever the cluster has a floating address. Never returns.

@@ -18,7 +18,8 @@ const PROBES: usize = 5;
 /// The maximum number of frames that one tick reads from a socket.
 const MAX_FRAMES: usize = 1024;
 
-/// Fails, with the reason, unless this machine could hold the address and no host answers for it.
+/// Checks that this machine could hold the address, and that no other host already answers for it. The error says which
+/// check failed.
 pub(crate) async fn check_free(address: Ipv4Addr) -> Result<()> {
     let link = Link::find(address, Vec::new()).await?;
     let sockets = Sockets::open(&link)?;
@@ -115,7 +116,8 @@ impl Subnet {
     }
 }
 
-/// Two non-blocking packet sockets, for ARP and for beacons, so that no other traffic is copied.
+/// Two non-blocking packet sockets, one for ARP and one for beacons. Each is bound to its own protocol, so that the
+/// kernel copies no other traffic to this process.
 pub(super) struct Sockets {
     arp: OwnedFd,
     beacons: OwnedFd,

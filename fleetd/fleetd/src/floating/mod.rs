@@ -114,7 +114,8 @@ async fn follow_list(api: &Api, file: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// Starts a candidate for each address. Each candidate stops by itself, so that it can release its address first.
+/// Starts a candidate task for each floating address. The tasks are not cancelled from here. Each stops by itself, so
+/// that it can release its address first.
 async fn run_candidates(floating: &Arc<Floating>, node: &Arc<Node>) {
     let mut listed = floating.listed.subscribe();
     let mut candidates = JoinSet::new();

@@ -86,11 +86,11 @@ impl Node {
         }
     }
 
-    /// Runs one pass, and returns the delay until the next.
+    /// Performs the manager's duties once, and returns the delay until the next pass.
     ///
-    /// `revisions` holds the store's revision before each of the leader's last two complete passes. After two passes at
-    /// the same revision, a third would find nothing to do. One pass is not enough to conclude that, because this
-    /// manager's copy of the state may have been out of date.
+    /// `revisions` holds the store's revision at the start of each of the leader's last two complete passes. If both
+    /// equal the current revision, nothing has changed and this pass is skipped. Two passes are required because the
+    /// first may have worked from an outdated copy of the state.
     async fn duties(&self, revisions: &mut [i64; 2]) -> Result<Duration> {
         self.prepare().await?;
         if self.membership.api.registry.leader().await?.as_deref() != Some(self.machine()) {
@@ -222,7 +222,7 @@ impl Node {
         Ok(())
     }
 
-    /// What the swarm decides about a machine's next certificate: its role, and how long it is valid.
+    /// Returns the role and the lifetime that the swarm specifies for a machine's next certificate.
     pub(crate) async fn certificate_terms(
         &self,
         machine: &str,

@@ -26,7 +26,8 @@ use crate::access::docker::Person;
 use crate::api::{Api, Role};
 use crate::view::View;
 
-/// The prefix of the endpoint's settings. Workers have no access to either of the endpoint's prefixes.
+/// The store prefix of the cluster endpoint's settings. Workers have no access to this prefix, or to the endpoint's
+/// other prefix.
 const SETTINGS: &str = "/_rmachine/cluster/endpoint/";
 const NAMES: &str = "/_rmachine/cluster/container-name/";
 const CLAIM_TTL: Duration = Duration::from_secs(10);
@@ -118,8 +119,8 @@ impl Node {
 }
 
 impl Membership {
-    /// Returns whether a machine is still a manager. Without a quorum the last known list is used, since no manager can
-    /// be removed then.
+    /// Returns whether a machine is still a manager. Without a quorum, the last known list of managers is used. That is
+    /// safe because no manager can be removed without a quorum.
     pub(super) async fn is_still_manager(&self, machine: &str) -> bool {
         if machine == self.api.machine {
             return self.api.signer().signs();
@@ -194,7 +195,8 @@ impl Nodes {
         Ok(())
     }
 
-    /// Returns the address of a member's fleetd. If it was never read from the store, this node's own port is assumed.
+    /// Returns the address of a member's fleetd. If that address has not been read from the store, assumes that the
+    /// member's fleetd listens on the same port as this node's.
     fn address(&self, member: &Member) -> Option<SocketAddr> {
         let known = self.last.borrow().addresses.get(&member.id).copied();
         known.or_else(|| {

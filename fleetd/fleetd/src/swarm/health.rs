@@ -132,8 +132,8 @@ impl Node {
         }
     }
 
-    /// Returns whether the agent's registration is overdue. The time counts from when the store answers, which may be
-    /// long after the start.
+    /// Returns whether the agent has been unregistered for too long. The time is counted from when the store first
+    /// answers without listing the agent, which may be long after fleetd started.
     fn is_overdue(&self, is_unregistered: bool) -> bool {
         let mut since = self.unregistered_since.lock().unwrap_or_else(PoisonError::into_inner);
         *since = is_unregistered.then(|| since.unwrap_or_else(Instant::now));
@@ -144,9 +144,9 @@ impl Node {
         swarm_agent::is_registered(self.machine(), self.membership.cluster.client()).await
     }
 
-    /// Returns whether this worker's certificate has expired while a manager is reachable. In that case the managers
-    /// have replaced the worker's tasks, and cannot notify the worker. While no manager is up, the worker does not
-    /// count as locked out, because nothing can have replaced its tasks.
+    /// Returns whether this worker is locked out of the swarm, which means that its certificate has expired while a
+    /// manager is reachable. The managers have then replaced the worker's tasks, but cannot tell the worker so. If no
+    /// manager is reachable, the worker does not count as locked out, because nothing can have replaced its tasks.
     async fn is_locked_out(&self) -> bool {
         let validity = self.membership.setup.identity.validity();
         let has_expired = validity.is_ok_and(|it| it.until < OffsetDateTime::now_utc());
@@ -167,8 +167,8 @@ impl Node {
     }
 }
 
-/// Returns the errors that this node's own store member reports. The first endpoint is queried directly, because the
-/// client switches away from a lagging member.
+/// Returns the errors that this node's own store member reports. It queries the first endpoint, which is that member,
+/// directly, because the client would switch to another member if this member is lagging.
 async fn store_errors(client: &Client) -> Option<Vec<String>> {
     let errors_of = async |client: Client| Some(timeout(TIMEOUT, client.status()).await.ok()?.ok()?.errors);
     let errors = errors_of(client.clone()).await.filter(|errors| !errors.is_empty())?;

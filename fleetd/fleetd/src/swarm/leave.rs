@@ -23,7 +23,8 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for reaching a quorum, which is longer than an election.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Stops units and tasks, then notifies a manager. A node that is locked or broken has no session.
+/// Stops this node's units and tasks, and then notifies a manager that the node is leaving. There is no session if the
+/// node is locked or broken.
 pub(super) async fn withdraw(
     running: Option<(&mut Session, &Config)>,
     directory: &Path,
@@ -51,8 +52,8 @@ pub(super) async fn withdraw(
     Ok(())
 }
 
-/// Asks another manager to remove this node. A manager rereads the list of managers each time, since the cached list
-/// may lack a new manager.
+/// Asks a manager to remove this node from the swarm. If this node is itself a manager, it rereads the list of managers
+/// before each attempt, since the cached list may lack a new manager.
 async fn notify(node: &Node) -> Next {
     let membership = &node.membership;
     let path = format!("{PEER_PATH}leave");

@@ -53,8 +53,8 @@ use error::{Error, Result};
 use membership::Membership;
 pub(crate) use peers::PEER_PATH;
 
-/// How long a removed member of the store keeps running. The change of voters comes after the removal, and needs that
-/// member's vote.
+/// How long a store member keeps running after it has been removed. The store changes its set of voters only after the
+/// removal, and that change still needs the removed member's vote.
 const HANDOVER: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// How a machine takes part in its swarm.
@@ -72,7 +72,8 @@ pub(crate) struct Setup {
     local_addresses: PathBuf,
     /// The members of the store, as known at the start.
     stores: Vec<SocketAddr>,
-    /// Whether workers may submit units through this manager while there are no secrets.
+    /// Whether workers may submit units through this manager. Even if this is true, they may do so only while the swarm
+    /// has no secrets.
     worker_units: bool,
     /// The settings and availability that `docker swarm init` requested.
     initial: Option<(Swarm, Availability)>,
@@ -96,7 +97,8 @@ pub(crate) struct Node {
     removed: AtomicBool,
     /// A hosted node could not listen on port 2377.
     lacks_default_port: AtomicBool,
-    /// The time since which the store has been answering without listing the agent.
+    /// The time at which the store first answered without listing this node's agent as registered. It is `None` while
+    /// the agent is registered or the store does not answer.
     unregistered_since: Mutex<Option<Instant>>,
 }
 

@@ -103,7 +103,8 @@ impl Node {
     }
 }
 
-/// Queries another machine's protected images. An earlier release lacks this call, and its engine protects no image.
+/// Queries another machine's protected images. Fails if that machine runs an earlier release, which lacks this call and
+/// whose engine protects no images.
 async fn query(membership: Arc<Membership>, url: String) -> Result<Protected> {
     let address = url.trim_start_matches("https://");
     let answer = membership.exchange(PeerRequest::get(address, "/swarm-node/machine-images")).await;

@@ -40,8 +40,9 @@ impl Node {
         !setup.standalone && setup.directory.join("node.sock").exists()
     }
 
-    /// Handles the tasks at shutdown, after the agent has ended. Other nodes must not start tasks that still run here,
-    /// so the node either stops its tasks or keeps its claim on them. It always stops them when its machine shuts down.
+    /// Handles the swarm tasks at shutdown, after the agent has ended. Other nodes must not start tasks that still run
+    /// here. The node therefore either stops its tasks, or leaves them running and keeps them assigned to itself. It
+    /// always stops them if the whole machine is shutting down.
     pub(super) async fn depart(&self, tasks_stay: bool) {
         if self.lacks_engine() {
             return;
@@ -100,7 +101,8 @@ impl Node {
         }
     }
 
-    /// Asks a manager whether this node was removed, since the store rejects a revoked certificate.
+    /// Asks a manager whether this node was removed. The store cannot be asked, because it rejects a removed node's
+    /// revoked certificate.
     async fn was_removed(&self) -> bool {
         let answer =
             self.membership.call_manager(Method::GET, "/fleet/v1/join/authority", Bytes::new()).await;

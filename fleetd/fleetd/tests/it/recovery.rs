@@ -58,7 +58,8 @@ fn machines_follow_a_restored_store_whose_revision_has_caught_up() {
     until_problems(&world.machines[1], &[]);
 }
 
-/// A snapshot can fall between the grant of a machine's lease and its registration.
+/// Simulates the restore of a snapshot that was taken after a machine got a new lease, but before the machine
+/// registered under that lease.
 #[test]
 fn a_machine_registers_again_when_the_restored_record_has_its_former_lease() {
     let Some(mut world) = World::start_with(1, |_, _| vec!["agent_ttl=120s".into()]) else { return };

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use crate::writes::Write;
 
-/// The ports that no Service may take, because that would cut the machines off.
+/// The ports that no Service may take, because redirecting them would make the machines unreachable.
 const RESERVED: &[(&str, u16, &str)] = &[
     ("TCP", 22, "ssh"),
     ("TCP", 2376, "the Docker API"),
@@ -105,7 +105,8 @@ pub(crate) fn plan(
     plan
 }
 
-/// Returns the floating addresses whose possible holders are all among the `serving` nodes.
+/// Returns the floating addresses that can be listed for a Service. An address qualifies if every node that may hold it
+/// is among the `serving` nodes.
 fn floating_addresses(nodes: &Snapshot<Node>, serving: &[Ipv4Addr]) -> Vec<Ipv4Addr> {
     let mut is_served = BTreeMap::new();
     for node in nodes.iter().filter(|node| node.is_ready()) {
@@ -117,8 +118,8 @@ fn floating_addresses(nodes: &Snapshot<Node>, serving: &[Ipv4Addr]) -> Vec<Ipv4A
     is_served.into_iter().filter_map(|(address, is_served)| is_served.then_some(address)).collect()
 }
 
-/// Returns the floating addresses that a node may hold. This requires a manager's label, since a worker can annotate
-/// its own Node but cannot set that label.
+/// Returns the floating addresses that a node may hold, according to its annotation. The annotation is trusted only if
+/// the node also has the manager label, because a worker can annotate its own Node but cannot set that label.
 fn may_hold(node: &Node) -> Vec<Ipv4Addr> {
     if !node.metadata.labels.contains_key(CONTROL_PLANE) {
         return Vec::new();

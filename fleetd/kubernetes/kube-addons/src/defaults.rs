@@ -93,8 +93,8 @@ fn storage_class() -> Value {
 }
 
 /// Returns the writes that register the metrics API. Each API server calls its local kubed, so the API depends on no
-/// other machine and no Service. There is no `caBundle`: the call stays on loopback, and a `caBundle` would make the
-/// API server reject metrics-server's manifest.
+/// other machine and no Service. The APIService has no `caBundle`. None is needed for a call on loopback, and with one
+/// the API server would reject metrics-server's manifest if a user applied it.
 fn metrics_api() -> Vec<Write> {
     let service = json!({
         "metadata": {"name": METRICS_SERVICE},

@@ -90,7 +90,8 @@ impl Caches {
 }
 
 impl Client {
-    /// A cache of the collection at `path`, which may have selectors, and the task that fills it until it is dropped.
+    /// Returns a cache of the collection at `path`, and the task that keeps the cache current until the task is
+    /// dropped. `path` may include selectors.
     pub fn cache<T: Object>(&self, path: &str) -> (Cache<T>, BoxFuture<'static, ()>) {
         let (sender, receiver) = watch::channel(Snapshot::default());
         (receiver, follow(self.clone(), path.to_owned(), Box::new(Typed { sender, listed: Vec::new() })))
@@ -167,8 +168,8 @@ fn follow(client: Client, path: String, mut store: Box<dyn Store>) -> BoxFuture<
     })
 }
 
-/// Lists a collection and then watches it. Every failure leads to a new list, because the next server may have been
-/// restored and not know our resource version.
+/// Lists a collection and then watches it. After any failure the collection is listed again, because the store may have
+/// been restored in the meantime, and the server would then not know our resource version.
 async fn list_and_watch(
     client: &Client,
     path: &str,

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::Version;
 
-/// The increase in kv's revision that indicates a restore. No store handles this many writes between two observations,
-/// and a restore bumps the revision by twice this amount.
+/// The increase in kv's revision, between two observations, that indicates a restore. Ordinary writes cannot cause such
+/// an increase, whereas a restore bumps the revision by twice this amount.
 const JUMP: i64 = 500_000_000;
 
 /// Checks that kubelets, controllers and schedulers may run `desired`. `api_servers` has the version with which each

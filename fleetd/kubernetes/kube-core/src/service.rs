@@ -23,8 +23,8 @@ pub fn flags(program: Program, settings: &Settings, node: &Node) -> Vec<String> 
     flags_with_lease(program, settings, node, [45, 35, 5])
 }
 
-/// Returns a program's flags for an emulated CPU. A leader that misses its deadline exits, and restarting takes minutes
-/// under emulation.
+/// Returns a program's flags for an emulated CPU, which set longer leader election timeouts. A leader that misses its
+/// renewal deadline exits, and restarting it takes minutes under emulation.
 #[must_use]
 pub fn emulated_flags(program: Program, settings: &Settings, node: &Node) -> Vec<String> {
     flags_with_lease(program, settings, node, [90, 75, 10])
@@ -158,8 +158,8 @@ pub fn kubeconfig(name: &str, server: &str, suffix: &str, [ca, cert, key]: [&str
 /// Renders the unit that runs `command`. The unit has no `[Install]` section, because kubed starts it once the
 /// program's certificates are valid.
 ///
-/// The programs get a lower CPU priority than kv, because kv's members treat a response as lost if it takes longer than
-/// a heartbeat.
+/// The programs get a lower CPU priority than kv. kv must stay responsive, because its members treat a response as lost
+/// if it takes longer than a heartbeat.
 #[must_use]
 pub fn unit(program: Program, command: &[String]) -> String {
     // Under memory pressure they outlast burstable pods, and kv (-999) outlasts them.

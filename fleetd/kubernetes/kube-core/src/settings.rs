@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::layout::Program;
 use crate::{Range, Version};
 
-/// The format of [`Settings`] and of kubed's directory. A newer one is refused.
+/// The format version of [`Settings`] and of kubed's directory. Data with a higher version is rejected.
 pub const FORMAT: u32 = 2;
 /// The format of settings without encryption, which all releases can read.
 const PLAIN_FORMAT: u32 = 1;
@@ -33,8 +33,8 @@ pub struct Settings {
     pub service_range: Range,
     /// The implementation of the pod network.
     pub network: Network,
-    /// Whether to tunnel pods' packets even between nodes of one subnet. Clouds drop packets with addresses that they
-    /// did not assign.
+    /// Whether to tunnel pods' packets even between nodes of one subnet. This is needed in clouds, which drop packets
+    /// with addresses that they did not assign.
     #[serde(default)]
     pub always_tunnel: bool,
     /// Whether the pod network is encrypted. See [`Self::set_encrypted`].
@@ -44,7 +44,7 @@ pub struct Settings {
     /// addresses, are always included.
     #[serde(default)]
     pub api_names: Vec<String>,
-    /// Further flags such as `--v=2`, by the name of the program. They follow kubed's own.
+    /// Additional flags such as `--v=2`, by program name. They are appended after the flags that kubed sets.
     #[serde(default)]
     pub flags: BTreeMap<String, Vec<String>>,
     /// The lifetime of the certificates of programs and nodes. The default is 90 days.
@@ -88,8 +88,8 @@ impl Settings {
         self.encrypted
     }
 
-    /// Turns encryption of the pod network on or off. Also sets the format, so that a release without encryption
-    /// rejects the settings.
+    /// Turns encryption of the pod network on or off. Turning it on also raises the format version, so that a release
+    /// that does not support encryption rejects the settings.
     pub fn set_encrypted(&mut self, encrypted: bool) {
         self.encrypted = encrypted;
         self.format = if encrypted { FORMAT } else { PLAIN_FORMAT };
@@ -175,7 +175,8 @@ impl Settings {
     }
 }
 
-/// The keys of a cluster's Kubernetes, which `kube_pki::create_secrets` creates. All but the last are PEM.
+/// The certificates and keys of a Kubernetes cluster, which `kube_pki::create_secrets` creates. All fields except
+/// `encryption_key` are in PEM format.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Secrets {

@@ -48,12 +48,12 @@ pub struct Running {
     pub managers: Vec<Ipv4Addr>,
 }
 
-/// Identifies the history of kv from which the running programs have filled their caches. Like the programs, this
-/// record lasts until the next boot.
+/// Identifies the history of kv from which the running programs have filled their caches. The record is discarded at
+/// the next boot, when the programs and their caches are gone too.
 ///
-/// If a recent backup is restored without a revision bump, the revision may catch up before a node reads it, which
-/// hides the restore. So each manager also checks the creation time of its kv data directory, and publishes that time
-/// for the workers.
+/// The revision alone does not always reveal a restore. If a recent backup is restored without a revision bump, the
+/// revision may catch up before a node reads it. Each manager therefore also checks the creation time of its kv data
+/// directory, and publishes that time for the workers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct History {
@@ -114,7 +114,8 @@ pub struct Observation {
     pub has_certificates: bool,
     /// The programs on the node's disk.
     pub programs: Vec<(Version, Program)>,
-    /// Whether this process has registered the node's name in kv. A restore may have lost an earlier registration.
+    /// Whether this process has registered the node's name in kv. A registration by an earlier process does not count,
+    /// because a restore may have lost it.
     pub is_bound: bool,
     /// Whether this process runs the forwarder, the network and the add-ons.
     pub has_tasks: bool,

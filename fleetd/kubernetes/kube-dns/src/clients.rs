@@ -35,8 +35,8 @@ impl Clients {
             || nodes.borrow().iter().any(|node| node.internal_ip() == Some(client))
     }
 
-    /// Whether `client` is an address of this machine. A pod in the host's network sends from the default route's
-    /// address, which need not be the node's address.
+    /// Returns whether `client` is one of this machine's addresses. Comparing it with the node's address is not enough,
+    /// because a pod in the host's network sends from the source address of the default route.
     fn is_own(&self, client: Ipv4Addr) -> bool {
         let mut own = self.own.lock().unwrap_or_else(PoisonError::into_inner);
         own.take_if(|(read, _)| read.elapsed() > KEEP);

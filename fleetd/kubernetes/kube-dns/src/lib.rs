@@ -63,8 +63,8 @@ struct Cluster {
     settings: Settings,
     clients: Clients,
     resolv_conf: PathBuf,
-    /// The zone, and the caches that it was built from. It is rebuilt only for a query, so changes cost an idle node
-    /// nothing.
+    /// The zone, and the caches that it was built from. The zone is rebuilt only when a query arrives, so a node
+    /// without DNS traffic does no work when the caches change.
     zone: Mutex<(Option<Zone>, Caches)>,
 }
 

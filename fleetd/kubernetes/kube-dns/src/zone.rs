@@ -34,7 +34,8 @@ const TTL: u32 = 5;
 const MAX_ALIASES: usize = 8;
 
 pub(crate) struct Zone {
-    /// The type and data of each name's records. A name that has only subdomains is listed too, because it exists.
+    /// The records of each name, as pairs of type and data. A name that has no records but has subdomains is listed
+    /// too, because DNS considers such a name to exist.
     names: BTreeMap<String, Vec<(u16, Vec<u8>)>>,
     /// The cluster's address ranges, whose reverse names no other server knows.
     ranges: [Range; 2],
@@ -182,8 +183,9 @@ impl Zone {
         Some(answer)
     }
 
-    /// Whether a name is in our zones. A headless Service may list an address outside the cluster, but must not take
-    /// over its reverse name.
+    /// Returns whether this server is authoritative for a name. The reverse names of public addresses outside the
+    /// cluster are never included, even if a headless Service lists such an address, because the Service must not take
+    /// over that address's reverse name.
     fn is_ours(&self, name: &str) -> bool {
         match reverse_address(name) {
             Some(IpAddr::V4(address)) => {

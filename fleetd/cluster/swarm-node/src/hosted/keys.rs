@@ -16,7 +16,8 @@ use crate::state::{Credentials, remove, write};
 const PRIVATE: [&str; 3] = ["ca-key.pem", "identity.pem", "key.pem"];
 const JOURNAL: &str = "pending.json";
 const SEALED: &str = "locked";
-/// The file that marks a rotation. Without it, additional roots in `ca.pem` belong to the administrator.
+/// The name of the file that exists during a rotation of the root CA. When this file is absent, any additional roots in
+/// `ca.pem` are assumed to have been added by the administrator.
 const ROTATING: &str = "rotating";
 const PURPOSE: &str = "the machine's credentials";
 

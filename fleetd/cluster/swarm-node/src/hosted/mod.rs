@@ -1,9 +1,9 @@
 //! Manages the files and services that rmachine sets up on a cluster member. fleetd updates them when the machine's
-//! role, root certificate, lock or network address changes. Errors include the file's name.
+//! role, root certificate, autolock setting or network address changes. Errors include the file's name.
 //!
-//! Only hosts that rmachine configured are changed. Such a node reports which roots it trusts, and a role change, a CA
-//! rotation or autolock is allowed only if that report exists. The node's keys remain PEM files, because kvd and
-//! `etcdctl` read them. With autolock, the files are links into `/run`.
+//! Only hosts that rmachine configured are changed. Such a host reports which root CAs it trusts, and the managers
+//! allow a role change, a CA rotation or autolock only if that report exists. The host's keys remain PEM files, because
+//! kvd and `etcdctl` read them. With autolock, the files are links into `/run`.
 
 pub mod keys;
 pub mod own_address;

@@ -1,9 +1,9 @@
 //! Detects that a machine has lost its cluster address, and writes the new address into the machine's settings and
-//! certificate.
+//! certificate. Nothing here needs the store.
 //!
-//! The module records which interface had the address, for two reasons. Behind NAT, no interface ever has the address,
-//! so its absence is not a loss. And a replacement address on another network would be useless. Nothing here needs the
-//! store.
+//! The module records which interface had the address, for two reasons. First, a machine behind NAT never has its
+//! cluster address on any interface, which must not be mistaken for a loss. Second, the new address should come from
+//! the same interface, because an address on another network would be useless.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -29,7 +29,7 @@ struct Note {
     broadcast: Option<Ipv4Addr>,
     /// The most recently chosen replacement address. The host may lose it before the next check.
     next: Option<Ipv4Addr>,
-    /// Addresses that the machine has left, the latest first. Its next certificate drops them.
+    /// The machine's former addresses, most recent first. They are left out of its next certificate.
     former: Vec<Ipv4Addr>,
 }
 
@@ -82,8 +82,8 @@ pub fn lacks_certificate(address: IpAddr) -> bool {
     keys.path("ca-key.pem").exists() && names_after_move(&fleet_join::names_of(&chain[0]), address).is_some()
 }
 
-/// Signs a new certificate for a manager whose address has changed. Without it, no member of the store would connect to
-/// that manager.
+/// Signs a new certificate for a manager whose address has changed. The other store members refuse to connect to the
+/// manager until its certificate names the new address.
 pub fn certify(machine: &str, address: IpAddr) -> Result<()> {
     if !lacks_certificate(address) {
         return Ok(());

@@ -13,8 +13,8 @@ const KV: &str = "/etc/kv.env";
 const FLEET: &str = "/etc/fleet/fleet.conf";
 const ENVIRONMENT: &str = "/etc/environment";
 
-/// Returns whether the settings belong to rmachine: rmachine configured this machine, and no member of another store
-/// runs on it.
+/// Returns whether rmachine owns the settings. This is the case if rmachine configured this machine, and the machine
+/// does not run a member of some other store.
 #[must_use]
 pub fn are_rmachines() -> bool {
     let has =

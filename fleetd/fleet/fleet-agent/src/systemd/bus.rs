@@ -48,7 +48,8 @@ pub(super) enum CallError {
 }
 
 impl CallError {
-    /// Treats a refusal as success, for operations that are unnecessary if systemd refuses them.
+    /// Converts an error reply from systemd into success, and keeps all other errors. Use it for operations that can be
+    /// skipped if systemd rejects them.
     pub(super) fn unless_refused(self) -> Result<(), Self> {
         match self {
             Self::NoSuchUnit(_) | Self::Refused(_) => Ok(()),

@@ -1,5 +1,5 @@
-//! Checks, key by key, what the store rules of rmachine's clusters (kvd's `--client-cert-rules-file`) allow workers.
-//! Each new kind of key needs its access decided here.
+//! Checks, key by key, which access workers have under the store rules of rmachine's clusters (kvd's
+//! `--client-cert-rules-file`). When you add a kind of key, specify here whether workers may read and write it.
 
 use fleet_join::{MemberRole, READ_ONLY};
 use fleet_registry::{DEFAULT_PREFIX, Key, Keys};
@@ -8,7 +8,8 @@ use serde_json::Value;
 
 const RULES: &str = include_str!("../../../../../machine/machine-core/src/store-rules.json");
 
-/// Returns whether a certificate with this organisational unit and the common name `m1` may (read, write) a key.
+/// Returns whether a certificate may read `key`, and whether it may write `key`. The certificate has the organisational
+/// unit `unit` and the common name `m1`.
 fn may(unit: &str, key: &str) -> (bool, bool) {
     let rules: Vec<Value> = serde_json::from_str(RULES).expect("JSON");
     let rule = rules.iter().find(|rule| rule["organizational_unit"] == unit).expect("a rule for the unit");

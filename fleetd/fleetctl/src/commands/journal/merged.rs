@@ -114,7 +114,8 @@ async fn sources(client: &Client, pattern: &str, args: &JournalArgs) -> Result<B
         .collect())
 }
 
-/// Fetches a source's recent lines. It requests at least one line, so that following knows where to continue.
+/// Fetches a source's recent lines. It requests at least one line, because `--follow` needs that line's timestamp to
+/// know where to continue.
 async fn backlog(
     client: &Client,
     source: &Source,

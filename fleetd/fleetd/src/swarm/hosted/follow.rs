@@ -66,8 +66,8 @@ impl Follower {
         super::moves::find_stores(client, tls, node.membership.setup.address.ip(), self.stores.clone())
     }
 
-    /// Runs until the machine has a certificate for another role. The store authorizes a connection by the certificate
-    /// that opened it, so the session must then be restarted.
+    /// Runs until the machine gets a certificate for another role. The caller must then restart the session, because
+    /// the store authorizes each connection by the certificate that opened it.
     pub(crate) async fn run(self, node: Arc<Node>, role_changed: mpsc::Sender<()>) {
         let format = node.membership.api.format.clone();
         // The store admits no expired certificate, not even to read its format.

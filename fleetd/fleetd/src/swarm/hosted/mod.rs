@@ -32,8 +32,8 @@ const DEFAULT_DIRECTORY: &str = "/run/docker/swarm";
 const FLEET_SOCKET: &str = "/run/fleet.sock";
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Returns the node's setup, or `None` unless the machine has a member certificate and a port, and this process is its
-/// main fleetd.
+/// Returns the node's setup. Returns `None` if the machine has no member certificate or no API port, or if this process
+/// is not the machine's main fleetd.
 pub(crate) fn setup(config: &Config, cli: &Cli, record: &MachineRecord) -> Option<Setup> {
     let identity = crate::renewal::identity_of(config)?;
     let directory = directory(config, cli)?;
@@ -76,7 +76,8 @@ fn stores(config: &Config) -> Vec<SocketAddr> {
     config.etcd_servers.iter().filter_map(|url| url.strip_prefix("https://")?.parse().ok()).collect()
 }
 
-/// Adds the path of the CA's key. A worker's configuration omits it, but a promoted worker gets the key.
+/// Adds the path of the CA's key to the configuration. A worker's configuration omits this path, but the worker needs
+/// it once it is promoted and receives the key.
 pub(crate) fn complete(mut config: Config) -> Config {
     if is_managed(&config) {
         config.authority_key.get_or_insert_with(|| Keys::default().path("ca-key.pem"));
@@ -96,8 +97,8 @@ pub(crate) async fn depart(config: &Config, session: &Session) {
     node.depart(job.as_deref() != Some("stop")).await;
 }
 
-/// Also serves port 2377, where users join out of habit. The port is left alone if the host's engine is not ours or has
-/// its own swarm.
+/// Serves the API on port 2377 too, since that is the usual port for `docker swarm join`. The port is not opened if the
+/// host's engine is not ours or is in a swarm of its own.
 pub(crate) async fn serve_default_port(node: Arc<Node>, on_all_addresses: bool) {
     if !on_all_addresses || node.membership.setup.address.port() == DEFAULT_PORT {
         return;

@@ -27,7 +27,8 @@ const ADDRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The delay after [`settle`] has failed, for example on a full disk. Each attempt restarts the session.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 const STORE_INTERVAL: Duration = Duration::from_secs(10);
-/// The lifetime of an address hint. With a quorum, each manager corrects its own entry well within this time.
+/// How long kvd keeps the member addresses that a search has found. Once there is a quorum, each manager corrects its
+/// own entry in the store's member list well within this time.
 const HINT_LIFE: Duration = Duration::from_secs(120);
 
 /// Adopts the machine's new address, if the address has changed. No session runs meanwhile.
@@ -74,8 +75,8 @@ fn movable_address(config: &Config) -> Option<Ipv4Addr> {
     (super::is_managed(config) && settings::address() == Some(address)).then_some(address)
 }
 
-/// Answers searches until it is cancelled. A locked manager answers too, so that the workstation can find and unlock
-/// it.
+/// Answers other hosts' broadcast searches for cluster members, until it is cancelled. A locked manager answers too, so
+/// that the workstation can find and unlock it.
 pub(crate) async fn answer_searches(config: Config) {
     if super::is_managed(&config)
         && let Err(error) = search::serve(&config.machine_id).await
@@ -84,7 +85,8 @@ pub(crate) async fn answer_searches(config: Config) {
     }
 }
 
-/// Searches for the store's members whenever it does not answer, and adds them to the client's `endpoints`.
+/// Searches for the store's members whenever the store does not answer, and adds the members that it finds to the
+/// client's `endpoints`.
 pub(super) async fn find_stores(
     client: Client,
     tls: Tls,

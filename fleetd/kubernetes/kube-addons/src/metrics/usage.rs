@@ -30,7 +30,8 @@ impl Usage {
         self.node.as_ref()
     }
 
-    /// Returns a pod's usage. A static pod has different UIDs in kubelet and in the API server.
+    /// Returns a pod's usage. A static pod is looked up by the UID in its mirror annotation, because kubelet knows it
+    /// under a different UID than the API server does.
     pub(super) fn pod(&self, pod: &Metadata) -> Option<&Value> {
         self.pods.get(pod.annotations.get("kubernetes.io/config.mirror").unwrap_or(&pod.uid))
     }

@@ -83,7 +83,8 @@ fn directory(volume: &PersistentVolume, root: &Path) -> io::Result<PathBuf> {
         .ok_or_else(|| io::Error::other(format!("{} is not directly in {}", path.display(), root.display())))
 }
 
-/// Creates a volume's directory, writable for pods of any user. The machine's users cannot traverse `root`.
+/// Creates a volume's directory, which pods running as any user can write to. Local users of the machine still cannot
+/// reach it, because the parent directory `root` has mode 0700.
 fn create(root: &Path, path: &Path) -> io::Result<()> {
     if path.symlink_metadata().is_ok() {
         return Ok(());

@@ -1,5 +1,5 @@
-//! The managers' part: creates a volume for each claim that has a node, and deletes volumes that are no longer needed.
-//! Pure.
+//! Plans the managers' work on volumes: creating a volume for each claim that has a node, and deleting volumes that are
+//! no longer needed. This module does no I/O.
 
 use kube_client::Snapshot;
 use kube_client::objects::{Node, Object, PersistentVolume, PersistentVolumeClaim, Untyped};

@@ -96,8 +96,8 @@ impl Pass {
         Ok(error.map(Outcome::Failed).or(waiting.map(Outcome::Waiting)).unwrap_or(Outcome::Settled))
     }
 
-    /// Removes the control plane from a demoted manager. The secrets are erased last, because the removal is repeated
-    /// for as long as they exist.
+    /// Removes the control plane from a demoted manager. The secrets are erased last, because their presence is what
+    /// makes a later pass repeat an interrupted removal.
     fn follow_demotion(&self) -> Rule {
         if !self.node.is_manager && self.node.has_secrets {
             self.require(Step::Stop(CONTROL_PLANE))?;
@@ -107,8 +107,9 @@ impl Pass {
         Ok(())
     }
 
-    /// Stops the programs whose caches are stale, because kv was restored or the clock was set back. The previously
-    /// saved [`History`], which shows that the caches are stale, is kept until the programs have stopped.
+    /// Stops the programs if their caches are stale because kv was restored or the clock was set back. The saved
+    /// [`History`] is reset only after the programs have stopped, so that a later pass still detects the stale caches
+    /// if this pass is interrupted.
     fn follow_history(&self) -> Rule {
         let earlier = &self.node.history;
         let data = if self.node.is_manager {

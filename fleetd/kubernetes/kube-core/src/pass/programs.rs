@@ -1,9 +1,9 @@
 //! Decides when to start and restart the Kubernetes programs.
 //!
 //! A manager starts its API server only while it holds the *turn*, a cluster-wide lock in kv, and keeps the lock until
-//! the server is ready. An upgrade therefore restarts one server at a time. The lock also helps on a slow computer: an
-//! API server exits if its post-start hooks miss their fixed deadlines, so it should compete for the CPU neither with
-//! the other servers nor with its node's programs.
+//! the server is ready. An upgrade therefore restarts one server at a time. The lock also helps when the machines share
+//! a slow computer. An API server exits if its post-start hooks miss their fixed deadlines, so while it starts, it
+//! should not have to compete for the CPU with other starting servers or with its node's other programs.
 
 use std::time::Duration;
 
@@ -12,10 +12,11 @@ use crate::layout::Program;
 use crate::state::View;
 use crate::{Version, rollout};
 
-/// The TTL of the lease of the turn, the lock for starting an API server. It is longer than a slow pass, and a manager
-/// that is lost while holding the lock delays the others by this much.
+/// The TTL of the cluster-wide lock for starting an API server. It is longer than a slow pass takes. If a manager is
+/// lost while it holds the lock, the other managers have to wait this long.
 pub const TURN_TTL: Duration = Duration::from_secs(60);
-/// How long other programs wait for an API server that does not become ready. The server keeps running afterwards.
+/// How long the node's other programs wait for its API server to become ready. After this time they stop waiting, but
+/// the API server is left running.
 pub const START_LIMIT: Duration = Duration::from_secs(300);
 
 const NOT_READY: &str = "its API server is not ready yet";

@@ -27,7 +27,8 @@ pub(super) struct Node {
     pub(super) start_seconds: u64,
     pub(super) starting_since: Option<u64>,
     pub(super) pass: Option<Pass>,
-    /// Whether the node's API server was ready when the pass began, and no fault unknown to the pass has occurred
+    /// Whether the simulation checks that this node's pass does not restart the last ready API server. It is true if
+    /// the node's API server was ready when the pass began, and no fault that the pass cannot know of has occurred
     /// since.
     pub(super) is_accountable: bool,
     pub(super) outcome: Option<Outcome>,

@@ -122,9 +122,9 @@ impl Firewall {
         wanted.refresh(&gone, &new)
     }
 
-    /// Declares that a subnet, such as the ingress network's, is also in use inside the containers on a bridge.
-    /// External clients with an address in that subnet are masqueraded, because the containers would otherwise route
-    /// their replies to the wrong network.
+    /// Declares that a subnet, such as the ingress network's, is also in use behind a bridge. External clients with an
+    /// address in that subnet are masqueraded. Otherwise replies to them would be routed into the subnet behind the
+    /// bridge, and would never reach the clients.
     pub fn set_shadowed(&self, shadowed: Option<(String, Subnet)>) -> Result<(), NetError> {
         let mut wanted = self.lock();
         wanted.shadowed = shadowed;

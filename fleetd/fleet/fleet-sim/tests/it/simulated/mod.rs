@@ -28,8 +28,8 @@ use world::World;
 const MACHINES: usize = 4;
 const UNITS: usize = 12;
 const FAULT_PERIOD: Duration = Duration::from_secs(120);
-/// The time allowed for convergence after the last fault. It covers a lease, the scheduler's grace period and their
-/// delays.
+/// The time allowed for convergence after the last fault. It is long enough for a lease to expire and for the
+/// scheduler's grace period to pass, including their delays.
 const HEALS_WITHIN: Duration = Duration::from_secs(60);
 /// The longest fault. It outlasts a lease, so the machine is considered lost.
 const LONGEST_FAULT_MS: u64 = 12_000;
