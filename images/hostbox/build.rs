@@ -1,20 +1,20 @@
 //! Links the static program at a fixed address, merges identical functions, and groups the functions that a boot runs.
 //!
 //! At a random address, each process would relocate its pointer tables and so use 2 MB of private memory. At a fixed
-//! address, all processes share them. Merging identical functions saves 3 MB, and Rust does not guarantee distinct
-//! function addresses.
+//! address, all processes share these tables. The drawback is that an attacker knows the address of the program's code.
+//! There are no shared libraries, and the stack, heap and mappings are still randomized.
 //!
-//! The price is that the program itself is at a known address. There are no libraries, and stack, heap and mappings
-//! stay random.
+//! Merging identical functions saves 3 MB. It is safe because Rust does not guarantee distinct function addresses.
 //!
-//! Only lld merges and orders the functions. Without it the program works, but is larger and starts more slowly.
+//! Only lld can merge and order the functions. With another linker the program works, but is larger and starts more
+//! slowly.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs, io};
 
-/// The functions that `src/terminal_speed.rs` replaces. The `libc` crate links to symbol versions of these functions
-/// that exist only in a shared glibc.
+/// The glibc functions that `src/terminal_speed.rs` replaces, each with its replacement. They must be replaced because
+/// the `libc` crate links to symbol versions that exist only in a shared glibc.
 const REPLACED: [(&str, &str); 5] = [
     ("cfgetispeed", "hostbox_get_speed"),
     ("cfgetospeed", "hostbox_get_speed"),
@@ -89,8 +89,8 @@ fn install_wrapper(lld_dir: &Path) -> io::Result<PathBuf> {
     Ok(dir)
 }
 
-/// Returns the directory of the finished program. The depth of `OUT_DIR` below that directory's `build` varies with
-/// Cargo's version.
+/// Returns the directory in which Cargo puts the finished program. It is found by searching upwards from `OUT_DIR` for
+/// a directory that contains `build`, because the depth of `OUT_DIR` depends on Cargo's version.
 fn profile_dir() -> PathBuf {
     let out_dir = PathBuf::from(variable("OUT_DIR"));
     out_dir.ancestors().find(|dir| dir.join("build").is_dir()).unwrap_or(&out_dir).to_owned()

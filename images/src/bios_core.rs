@@ -1,6 +1,7 @@
-//! Builds GRUB for BIOS as a small core, followed by uncompressed modules that the core loads by sector number.
+//! Builds GRUB for BIOS as a small core image, followed by uncompressed modules that the core loads by sector number.
 //!
-//! A core is always compressed. If it held all modules, decompressing it would take a fifth of GRUB's run time.
+//! The modules are kept out of the core because a core image is always compressed. Decompressing a core with all
+//! modules would take a fifth of GRUB's run time.
 
 use std::fs;
 use std::io;

@@ -12,9 +12,11 @@ use backhand::kind::Kind;
 use backhand::{BackhandError, FilesystemCompressor, SuperBlock};
 use sha2::{Digest, Sha256};
 
-/// The precompressed blocks, by the hash of their content. Any other block is compressed on demand.
+/// The compressor for the squashfs writer. It looks up precompressed blocks by the hash of their content, and
+/// compresses any other block on demand.
 ///
-/// backhand's own zstd support is not used, because it would add zstd's legacy formats to the programs of the image.
+/// The zstd support of `backhand`, the squashfs crate, is not used. Enabling it would link zstd's legacy formats into
+/// the image's programs.
 #[derive(Default)]
 pub(crate) struct Blocks {
     known: Mutex<HashMap<[u8; 32], Vec<u8>>>,

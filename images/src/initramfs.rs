@@ -1,7 +1,9 @@
-//! The two initramfs files of a release. Both hold stage 1 and the modules that mount the root.
+//! Builds the two initramfs files of a release. Both hold stage 1 and the kernel modules that are needed to mount the
+//! root.
 //!
-//! The larger one also holds the squashfs root, which is loop-mounted read-only, so memory holds it compressed. The
-//! root is at the start of `initrd.zst`, so that one file serves QEMU, PXE and the slots of a boot disk.
+//! The larger file, `initrd.zst`, also holds the squashfs root. That root is loop-mounted read-only, so it stays
+//! compressed in memory. It is stored at the start of the file, where a boot disk can mount it directly, so the same
+//! file works for QEMU, PXE and the slots of a boot disk.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,15 +15,17 @@ use crate::modules::{Module, device_table};
 use crate::tree::Tree;
 use crate::{cpio, firmware, rootfs};
 
-/// Builds the initramfs for QEMU and PXE: plain archives of the root and the microcode, then a compressed archive of
-/// the rest. The root is already compressed, and a boot disk mounts it straight from this file.
+/// Builds the initramfs for QEMU and PXE. It consists of uncompressed archives of the root and the microcode, followed
+/// by a compressed archive of everything else. The root's archive is not compressed because the squashfs image already
+/// is, and because a boot disk mounts that image directly from this file.
 pub(crate) fn with_root(kernel: &Kernel, stage1: &[u8], root: Vec<u8>, level: i32) -> io::Result<Vec<u8>> {
     let mut plain = cpio::write_aligned("root.squashfs", &root, ROOT_OFFSET as usize);
     plain.resize(plain.len().next_multiple_of(firmware::ALIGNMENT), 0);
     Ok([plain, kernel.microcode.clone(), compress(&base(kernel, stage1), level)?].concat())
 }
 
-/// Builds the initramfs for the boot loader, which has disk drivers instead of the root.
+/// Builds the small initramfs that a boot disk's loader starts. It does not contain the root filesystem, and has the
+/// disk drivers that are needed to mount the root from the disk.
 pub(crate) fn for_disks(kernel: &Kernel, stage1: &[u8], level: i32) -> io::Result<Vec<u8>> {
     let mut tree = base(kernel, stage1);
     let table = device_table(&kernel.disk, &kernel.disk.iter().collect::<Vec<_>>());

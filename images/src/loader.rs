@@ -1,7 +1,7 @@
-//! Takes the boot loader of a release out of Debian's packages. `boot-disk` puts it on disks.
+//! Extracts a release's boot loader from Debian's packages. The `boot-disk` crate installs it on disks.
 //!
-//! GRUB counts boots in its environment block, so one script serves BIOS, UEFI and Secure Boot, and we need no
-//! loader of our own.
+//! We need no loader of our own, because GRUB can count boot attempts in its environment block. The same GRUB script
+//! works with BIOS, UEFI and Secure Boot.
 
 use std::fs;
 use std::io;

@@ -1,7 +1,8 @@
 //! Selects kernel modules according to the module lists, and sorts them into load order.
 //!
-//! Modules of the vm flavor carry no signatures. Its kernel does not require them (it marks itself tainted instead),
-//! and the release's signature covers the modules. The metal flavor keeps the module signatures for Secure Boot.
+//! The vm flavor strips the modules' signatures. Its kernel loads unsigned modules and only marks itself as tainted,
+//! and the release's signature still covers the modules. The metal flavor keeps the signatures, because Secure Boot
+//! requires them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -163,8 +164,8 @@ const SIGNED: &[u8] = b"~Module signature appended~\n";
 const SIGNATURE_INFO: usize = 12;
 
 impl Module {
-    /// Removes the signature, for kernels that accept unsigned modules. Checking a signature takes an emulated CPU ten
-    /// milliseconds.
+    /// Removes the module's signature, for kernels that accept unsigned modules. This speeds up loading, since an
+    /// emulated CPU needs ten milliseconds to check a signature.
     pub(crate) fn unsigned(mut self) -> Self {
         let bare = || {
             let info = self.content.strip_suffix(SIGNED)?;

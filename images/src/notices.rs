@@ -2,7 +2,8 @@
 //! publish all come from this one list.
 //!
 //! The licence texts are read from the crates, toolchain and packages that went into the build, so they cannot become
-//! outdated. A release includes the list as a file, because a rebuild with another kernel has no other source for it.
+//! outdated. The list is also stored as a file in the release. A rebuild with another kernel starts from the finished
+//! release, and could not otherwise find out its components.
 
 pub(crate) mod crates;
 pub(crate) mod debian;

@@ -1,7 +1,8 @@
 //! Fetches and unpacks Debian's packages on any Linux, installing nothing.
 //!
-//! A Debian host's [`apt`] already knows how to reach the archive, so it is used where it can be. Other hosts read a
-//! [`mirror`] directly. Both take the newest version from a release and its security archive, by Debian's signed lists.
+//! On a Debian host this uses [`apt`], which is already configured to reach the archive. Other hosts read a [`mirror`]
+//! directly. Both methods take the newest version from a Debian release and its security archive, and verify it against
+//! Debian's signed package lists.
 
 mod apt;
 mod deb;

@@ -13,9 +13,9 @@ use crate::sign::{SignError, Signer};
 /// The Rust target of the programs for machines that have this computer's architecture.
 pub const TARGET: &str = Arch::NATIVE.rust_target();
 
-/// The flag that makes the crate `getrandom` use the system call, which has the kernel gather entropy. In a static
-/// program it would otherwise poll `/dev/random`, which blocks for ever on an idle machine without RDRAND or
-/// virtio-rng.
+/// The compiler flag that makes the `getrandom` crate always use the system call, which makes the kernel gather entropy
+/// if necessary. In a static program, the crate would otherwise poll `/dev/random`. That blocks forever on an idle
+/// machine without RDRAND or virtio-rng.
 const RANDOM_BY_SYSTEM_CALL: &str = "--cfg=getrandom_backend=\"linux_getrandom\"";
 
 /// The terminal escape sequence with which cargo erases its progress bar.
@@ -124,10 +124,11 @@ pub fn build_as(
     })
 }
 
-/// Returns the compiler flags in the format of `CARGO_ENCODED_RUSTFLAGS`, which is needed because a path may contain
-/// spaces.
+/// Returns the compiler flags in the format of `CARGO_ENCODED_RUSTFLAGS`. Plain `RUSTFLAGS` would not work, because a
+/// path may contain spaces.
 ///
-/// The flags keep this computer's paths out of the programs, which are then the same wherever they are built.
+/// The flags keep this computer's paths out of the programs, so that the programs are identical wherever they are
+/// built.
 #[must_use]
 pub fn flags(workspace: &Path, target: &Path) -> String {
     let mut flags = ["-C", "target-feature=+crt-static", RANDOM_BY_SYSTEM_CALL].map(String::from).to_vec();
@@ -202,7 +203,8 @@ fn run(mut command: Command, packages: &[&str], progress: crate::Progress<'_>) -
     compile(command, &packages.join(", "), progress)
 }
 
-/// Runs a cargo build. All output goes to `progress`, and each crate is shown with the build's step count.
+/// Runs a cargo build, and passes all its output to `progress`. The line for each crate includes cargo's step count,
+/// such as `12/800`.
 pub fn compile(mut cargo: Command, what: &str, progress: crate::Progress<'_>) -> Result<(), ProgramsError> {
     cargo.env("CARGO_TERM_COLOR", "never");
     // Only cargo's progress bar knows how many steps there are.

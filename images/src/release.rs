@@ -27,8 +27,8 @@ use crate::tree::{Node, Tree};
 use crate::{Progress, Series, e2fsck, initramfs, loader, series, squashfs};
 
 /// Returns the kernel arguments for every boot. They send messages to the screen and the serial port, and prevent a
-/// hang after a panic. On x86 they skip the timer check, which sometimes fails under emulation. Arm servers have one of
-/// two kinds of serial port.
+/// hang after a panic. On x86 they skip the timer check, which sometimes fails under emulation. On Arm they cover both
+/// kinds of serial port that servers have.
 ///
 /// `noreplace-smp` and `cryptomgr.notests` cut the time to PID 1 by a third on an emulated CPU. Without them, a machine
 /// with one CPU would patch every lock prefix out of the kernel and its modules, and the kernel would test all its
@@ -46,7 +46,8 @@ const KERNEL_FILE: &str = "vmlinuz";
 const INITRAMFS_FILE: &str = "initrd.zst";
 const PXE_SCRIPT: &str = "boot.ipxe";
 
-/// The files that a build writes itself. All others, except for the recipes, need a licence notice.
+/// The files that the build generates itself. Every other file in a release must either come from the recipes directory
+/// or be covered by a licence notice.
 const GENERATED: [&str; 6] = [
     PXE_SCRIPT,
     rootfs::MODULE_LIST,
@@ -71,7 +72,7 @@ pub struct Options {
     pub output: PathBuf,
     /// The version of the userland. The release's version also includes the kernel's.
     pub version: String,
-    /// The release's date in seconds since 1970. No machine's clock may be earlier.
+    /// The release's date in seconds since 1970. A machine treats any earlier time on its clock as wrong.
     pub date: u32,
     /// The key that signs the manifest. It is generated if it is missing.
     pub signing_key: PathBuf,
@@ -111,7 +112,8 @@ pub fn signing_key(target: &Path) -> PathBuf {
     std::env::var_os(SIGNING_KEY).map_or(target.join("image/signing-key.pem"), PathBuf::from)
 }
 
-/// Variable that names the signing key. Two builds give the same bytes only under the same key.
+/// The environment variable that holds the path of the signing key. Two builds are byte-identical only if they use the
+/// same key.
 const SIGNING_KEY: &str = "RMACHINE_SIGNING_KEY";
 
 /// The fallback release date, 2026-11-01, for a source tree whose commit date is unknown.

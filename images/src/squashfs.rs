@@ -1,6 +1,7 @@
-//! Writes a tree as a squashfs image (zstd, owned by root, dated at the release's own date), and reads it back.
+//! Writes a tree as a zstd-compressed squashfs image, and reads such an image back. All files are owned by root and
+//! have the release's date.
 //!
-//! Blocks are small, so that a page fault in a program unpacks little: that is slow on an emulated CPU.
+//! Blocks are small, because each page fault in a program decompresses a whole block, which is slow on an emulated CPU.
 
 use std::io::{self, Cursor, Read as _};
 use std::path::PathBuf;

@@ -1,10 +1,12 @@
-//! Replacements for `cfsetospeed` and its relatives, for dependencies such as `stty`. The build script links calls to
-//! the glibc functions to these replacements.
+//! Replacements for `cfsetospeed` and related functions, which dependencies such as `stty` call. The build script
+//! redirects those calls from glibc to this module.
 //!
-//! The `libc` crate passes a speed as the kernel's code, and asks for the old version of each function. A static glibc
-//! has only the newest version, which since 2.42 takes a baud rate, so `B115200` would mean 4,098 baud. In every glibc,
-//! `tcsetattr` obeys the code in `c_cflag`, so these functions use only that field. As before glibc 2.42, input and
-//! output share one speed.
+//! The `libc` crate passes a speed as the kernel's code, such as `B115200`, and expects the old version of each glibc
+//! function. A static glibc has only the newest version. Since glibc 2.42 that version takes a baud rate, so it would
+//! read `B115200` as 4,098 baud.
+//!
+//! The replacements use only the speed code in `c_cflag`, because `tcsetattr` applies that code in every glibc. As
+//! before glibc 2.42, input and output share one speed.
 #![allow(unsafe_code, reason = "the linker finds these functions by their names")]
 
 use libc::{B0, CBAUD, CIBAUD, c_int, speed_t, termios};
@@ -26,7 +28,8 @@ extern "C" fn hostbox_set_speed(modes: &mut termios, code: speed_t) -> c_int {
     0
 }
 
-/// Sets the input speed. A `code` of zero means "same as the output speed" here, so it must not hang up the line.
+/// Sets the input speed, which is shared with the output. A `code` of zero means "same as the output speed", so it
+/// leaves the speed unchanged. Storing the zero would hang up the line.
 #[unsafe(no_mangle)]
 extern "C" fn hostbox_set_input_speed(modes: &mut termios, code: speed_t) -> c_int {
     let code = if code == B0 { hostbox_get_speed(modes) } else { code };

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use super::{Component, Part, Source, texts};
 use crate::package::field;
 
-/// The names of the texts in Debian's `/usr/share/common-licenses`, each with its SPDX ID. Copyright files refer to
-/// these texts, but a machine does not have that directory. The GFDL is left out, because no documentation is taken
-/// from the packages.
+/// The names of the texts in Debian's `/usr/share/common-licenses`, each with its SPDX ID. Copyright files only refer
+/// to these texts, and a machine does not have that directory, so the notices must include the texts. The GFDL is left
+/// out, because no documentation is taken from the packages.
 const COMMON_LICENCES: [(&str, &str); 13] = [
     ("Apache-2.0", "Apache-2.0"),
     ("Artistic", "Artistic-1.0-Perl"),
@@ -59,9 +59,9 @@ impl Control {
         Component { purl: Some(self.purl()), ..Component::new(part, name, self.version(), license) }
     }
 
-    /// Returns the source packages that this package was built from. The source of a signed or cross-compiled package
-    /// holds only signatures or build scripts. The actual code is then in the source package `upstream`, at the version
-    /// that `Built-Using` names.
+    /// Returns the source packages that this package was built from. A signed or cross-compiled package has a source
+    /// package with only signatures or build scripts. Its actual code is in the source package that `upstream` names,
+    /// at the version given in `Built-Using`.
     pub(crate) fn sources(&self, upstream: &str) -> Vec<Source> {
         let parse = |text: &str| {
             let (name, version) = text.split_once('(').unwrap_or((text, self.version()));

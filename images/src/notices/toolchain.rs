@@ -82,8 +82,8 @@ pub(super) fn add_glibc(notices: &mut Notices, arch: Arch, package: Option<Contr
     notices.add(component, files)
 }
 
-/// Adds libgcc's notice. GCC's runtime exception requires no source. The package's copyright file is omitted, since it
-/// describes all of GCC.
+/// Adds libgcc's notice. The notice names no source, because GCC's runtime exception does not require us to provide it.
+/// The package's copyright file is omitted, since it describes all of GCC.
 pub(super) fn add_libgcc(notices: &mut Notices, arch: Arch, package: Option<Control>) -> io::Result<()> {
     let version = match &package {
         Some(package) => package.version().to_owned(),
@@ -133,7 +133,8 @@ pub(super) fn version_in(header: &str, macros: &[&str]) -> io::Result<String> {
     Ok(numbers.join("."))
 }
 
-/// Splits Rust's page of notices into its prose and the licence files that it quotes, most of them many times.
+/// Splits Rust's HTML page of copyright notices into its prose and the licence texts that it quotes. The page repeats
+/// most of these texts many times, but each is returned only once.
 pub(super) fn texts_of_page(html: &str) -> Vec<(String, String)> {
     let mut quotes: Vec<&str> = Vec::new();
     let mut prose = String::new();

@@ -12,8 +12,8 @@ use super::field;
 /// `debian-archive-{bookworm,trixie}-{,security-}automatic.gpg` of the package debian-archive-keyring, concatenated.
 pub(super) const DEBIAN_KEYS: &[u8] = include_bytes!("debian-archive-keys.gpg");
 
-/// Verifies that one of `keys` signed `file`, and returns the signed text. The signature is checked as a detached one,
-/// so the text cannot include anything unsigned.
+/// Verifies that one of `keys` signed `file`, and returns the signed text. The file is first split into text and
+/// signature, and exactly that text is verified. The result therefore cannot include unsigned content.
 pub(super) fn verify(file: &str, keys: &[u8], scratch: &Path) -> Result<String, String> {
     let (text, signature) = split(file).ok_or("it is not signed")?;
     for (name, bytes) in [("keys.gpg", keys), ("signature", signature.as_bytes()), ("text", text.as_bytes())]

@@ -1,16 +1,18 @@
 //! A minimal replacement for the histogram crate that openraft depends on. It counts values in buckets whose width
 //! grows with the value.
 //!
-//! On first use, the crate of this name on crates.io builds tables for sixteen widths, although openraft needs only
-//! one. The tables take 26 MB in every member, two thirds of an idle kvd's memory. openraft keeps these histograms
-//! whether or not they are read, so this crate replaces the upstream crate (`[patch.crates-io]` in the workspace). It
-//! implements only what openraft calls. Remove it once upstream builds its tables on demand.
+//! On first use, the upstream crate builds tables for sixteen widths, although openraft needs only one. The tables take
+//! 26 MB in every member, which is two thirds of an idle kvd's memory. openraft records these histograms even if
+//! nothing reads them, so the only way to avoid the cost is to replace the crate (`[patch.crates-io]` in the
+//! workspace).
+//!
+//! This crate implements only what openraft calls. Remove it once upstream builds its tables on demand.
 
 use std::fmt;
 use std::marker::PhantomData;
 
-/// The number of bits that select a bucket within a power of two. Two bits give four buckets, so a value is recorded to
-/// within a quarter of its power of two.
+/// The number of bits that select a bucket within a power of two. With two bits, the range between two consecutive
+/// powers of two is divided into four equal buckets.
 const SPLIT: u32 = 2;
 
 /// Counts recorded values in buckets by size. `T` is the type of the data that the upstream crate attaches to a slot,

@@ -14,8 +14,8 @@ pub struct Restored {
     pub peer_urls: String,
 }
 
-/// How far to raise the revision when a store is restored to an older state. It covers more than a week at 1500 writes
-/// per second.
+/// The amount by which the revision is raised when a store is restored to an older state, so that clients do not see
+/// the revision go backwards. It exceeds the revisions of a week at 1500 writes per second.
 pub const REVISION_BUMP: i64 = 1_000_000_000;
 /// The largest bump that is accepted.
 pub const MAX_REVISION_BUMP: i64 = 1 << 56;

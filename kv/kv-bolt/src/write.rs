@@ -1,5 +1,5 @@
-//! Writes a file sequentially. The first page points to the last pages, so each bucket is read twice: once to count its
-//! pages and once to write them.
+//! Writes a bbolt file sequentially. The first page points to the last pages, so their page numbers must be known in
+//! advance. Each bucket is therefore read twice: once to count its pages and once to write them.
 
 use std::io;
 

@@ -43,7 +43,8 @@ pub async fn get(
     }
 }
 
-/// Returns the TLS settings for outgoing connections. Members with self-signed certificates cannot verify each other.
+/// Returns the TLS settings for outgoing connections. If this member uses a self-signed certificate, it accepts any
+/// peer certificate, because such members have no CA with which to verify each other.
 fn client_tls(tls: &TlsFiles) -> Result<Option<Tls>, ConfigError> {
     let trust = match &tls.ca {
         _ if tls.self_signed.is_some() => Trust::Anything,

@@ -2,8 +2,10 @@
 //!
 //! Initial members derive all IDs from the peer URLs and the token, as etcd does, so they agree without communicating.
 //! A member that joins an existing cluster queries the other members, which know it from `member add`. The resulting
-//! identity is stored and is authoritative from then on. A member without data participates only if the others confirm
-//! that it never did before (`peers`). Without that check, two wiped members of three would form a quorum with no data.
+//! identity is stored and is authoritative from then on.
+//!
+//! A member without data may participate only if the other members confirm that it has never participated before (see
+//! `peers`). Without that check, two wiped members of three would form a quorum with no data.
 
 use std::{
     collections::BTreeMap,
@@ -172,7 +174,8 @@ fn initial_identity(ours: &[String], cluster: &BTreeMap<String, Vec<String>>, to
 }
 
 /// Computes a member ID with etcd's formula, so the default flags give the familiar `8e9e05c52164694d`. `joined` is a
-/// nonce that makes the ID of an added member unique, because an ID must never be reused with an empty disk.
+/// nonce for a member that is added to a running cluster. It gives a member that is added again with the same URLs a
+/// new ID, because a member with an empty disk must never reuse an ID.
 pub fn member_id(urls: &[String], token: &str, joined: Option<u64>) -> u64 {
     let mut urls = urls.to_vec();
     urls.sort();

@@ -52,8 +52,8 @@ impl Listed {
 /// Fetches the member list from all members concurrently. Returns one list for each member that responds at any of its
 /// URLs.
 ///
-/// The timeout grows with the time the caller has `waited`. A slow machine would otherwise spend its CPU on handshakes
-/// that are all abandoned.
+/// The timeout grows with the time that the caller has already `waited`. With a fixed short timeout, a slow machine
+/// would keep starting handshakes that time out before they finish.
 pub(crate) async fn listings(
     members: &[Vec<String>],
     client: &kv_client::Config,
@@ -135,7 +135,8 @@ pub async fn is_new(
     Ok(answered == others.len() || is_quorum && waited >= WAIT_FOR_ALL)
 }
 
-/// Logs why members do not answer. A silent member may be running but rejecting this member's certificate.
+/// Logs the error for each member URL that does not answer. The error matters because the member may be running, but
+/// rejecting this member's certificate.
 async fn report_silent(config: &Config, others: &[Vec<String>]) -> Result<(), BootstrapError> {
     let client = &dial::to_peers(config).map_err(BootstrapError::Wire)?;
     let ask = |url| async move { dial::get(&format!("{url}/members"), client, LIMIT).await.err() };

@@ -32,8 +32,8 @@ use crate::{
 
 const MAX_MESSAGE: usize = 512 << 20;
 
-/// Returns the delay after every endpoint has failed `rounds` times. It is long enough to leave a struggling store the
-/// CPU time to recover, and short enough to find a new leader quickly.
+/// Returns how long to pause after all endpoints have failed `rounds` times. The pause is long enough to give an
+/// overloaded store CPU time to recover, and short enough to find a new leader quickly.
 fn pause_after(rounds: u32) -> Duration {
     Duration::from_millis(match rounds {
         0 | 1 => 50,
@@ -186,9 +186,11 @@ impl Client {
         }
     }
 
-    /// Keeps using the first endpoint, even during elections, until it is unreachable, a call times out, or only
-    /// another endpoint renews a lease. Use this when the first endpoint is the local member: during an election, the
-    /// next endpoint may be the failed leader.
+    /// Makes the client stay with the first endpoint, even during elections. The client then fails over only if that
+    /// endpoint is unreachable, a call times out, or a lease can be renewed only at another endpoint.
+    ///
+    /// Use this when the first endpoint is the local member. Failing over during an election would be pointless then,
+    /// because the next endpoint may be the leader that has failed.
     pub fn prefer_first(&self) {
         self.inner.prefers_first.store(true, Ordering::Relaxed);
         self.inner.current.store(0, Ordering::Relaxed);

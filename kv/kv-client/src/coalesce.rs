@@ -1,7 +1,7 @@
-//! Lets the frames of an HTTP/2 connection accumulate, so that many go out in one system call.
+//! Lets the frames of an HTTP/2 connection accumulate, so that many are sent in one system call.
 //!
-//! This takes two measures: a woken connection moves to the end of its worker's queue, and the stream below HTTP/2
-//! disables vectored writes. If either measure is missing, a put makes one system call for each watcher.
+//! Two things are needed for this. The connection's task yields to other tasks whenever it is woken, and the underlying
+//! stream disables vectored writes. If either is missing, a put makes one system call for each watcher.
 
 use std::{
     future::Future,
@@ -50,8 +50,8 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Yieldin
     }
 }
 
-/// A stream that disables vectored writes. With vectored writes, h2 flushes after each payload of 256 bytes instead of
-/// copying it.
+/// A stream that disables vectored writes, so that h2 copies small payloads into its buffer and sends them together.
+/// With vectored writes, h2 would flush after every payload of 256 bytes or more.
 pub(crate) struct Unvectored<S> {
     pub(crate) stream: S,
 }

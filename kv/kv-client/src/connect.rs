@@ -104,7 +104,7 @@ pub async fn stream(endpoint: &str, config: &Config) -> Result<io::Result<Box<dy
 }
 
 /// Opens a connection like [`stream`], but only to a member of the store. Like [`channel`], it rejects a server that is
-/// only a worker of the cluster.
+/// a worker machine of the cluster instead of a member.
 ///
 /// # Errors
 /// Fails in the same cases as [`stream`].

@@ -1,9 +1,9 @@
-//! Detects a store that was rolled back, because it was restored from a backup or rebuilt from a member that was
+//! Detects that a store was rolled back, as happens when it is restored from a backup or rebuilt from a member that was
 //! behind.
 //!
-//! The store's revision does not always reveal a rollback, since new writes raise it again. Neither do the cluster ID
-//! and term. Only the content is reliable: a watch can continue after revision N only if the range, read at N, equals
-//! what the watcher saw then.
+//! The store's revision does not always reveal a rollback, since new writes raise it again. The cluster ID and the term
+//! do not always change either. So this module compares the content: a watch may continue after revision N only if
+//! reading the range at N returns what the watcher had seen at N.
 
 use std::{
     collections::HashMap,

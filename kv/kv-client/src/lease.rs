@@ -71,11 +71,11 @@ impl Client {
         self.call(Kind::Read, open).await
     }
 
-    /// Tries to renew at each other endpoint within `limit`, without waiting for earlier attempts, and switches to the
-    /// first endpoint that responds. Never returns if none does.
+    /// Tries to renew a lease at the other endpoints, and switches to the first endpoint that responds. The attempts
+    /// start at intervals within `limit`, and overlap. If no endpoint responds, the future never completes.
     ///
-    /// One broken link can stall both the caller's local member and the leader. The lease would expire before both had
-    /// timed out.
+    /// The attempts overlap because one broken link can stall both the caller's local member and the leader. If the
+    /// client waited for each of them to time out, the lease would expire first.
     async fn renew_at_other_members(&self, id: i64, limit: Duration) -> (i64, Renewals) {
         let current = self.current().0;
         let count = self.endpoints().len();
@@ -187,9 +187,11 @@ impl Drop for LeaseKeeper {
     }
 }
 
-/// Returns the first multiple of `pause` after the `last` renewal. Both times count from the client's creation.
+/// Returns the time of the next renewal, which is the first multiple of `pause` after the `last` renewal. Both times
+/// count from the client's creation.
 ///
-/// A client's leases with the same TTL are thus renewed together, which wakes the client and the members only once.
+/// Rounding to a multiple makes all of a client's leases with the same TTL renew together, so the client and the
+/// members wake up only once for them.
 fn next_renewal(last: Duration, pause: Duration) -> Duration {
     let since_multiple = last.as_nanos().checked_rem(pause.as_nanos()).unwrap_or_default();
     last + pause - Duration::from_nanos(since_multiple as u64)

@@ -2,9 +2,9 @@
 //! prefix and their own leases, and may list the members. Calls and paths are on an allow-list, so a new call or path
 //! is denied until it is added here.
 //!
-//! The store does not record who owns a lease. Instead, an application's lease IDs begin with a hash of its prefix,
-//! which needs no new storage format and survives a renewal or restore. If two hashes collide, the access checks on a
-//! lease's keys still protect the lease.
+//! The store does not record who owns a lease. Instead, an application's lease IDs begin with a hash of its prefix.
+//! This needs no new storage format, and the ownership survives a renewal or restore. If the hashes of two applications
+//! collide, the access checks on a lease's keys still protect the lease.
 
 use bytes::Bytes;
 use kv_api::{
@@ -32,7 +32,8 @@ const CALLS: &[&str] = &[
 const SERVICES: &[&str] = &["/v3lockpb.Lock/", "/v3electionpb.Election/", "/grpc.health.v1.Health/"];
 /// The plain HTTP paths that an application may request, in addition to the gateway.
 const PATHS: &[&str] = &["/version", "/health", "/livez", "/readyz"];
-/// The mask of the low bits of a lease ID, which do not identify the lease's owner.
+/// The mask of the bits of a lease ID that can be chosen freely. The bits above them identify the application that owns
+/// the lease.
 const FREE_BITS: i64 = (1 << 40) - 1;
 
 /// The access restrictions of one application.

@@ -109,7 +109,8 @@ impl CertRules {
         Ok(Self { rules: rules.into() })
     }
 
-    /// Returns the restrictions on a certificate's holder, from these rules and from the certificate's own key prefix.
+    /// Returns the restrictions on a certificate's holder, or `None` if there are none. They come from these rules and,
+    /// for an application certificate, from the key prefix in the certificate.
     pub fn restrict(&self, certificate: &CertificateDer<'_>) -> Option<Restrictions> {
         let application = net_tls::Application::of(certificate).map(|it| Arc::new(Scope::new(it.prefix)));
         if self.rules.is_empty() && application.is_none() {

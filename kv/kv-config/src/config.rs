@@ -402,8 +402,9 @@ pub async fn is_same_address(a: &str, b: &str) -> bool {
     a.iter().any(|address| b.contains(address))
 }
 
-/// Extends `0.0.0.0` listeners to IPv6 if an IPv6 URL is advertised. etcd always listens on IPv6 too, but doing that
-/// unconditionally here would open a new port when a member is upgraded.
+/// Changes `0.0.0.0` listen URLs to `[::]` if an IPv6 URL is advertised and no listen URL uses IPv6. etcd always
+/// listens on IPv6 too for `0.0.0.0`. We do so only in this case, so that upgrading a member does not unexpectedly
+/// expose it on IPv6.
 fn listen_on_advertised_ipv6(listen: &mut [String], advertised: &[String]) {
     let is_ipv6 = |url: &String| url.contains("://[");
     if advertised.iter().any(is_ipv6) && !listen.iter().any(is_ipv6) {

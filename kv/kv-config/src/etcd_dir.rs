@@ -1,7 +1,8 @@
 //! Recognises data directories that `etcdctl snapshot restore` or `etcdutl` created and that etcd has not yet used.
 //!
-//! Their database is the snapshot without its checksum, and their log only adds the initial members. Once an etcd has
-//! run, its log may hold acknowledged writes that the database lacks: such a directory is not recognised here.
+//! In such a directory, the database is the snapshot without its checksum, and the log only adds the initial members. A
+//! directory in which etcd has run is deliberately not recognised, because its log may hold acknowledged writes that
+//! its database lacks.
 
 use std::{
     fs::{self, File},
@@ -95,8 +96,8 @@ fn records(mut log: &[u8]) -> Option<Vec<Record>> {
     }
 }
 
-/// Decodes the member that a bootstrap entry adds. Returns `None` for an entry that a leader wrote, which has term 2 or
-/// later.
+/// Decodes the initial member that a log entry adds. Only bootstrap entries, which have term 1, add initial members.
+/// Returns `None` for any other entry, including all entries that a leader wrote.
 fn initial_member(entry: &[u8]) -> Option<Member> {
     let entry = Entry::decode(entry).ok().filter(|entry| entry.kind == CONF_CHANGE && entry.term == 1)?;
     serde_json::from_slice(&ConfChange::decode(&entry.data[..]).ok()?.member).ok()

@@ -104,7 +104,8 @@ impl Acceptor {
         loaded.tls.config.clone()
     }
 
-    /// Returns whether certificates may be revoked while their connections are open.
+    /// Returns whether a certificate revocation list is configured. If so, a client's certificate may be revoked while
+    /// its connection is open.
     pub fn revokes(&self) -> bool {
         self.files.crl.is_some()
     }
@@ -136,8 +137,8 @@ impl Acceptor {
 
 /// Waits until an application's certificate expires. For other clients, the future never completes.
 async fn expiry(application: Option<&Application>) {
-    /// The maximum duration of one sleep while waiting for a certificate to expire. Sleeps are limited because the wall
-    /// clock may be changed.
+    /// The maximum duration of one sleep while waiting for a certificate to expire. A sleep does not follow changes of
+    /// the wall clock, so the time must be checked again periodically.
     const LONGEST_SLEEP_SECS: u64 = 3600;
     let Some(application) = application else { return std::future::pending().await };
     let end = u64::try_from(application.valid_until).unwrap_or(0);

@@ -1,8 +1,9 @@
 //! Stores and changes users, roles and tokens. The `rights` module checks permissions. Passwords arrive hashed, and
 //! callers are already authenticated.
 //!
-//! A read is authorized on the state that it reads, and a write when it is applied, so a concurrent change of roles
-//! takes effect. Tokens are stored in the state as hashes, so every member knows them and a snapshot reveals none.
+//! A read is authorized against the state that it reads, and a write against the state that it is applied to. A
+//! concurrent change of roles therefore cannot be missed. Tokens are part of the replicated state, so every member
+//! knows them. They are stored as hashes, so a snapshot does not reveal them.
 
 use std::io;
 

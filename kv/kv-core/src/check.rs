@@ -24,8 +24,8 @@ pub const MAX_TXN_DEPTH: usize = 48;
 /// The maximum size of an operation, regardless of flags. It is half the maximum size of a message between members.
 pub const MAX_OP_BYTES: usize = 128 << 20;
 
-/// Checks the limits that every operation must meet before it enters the log. They are not checked on apply, because
-/// the log may hold operations that an earlier release accepted.
+/// Checks the limits that every operation must meet before it enters the log. The limits are not checked again when an
+/// operation is applied, because the log may hold operations that an earlier release accepted.
 ///
 /// # Errors
 /// Fails if the operation is nested too deeply or is too large.
@@ -109,8 +109,8 @@ pub fn check_txn(txn: &TxnRequest, max_ops: usize) -> Result<(), ErrorKind> {
     Ok(())
 }
 
-/// Checks the number of operations. A nested transaction gets only the remainder of its branch's limit, so nesting does
-/// not raise the limit.
+/// Checks the number of operations in a transaction, and validates each operation. A nested transaction may use only
+/// what its parent leaves of `max_ops`, so nesting cannot get around the limit.
 fn check_shape(txn: &TxnRequest, max_ops: usize) -> Result<(), ErrorKind> {
     let largest = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     let left = max_ops.checked_sub(largest).ok_or(ErrorKind::TooManyOps)?;

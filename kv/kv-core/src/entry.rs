@@ -17,8 +17,8 @@ pub struct LogEntry {
     pub time_ms: i64,
     #[prost(bytes = "bytes", repeated, tag = "2")]
     ops: Vec<Bytes>,
-    /// The amount passed to [`crate::State::bump_revision`] after the operations. Earlier releases skip this field, so
-    /// only a member that has removed all other members may set it.
+    /// The amount passed to [`crate::State::bump_revision`] after the operations. A member that runs an earlier release
+    /// would ignore this field and diverge, so a member may set it only after removing all other members.
     #[prost(int64, tag = "3")]
     pub bump_revision: i64,
 }
@@ -30,7 +30,8 @@ impl LogEntry {
         Self { time_ms, ops: vec![op.encode_to_vec().into()], bump_revision: 0 }
     }
 
-    /// Decodes each operation. An operation that a member encoded fails to decode only if it is nested too deeply.
+    /// Decodes each operation separately. Since a member encoded these operations, decoding can fail only if an
+    /// operation is nested too deeply.
     pub fn ops(&self) -> impl Iterator<Item = Result<Op, ErrorKind>> + '_ {
         self.ops.iter().map(|op| Op::decode(op.clone()).map_err(|_| ErrorKind::TooManyOps))
     }

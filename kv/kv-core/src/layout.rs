@@ -280,7 +280,8 @@ pub(crate) fn old_prefix(space: Space, key: &[u8]) -> BytesMut {
     out
 }
 
-/// Returns the lower bound of the superseded versions of this key and all later keys.
+/// Returns the storage key at which this key's entries begin in the table of superseded versions. The entries of all
+/// greater keys follow them.
 pub(crate) fn old_start(space: Space, key: &[u8]) -> BytesMut {
     let mut out = BytesMut::with_capacity(key.len() + 4 + At::SIZE);
     put_old_start(&mut out, space, key);

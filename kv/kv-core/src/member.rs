@@ -32,8 +32,8 @@ impl State {
         Ok(())
     }
 
-    /// Removes all members except this one. `reported` describes this member, so that it can be added back if the
-    /// cluster had removed it.
+    /// Removes all members except the local member, which `reported` describes. If the cluster had removed the local
+    /// member, it is added back from that description.
     pub(crate) fn member_only(&mut self, reported: &Member) -> Result<(), OpError> {
         let (ours, others): (Vec<_>, Vec<_>) =
             self.view.members()?.into_iter().partition(|member| member.id == reported.id);

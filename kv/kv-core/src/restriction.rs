@@ -8,8 +8,9 @@ use kv_api::{KeyRange, authpb::permission::Type, prefix_end};
 
 use crate::{OpError, Rights, Space, View, rights::covers};
 
-/// The prefix of the keys that declare closed prefixes, which restricted callers may not access. The rest of such a key
-/// is the closed prefix. Unlike a rules file, these keys are the same on all members.
+/// The prefix of the keys that declare closed prefixes. The key `/_rmachine/closed/PREFIX` denies restricted callers
+/// access to the keys below `PREFIX`. These declarations are replicated, so unlike a rules file they are the same on
+/// all members.
 static CLOSED_PREFIXES: Bytes = Bytes::from_static(b"/_rmachine/closed/");
 
 /// A range, and the text by which messages name it.
@@ -30,7 +31,8 @@ impl ClosedKeys {
         Self { closed, open }
     }
 
-    /// Returns the name of the first closed range that overlaps `wanted` outside the exceptions.
+    /// Returns the name of the first closed range that denies access to any part of `wanted`. Parts that the exceptions
+    /// cover are not denied.
     fn closes(&self, wanted: &KeyRange) -> Option<&str> {
         let closes =
             |closed: &KeyRange| common(closed, wanted).is_some_and(|part| !covers(self.open.iter(), &part));
@@ -59,9 +61,11 @@ impl Restriction {
         }
     }
 
-    /// Checks a range against the closed prefixes in the store. `known` caches those prefixes for later checks in the
-    /// same request, such as those of a lease's keys. Ranges that the rules list as exceptions, where a machine's
-    /// daemons write, stay open and need no lookup.
+    /// Checks that a range overlaps none of the closed prefixes that the store declares. The rules' exceptions, which
+    /// are the ranges that a machine's daemons write to, are always allowed without reading the store.
+    ///
+    /// `known` caches the closed prefixes for further checks in the same request, such as one check for each key of a
+    /// lease.
     pub(crate) fn check_closed_prefixes(
         &self,
         view: &View,

@@ -62,8 +62,9 @@ impl View {
         Ok(Rights { granted: Some(granted), ..all })
     }
 
-    /// Authorizes a log operation. Members' internal operations have no caller, and membership changes are authorized
-    /// by the member that receives the request.
+    /// Authorizes a log operation that reads or writes keys, revokes a lease, or changes the auth settings. All other
+    /// operations pass. Members' internal operations have no caller to check, and a membership change is authorized by
+    /// the member that receives the request.
     pub(crate) fn permit(&self, caller: &Caller, op: &Kind) -> Result<(), OpError> {
         let is_from_client = match op {
             Kind::Put(_) | Kind::DeleteRange(_) | Kind::Txn(_) | Kind::Range(_) | Kind::LeaseRevoke(_) => {
@@ -82,7 +83,8 @@ impl<'v> Rights<'v> {
         Self { view, granted: None, restriction: Some(restriction), closed_prefixes: None }
     }
 
-    /// Also denies a restricted caller each prefix for which the store has a key `/_rmachine/closed/PREFIX`.
+    /// Extends the restriction to the closed prefixes: the caller is also denied each `PREFIX` for which the store has
+    /// a key `/_rmachine/closed/PREFIX`.
     #[must_use]
     pub fn without_closed_prefixes(self) -> Self {
         Self { closed_prefixes: Some(OnceLock::new()), ..self }

@@ -172,8 +172,9 @@ impl State {
         self.set(layout::meta(name), value);
     }
 
-    /// Seals the changes since the last seal and returns them for the caller to store. Reads still see them. Until
-    /// [`State::stored`] is called, another seal adds to the sealed changes.
+    /// Seals the changes made since the last call, and returns all sealed changes for the caller to write to storage.
+    /// Reads still see sealed changes, but new writes go to a fresh overlay. Sealed changes accumulate until
+    /// [`State::stored`] is called.
     pub fn seal(&mut self) -> Overlay {
         for (name, value) in
             [(REVISION, self.view.revision), (COMPACTED, self.view.compacted), (LIVE, self.view.live)]
@@ -383,7 +384,7 @@ impl State {
         self.delete_saying(space, key, Bytes::new(), before);
     }
 
-    /// Records the deletion of a live key, and keeps `saying` as its value in the history.
+    /// Deletes a live key, and stores `saying` as the value of the deletion's record in the history.
     pub(crate) fn delete_saying(&mut self, space: Space, key: Bytes, saying: Bytes, before: Generation) {
         let generation = Generation { at: self.next, created: 0, version: 0, lease: 0 };
         if before.lease != 0 {
@@ -395,7 +396,8 @@ impl State {
         self.keep(block, space, key, saying, generation, Some(before));
     }
 
-    /// Records a write in history, together with a record of the data that the write made obsolete.
+    /// Records a write in the history. If the write replaces an earlier version of the key, also marks that version as
+    /// obsolete, so that compaction can remove it.
     fn keep(
         &mut self,
         mut block: Block,

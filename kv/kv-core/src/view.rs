@@ -1,7 +1,7 @@
 //! A consistent, read-only view of the state at one revision.
 //!
-//! A view is created only when a reader needs it, because data shared with a view must be copied before it can be
-//! modified.
+//! A view is created only when a reader needs one. Views share their data with the state, so each write must copy the
+//! data that it changes while a view exists.
 
 use std::{io, ops::Bound, sync::Arc};
 

@@ -39,7 +39,8 @@ pub struct Gateway {
     services: Services,
     /// The method descriptors, loaded on first use because most members never receive JSON.
     methods: OnceLock<HashMap<&'static str, MethodDescriptor>>,
-    /// The limit on concurrent calls. All gateway clients together get the limit that applies to a single connection.
+    /// Limits the number of concurrent calls. All gateway clients share one limit, which is the same as the limit for a
+    /// single gRPC connection.
     turns: Arc<Semaphore>,
     /// The maximum size of one JSON message.
     max_bytes: usize,

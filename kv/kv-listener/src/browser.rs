@@ -1,5 +1,6 @@
-//! Protects browser users with CORS and an allow-list of host names. The allow-list stops DNS rebinding: a page can
-//! point its own DNS name at this member's address, but cannot change the host name in its requests.
+//! Protects browser users with CORS and an allow-list of host names. The allow-list stops DNS rebinding: a malicious
+//! page can point its own DNS name at this member's address, but its requests still carry that name, which is not on
+//! the list.
 
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use kv_config::Allowed;
@@ -15,8 +16,9 @@ pub fn allowed_origin(headers: &HeaderMap, cors: &Option<Allowed>) -> Option<Hea
     }
 }
 
-/// Returns whether a request may open a WebSocket: it must have no `Origin` header, as from a program, or come from
-/// this site or an allowed origin. Browsers do not check the origin themselves before they open a WebSocket.
+/// Returns whether a request may open a WebSocket. It may if it comes from this site or an allowed origin, or if it has
+/// no `Origin` header, which means that the client is not a browser. The server must check this, because browsers do
+/// not apply CORS to WebSockets.
 pub fn may_connect(headers: &HeaderMap, cors: &Option<Allowed>) -> bool {
     let Some(origin) = headers.get(header::ORIGIN) else { return true };
     let site = origin

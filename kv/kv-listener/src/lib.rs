@@ -51,9 +51,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const HANDSHAKE: Duration = Duration::from_secs(10);
 /// The type of the record that each TLS connection begins with.
 const HANDSHAKE_RECORD: u8 = 22;
-/// The maximum number of calls that a client may cancel before they start. Beyond that, its connection is closed. The
-/// limit is high because `Yielding` delays the start of calls, and a client with hundreds of watches cancels them
-/// together.
+/// The maximum number of calls that a client may cancel before they have started. If a client exceeds it, its
+/// connection is closed. The limit is high because legitimate clients come close to it: `Yielding` delays the start of
+/// calls, and a client with hundreds of watches cancels them all at once.
 const CANCELLED_EARLY: usize = 1000;
 
 /// The frame size for snapshots between members. It is large because each frame costs a system call on both sides.
@@ -69,7 +69,8 @@ pub type Body = UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
 pub trait Handler: Clone + Send + Sync + 'static {
     fn handle(&self, request: Request<Incoming>) -> Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
 
-    /// Returns the server for lines, the members' own framed connections, if this port accepts them.
+    /// Returns the server for "lines", or `None` if this port does not accept them. A line is a connection between
+    /// members that uses their own framing instead of HTTP.
     fn lines(&self) -> Option<&dyn Lines> {
         None
     }

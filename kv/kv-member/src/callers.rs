@@ -68,8 +68,9 @@ impl Credentials {
         restrictions.try_for_each(allows).map_err(refused)
     }
 
-    /// Returns the caller's rights under a restriction. Closed prefixes exist to protect applications, so they apply
-    /// only to other callers. An application is already limited to its own prefix.
+    /// Returns the caller's rights under a restriction. The store's closed prefixes are denied only to callers that are
+    /// not applications, since their purpose is to protect applications' keys. An application is already limited to its
+    /// own prefix.
     fn rights<'v>(&self, view: &'v View, restriction: &'v Restriction) -> Rights<'v> {
         let rights = view.rights_within(restriction);
         if self.application().is_some() { rights } else { rights.without_closed_prefixes() }
@@ -149,7 +150,8 @@ impl Core {
         Ok(Caller { name, revision: auth.revision })
     }
 
-    /// Identifies the caller, allowing for a new token that has not reached this member yet.
+    /// Identifies the caller. If the token is unknown, catches up with the cluster and tries again, because a new token
+    /// may not have been replicated to this member yet.
     pub(crate) async fn caller(&self, credentials: &Credentials) -> Result<Caller, Status> {
         match self.known(&self.node.view(), credentials) {
             Err(OpError::Refused(ErrorKind::InvalidAuthToken)) => {

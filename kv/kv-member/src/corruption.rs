@@ -45,8 +45,8 @@ pub async fn respond(core: &Core, query: Option<&str>) -> Response<Body> {
     reply(StatusCode::OK, "application/json", serde_json::to_vec(&digest).unwrap_or_default())
 }
 
-/// Returns the members whose hash differs from this member's. If some members differ and none agrees with this member,
-/// returns only this member, as the likely corrupt one.
+/// Returns the members that are likely to be corrupt, which are normally those whose hash differs from this member's.
+/// If some members differ and none agrees with this member, returns this member instead.
 pub async fn suspects(config: &Config, view: View, own_id: u64) -> Vec<u64> {
     let revision = view.revision();
     let members = view.members().unwrap_or_default();

@@ -145,7 +145,8 @@ struct Hub {
     /// The size above which responses are split, for watches that enabled fragmentation.
     max_bytes: usize,
     sent: u64,
-    /// The time spent reading history for new watches since the request queue was last empty.
+    /// The time spent reading history for new watches since the request queue was last empty. Once it reaches
+    /// `FEED_TURN`, further new watches wait for the hub's next iteration.
     resuming: Duration,
     /// Whether the last read of history for a lagging watch failed. A lasting failure is logged only once.
     history_read_failed: bool,

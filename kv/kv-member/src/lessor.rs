@@ -138,8 +138,9 @@ impl Lessor {
         self.catch_up().await
     }
 
-    /// Renews those leases in `ids` whose renewal needs no log entry, so that no renewal in the batch waits for
-    /// another. Returns each lease's TTL, or `None` if the lease must be renewed separately.
+    /// Renews the leases in `ids` that can be renewed without a log entry. The other leases are skipped, because
+    /// writing their log entries would delay the whole batch. Returns each lease's TTL, or `None` if the lease must be
+    /// renewed separately.
     async fn renew_batch(&self, ids: &[i64]) -> Result<Vec<Option<i64>>, ErrorKind> {
         self.prepare_to_renew().await?;
         let view = self.node.view();

@@ -56,11 +56,12 @@ impl Shell {
         })
     }
 
-    /// Exits the shell for `set -e`. As in bash, the `EXIT` trap runs where the command failed, with that command's
-    /// redirections, `$@` and `FUNCNAME`.
+    /// Exits the shell because a command failed under `set -e`. As in bash, the `EXIT` trap runs in the context of the
+    /// failed command, with that command's redirections, `$@` and `FUNCNAME`.
     ///
-    /// There are two exceptions: the innermost function or builtin that was called with redirections, and evaluated
-    /// text outside functions. The shell first unwinds out of these, and then calls this method again.
+    /// In two cases the trap must not run yet: inside a function or builtin that was called with redirections, and
+    /// inside evaluated text (such as `eval`) outside any function. This method then returns `Unwind::Failed`. The
+    /// shell unwinds out of the innermost such call or text, and calls this method again.
     pub(crate) fn exit_after_failure(&mut self, status: i32) -> Unwind {
         if !self.traps.has(EXIT) || self.is_in_trap(EXIT) {
             return Unwind::Exit(status);

@@ -16,14 +16,15 @@ const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 pub(crate) enum Source<'a> {
     Text(&'a [u8]),
     Script(Script),
-    /// Standard input. The shell reads nothing beyond the current command, because the rest may be that command's
-    /// input.
+    /// Standard input. The shell reads nothing beyond the current command, because that command may read the rest as
+    /// its own input.
     Standard,
     /// Standard input, with prompts.
     User,
 }
 
-/// The part of the script file read so far. The file is read incrementally, because an archive may follow the commands.
+/// The part of the script file that has been read so far. The file is read incrementally, because a self-extracting
+/// script may have a large archive after its commands.
 pub(crate) struct Script {
     buffer: Bytes,
     is_crlf: bool,

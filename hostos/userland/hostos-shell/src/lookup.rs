@@ -43,7 +43,8 @@ pub(crate) fn files_in(directories: &[u8], name: &[u8]) -> impl Iterator<Item = 
     directories.split(|&byte| byte == b':').map(path).filter(is_file)
 }
 
-/// Finds the first executable file of this name. Falls back to any such file, so that the error is "Permission denied".
+/// Finds the first executable file with this name in `directories`. If there is none, returns the first file with this
+/// name, so that running it fails with "Permission denied" instead of "not found".
 pub(crate) fn program_in(directories: &[u8], name: &[u8]) -> Option<Bytes> {
     if name.contains(&b'/') {
         return Some(name.to_vec());

@@ -41,7 +41,8 @@ pub(crate) struct Shell {
     pub(crate) substitution_status: i32,
     /// The arguments of the current builtin that were written as `NAME=(…)`.
     pub(crate) array_arguments: Vec<Bytes>,
-    /// The `Turn` of the current builtin, which `command` passes on to its program.
+    /// The `Turn` of the running builtin, which says whether this process has more work afterwards. The `command`
+    /// builtin passes it on to the program that it runs.
     pub(crate) builtin_turn: Turn,
     /// The number of letters that `getopts` has consumed from the argument at `OPTIND`.
     pub(crate) getopts_offset: usize,

@@ -51,7 +51,8 @@ impl Forward {
     }
 }
 
-/// Opens all forwarded ports. A returned task ends only with an error, such as a closed connection.
+/// Opens all forwarded ports, and returns the tasks that serve them. These tasks run until they fail, for example
+/// because the connection has closed.
 pub(crate) async fn start(
     handle: &Arc<Handle<Client>>,
     settings: &Settings,

@@ -109,8 +109,8 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Returns the long options that `NAME[=VALUE]` may abbreviate. Each is a name and the trailing colons of its
-    /// declaration, which say whether it takes a value.
+    /// Returns the declared long options that the argument `NAME[=VALUE]` may abbreviate. Each result is the option's
+    /// name and the trailing colons of its declaration, which say whether the option takes a value.
     fn candidates(&self, text: &str) -> Vec<(&'a str, &'a str)> {
         let given = text.split('=').next().unwrap_or_default();
         let declared = self.call.longoptions.iter().flat_map(|list| list.split([',', ' ', '\t', '\n']));

@@ -171,8 +171,8 @@ struct Tree {
 }
 
 impl Tree {
-    /// Returns whether the blacklist excludes a module. Unless `strict` is set, a blacklisted module can still be
-    /// loaded by its own name, but not through an alias.
+    /// Returns whether the blacklist excludes the module `name`, which was requested as `word`. Unless `strict` is set,
+    /// the blacklist applies only if `word` is an alias, and not the module's own name.
     fn leaves_out(&self, name: &str, word: &str, strict: bool) -> bool {
         self.options.is_blacklisted(name) && (strict || normal(word) != name)
     }

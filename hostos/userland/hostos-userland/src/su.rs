@@ -57,7 +57,8 @@ impl Call {
     }
 }
 
-/// Normalizes the arguments: `-` is an option, and words after `-u USER PROGRAM` are never options.
+/// Normalizes the arguments for the option parser. Replaces `-` with `-l`, and inserts `--` before the program in `-u
+/// USER PROGRAM`, so that the program's arguments are not parsed as options.
 fn plain(args: &[OsString]) -> Vec<OsString> {
     let mut plain = Vec::new();
     let mut words = args.iter().cloned();

@@ -106,8 +106,8 @@ fn execute(call: &Call) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Starts the command in `home`. As with the real sudo, a user without a home directory stays in the caller's
-/// directory.
+/// Makes `home` the command's working directory. As with the real sudo, the command stays in the caller's directory if
+/// `home` does not exist.
 fn start_in_home(command: &mut Command, home: &Path) {
     if home.is_dir() {
         command.current_dir(home);

@@ -169,7 +169,8 @@ fn is_down(state: &UnitState) -> bool {
     matches!(state.active.as_str(), "inactive" | "failed") && state.job.is_empty()
 }
 
-/// Submits a unit, which may replace only a finished transient unit. An invalid setting is an error.
+/// Submits a unit to the supervisor. Fails if a unit of this name exists, unless that unit is transient and has
+/// finished. Also fails if the new unit has an invalid setting.
 fn submit(client: &mut Client, unit: &str, text: &str) -> Result<()> {
     let before = state(client, unit)?;
     if !is_down(&before) || !(before.fragment.is_empty() || before.fragment.contains("/run/")) {

@@ -23,8 +23,8 @@ pub(crate) fn warn_of_variables(program: &str, names: &[&str]) {
     }
 }
 
-/// Makes each short option and each value a word of its own, because clap drops the `=` of `-e=x`. Digits among the
-/// options, as in `-5`, become the value of `number_option`.
+/// Splits the arguments so that each short option and each value is a separate word. Otherwise clap would read the
+/// value of `-e=x` as `x` instead of `=x`. Digits among the options, as in `-5`, become the value of `number_option`.
 pub(crate) fn separate(
     command: &clap::Command,
     args: Vec<OsString>,

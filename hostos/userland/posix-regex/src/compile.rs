@@ -6,8 +6,8 @@ use crate::{Options, PatternError};
 
 pub(crate) const MAX_STEPS: usize = 500_000;
 
-/// One instruction. A branching step has a `choice` number, under which the search records the positions it has
-/// visited.
+/// One instruction of a compiled pattern. Each branching instruction has a unique `choice` number. The search uses that
+/// number to record the text positions at which it has already tried the branch.
 #[derive(Debug)]
 pub(crate) enum Step {
     Byte(u8),
@@ -52,8 +52,9 @@ pub(crate) fn compile(node: &Node, groups: usize, options: Options) -> Result<Pr
 }
 
 impl Program {
-    /// Compiles a node. `work` counts the compiled nodes to limit the compile time, because repeating a node takes time
-    /// even if the node produces no instructions.
+    /// Compiles a node. `work` counts the nodes compiled so far, and is limited to bound the compile time. Limiting the
+    /// number of instructions would not suffice, because repeating a node takes time even if the node produces no
+    /// instructions.
     fn add(&mut self, node: &Node, work: &mut usize) -> Result<(), PatternError> {
         *work += 1;
         if *work > MAX_STEPS {

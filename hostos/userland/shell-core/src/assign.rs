@@ -34,7 +34,8 @@ pub fn perform(host: &mut dyn Host, assignment: &Assignment) -> Result<()> {
     Place::named(host, &assignment.name)?.select(host, subscript.as_ref())?.set(host, text, *appends)
 }
 
-/// Performs an assignment before a command, in the scope that the caller has opened for it.
+/// Performs an assignment that applies to only one command, as in `A=1 cmd`. The caller must already have pushed a
+/// scope for that command.
 pub fn temporary(host: &mut dyn Host, assignment: &Assignment) -> Result<()> {
     let mut text = traced_value(host, assignment)?;
     let place = Place::named(host, &assignment.name)?;
@@ -86,8 +87,9 @@ fn store_elements(host: &mut dyn Host, place: &Place<'_>, elements: &[Element], 
     store(host, place, items, appends)
 }
 
-/// Expands the elements into fully quoted text for [`array`]. `declare` receives arrays in this form, because their
-/// values must be expanded before `declare` shadows any variable.
+/// Expands the elements of an array literal, and returns them as fully quoted text that [`array`] can parse. Arrays are
+/// passed to `declare` in this form, because their values must be expanded before `declare` creates a local variable
+/// that could shadow one they refer to.
 pub(crate) fn quoted_array(host: &mut dyn Host, elements: &[Element], is_associative: bool) -> Result<Bytes> {
     let quoted = |item: Item| {
         let operator: &[u8] = if item.appends { b"]+=" } else { b"]=" };

@@ -62,8 +62,8 @@ pub(crate) fn decode_one(text: &mut &[u8], dialect: Dialect, out: &mut Bytes) {
     *text = rest;
 }
 
-/// Appends a code in the original 31-bit form of UTF-8. Scripts that decode JSON pass surrogates, which a `char` cannot
-/// hold.
+/// Appends a code point in the original form of UTF-8, which allows any 31-bit value. A `char` cannot be used, because
+/// scripts that decode JSON pass surrogates.
 fn push_multibyte(code: u32, out: &mut Bytes) {
     let Some(following) = (1..=5_u32).find(|count| code >> (6 + 5 * count) == 0) else { return };
     out.push((0xff_u8 << (7 - following)) | (code >> (6 * following)) as u8);

@@ -209,8 +209,10 @@ impl<'a> Place<'a> {
     }
 }
 
-/// Evaluates a subscript, or the value for an integer variable. Errors are not marked as arithmetic errors, which `set
-/// -e` ignores, because on an error here bash abandons `-c` and every sourced file.
+/// Evaluates a subscript, or a value that is assigned to an integer variable.
+///
+/// An error is returned as an ordinary error, not as an arithmetic error, which `set -e` would ignore. This matches
+/// bash, which abandons the `-c` text and every sourced file after such an error.
 fn integer(host: &mut dyn Host, text: &[u8]) -> Result<i64> {
     arithmetic::evaluate(host, text).map_err(|error| Error { is_arithmetic: false, ..error })
 }

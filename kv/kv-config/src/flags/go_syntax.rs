@@ -100,8 +100,8 @@ pub(super) fn switch(text: &str) -> Result<bool, &'static str> {
     }
 }
 
-/// Parses a Go integer such as `0x10`, `0o20`, `0b1_0000` or `1_000`. A plain leading zero stays decimal, as in earlier
-/// releases.
+/// Parses a Go integer such as `0x10`, `0o20`, `0b1_0000` or `1_000`. Returns `None` for plain digits, which need no
+/// rewriting. So a number such as `010` stays decimal, as in our earlier releases, although Go reads it as octal.
 fn integer(text: &str) -> Option<i128> {
     let (sign, digits) = text.strip_prefix('-').map_or((1, text), |digits| (-1, digits));
     let digits = digits.to_ascii_lowercase();

@@ -1,5 +1,5 @@
-//! etcd flags that were renamed between its releases or have no effect here. They are accepted, because users bring
-//! whole unit files, and flags without effect are logged.
+//! Handles the etcd flags that were renamed between its releases or have no effect here. They are accepted so that
+//! users can reuse their etcd unit files unchanged. Each flag without effect is logged.
 
 use std::ffi::OsString;
 

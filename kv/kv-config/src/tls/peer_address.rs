@@ -1,6 +1,7 @@
-//! Checks that a member's certificate names the address that it connects from.
+//! Checks that a member's certificate names the address that the member connects from.
 //!
-//! Clusters of earlier releases have certificates without the address, so by default a mismatch is only logged.
+//! By default a mismatch is only logged, because clusters that earlier releases created have certificates without the
+//! address.
 
 use std::{
     net::IpAddr,

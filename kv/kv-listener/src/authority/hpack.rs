@@ -1,7 +1,8 @@
 //! Implements just enough of HPACK (RFC 7541) to overwrite an invalid `:authority` in place.
 //!
-//! The replacement has the same encoded length, and its decoded length does not exceed the original's. The server's
-//! dynamic table therefore keeps every entry of the client's table at the same index.
+//! The replacement has the same encoded length as the original, and its decoded length is no greater. It therefore
+//! takes no more room in the server's dynamic table, so the server never evicts an entry that the client still refers
+//! to by index.
 
 use std::ops::Range;
 

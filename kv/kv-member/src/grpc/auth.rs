@@ -28,7 +28,8 @@ use crate::{
     callers::{Credentials, now_ms},
 };
 
-/// The maximum number of password checks when users or roles change during a login.
+/// The maximum number of attempts at one login. The password is checked again if users or roles changed during an
+/// attempt.
 const TRIES: usize = 5;
 
 pub(crate) struct Users {

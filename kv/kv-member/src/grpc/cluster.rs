@@ -24,7 +24,8 @@ use crate::{Core, callers::Credentials, metrics::Peers};
 
 /// The interval between checks of whether unresponsive members have recovered.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// How long a member that received a membership change request waits until it has applied that change itself.
+/// How long a member waits for a requested membership change to be applied locally, before it responds with the member
+/// list.
 const HEARD_WITHIN: Duration = Duration::from_secs(1);
 
 pub struct Members(pub Arc<Core>);
@@ -134,7 +135,8 @@ fn check_urls(urls: &[String]) -> Result<(), Status> {
     if !urls.is_empty() && urls.iter().all(good) { Ok(()) } else { Err(ErrorKind::MemberBadUrls.into()) }
 }
 
-/// Returns whether a learner may be promoted. As in etcd, it needs nine tenths of the leader's log.
+/// Returns whether a learner may be promoted. As in etcd, the learner must have replicated at least 90% of the leader's
+/// log.
 fn is_ready(node: &Node, id: u64) -> bool {
     let status = node.status();
     let matched = status.matched.get(&id).copied().unwrap_or(0);
@@ -148,8 +150,8 @@ fn away(node: &Node, peers: &Peers) -> Vec<u64> {
     away
 }
 
-/// Answers a peer's query about a learner. If the query names no learner, lists the members that the leader cannot
-/// reach.
+/// Answers another member's query to the leader. If `payload` holds a learner's ID, checks that the learner is ready
+/// for promotion. If `payload` is empty, returns the IDs of the members that the leader cannot reach.
 pub(crate) fn answer_about(node: &Node, peers: &Peers, payload: &[u8]) -> Result<Bytes, String> {
     if !node.is_leader() {
         return Err(ErrorKind::NotLeader.name().to_owned());

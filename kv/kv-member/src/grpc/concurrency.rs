@@ -35,7 +35,8 @@ use crate::{Core, callers::Credentials};
 /// The TTL in seconds of the lease that is granted to a client without a lease.
 const OWN_LEASE: i64 = 60;
 
-/// The number of attempts to delete the key of a client that gave up. The key's lease expires in any case.
+/// The maximum number of attempts to delete the key of a client that has stopped waiting. If all attempts fail, the key
+/// is still deleted when its lease expires.
 const WITHDRAWALS: usize = 10;
 
 /// A key in the queue of a lock or an election.
@@ -46,7 +47,8 @@ struct QueueEntry {
     rev: i64,
     /// The revision at which this call joined the queue.
     enqueued: i64,
-    /// The revision at which this call wrote the key. A later write shows that a retry has taken the key over.
+    /// The revision at which this call wrote the key. If the key was modified later, the client has retried its call,
+    /// and the key now belongs to that retry.
     written: i64,
     /// Whether this call created the key.
     is_new: bool,
@@ -242,8 +244,8 @@ impl Concurrency {
     }
 }
 
-/// Changes the code of a "lease not found" error to `Unknown`. etcd's service loses that code too, because it calls the
-/// store as an ordinary client.
+/// Changes the code of a "lease not found" error to `Unknown`, to match etcd. There, this service calls the store as an
+/// ordinary client, and the original code is lost on the way.
 fn client_error(status: Status) -> Status {
     match ErrorKind::of(&status) {
         Some(kind @ ErrorKind::LeaseNotFound) => Status::unknown(kind.text()),

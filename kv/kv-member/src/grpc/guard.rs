@@ -49,15 +49,16 @@ impl Leaderless {
         LeaderBound::new(body, self.times.subscribe(), ErrorKind::NoLeader)
     }
 
-    /// Wraps a body so that it ends when a full disk has stalled this member for too long. Clients then fail over, as
-    /// they do with etcd, which exits in that case.
+    /// Wraps a body so that it ends when a full disk has stalled this member for too long. This makes clients fail over
+    /// to another member. etcd gets the same effect by exiting when its disk is full.
     pub(super) fn bind_to_disk<B>(&self, body: B) -> LeaderBound<B> {
         LeaderBound::new(body, self.stalls.subscribe(), ErrorKind::Unhealthy)
     }
 }
 
-/// Delays a login until a newly started member has a leader. etcd serves nothing before it has a leader, so etcd's
-/// client treats a rejected login as final and ends the watch that it was resuming.
+/// Delays a login until a newly started member has a leader, instead of rejecting it. etcd's client does not expect
+/// such a rejection, because etcd serves nothing before it has a leader. The client would treat the rejection as final,
+/// and end the watch that it was resuming.
 pub(super) async fn delay_early_login(core: &Core, path: &str) {
     if path != "/etcdserverpb.Auth/Authenticate" {
         return;
@@ -65,8 +66,8 @@ pub(super) async fn delay_early_login(core: &Core, path: &str) {
     wait_for_leader(core, core.leaderless.started + core.config.election * FIRST_ELECTIONS).await;
 }
 
-/// Catches up with the cluster, because a backup must hold every acknowledged write. A member without a leader serves
-/// its local state, which may be the only copy left.
+/// Catches up with the cluster before a snapshot is taken, because a backup must hold every acknowledged write. If this
+/// member has no leader, the backup proceeds from its local state, because that may be the only copy left.
 pub(super) async fn catch_up_for_backup(core: &Core) -> Result<(), Status> {
     wait_for_leader(core, core.leaderless.started + core.config.election * 2).await;
     if core.node.has_leader() && core.node.linearizable().await.is_err() && core.node.has_leader() {
@@ -107,8 +108,8 @@ pub(super) fn refuse_as_learner_of_3_5(response: &mut HeaderMap) {
     }
 }
 
-/// Returns whether this member has a leader and can store the leader's entries. A member that cannot is as stale as a
-/// member without a leader.
+/// Returns whether this member has a leader and can store the leader's entries. If the member cannot store entries, its
+/// data goes stale just as if it had no leader.
 fn follows_leader(core: &Core) -> bool {
     core.node.has_leader() && !core.node.is_stalled()
 }

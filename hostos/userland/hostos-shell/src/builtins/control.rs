@@ -37,9 +37,9 @@ fn leave_loops(shell: &mut Shell, name: &str, words: &[Bytes], unwind: fn(usize)
     Err(unwind(loops.min(count as usize)))
 }
 
-/// Parses the optional number after a control-flow builtin such as `return`. If the operand is invalid, reports the
-/// error and unwinds with `if_invalid`. Merely failing the builtin would run the following commands, which the script
-/// meant to skip.
+/// Parses the optional number after a control-flow builtin such as `return`. If the operand is not a number, reports
+/// the error and unwinds with `if_invalid`. Merely failing the builtin would run the following commands, which the
+/// script meant to skip.
 fn operand(shell: &Shell, name: &str, words: &[Bytes], if_invalid: Unwind) -> Outcome<Option<i64>> {
     optional_number(words).map_err(|error| {
         shell.warn(&format!("{name}: {error}"));

@@ -17,8 +17,8 @@ use crate::shell::Shell;
 use crate::sys::{self, fd, signal};
 
 impl Shell {
-    /// Applies redirections, and returns the mark for undoing them. If a redirection fails, reports the error and
-    /// undoes them all.
+    /// Applies redirections, and returns a mark with which the caller can undo them. If a redirection fails, reports
+    /// the error, undoes the earlier redirections and returns `None`.
     pub(super) fn redirect(&mut self, redirects: &[Redirect], turn: Turn) -> Outcome<Option<usize>> {
         let mark = self.descriptors.mark();
         let Err(unwind) = redirects.iter().try_for_each(|redirect| self.apply(redirect)) else {

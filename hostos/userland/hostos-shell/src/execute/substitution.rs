@@ -16,7 +16,8 @@ use crate::jobs::Role;
 use crate::shell::Shell;
 use crate::sys::{self, fd, signal};
 
-/// Moves a pipe to a number that scripts are unlikely to choose: from 63 down, as in bash.
+/// Moves one end of a pipe to a descriptor number that scripts are unlikely to use. As in bash, this is the highest
+/// free number up to 63.
 pub(super) fn move_aside(end: RawFd, copy: fn(RawFd, RawFd) -> io::Result<RawFd>) -> Result<RawFd> {
     let free = (FIRST_FREE..64).rfind(|&number| !fd::is_open(number)).unwrap_or(FIRST_FREE);
     let moved = copy(end, free).or_else(|_| copy(end, FIRST_FREE));

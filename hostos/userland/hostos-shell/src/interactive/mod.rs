@@ -74,8 +74,9 @@ impl Shell {
         self.end_job_control();
     }
 
-    /// Saves the terminal's settings after a program such as `stty` (`keeps` is true), or restores the saved settings
-    /// after a program that was killed.
+    /// Updates the terminal's settings after a program has ended. If `keeps` is true, saves the current settings, so
+    /// that changes by a program such as `stty` last. Otherwise restores the saved settings, as is needed after a
+    /// program was killed.
     pub(crate) fn settle_terminal(&mut self, keeps: bool) {
         let Some(terminal) = self.descriptors.terminal else { return };
         match &self.session.modes {

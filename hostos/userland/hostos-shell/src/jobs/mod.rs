@@ -21,8 +21,8 @@ pub(crate) struct Jobs {
     pub(crate) children: BTreeMap<Pid, Progress>,
     /// The jobs, with the current job last.
     pub(crate) list: Vec<Job>,
-    /// Whether the job list was inherited from the parent shell, so that `$(jobs -p)` works. Inherited jobs cannot be
-    /// waited for.
+    /// Whether the job list is a copy of the parent shell's list. A subshell keeps that copy so that `$(jobs -p)`
+    /// works, but cannot wait for the jobs in it.
     pub(crate) is_inherited: bool,
     /// The PID of the last process substitution. `wait` without operands also waits for this process, as long as `$!`
     /// refers to it.

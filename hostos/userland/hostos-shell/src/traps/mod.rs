@@ -46,7 +46,8 @@ impl Traps {
         self.commands.get(&event).is_some_and(|command| !command.is_empty())
     }
 
-    /// Returns whether a program may replace this process without a trap being lost.
+    /// Returns whether no trap has a command to run. Only then can a program replace this process without a trap being
+    /// lost.
     pub(crate) fn is_empty(&self) -> bool {
         self.commands.values().all(Vec::is_empty)
     }

@@ -221,8 +221,9 @@ fn escaped(text: &[u8], operators: &[u8]) -> Vec<u8> {
         .collect()
 }
 
-/// Rewrites stray operators. Unlike `sed -E`, grep treats a `{` without a count and an unmatched `)` as literals, and
-/// ignores a repetition with nothing to repeat.
+/// Rewrites misplaced operators in an extended pattern, because our regex engine follows the stricter rules of `sed
+/// -E`. grep treats a `{` without a count and an unmatched `)` as literals, and ignores a repetition that has nothing
+/// to repeat.
 fn without_stray_operators(mut rest: &[u8]) -> Vec<u8> {
     let mut pattern = Vec::new();
     let mut depth = 0_usize;

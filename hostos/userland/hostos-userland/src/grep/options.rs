@@ -207,7 +207,8 @@ impl Grep {
         Ok(patterns)
     }
 
-    /// Returns whether no line can be selected. GNU grep then opens no file, and so prints no count.
+    /// Returns whether the options and patterns make it impossible for any line to be selected. In that case GNU grep
+    /// opens no file, so it does not print a count even with `-c`.
     pub(super) fn selects_nothing(&self, patterns: &[Vec<u8>]) -> bool {
         let is_anchored = self.line_regexp || self.word_regexp;
         match patterns {

@@ -36,7 +36,8 @@ impl Copier {
         self.links.retain(|_, (copy, _)| !copy.starts_with(path));
     }
 
-    /// Creates `to`, or replaces a file with a file, or an empty directory with a directory.
+    /// Copies `from` to `to`. If `to` exists, a file can replace only a file, and a directory can replace only an empty
+    /// directory.
     pub(super) fn replace(&mut self, from: &Path, to: &Path, source: &Metadata) -> io::Result<()> {
         let unfinished = if source.is_dir() {
             if to.symlink_metadata().is_ok() {
@@ -67,7 +68,8 @@ impl Copier {
         copied
     }
 
-    /// Copies a directory's contents into `to`. `top` identifies the topmost new directory.
+    /// Copies a directory's contents into `to`. `top` identifies the topmost directory of the copy, and is used to
+    /// detect a target inside the source.
     fn directory(&mut self, from: &Path, to: &Path, source: &Metadata, top: Identity) -> io::Result<()> {
         if identity(source) == top {
             return Err(io::Error::other("the target is inside the source"));
@@ -104,7 +106,8 @@ impl Copier {
         Ok(())
     }
 
-    /// Counts one hard link of a file. The file is forgotten after its last link, because its inode may be reused.
+    /// Records that one hard link of a file has been copied to `copy`. After the last link, the file's entry is
+    /// removed, because the filesystem may reuse its inode number.
     fn count_name(&mut self, source: &Metadata, copy: &Path) {
         let left = self.links.remove(&identity(source)).map_or(source.nlink(), |(_, left)| left);
         if left > 1 {

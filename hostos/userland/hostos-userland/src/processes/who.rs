@@ -61,8 +61,8 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     })
 }
 
-/// Returns whether a process is a login shell, or an sshd command with a terminal. Container processes, which have a
-/// second PID, are excluded.
+/// Returns whether a process is a login shell, or a command that sshd runs with a terminal. Processes in containers do
+/// not count. They are recognized by having a second PID, in their own namespace.
 fn is_login(process: &Process) -> bool {
     if process.terminal == 0 || process.pid != process.session {
         return false;

@@ -1,5 +1,5 @@
-//! Applies a caller's sandbox and process state to the thread that serves its `sudo` call, because a set-uid program
-//! would inherit them.
+//! Applies a caller's sandbox and process state to the thread that serves its `sudo` call. The real sudo is a set-uid
+//! program and inherits both from its caller, so the service must reproduce them.
 
 use std::fs::{self, File};
 use std::io;

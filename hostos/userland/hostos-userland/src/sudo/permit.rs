@@ -98,14 +98,16 @@ pub(super) fn check(uid: u32, call: &Call, directory: &Path) -> Result<Permit, S
     }
 }
 
-/// Finds a program without resolving its last path component, because most programs are symlinks to one executable.
+/// Finds a program, and returns its path with the directory resolved. The last component is not resolved, because most
+/// programs are symlinks to the same executable and could then not be told apart.
 fn find(name: &str, path: &str, directory: &Path) -> Option<String> {
     let name = if name.contains('/') { directory.join(name) } else { name.into() };
     let found = crate::which::find(&name, path.as_ref()).into_iter().next()?;
     found.parent()?.canonicalize().ok()?.join(found.file_name()?).into_os_string().into_string().ok()
 }
 
-/// Resolves the existing prefix of a rule's directory. The rest may contain wildcards.
+/// Resolves the symlinks in the directory of a `sudoers` rule. Only the leading part that exists is resolved. The rest
+/// is kept as written, since it may contain wildcards.
 fn resolve(directory: &str) -> String {
     match (fs::canonicalize(directory), directory.rsplit_once('/')) {
         (Ok(path), _) => path.to_string_lossy().trim_end_matches('/').to_owned(),

@@ -1,4 +1,5 @@
-//! `systemd-run --scope`: the caller moves into the cgroup of a unit and becomes the command.
+//! Implements `systemd-run --scope`, in which the calling process moves into a unit's cgroup and then executes the
+//! command itself.
 
 use std::ffi::OsStr;
 use std::io::{Error, Result};

@@ -123,7 +123,8 @@ impl<'a> Member<'a> {
         })
     }
 
-    /// Returns the member's path without a trailing slash, which would make the kernel follow a symlink.
+    /// Returns the member's path. Any trailing slash is removed, because it would make the kernel follow a symlink at
+    /// that path.
     pub(super) fn path(&self) -> PathBuf {
         self.directory.join(&self.name).components().collect()
     }
@@ -133,8 +134,8 @@ pub(super) fn device(header: &Header) -> (u32, u32) {
     (header.device_major().ok().flatten().unwrap_or(0), header.device_minor().ok().flatten().unwrap_or(0))
 }
 
-/// Reads the exact modification time from the pax records. Fails on a pax sparse map, which the tar crate would mistake
-/// for file contents.
+/// Returns a member's modification time, using the more precise value in the pax records if there is one. Fails if
+/// those records describe a sparse file, because the tar crate would mistake the sparse map for file contents.
 fn modified(entry: &mut Entry<'_, '_>) -> io::Result<(i64, i64)> {
     let mut time = (entry.header().mtime().unwrap_or(0).cast_signed(), 0);
     for record in entry.pax_extensions()?.into_iter().flatten().map_while(Result::ok) {

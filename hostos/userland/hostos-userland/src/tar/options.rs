@@ -12,7 +12,7 @@ use super::transform::{Subject, Transform};
 use super::xattrs;
 use crate::compress::Codec;
 
-/// The version text. Scripts and Ansible look for "GNU tar" before they use long options.
+/// The version text. It contains "GNU tar", because scripts and Ansible check for that before they use long options.
 const VERSION: &str = concat!("(rmachine ", env!("CARGO_PKG_VERSION"), ", compatible with GNU tar) 1.34");
 
 const VERSION_CONTROL: &str = ".git .gitignore .gitattributes .gitmodules .svn .hg .hgignore .hgtags .bzr .bzrignore \

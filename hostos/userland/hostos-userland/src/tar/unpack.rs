@@ -44,8 +44,8 @@ struct Unpacker<'a> {
     umask: Mode,
     mode_mask: u32,
     restores_owners: bool,
-    /// The extracted directories, by canonical path. Their attributes are set last, because extracting a member would
-    /// change the time or might be denied by the mode.
+    /// The extracted directories, by canonical path. Their attributes are set last, because extracting a file into a
+    /// directory changes the directory's modification time, and a restrictive mode could prevent the extraction.
     directories: Vec<(PathBuf, Attributes)>,
 }
 
@@ -132,9 +132,9 @@ impl Unpacker<'_> {
         Ok(())
     }
 
-    /// Returns whether a directory from the archive already exists at `path`. A symlink to a directory normally does
-    /// not count, and is replaced. It does count on a read-only filesystem, because host paths such as `/opt` are
-    /// symlinks in the read-only root.
+    /// Returns whether `path` already is a directory that can be kept for the directory `member`. A symlink to a
+    /// directory normally does not count, and is replaced. Such a symlink does count on a read-only filesystem, because
+    /// paths such as `/opt` are symlinks in the host's read-only root.
     fn is_directory(&self, member: &Member<'_>, path: &Path) -> bool {
         let is_read_only =
             |parent: &Path| statvfs(parent).is_ok_and(|it| it.flags().contains(FsFlags::ST_RDONLY));

@@ -1,5 +1,5 @@
-//! Represents a path as an open directory and a name. Root works in directories that users can change, so no step
-//! follows a symlink through which one user could reach another user's files.
+//! Represents a path as an open directory and a name. This program runs as root in directories that users can modify.
+//! It therefore never follows a symlink through which one user could reach another user's files.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Metadata};

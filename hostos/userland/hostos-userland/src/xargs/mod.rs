@@ -156,8 +156,8 @@ impl Commands<'_> {
         Ok(())
     }
 
-    /// Reaps a child, and returns whether any child had exited. The child may not be one of our commands, because this
-    /// process can inherit children from the program that it ran before `exec`.
+    /// Reaps a child, and returns whether any child had exited. That child is not necessarily one of our commands: a
+    /// process keeps its children across `exec`, so xargs may have inherited some.
     fn reap(&mut self, how: WaitOptions) -> io::Result<bool> {
         let Some((pid, status)) = rustix::process::wait(how)? else { return Ok(false) };
         let is_ours = self.running.remove(&pid);

@@ -1,5 +1,5 @@
-//! Integer arithmetic as in C. An expression is evaluated during parsing, because expansion rebuilds its text each
-//! time.
+//! Evaluates integer arithmetic as in C. An expression is evaluated while it is parsed, without a syntax tree. A tree
+//! could not be reused, because expansion produces the expression's text again for each evaluation.
 
 mod operator;
 

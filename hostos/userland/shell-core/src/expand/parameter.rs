@@ -86,8 +86,11 @@ impl Expander<'_> {
         Ok(())
     }
 
-    /// Returns the separator for keys or names in the cases where bash joins them differently from array elements. With
-    /// an empty `IFS`, `*` gives one field even without quotes. In an assignment, `@` is joined like `*`.
+    /// Returns the separator with which to join array keys or variable names, in the two cases where bash does not join
+    /// them like array elements. Otherwise returns `None`.
+    ///
+    /// First, with an empty `IFS`, the `*` form gives a single field even without quotes. Second, in an assignment, the
+    /// `@` form is joined like the `*` form.
     fn glue(&self, operator: &Operator, place: &Place<'_>, mark: Mark) -> Option<Bytes> {
         let is_keys = match operator {
             Operator::Keys => true,

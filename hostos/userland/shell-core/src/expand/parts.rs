@@ -95,7 +95,8 @@ impl<'a> Expander<'a> {
         Some((self.host.tilde(&text[1..length])?, length))
     }
 
-    /// Expands an array literal as plain text where it assigns nothing, as in `eval a=($b)`.
+    /// Expands an array literal to plain text. This is for a literal that is an ordinary argument instead of an
+    /// assignment, as in `eval a=($b)`.
     fn array_as_text(&mut self, elements: &[Element]) -> Result<()> {
         self.out.push_quoted(b"(");
         for (index, element) in elements.iter().enumerate() {

@@ -13,7 +13,8 @@ use crate::{Bytes, Error, Host, Result, assign, quote};
 const MAX_WIDTH: u128 = 100_000_000;
 
 /// Formats the arguments, repeating the format until all are used. Returns the output and whether formatting succeeded.
-/// Errors are reported to the host, because the output before an error is still printed.
+/// Errors are reported to the host instead of being returned, because the output produced before an error must still be
+/// printed.
 pub fn format(host: &mut dyn Host, format: &[u8], arguments: &[Bytes]) -> (Bytes, bool) {
     let mut formatter = Formatter { host, arguments, out: Bytes::new(), is_valid: true };
     loop {

@@ -1,5 +1,5 @@
-//! Associative arrays. Their order is unspecified but visible in scripts' output, so it matches bash: by FNV-1 hash,
-//! with the newest entry first in each bucket.
+//! Associative arrays. Their order is unspecified, but it shows in the output of scripts, so we use the same order as
+//! bash: by FNV-1 hash, with the newest entry first in each bucket.
 
 use std::collections::BTreeMap;
 
